@@ -16,12 +16,19 @@ use crate::cluster::{Sandbox, http};
 /// Nodes whose ids are their positions plus one, and which have the label `id`.
 struct Nodes {
     all: Vec<Sandbox>,
+    /// Further flags for every node.
+    flags: &'static str,
     directory: tempfile::TempDir,
 }
 
 impl Nodes {
     async fn start(count: usize, databases: &[&str]) -> Nodes {
+        Nodes::start_with(count, databases, "").await
+    }
+
+    async fn start_with(count: usize, databases: &[&str], flags: &'static str) -> Nodes {
         let mut nodes = Nodes {
+            flags,
             all: Vec::new(),
             directory: crate::directory(),
         };
@@ -45,11 +52,12 @@ impl Nodes {
         let first = self.all.first();
         let role = first.map_or("--init".to_owned(), |it| format!("--join={}", it.url()));
         let flags = format!(
-            "{role} --peer=127.0.0.1:0 --admin-password={PASSWORD} --label=id={id} --replace-after=8s"
+            "{role} --peer=127.0.0.1:0 --admin-password={PASSWORD} --label=id={id} --replace-after=8s {}",
+            self.flags
         );
         let flags = Vec::from_iter(
             flags
-                .split(' ')
+                .split_whitespace()
                 .chain(extra.iter().copied())
                 .map(str::to_owned),
         );
@@ -463,4 +471,45 @@ async fn rows_follow_a_data_cluster_to_a_node_that_wants_none() {
         values(&nodes.client(1, "a").await, "SELECT number FROM t").await,
         "1"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unused_data_clusters_are_closed_until_they_are_needed() {
+    let names = ["a", "b", "c", "d", "e", "kept"];
+    let mut nodes = Nodes::start_with(3, &names, "--close-after=1s").await;
+    nodes.admin("CALL pyql.pause_balancer()").await;
+    nodes.admin("CREATE USER ann").await;
+    nodes.add();
+    for name in names {
+        let fill = "INSERT INTO t VALUES (0, 1); GRANT SELECT ON t TO ann";
+        assert_eq!(values(&nodes.client(1, name).await, fill).await, "");
+    }
+    let kept = nodes.client(4, "kept").await;
+    assert_eq!(values(&kept, "CREATE TEMP TABLE own AS SELECT 7").await, "");
+    let open = "SELECT DISTINCT cluster FROM pyql.members WHERE state <> 'closed' ORDER BY 1";
+    shows(&nodes.all[0], open, "kept").await;
+
+    // None of this opens a data cluster.
+    let admin = nodes.client(4, "pyql").await;
+    assert!(values(&admin, "DROP USER ann").await.contains("2BP01"));
+    let in_sync = "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync'";
+    assert_eq!(values(&admin, in_sync).await, "18");
+    assert_eq!(values(&admin, open).await, "kept");
+    assert_eq!(values(&kept, "TABLE own").await, "7");
+
+    let read = "SELECT number FROM t";
+    assert_eq!(values(&nodes.client(4, "a").await, read).await, "1");
+    let row = json!({"writer": 1, "number": 2});
+    assert_eq!(nodes.rest(1, "/cluster/b/table/t", Some(row)).await.0, 200);
+    nodes.admin("CALL pyql.move_replica(2, 4, 'd')").await;
+    nodes.has_replicas(2, 5).await;
+
+    // Node 3 has led `c` last, and returns without its replicas.
+    nodes.all[2].kill();
+    assert_eq!(values(&nodes.client(1, "c").await, read).await, "1");
+    std::fs::remove_dir_all(nodes.data(3).join("replicas")).expect("it exists");
+    nodes.all[2].restart();
+    nodes.has_replicas(3, 6).await;
+    shows(&nodes.all[0], in_sync, "18").await;
+    assert_eq!(values(&nodes.client(3, "e").await, read).await, "1");
 }

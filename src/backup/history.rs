@@ -25,7 +25,7 @@ pub(super) struct History {
 /// Returns the log of the data cluster of which a backup was made, with all acknowledged entries.
 /// Fails with 55000 if this node does not have it.
 pub(super) async fn source_log(logs: &Logs, head: &Head) -> Result<Arc<Log>> {
-    let Some(log) = logs.get(head.cluster) else {
+    let Some(log) = logs.wake(head.cluster).await else {
         return Err(match logs.node.catalog().cluster(head.cluster) {
             _ if head.group != logs.node.group() => {
                 unreachable("the backup was not made from the log of this group of nodes")

@@ -10,7 +10,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Cluster, Node};
+use super::{Catalog, Cluster, Node, Replica};
 
 /// The labels of a node, or those that a data cluster requires of its nodes.
 pub type Labels = BTreeMap<String, String>;
@@ -115,6 +115,19 @@ pub struct GroupReport {
     /// The approximate size of one replica, and of the definitions, in bytes.
     pub storage_bytes: u64,
     pub definition_bytes: u64,
+    /// Set while nobody uses the data cluster.
+    #[serde(default)]
+    pub closure: Option<Closure>,
+}
+
+/// Permits the nodes to close their members of an unused data cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Closure {
+    /// When it was closed, in microseconds since 1970.
+    pub at: i64,
+    /// The last entry of its log.
+    pub index: Index,
+    pub replicas: Vec<Replica>,
 }
 
 /// Permits a node to delete the log and the replicas of a member.
@@ -226,6 +239,12 @@ impl Assignment {
         voters.map(|(member, _)| member.node).collect()
     }
 
+    /// Whether the nodes of most voters have a property.
+    pub fn has_majority(&self, has: impl Fn(NodeId) -> bool) -> bool {
+        let voters = self.voters();
+        voters.iter().filter(|it| has(**it)).count() > voters.len() / 2
+    }
+
     pub fn roles(&self) -> BTreeMap<NodeId, MemberRole> {
         let members = self.members.iter();
         members.map(|(member, role)| (member.node, *role)).collect()
@@ -244,6 +263,16 @@ impl GroupRecord {
         self.report.fulfilled < self.assignment.version
     }
 
+    /// Whether the group has yet to change its members or its leader.
+    pub fn has_orders(&self) -> bool {
+        self.is_moving() || self.successor.is_some()
+    }
+
+    /// The closure that the leader has reported, unless the group has work to do.
+    pub fn closure(&self) -> Option<&Closure> {
+        self.report.closure.as_ref().filter(|_| !self.has_orders())
+    }
+
     /// Gives up all members but the survivor, in the entry at `index`.
     pub fn continue_from(&mut self, index: Index, survivor: Option<MemberId>) {
         self.assignment = Assignment {
@@ -255,6 +284,7 @@ impl GroupRecord {
         "it was recovered after the loss of its majority".clone_into(&mut self.reason);
         // The lost nodes may have reported a later entry than the survivor has.
         self.report.fencing_index = Index(0);
+        self.report.closure = None;
     }
 
     /// The node that leads, or will soon, as far as the directory knows.

@@ -48,6 +48,10 @@ pub(super) struct Listen {
     /// The size beyond which the oldest entries are deleted in spite of --keep-log
     #[arg(long, env = "PYQL_KEEP_LOG_BYTES", value_name = "BYTES", default_value_t = RETAINED_BYTES)]
     keep_log_bytes: u64,
+    /// The time after which a database without sessions is closed until its next client; 5min by
+    /// default
+    #[arg(long, env = "PYQL_CLOSE_AFTER", value_name = "DURATION", value_parser = duration)]
+    close_after: Option<Duration>,
     /// Logs each statement that takes at least so long, without its values
     #[arg(long, env = "PYQL_LOG_MIN_DURATION_STATEMENT", value_name = "MILLISECONDS",
         value_parser = clap::value_parser!(u64).range(..=i32::MAX as u64))]
@@ -76,6 +80,7 @@ impl Listen {
             zone: None,
             labels: Default::default(),
             replace_after: pyql_manager::REPLACE_AFTER,
+            close_after: self.close_after.unwrap_or(pyql_manager::CLOSE_AFTER),
             timeout_scale: 1,
             tls: self.tls.config(),
             transaction_bytes: self.transaction_memory,

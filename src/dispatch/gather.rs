@@ -4,6 +4,7 @@
 //! and what does not answer in time is shown as unknown.
 
 use std::collections::{BTreeMap, HashMap};
+use std::convert::identity;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,10 +24,10 @@ use pyql_types::id::{ClusterId, NodeId, UserId};
 
 use super::registry::SessionEntry;
 use super::report::{
-    ClusterDetails, ClusterReport, FollowerReads, Gathered, MemberReport, NodeReport,
+    ClusterDetails, ClusterReport, ClusterScope, FollowerReads, Gathered, MemberReport, NodeReport,
     ReportRequest, SystemReport,
 };
-use super::{Dispatch, GroupId, NodeServices, transactions};
+use super::{Dispatch, GroupId, NodeServices, closed, transactions};
 
 /// How long a node's report is waited for.
 const ANSWER_MAX: Scaled = Scaled::from_secs(2);
@@ -75,6 +76,13 @@ impl Dispatch {
             gathered.add(report.clusters, report.system);
         }
         self.registry().learn_reads(asked_at, reads, sessions);
+        let catalog = self.catalog();
+        let neighbours = &self.group.log.node.neighbours;
+        let closed = catalog
+            .clusters
+            .values()
+            .filter_map(|it| Some((it.id, closed::report(&catalog, it, neighbours)?)));
+        gathered.add(closed.collect(), None);
         self.services.count_reads(&mut gathered);
         let gathered = Arc::new(gathered);
         *self.gathered.lock() = gathered.clone();
@@ -107,7 +115,7 @@ impl Dispatch {
         let report = ClusterReport {
             fencing_index: self.group.fencing_index()?,
             summary: ClusterSummary {
-                leader: self.node(),
+                leader: Some(self.node()),
                 replicas: state.replicas.len() as u64,
                 in_sync: state.in_sync().count() as u64,
                 members: self.group.log.members().into_iter().collect(),
@@ -123,16 +131,23 @@ impl Dispatch {
 
 impl NodeServices {
     /// Returns the states of the data clusters that have a member here or whose leader answers.
-    pub async fn gather_states(&self) -> BTreeMap<ClusterId, Arc<ClusterState>> {
+    pub async fn gather_states(
+        &self,
+        scope: ClusterScope,
+    ) -> BTreeMap<ClusterId, Arc<ClusterState>> {
         let own = self
             .parts
             .logs
             .all()
             .into_iter()
             .filter_map(|log| log.cluster());
-        let others = self.ask_others(ReportRequest::States).await.into_iter();
+        let others = self
+            .ask_others(ReportRequest::States(scope))
+            .await
+            .into_iter();
         let told = others.flat_map(|(_, report)| report.states);
         let mut states = Vec::from_iter(own.chain(told));
+        states.extend(self.states(scope, identity).await);
         states.sort_by_key(|it| it.defined_at);
         states.into_iter().map(|it| (it.id, it)).collect()
     }
@@ -144,7 +159,7 @@ impl NodeServices {
             .await
             .into_iter();
         let mut all = Vec::from_iter(others.flat_map(|(_, report)| report.dependents));
-        all.extend(self.dependents(role));
+        all.extend(self.dependents(role).await);
         // A former leader may answer too, and a yes counts.
         all.sort();
         all.into_iter().collect()
@@ -154,7 +169,7 @@ impl NodeServices {
     pub(super) async fn gather_members(&self, cluster: ClusterId) -> Vec<MemberReport> {
         let others = self.ask_others(ReportRequest::Member(cluster)).await;
         let others = others.into_iter().filter_map(|(_, report)| report.member);
-        others.chain(self.member(cluster)).collect()
+        others.chain(self.member(cluster).await).collect()
     }
 
     /// Interrupts a session that runs on another node, or whose reads do.
@@ -201,12 +216,9 @@ impl NodeServices {
         let mut report = NodeReport::default();
         match msgpack::decode(bytes).ok()? {
             ReportRequest::Activity(group) => report = self.activity(group),
-            ReportRequest::States => {
-                let led = self.parts.all_led().into_iter();
-                report.states = led.filter_map(|it| it.definition().ok()).collect();
-            }
-            ReportRequest::Dependents(role) => report.dependents = self.dependents(role),
-            ReportRequest::Member(cluster) => report.member = self.member(cluster),
+            ReportRequest::States(scope) => report.states = self.states(scope, identity).await,
+            ReportRequest::Dependents(role) => report.dependents = self.dependents(role).await,
+            ReportRequest::Member(cluster) => report.member = self.member(cluster).await,
             ReportRequest::Interrupt(process, how) => self.interrupt(process, how, true).await,
         }
         msgpack::encode(&report).ok()
@@ -246,8 +258,8 @@ impl NodeServices {
         }
     }
 
-    fn member(&self, cluster: ClusterId) -> Option<MemberReport> {
-        let log = self.parts.logs.get(cluster)?;
+    async fn member(&self, cluster: ClusterId) -> Option<MemberReport> {
+        let log = self.parts.logs.wake(cluster).await?;
         let state = log.cluster();
         let remains = Remains {
             member: log.member(),
@@ -267,14 +279,24 @@ impl NodeServices {
         })
     }
 
-    fn dependents(&self, role: UserId) -> Vec<(ClusterId, bool)> {
-        let states = self
-            .parts
-            .all_led()
-            .into_iter()
-            .filter_map(|it| it.definition().ok());
+    /// Passes the states of the data clusters for which this node answers to `read`.
+    async fn states<T>(
+        &self,
+        scope: ClusterScope,
+        read: impl Fn(Arc<ClusterState>) -> T,
+    ) -> Vec<T> {
+        let led = self.parts.all_led();
+        let mut all = Vec::from_iter(led.iter().filter_map(|it| it.definition().ok()).map(&read));
+        if scope == ClusterScope::All {
+            all.extend(closed::read_states(&self.parts, read).await);
+        }
+        all
+    }
+
+    async fn dependents(&self, role: UserId) -> Vec<(ClusterId, bool)> {
         let names_it = |it: &ClusterState| it.schema.named_roles().any(|it| it == Role::User(role));
-        states.map(|it| (it.id, names_it(&it))).collect()
+        self.states(ClusterScope::All, |it| (it.id, names_it(&it)))
+            .await
     }
 
     fn activity(&self, asking: GroupId) -> NodeReport {

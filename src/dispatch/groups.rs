@@ -1,4 +1,4 @@
-//! Opens and closes the members of this node, as the directory assigns them.
+//! Opens and closes the members of this node, as the directory assigns them and clients need them.
 //!
 //! A member's data is deleted only for a tombstone. A member that is missing from the directory
 //! without one stays closed, and keeps its files.
@@ -7,20 +7,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, OptionFuture, join_all};
 use pyql_base::error::Result;
-use pyql_base::runtime::TaskSet;
+use pyql_base::runtime::{Instant, TaskSet};
 use pyql_catalog::placement::{MemberId, Tombstone};
 use pyql_catalog::{Catalog, Cluster};
 use pyql_log::Log;
 use pyql_log::command::CatalogCommand;
 use pyql_manager::{NodeParts, budget};
-use pyql_types::id::{ClusterId, NodeId};
+use pyql_types::id::ClusterId;
 use tokio::sync::watch;
 
 use super::recovery::continue_alone;
 use super::serving::Serving;
-use super::{Dispatch, GroupId, NodeServices};
+use super::{Dispatch, GroupId, NodeServices, closed};
 
 /// The intervals at which a new tombstone is looked at again, and an older one.
 const NEW_RETRY: Duration = Duration::from_millis(50);
@@ -42,6 +42,8 @@ pub struct Groups {
 /// What the directory wants of a member on this node.
 enum Wish<'a> {
     Open(&'a Arc<Cluster>),
+    /// Nobody uses the data cluster.
+    Close(&'a Arc<Cluster>),
     Delete(Tombstone),
 }
 
@@ -74,6 +76,9 @@ impl Groups {
         });
         groups.spawn("follow the directory", Groups::follow_directory);
         groups.spawn("forget members", Groups::forget_members);
+        groups.spawn("check closed data clusters", |it| async move {
+            closed::keep_checking(it.parts()).await
+        });
         groups
     }
 
@@ -87,6 +92,18 @@ impl Groups {
             None => Some(self.system.clone()),
             Some(cluster) => self.members.borrow().get(&cluster).cloned(),
         }
+    }
+
+    /// The dispatch of a group, if this node leads it. That counts as a use of its data cluster.
+    pub fn leading_for_client(&self, group: GroupId) -> Option<Arc<Dispatch>> {
+        let Some(cluster) = group else {
+            return self.system.dispatch();
+        };
+        // No member is closed while this lock is held.
+        let members = self.members.borrow();
+        let dispatch = members.get(&cluster)?.dispatch()?;
+        dispatch.cluster.opened()?.replicas.idle.note_use();
+        Some(dispatch)
     }
 
     /// The roles of this node in all its groups.
@@ -134,52 +151,96 @@ impl Groups {
     }
 
     async fn follow_directory(self: Arc<Self>) {
-        let node = &self.parts().logs.node;
-        let mut applied = node.catalog_applied();
+        let NodeParts { logs, runtime, .. } = &**self.parts();
+        let mut applied = logs.node.catalog_applied();
+        let mut demand = logs.demand.changes();
         let mut buried_at = BTreeMap::new();
         loop {
             applied.mark_unchanged();
-            let catalog = node.catalog();
-            let before = self.followed.borrow().clone();
-            let mut is_done = true;
-            for (number, wish) in wishes(&catalog, node.id()) {
-                let fulfilled = match wish {
-                    Wish::Open(entry) => {
-                        let known = before.as_ref().and_then(|it| it.cluster(entry.id));
-                        let has_changed = known.is_none_or(|it| !Arc::ptr_eq(it, entry));
-                        self.open(number, entry, has_changed).await.map(|()| true)
-                    }
-                    Wish::Delete(tombstone) => {
-                        let since = *buried_at
-                            .entry(number)
-                            .or_insert(self.parts().runtime.now());
-                        let is_patient = self.parts().runtime.now().since(since) < RELEASE_MAX;
-                        self.delete(tombstone, &catalog, is_patient).await
-                    }
-                };
-                match fulfilled {
-                    Ok(true) => drop(buried_at.remove(&number)),
-                    Ok(false) => is_done = false,
-                    // Later members must not be created before this one.
-                    Err(error) => return node.fail(error),
-                }
-            }
-            self.close_barred(&catalog).await;
+            demand.mark_unchanged();
+            let catalog = logs.node.catalog();
+            let pause = match self.follow(&catalog, &mut buried_at).await {
+                Ok(pause) => pause.map(|it| runtime.sleep(it)),
+                // Later members must not be created before the one that has failed.
+                Err(error) => return logs.node.fail(error),
+            };
             self.followed.send_replace(Some(catalog));
-            if is_done {
-                drop(applied.changed().await);
-            } else {
-                let runtime = &self.parts().runtime;
-                let is_new = buried_at
-                    .values()
-                    .any(|it| runtime.now().since(*it) < RETRY);
-                drop(
-                    runtime
-                        .timeout(if is_new { NEW_RETRY } else { RETRY }, applied.changed())
-                        .await,
-                );
+            tokio::select! {
+                biased;
+                _ = applied.changed() => {}
+                _ = demand.changed() => {}
+                Some(()) = OptionFuture::from(pause) => {}
             }
         }
+    }
+
+    /// Fulfils the wishes of a catalog. Returns when to try again if some are left. `buried_at` has
+    /// the time at which each remaining tombstone was first seen.
+    async fn follow(
+        &self,
+        catalog: &Catalog,
+        buried_at: &mut BTreeMap<u64, Instant>,
+    ) -> Result<Option<Duration>> {
+        let runtime = &self.parts().runtime;
+        let before = self.followed.borrow().clone();
+        let mut pauses = Vec::new();
+        let mut unused = Vec::new();
+        for (number, wish) in wishes(self.parts(), catalog) {
+            match wish {
+                Wish::Open(entry) => {
+                    let known = before.as_ref().and_then(|it| it.cluster(entry.id));
+                    let has_changed = known.is_none_or(|it| !Arc::ptr_eq(it, entry));
+                    self.open(number, entry, has_changed).await?;
+                    // Nothing signals the end of a demand.
+                    pauses.extend(entry.group.closure().map(|_| RETRY));
+                }
+                Wish::Close(entry) => unused.extend(self.serving(Some(entry.id)).map(|_| entry)),
+                Wish::Delete(tombstone) => {
+                    let age = runtime
+                        .now()
+                        .since(*buried_at.entry(number).or_insert(runtime.now()));
+                    if self.delete(tombstone, catalog, age < RELEASE_MAX).await? {
+                        buried_at.remove(&number);
+                    } else {
+                        pauses.push(if age < RETRY { NEW_RETRY } else { RETRY });
+                    }
+                }
+            }
+        }
+        self.close_barred(catalog).await;
+        for entry in unused {
+            if self.close_unused(entry).await {
+                // Clients may be waiting for another member to be opened.
+                return Ok(Some(Duration::ZERO));
+            }
+            pauses.push(RETRY);
+        }
+        Ok(pauses.into_iter().min())
+    }
+
+    /// Closes the member and the replicas of a data cluster. Returns `false` if it has been used
+    /// since its closure was reported.
+    async fn close_unused(&self, entry: &Cluster) -> bool {
+        let NodeParts { logs, host, .. } = &**self.parts();
+        let closed_at = entry.group.closure().map(|it| it.index);
+        let is_unused = |serving: &Arc<Serving>| {
+            let led = self.parts().led(entry.id);
+            Some(serving.log.position().applied) <= closed_at
+                && led.is_none_or(|it| it.replicas.idle.is_closing())
+                && !logs.demand.has(entry.id)
+        };
+        let mut closed = None;
+        self.members.send_modify(|all| {
+            if all.get(&entry.id).is_some_and(is_unused) {
+                closed = all.remove(&entry.id);
+            }
+        });
+        let Some(serving) = closed else { return false };
+        serving.close().await;
+        serving.log.shorten_replay().await;
+        logs.close_member(serving.log.member().number).await;
+        host.close_cluster(entry.id).await;
+        true
     }
 
     async fn open(&self, number: u64, entry: &Cluster, has_changed: bool) -> Result<()> {
@@ -327,16 +388,24 @@ impl Groups {
     }
 }
 
-/// The wishes for the members on a node, by their numbers.
-fn wishes(catalog: &Catalog, node: NodeId) -> BTreeMap<u64, Wish<'_>> {
-    let clusters = catalog.clusters.values();
-    let open =
-        clusters.filter_map(|it| Some((catalog.member_on(it, node)?.number, Wish::Open(it))));
+/// The wishes for the members on this node, by their numbers.
+fn wishes<'a>(parts: &NodeParts, catalog: &'a Catalog) -> BTreeMap<u64, Wish<'a>> {
+    let NodeParts { logs, host, .. } = parts;
+    let node = logs.node.id();
+    let assigned = catalog.clusters.values().filter_map(|entry| {
+        let number = catalog.member_on(entry, node)?.number;
+        let is_unused = entry.group.closure().is_some_and(|it| host.is_complete(it))
+            && logs.has(number)
+            && !logs.demand.has(entry.id);
+        let wish = if is_unused { Wish::Close } else { Wish::Open };
+        Some((number, wish(entry)))
+    });
     let tombstones = catalog
         .nodes
         .get(&node)
         .into_iter()
         .flat_map(|it| &it.tombstones);
-    open.chain(tombstones.map(|it| (it.number, Wish::Delete(*it))))
+    assigned
+        .chain(tombstones.map(|it| (it.number, Wish::Delete(*it))))
         .collect()
 }

@@ -13,7 +13,7 @@ use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Scaled;
 use pyql_catalog::Catalog;
 use pyql_leader::refused::dropped;
-use pyql_log::{LocalNode, LogPosition};
+use pyql_log::{DEMAND_FOR, LocalNode, LogPosition};
 use pyql_types::id::{ClusterId, Index, NodeId};
 
 use super::groups::Groups;
@@ -23,10 +23,14 @@ use super::{Dispatch, GroupId};
 /// The maximum time that a client waits until a leader is elected.
 const LEADER_WAIT: Scaled = Scaled::from_secs(5);
 
-/// The pause between two searches.
+/// The first and the longest pause between two searches. The first one opens closed members.
+const SEEK_SOON: Duration = Duration::from_millis(4);
 const SEEK_EVERY: Duration = Duration::from_millis(50);
 
-/// The interval at which the hints of connected clients are renewed, and the others forgotten.
+/// The time for which another node's client waits for a closed data cluster to be led here.
+const OPENING_MAX: Scaled = Scaled::from_millis(500);
+
+/// The interval at which the hints of connected clients are renewed.
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 
 /// Where the transactions of a group run.
@@ -65,11 +69,12 @@ impl Leaders {
             finders: Mutex::default(),
         });
         groups.spawn("renew hints", |_| leaders.clone().renew_hints());
+        groups.spawn("renew demand", |_| leaders.clone().renew_demand());
         leaders
     }
 
     /// Returns the finder for a data cluster, which may be the system cluster. `None` also stands
-    /// for that.
+    /// for that. The node's member is opened, and stays open as long as the finder is kept.
     pub fn of(&self, cluster: Option<ClusterId>) -> Arc<LeaderFinder> {
         let system = self
             .groups
@@ -78,11 +83,15 @@ impl Leaders {
             .node
             .with_catalog(|it| it.system_cluster);
         let group = cluster.filter(|it| Some(*it) != system);
-        let new = || LeaderFinder {
-            groups: self.groups.clone(),
-            group,
-            hint: Mutex::default(),
-            seeking: tokio::sync::Mutex::new(()),
+        let new = || {
+            let finder = LeaderFinder {
+                groups: self.groups.clone(),
+                group,
+                hint: Mutex::default(),
+                seeking: tokio::sync::Mutex::new(()),
+            };
+            finder.note_demand();
+            finder
         };
         self.finders
             .lock()
@@ -91,13 +100,29 @@ impl Leaders {
             .clone()
     }
 
+    /// Keeps the data clusters open that have clients on this node, and forgets the other finders.
+    async fn renew_demand(self: Arc<Self>) {
+        let parts = self.groups.parts();
+        loop {
+            parts.runtime.sleep(DEMAND_FOR / 2).await;
+            let used = self.groups.services.sessions.databases();
+            for cluster in parts
+                .all_led()
+                .iter()
+                .filter(|it| used.contains(&it.id.oid()))
+            {
+                parts.logs.demand.note(cluster.id);
+            }
+            let mut finders = self.finders.lock();
+            finders.retain(|_, it| Arc::strong_count(it) > 1);
+            finders.values().for_each(|it| it.note_demand());
+        }
+    }
+
     /// Keeps the positions of the hints recent: a log remembers requests only for a while.
     async fn renew_hints(self: Arc<Self>) {
         loop {
             self.groups.parts().runtime.sleep(RENEW_EVERY).await;
-            self.finders
-                .lock()
-                .retain(|_, it| Arc::strong_count(it) > 1);
             let finders = Vec::from_iter(self.finders.lock().values().cloned());
             let foreign = finders.iter().filter(|it| it.member().is_none());
             join_all(foreign.map(|it| it.seek())).await;
@@ -108,7 +133,24 @@ impl Leaders {
 impl LeaderFinder {
     /// The dispatch of the group, if this node leads it.
     pub fn leading(&self) -> Option<Arc<Dispatch>> {
-        self.groups.serving(self.group)?.dispatch()
+        self.groups.leading_for_client(self.group)
+    }
+
+    /// Like [`LeaderFinder::leading`], but waits briefly if the data cluster is being opened.
+    pub async fn leading_once_open(&self) -> Option<Arc<Dispatch>> {
+        let leading = self.leading();
+        let is_closed = |catalog: &Catalog| catalog.cluster(self.group?)?.group.closure().map(drop);
+        if leading.is_some() || self.node().with_catalog(|it| is_closed(it)).is_none() {
+            return leading;
+        }
+        drop(
+            self.groups
+                .parts()
+                .runtime
+                .timeout(OPENING_MAX.get(), self.find())
+                .await,
+        );
+        self.leading()
     }
 
     /// The dispatch for follower reads, if this node has a member.
@@ -190,6 +232,12 @@ impl LeaderFinder {
         self.hint.lock().leader.take_if(|it| *it == leader);
     }
 
+    fn note_demand(&self) {
+        if let Some(cluster) = self.group {
+            self.groups.parts().logs.demand.note(cluster);
+        }
+    }
+
     fn node(&self) -> &LocalNode {
         &self.groups.parts().logs.node
     }
@@ -219,6 +267,7 @@ impl LeaderFinder {
 
     async fn search(&self) -> Result<Leader> {
         let runtime = &self.groups.parts().runtime;
+        let mut pause = SEEK_SOON;
         loop {
             if let Some(dispatch) = self.leading() {
                 return Ok(Leader::Here(dispatch));
@@ -231,8 +280,9 @@ impl LeaderFinder {
             let Some(member) = self.member() else {
                 match self.hinted().await? {
                     Some(leader) => return Ok(Leader::There(leader)),
-                    None => runtime.sleep(SEEK_EVERY).await,
+                    None => runtime.sleep(pause).await,
                 }
+                pause = SEEK_EVERY.min(pause * 2);
                 continue;
             };
             let mut role = member.role.subscribe();

@@ -22,6 +22,7 @@
 // The futures of statements that run other statements are deeply nested.
 #![recursion_limit = "256"]
 
+mod closed;
 pub mod evaluate;
 mod explain;
 pub mod gather;

@@ -84,7 +84,7 @@ impl LiveState for NodeLiveState {
     fn summary(&self, cluster: ClusterId) -> Option<ClusterSummary> {
         if self.context.catalog.system_cluster == Some(cluster) {
             return Some(ClusterSummary {
-                leader: self.quorum().leader?,
+                leader: Some(self.quorum().leader?),
                 replicas: 0,
                 in_sync: 0,
                 members: Vec::new(),

@@ -1,6 +1,6 @@
 //! The registry of this node's sessions, for `pg_stat_activity` and for interrupting sessions.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use dashmap::DashMap;
@@ -117,6 +117,11 @@ impl SessionRegistry {
     /// Whether a session of the data cluster with this oid runs on this node.
     pub(super) fn has_database(&self, database: u32) -> bool {
         self.all.iter().any(|it| it.database == database)
+    }
+
+    /// The oids of the data clusters that have a session on this node.
+    pub(super) fn databases(&self) -> HashSet<u32> {
+        self.all.iter().map(|it| it.database).collect()
     }
 
     /// Returns a session that runs on this node.

@@ -22,13 +22,21 @@ pub(super) enum ReportRequest {
     /// Asks for what the system relations of a session in this group show.
     Activity(Option<ClusterId>),
     /// Asks for the replicated states of the data clusters that the node leads.
-    States,
+    States(ClusterScope),
     /// Asks which of these name a role in their definitions.
     Dependents(UserId),
     /// Asks about the node's member of a data cluster.
     Member(ClusterId),
     /// Interrupts the session with this process id.
     Interrupt(i32, Interrupt),
+}
+
+/// Which data clusters a request is about.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum ClusterScope {
+    Open,
+    /// Also the closed ones, whose states are read from disk.
+    All,
 }
 
 /// A node's answer, with the parts that were asked for.
@@ -78,7 +86,7 @@ pub struct ClusterReport {
     pub details: Option<ClusterDetails>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct ClusterDetails {
     pub(super) replicas: Vec<ReplicaView>,
     pub jobs: Vec<JobView>,

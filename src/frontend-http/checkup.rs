@@ -13,6 +13,7 @@ use pyql_base::error::Error;
 use pyql_base::runtime::Scaled;
 use pyql_catalog::group::Version;
 use pyql_catalog::{Agent, Node, ReplicaLocation};
+use pyql_dispatch::report::ClusterScope;
 use pyql_endpoint::message::AgentInfo;
 use pyql_peer as peer;
 use pyql_types::id::{ClusterId, NodeId};
@@ -123,7 +124,7 @@ async fn group(http: Http, _: AdminWithoutQuorum, headers: HeaderMap) -> Result<
     let catalog = dispatch.catalog();
     let nodes = catalog.nodes.values();
     let nodes = join_all(nodes.map(|node| examine(&http, node, &headers)));
-    let states = dispatch.services.gather_states().await;
+    let states = dispatch.services.gather_states(ClusterScope::Open).await;
     let mut agents = Vec::new();
     for cluster in states.values() {
         for replica in cluster.replicas.values() {

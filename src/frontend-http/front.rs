@@ -94,7 +94,7 @@ impl Front {
                 return self.answer_as_node(request).await;
             };
             let attempt = RelayAttempt::of(request.headers());
-            let dispatch = self.leaders.of(group).leading();
+            let dispatch = self.leaders.of(group).leading_once_open().await;
             let fencing_index = dispatch.as_ref().and_then(|it| it.group.fencing_index());
             let is_meant = attempt.is_none_or(|it| Some(it.fencing_index) == fencing_index);
             let Some(dispatch) = dispatch.filter(|_| is_meant) else {
@@ -150,12 +150,7 @@ impl Front {
         }
         if !target::needs_body(&parts) {
             let cluster = node.with_catalog(|catalog| target::cluster(catalog, &parts, None));
-            if let Some(dispatch) = self
-                .leaders
-                .groups
-                .serving(cluster)
-                .and_then(|it| it.dispatch())
-            {
+            if let Some(dispatch) = self.leaders.groups.leading_for_client(cluster) {
                 return Ok(self
                     .answer_with(dispatch, Request::from_parts(parts, Body::new(body)))
                     .await);

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use pyql_base::error::Kind;
 use pyql_base::metrics::Metrics;
 use pyql_dispatch::{Dispatch, NodeParts};
-use pyql_log::Log;
+use pyql_log::{Log, Logs};
 use pyql_manager::Quorum;
 
 use super::Http;
@@ -213,25 +213,7 @@ fn lag(page: &mut MetricsPage, dispatch: &Dispatch) {
     );
     let leading = dispatch.services.all_leading();
     let managers = Vec::from_iter(leading.iter().filter_map(|it| it.manager().ok()));
-    page.gauge(
-        "clusters",
-        "Data clusters with a member on this node",
-        logs.all().len(),
-    );
-    page.gauge(
-        "clusters_led",
-        "Data clusters that this node leads",
-        managers.len(),
-    );
-    let cut_off = logs
-        .all()
-        .into_iter()
-        .filter(|it| it.isolation().borrow().check().is_err());
-    page.gauge(
-        "clusters_without_quorum",
-        "Data clusters in which this node is cut off",
-        cut_off.count(),
-    );
+    members(page, logs, managers.len());
     let replicas = Vec::from_iter(managers.iter().flat_map(|it| it.replicas()));
     let lags = replicas
         .iter()
@@ -288,6 +270,31 @@ fn activity(page: &mut MetricsPage, dispatch: &Dispatch) {
         "The time for which the first has waited",
         waits.fold(0.0, f64::max),
     );
+}
+
+/// Counts the data clusters on this node, of which it leads `led`.
+fn members(page: &mut MetricsPage, logs: &Logs, led: usize) {
+    let help = "Data clusters with a member on this node";
+    page.gauge("clusters", help, logs.stored().len());
+    page.gauge(
+        "clusters_open",
+        "Those of them that are open",
+        logs.open_count(),
+    );
+    page.gauge("clusters_led", "Data clusters that this node leads", led);
+    let catalog = logs.node.catalog();
+    let cut_off = catalog.clusters.values().filter(|cluster| {
+        let assignment = &cluster.group.assignment;
+        match logs.get(cluster.id) {
+            Some(log) => log.isolation().borrow().check().is_err(),
+            None => {
+                assignment.on(logs.node.id()).is_some()
+                    && !assignment.has_majority(|it| !logs.node.neighbours.is_missing(it))
+            }
+        }
+    });
+    let help = "Data clusters in which this node is cut off";
+    page.gauge("clusters_without_quorum", help, cut_off.count());
 }
 
 #[cfg(test)]

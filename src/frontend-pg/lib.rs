@@ -136,7 +136,11 @@ impl Server {
             let introduced = async {
                 let packet = wire.startup_packet().await?;
                 let introduction = Introduction::decode(&packet)?;
-                let dispatch = self.leaders.of(introduction.group).leading();
+                let dispatch = self
+                    .leaders
+                    .of(introduction.group)
+                    .leading_once_open()
+                    .await;
                 let dispatch = dispatch.filter(|it| it.group.check_term().is_ok());
                 let leads = dispatch.is_some() || introduction.cancels;
                 // A resumption is answered when it has succeeded.

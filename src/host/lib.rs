@@ -1,7 +1,7 @@
 //! Owns the replicas in the process of this node, and serves the leader's calls to
 //! them when another node leads.
 //!
-//! A replica is opened when it is first needed, and stays open whoever leads.
+//! A replica is opened when it is first needed, and stays open with its log, whoever leads.
 //! A delivery names only indexes: this node reads the entries from its own log,
 //! once it has applied as much of it as the leader had.
 //!
@@ -21,7 +21,8 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::{Instant, Runtime, Scaled, TaskSet};
-use pyql_catalog::{ClusterState, Replica, ReplicaLocation, ReplicaState};
+use pyql_catalog::placement::Closure;
+use pyql_catalog::{Cluster, ClusterState, Replica, ReplicaLocation, ReplicaState};
 use pyql_endpoint::answer::CallHandler;
 use pyql_endpoint::embedded::{Embedded, EmbeddedConfig, found};
 pub use pyql_endpoint::message::PATH;
@@ -53,6 +54,9 @@ const REPLICAS_MIN: usize = 48;
 /// The memory that is budgeted for each open replica. It is half of what the default limit on data
 /// clusters assumes.
 const REPLICA_BYTES: usize = 2 << 20;
+
+/// With more open replicas than this, a node closes data clusters as soon as they are idle.
+const UNCROWDED_MAX: usize = 256;
 
 /// The replicas in the process of this node.
 pub struct Host {
@@ -132,6 +136,40 @@ impl Host {
         Err(Error::new(SqlState::OUT_OF_MEMORY, message))
     }
 
+    /// Whether so many replicas are open that those of idle data clusters should be closed.
+    pub fn is_crowded(&self) -> bool {
+        let half = self
+            .limits
+            .get()
+            .map(|it| it.process_bytes / REPLICA_BYTES / 2);
+        self.replicas.len() > half.map_or(UNCROWDED_MAX, |it| it.min(UNCROWDED_MAX))
+    }
+
+    /// Whether the replicas that a closed data cluster has on this node are in sync, and have files.
+    pub fn is_complete(&self, closure: &Closure) -> bool {
+        let here = ReplicaLocation::Embedded(self.logs.node.id());
+        let files = self.files.lock();
+        let mut own = closure.replicas.iter().filter(|it| it.location == here);
+        own.all(|it| it.state == ReplicaState::InSync && files.contains_key(&it.id))
+    }
+
+    /// Closes the replicas of a data cluster whose log is closed.
+    pub async fn close_cluster(&self, cluster: ClusterId) {
+        let _alone = self.opening.lock().await;
+        let ids = Vec::from_iter(
+            self.files
+                .lock()
+                .iter()
+                .filter(|it| *it.1 == cluster)
+                .map(|it| *it.0),
+        );
+        for id in ids {
+            if let Some((_, replica)) = self.replicas.remove(&id) {
+                replica.close().await;
+            }
+        }
+    }
+
     /// Opens a replica, or returns it if it is open.
     pub fn open<'a>(
         &'a self,
@@ -203,8 +241,14 @@ impl Host {
         let clusters = catalog.clusters.values();
         let mut wanted =
             clusters.filter(|it| own.replicas > 0 && it.group.assignment.on(own.id).is_some());
+        let is_closed = |cluster: &Cluster| {
+            cluster
+                .group
+                .closure()
+                .is_some_and(|it| self.is_complete(it))
+        };
         let has_all = self.logs.node.lease.is_valid()
-            && wanted.all(|cluster| self.logs.get(cluster.id).is_some_and(has_own));
+            && wanted.all(|it| is_closed(it) || self.logs.get(it.id).is_some_and(has_own));
         let has_caught_up = has_all || self.runtime.now().since(self.started) >= CATCH_UP_MAX;
         self.has_caught_up
             .fetch_or(has_caught_up, Ordering::Relaxed);

@@ -37,6 +37,10 @@ impl RecurringJob {
         job.note = outcome.err();
     }
 
+    pub fn is_running(&self) -> bool {
+        self.0.lock().began.is_some()
+    }
+
     pub fn view(&self, kind: &'static str, unit: &'static str, now: Instant) -> JobView {
         let state = self.0.lock();
         JobView {

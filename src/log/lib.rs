@@ -28,6 +28,7 @@ mod catalog_command;
 mod catalog_lease;
 mod chunks;
 mod codec;
+mod demand;
 mod disk_space;
 mod election;
 mod fenced_term;
@@ -83,6 +84,7 @@ use self::state_machine::StateMachine;
 pub use apply::{FencingEntry, LoggedRecord, ReplicatedState, Signals, preview};
 pub use budget::encoded_size;
 pub use catalog_lease::CatalogLease;
+pub use demand::{DEMAND_FOR, Demand};
 pub use election::PROOF_AGE_MAX;
 pub use isolation::Isolation;
 pub use leadership::Leadership;
@@ -98,6 +100,9 @@ pub use start::LogConfig;
 /// The maximum size of a command: far more than a sequencer puts into one
 /// entry, but small enough for the memory of all nodes.
 const MAX_COMMAND_BYTES: usize = 8 << 20;
+
+/// The number of entries that a closed member may have to replay when it is opened.
+const REPLAYED_MAX: u64 = 32;
 
 /// The time limit for the log's tasks to end at shutdown.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
@@ -459,19 +464,34 @@ impl Log {
         self.forget(self.state().truncation_index).await
     }
 
-    async fn forget(&self, truncation_index: Index) -> Result<()> {
+    /// Stores a snapshot of the applied state, unless the stored one reaches an index.
+    async fn cover(&self, index: Index) -> Result<()> {
         let mut metrics = self.raft.metrics();
         let covered = |metrics: &openraft::RaftMetrics<u64, EmptyNode>| {
-            metrics
-                .snapshot
-                .is_some_and(|id| id.index >= truncation_index.0)
+            metrics.snapshot.is_some_and(|id| id.index >= index.0)
         };
-        let snapshot_is_there = covered(&metrics.borrow());
-        if !snapshot_is_there {
+        if !covered(&metrics.borrow()) {
             self.raft.trigger().snapshot().await.map_err(fatal)?;
             let built = metrics.wait_for(covered).await;
             built.map_err(|_| Error::unavailable("the log is shut down"))?;
         }
+        Ok(())
+    }
+
+    /// Stores a snapshot if the next opening would have to replay many entries.
+    pub async fn shorten_replay(&self) {
+        if let Some(index) = self.position().applied.0.checked_sub(REPLAYED_MAX) {
+            // Without the snapshot, the opening only takes longer.
+            drop(
+                self.runtime
+                    .timeout(SHUTDOWN_LIMIT, self.cover(Index(index)))
+                    .await,
+            );
+        }
+    }
+
+    async fn forget(&self, truncation_index: Index) -> Result<()> {
+        self.cover(truncation_index).await?;
         let purge = self.raft.trigger().purge_log(truncation_index.0).await;
         purge.map_err(fatal)?;
         let store = self.machine.store();

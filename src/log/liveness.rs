@@ -37,7 +37,10 @@ impl Logs {
             }
         });
         self.repeat("log-room", CHECK_INTERVAL, Logs::check_disk);
-        self.repeat("log-records", TRIM_EVERY, Logs::trim_records);
+        self.repeat("log-records", TRIM_EVERY, |logs| {
+            logs.trim_records();
+            logs.demand.forget_ended();
+        });
         self.keep_witness();
     }
 

@@ -27,7 +27,8 @@ pub struct LocalNode {
     pub(super) runtime: Runtime,
     pub(super) identity: Identity,
     pub(super) boot: Boot,
-    pub(super) started: Instant,
+    /// The last time at which a member that is closed now may have supported a leader.
+    pub(super) closed_support: Mutex<Instant>,
     pub(super) file: LogFile,
     pub(super) witness: Arc<Witness>,
     /// The state of the system group, and those of the open data clusters.

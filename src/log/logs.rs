@@ -15,6 +15,7 @@ use pyql_types::id::{Boot, ClusterId, Index, NodeId};
 use tokio::sync::watch;
 
 use super::catalog_lease::CatalogLease;
+use super::demand::Demand;
 use super::local::LocalNode;
 use super::message::{LogPosition, Pulse, Question, ShortAnswer};
 use super::network::Network;
@@ -28,10 +29,14 @@ use super::{Log, SHUTDOWN_LIMIT, fatal};
 /// The time limit for the members of a group to say who leads it.
 const SEEK_MAX: Scaled = Scaled::from_millis(300);
 
+/// The time limit for a closed member to be opened.
+const WAKE_MAX: Scaled = Scaled::from_secs(1);
+
 /// The logs of a node: that of the system group, and those of the data clusters that are open.
 pub struct Logs {
     pub node: Arc<LocalNode>,
     pub system: Arc<Log>,
+    pub demand: Demand,
     pub(super) network: Arc<Network>,
     pub(super) open: watch::Sender<OpenLogs>,
 }
@@ -61,6 +66,7 @@ impl Logs {
             let logs = Arc::new(Logs {
                 node,
                 system,
+                demand: Demand::default(),
                 network,
                 open: watch::Sender::default(),
             });
@@ -81,10 +87,14 @@ impl Logs {
         members.map(|it| (it.cluster, it.number)).collect()
     }
 
+    /// Whether the member with this number has a log here.
+    pub fn has(&self, number: u64) -> bool {
+        self.node.file.cluster_of(number).is_some()
+    }
+
     /// Whether the member with this number has no log here, and will never get one.
     pub fn was_deleted(&self, number: u64) -> bool {
-        let file = &self.node.file;
-        !file.is_new(number) && file.members().iter().all(|it| it.number != number)
+        !self.node.file.is_new(number) && !self.has(number)
     }
 
     /// The open log of a data cluster.
@@ -102,6 +112,21 @@ impl Logs {
             // This object has the sender.
             let _ = open.changed().await;
         }
+    }
+
+    /// Returns the log of a data cluster, and has it opened if it is closed.
+    pub async fn wake(&self, cluster: ClusterId) -> Option<Arc<Log>> {
+        self.stored().iter().find(|it| it.0 == cluster)?;
+        self.demand.note(cluster);
+        self.node
+            .runtime
+            .timeout(WAKE_MAX.get(), self.opened(cluster))
+            .await
+            .ok()
+    }
+
+    pub fn open_count(&self) -> usize {
+        self.open.borrow().by_cluster.len()
     }
 
     /// The open logs of data clusters.
@@ -255,7 +280,7 @@ async fn open_node(config: &LogConfig, runtime: &Runtime) -> Result<Arc<LocalNod
         runtime: runtime.clone(),
         identity,
         boot,
-        started: runtime.now(),
+        closed_support: runtime.now().into(),
         file,
         witness,
         clusters: Default::default(),

@@ -23,7 +23,7 @@ use super::{Log, SHUTDOWN_LIMIT, fatal};
 const FIRST_LEAD_LIMIT: Duration = Duration::from_secs(10);
 
 impl Log {
-    /// Starts a member. Unless it `is_new`, it may have supported a leader until the node started.
+    /// Starts a member. Unless it `is_new`, it may have supported a leader until it was closed.
     pub(super) async fn start(
         network: &Arc<Network>,
         (cluster_id, member): (Option<ClusterId>, MemberId),
@@ -33,7 +33,7 @@ impl Log {
         let node = network.node.clone();
         let store = machine.store().clone();
         let found_end = Index(store.end().saturating_sub(1));
-        let supported = (!is_new).then_some(node.started);
+        let supported = (!is_new).then(|| *node.closed_support.lock());
         let election = Arc::new(ElectionState::new(&node.runtime, &store, supported));
         let senders = Senders {
             network: network.clone(),
@@ -65,6 +65,9 @@ impl Log {
         });
         if log.is_alone() {
             log.election.forget_support();
+        } else if !is_new {
+            // Its leader may be closed too, and gets the time to open.
+            log.election.note_vote();
         }
         log.follow_raft(leaders);
         log.watch_truncation_index();
@@ -160,5 +163,8 @@ impl Log {
         }
         self.machine.store().close().await;
         self.machine.store().release_memory();
+        let supported = self.runtime.now() - self.election.since_any_support();
+        let mut latest = self.node.closed_support.lock();
+        *latest = supported.max(*latest);
     }
 }

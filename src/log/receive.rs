@@ -69,11 +69,18 @@ impl Logs {
         })
     }
 
+    /// Returns an open member. One that is closed is opened for the next call.
     fn member(&self, number: u64) -> Option<Arc<Log>> {
         match number {
             0 => Some(self.system.clone()),
             _ if self.node.witness.is_barred(number) => None,
-            _ => self.open.borrow().by_number.get(&number).cloned(),
+            _ => {
+                let open = self.open.borrow().by_number.get(&number).cloned();
+                if open.is_none() {
+                    self.demand.note(self.node.file.cluster_of(number)?);
+                }
+                open
+            }
         }
     }
 

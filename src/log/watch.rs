@@ -92,29 +92,32 @@ impl Log {
     /// Waits until this member has applied all entries that its leader has applied now. Fails with
     /// 57P03 if no leader answers.
     pub async fn catch_up(&self) -> Result<()> {
-        if self.is_leader() {
-            return self.prove_leadership().await.map(drop);
-        }
         let caught_up = async {
-            let leader = self
-                .members()
-                .into_keys()
-                .find(|it| Some(it.node) == self.leader())?;
-            let answer = self.network.ask(leader, Question::Pulse).await?;
-            let ShortAnswer::Pulse(Pulse::Leads(position)) = answer else {
-                return None;
-            };
-            self.applied()
-                .wait_for(|it| *it >= position.applied)
-                .await
-                .ok()
-                .map(drop)
+            while self.try_to_catch_up().await.is_none() {
+                self.runtime.sleep(POLL_MAX.get()).await;
+            }
         };
         let caught_up = self.runtime.timeout(CATCH_UP_MAX.get(), caught_up).await;
-        caught_up
+        caught_up.map_err(|_| Error::unavailable("the leader cannot be reached"))
+    }
+
+    async fn try_to_catch_up(&self) -> Option<()> {
+        if self.is_leader() {
+            return self.prove_leadership().await.ok().map(drop);
+        }
+        let leader = self
+            .members()
+            .into_keys()
+            .find(|it| Some(it.node) == self.leader())?;
+        let answer = self.network.ask(leader, Question::Pulse).await?;
+        let ShortAnswer::Pulse(Pulse::Leads(position)) = answer else {
+            return None;
+        };
+        self.applied()
+            .wait_for(|it| *it >= position.applied)
+            .await
             .ok()
-            .flatten()
-            .ok_or_else(|| Error::unavailable("the leader cannot be reached"))
+            .map(drop)
     }
 
     /// This member's view of the leader.

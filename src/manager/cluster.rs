@@ -1,7 +1,6 @@
 //! The work of the node that leads a data cluster, beside its transactions.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result};
@@ -14,11 +13,7 @@ use super::group::GroupHandle;
 use super::joining::JoinManager;
 use super::membership::Membership;
 use super::open_cluster::OpenCluster;
-use super::pace::Pace;
-use super::{budget, handover, indirect_route, restoring};
-
-/// The interval between checks whether the data cluster is idle.
-const IDLE_LOOK: Duration = Duration::from_millis(100);
+use super::{budget, closing, handover, indirect_route, restoring};
 
 /// The parts with which a node manages a data cluster, for one term.
 pub struct ClusterManager {
@@ -58,7 +53,15 @@ impl ClusterManager {
                 "hand over",
                 handover::run(group.clone(), Some(replicas.clone())),
             );
-            group.spawn("watch use", watch_use(group.clone(), cluster.clone()));
+            group.spawn(
+                "watch use",
+                closing::watch_use(group.clone(), cluster.clone()),
+            );
+            let compactor = manager.compactor.clone();
+            group.spawn(
+                "close",
+                closing::run(group.clone(), cluster.clone(), compactor),
+            );
             if !is_first {
                 restoring::drop_if_unfinished(group, &*cluster.entry()?);
             }
@@ -84,19 +87,4 @@ async fn found(group: &GroupHandle) -> Result<()> {
         assignment: entry.group.assignment.clone(),
     };
     group.agree(command).await
-}
-
-/// Decides at intervals whether the data cluster is idle. Never returns.
-async fn watch_use(group: Arc<GroupHandle>, cluster: Arc<DataCluster>) {
-    let replicas = &cluster.replicas;
-    let mut pace = Pace::new(&group, Some(replicas.clone()), IDLE_LOOK);
-    loop {
-        pace.next().await;
-        if replicas.is_stalled() {
-            replicas.idle.note_use();
-        }
-        replicas
-            .idle
-            .consider(replicas.definition(), group.runtime.now());
-    }
 }

@@ -25,6 +25,12 @@ const WORTHWHILE: CompactionThreshold = CompactionThreshold {
     bytes: 64 << 20,
 };
 
+/// The same before a data cluster is closed, whose log then stays as it is.
+const WORTHWHILE_AT_CLOSING: CompactionThreshold = CompactionThreshold {
+    entries: 256,
+    bytes: 128 << 10,
+};
+
 /// The number of entries that the system log keeps, so that a node that lags a little needs no
 /// snapshot.
 const SYSTEM_ENTRIES_KEPT: u64 = 256;
@@ -80,23 +86,34 @@ impl Compactor {
         let mut pace = Pace::new(&self.group, self.replicas.clone(), LOOK_EVERY);
         loop {
             pace.next().await;
-            let result = self.compact(&mut last_scan).await;
+            let worthwhile = CompactionThreshold {
+                bytes: self.worthwhile_bytes(),
+                ..WORTHWHILE
+            };
+            let result = self.compact(worthwhile, &mut last_scan).await;
             self.group
                 .warn_once("compact the log", &mut last_error, result);
         }
     }
 
+    pub(super) async fn compact_for_closing(&self) -> Result<()> {
+        self.compact(WORTHWHILE_AT_CLOSING, &mut None).await
+    }
+
     /// Compacts the log if enough entries or bytes can be removed.
-    async fn compact(&self, last_scan: &mut Option<LogScan>) -> Result<()> {
+    async fn compact(
+        &self,
+        worthwhile: CompactionThreshold,
+        last_scan: &mut Option<LogScan>,
+    ) -> Result<()> {
         let GroupHandle { log, runtime, .. } = &*self.group;
         let Some(truncation_index) = self.truncation_index(last_scan).await? else {
             return Ok(());
         };
         let truncation_index = self.retention.lower(truncation_index, log, runtime).await?;
         let entries = (truncation_index.0 + 1).saturating_sub(log.first_index().0);
-        let long = entries >= WORTHWHILE.entries;
-        if long || entries > 0 && log.size_up_to(truncation_index).await? >= self.worthwhile_bytes()
-        {
+        let long = entries >= worthwhile.entries;
+        if long || entries > 0 && log.size_up_to(truncation_index).await? >= worthwhile.bytes {
             self.progress.advance(0, entries, runtime.now());
             let compacted = log.compact(truncation_index).await;
             let ended = compacted.as_ref().map(|_| runtime.unix_micros());
@@ -109,7 +126,7 @@ impl Compactor {
     }
 
     fn worthwhile_bytes(&self) -> u64 {
-        share(WORTHWHILE.bytes, self.group.parts.logs.all().len())
+        share(WORTHWHILE.bytes, self.group.parts.logs.open_count())
     }
 
     /// Reads the lengths of the last entries, unless none was applied since the last scan.

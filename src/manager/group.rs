@@ -44,6 +44,8 @@ pub struct NodeParts {
     pub log_retention: LogRetention,
     /// The silence after which the members of a node are replaced.
     pub replace_after: Duration,
+    /// The time without use after which a data cluster that this node leads is closed.
+    pub close_after: Duration,
     pub metrics: Arc<Metrics>,
     /// The source of transaction ids. The log detects duplicates by id, so ids are not reused in
     /// another term.
@@ -283,7 +285,7 @@ impl GroupHandle {
     /// Like [`GroupHandle::leave_to`], but does nothing while somebody keeps the lead here. No
     /// user can hold up the removal of the node that way.
     pub(super) fn ask_to_hand_over(&self, successor: Option<NodeId>) {
-        if Arc::strong_count(&self.keepers) == 1 || self.catalog().is_leaving(self.node) {
+        if !self.is_lead_kept() || self.catalog().is_leaving(self.node) {
             self.leave_to(successor);
         }
     }
@@ -295,6 +297,10 @@ impl GroupHandle {
     /// Keeps the lead here for work that another leader would have to begin again.
     pub fn keep_lead(&self) -> KeptLead {
         KeptLead(self.keepers.clone())
+    }
+
+    pub(super) fn is_lead_kept(&self) -> bool {
+        Arc::strong_count(&self.keepers) > 1
     }
 
     /// Ends the sessions and the tasks.

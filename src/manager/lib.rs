@@ -13,6 +13,7 @@ pub mod admission;
 mod balancer;
 pub mod budget;
 mod call;
+mod closing;
 mod cluster;
 mod compact;
 mod endpoints;
@@ -39,6 +40,7 @@ mod voters;
 
 pub use balancer::REPLACE_AFTER;
 pub use call::CATALOG;
+pub use closing::CLOSE_AFTER;
 pub use cluster::ClusterManager;
 pub use compact::Compactor;
 pub use endpoints::ask_agent;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use pyql_base::error::Result;
 use pyql_base::runtime::Scaled;
-use pyql_catalog::placement::{GroupReport, MemberId, MemberRole};
+use pyql_catalog::placement::{Closure, GroupReport, MemberId, MemberRole};
 use pyql_catalog::{Catalog, Cluster, ClusterState, Replica, ReplicaLocation, ReplicaState};
 use pyql_leader::cluster::DataCluster;
 use pyql_log::command::{CatalogCommand, Command};
@@ -248,12 +248,13 @@ impl Membership {
         let mut report = GroupReport {
             leader: Some(self.group.node),
             fencing_index: self.group.fencing_index().unwrap_or_default(),
+            closure: self.closure(&state, known.closure.as_ref()),
             ..known.clone()
         };
         if entry.group.is_moving() && self.is_fulfilled(&state) {
             report.fulfilled = state.assignment.version;
         }
-        if has_sizes {
+        if has_sizes || report.closure.is_some() {
             self.add_sizes(&entry, &mut report);
         }
         if report == *known || report.fencing_index < known.fencing_index {
@@ -262,6 +263,17 @@ impl Membership {
         let cluster = entry.id;
         let command = CatalogCommand::Report { cluster, report };
         CatalogAdmin::new(&self.group).change(command).await
+    }
+
+    /// The closure to report. It is the `known` one while the log has no new entry.
+    fn closure(&self, state: &ClusterState, known: Option<&Closure>) -> Option<Closure> {
+        let index = self.group.log.position().applied;
+        let known = known.filter(|it| it.index == index);
+        self.cluster.replicas.idle.is_closing().then(|| Closure {
+            at: known.map_or_else(|| self.group.runtime.unix_micros(), |it| it.at),
+            index,
+            replicas: state.replicas.values().cloned().collect(),
+        })
     }
 
     fn add_sizes(&self, entry: &Cluster, report: &mut GroupReport) {

@@ -67,7 +67,10 @@ impl Quorum {
 /// In a group, no data cluster makes a node unready.
 fn serves_data(parts: &NodeParts) -> bool {
     let led = parts.all_led();
-    parts.peers.is_some() || led.is_empty() || led.iter().any(|it| !it.replicas.is_stalled())
+    parts.peers.is_some()
+        || led.is_empty()
+        || parts.logs.stored().len() > parts.logs.open_count()
+        || led.iter().any(|it| !it.replicas.is_stalled())
 }
 
 /// Whether a majority confirms this leader. Slow disks can fail a proof, so it is retried until

@@ -27,6 +27,8 @@ pub struct NodeConfig {
     /// The silence after which the members of another node are replaced, while this one leads the
     /// system group.
     pub replace_after: Duration,
+    /// The time without use after which a data cluster that this node leads is closed.
+    pub close_after: Duration,
     /// The factor for all time limits and leases between nodes.
     pub timeout_scale: u32,
     /// The approximate number of bytes that an open transaction keeps in

@@ -357,6 +357,7 @@ fn parts(
         stopped: CancellationToken::new(),
         link: SystemLink::new(runtime, logs.system.clone(), membership.transport(CATALOG)),
         replace_after: config.replace_after,
+        close_after: config.close_after,
         led: Default::default(),
         join_turns: Default::default(),
         measuring: Default::default(),

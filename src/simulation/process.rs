@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::scheduler::Pid;
@@ -113,6 +114,7 @@ impl Process {
             stopped: CancellationToken::new(),
             link: SystemLink::new(&runtime, logs.system.clone(), catalog),
             replace_after: REPLACE_AFTER,
+            close_after: Duration::ZERO,
             led: Default::default(),
             join_turns: Default::default(),
             measuring: Default::default(),

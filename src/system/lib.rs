@@ -269,7 +269,8 @@ pub struct NodeView {
 /// The state of a data cluster as `pyql.clusters` and `pyql.members` show it.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub struct ClusterSummary {
-    pub leader: NodeId,
+    /// `None` while the data cluster is closed.
+    pub leader: Option<NodeId>,
     pub replicas: u64,
     pub in_sync: u64,
     /// The members that its group has now.

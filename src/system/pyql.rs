@@ -181,6 +181,7 @@ fn clusters(view: &CatalogView) -> Vec<Row> {
             let told = |read: fn(&ClusterSummary) -> u64| {
                 summary.as_ref().map(read).map_or(Value::Null, int)
             };
+            let leader = summary.as_ref().and_then(|it| it.leader);
             let placement = &cluster.placement;
             let nodes = cluster
                 .group
@@ -196,7 +197,7 @@ fn clusters(view: &CatalogView) -> Vec<Row> {
                 told(|it| it.replicas),
                 told(|it| it.in_sync),
                 list(Type::Text, access(view, cluster)),
-                told(|it| it.leader.0),
+                leader.map_or(Value::Null, |it| int(it.0)),
                 list(Type::Int8, nodes),
                 int(placement.voters.into()),
                 Value::Int(placement.read_replicas.number()),

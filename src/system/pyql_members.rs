@@ -48,7 +48,8 @@ fn row(
         (Some(_), None) => "leaving",
         _ if !view.catalog.is_usable(member) => "leaving",
         (Some(told), Some(role)) if !told.members.contains(&(member, role)) => "joining",
-        (Some(told), Some(_)) if told.leader == member.node => "leader",
+        (Some(told), Some(_)) if told.leader.is_none() => "closed",
+        (Some(told), Some(_)) if told.leader == Some(member.node) => "leader",
         (Some(_), Some(_)) => "follower",
     };
     let node = view.catalog.nodes.get(&member.node);

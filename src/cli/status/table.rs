@@ -90,6 +90,12 @@ fn cluster(row: &Json, member: Option<&Json>) -> [String; 6] {
     };
     let reason = member.map(|it| cell(it, "reason")).unwrap_or_default();
     let [name, owner, leader, nodes] = ["name", "owner", "leader", "nodes"].map(|it| cell(row, it));
+    let is_closed = member.is_some_and(|it| it["state"] == "closed");
+    let leader = if is_closed {
+        "closed".to_owned()
+    } else {
+        leader
+    };
     [name, owner, in_sync, leader, nodes, reason]
 }
 

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response};
 use pyql_auth::account;
 use pyql_auth::ticket::Ticket;
 use pyql_catalog::Cluster;
+use pyql_dispatch::report::ClusterScope;
 use pyql_session::ClientInfo;
 use serde::Deserialize;
 use serde_json::json;
@@ -75,14 +76,28 @@ fn cookie(parts: &Parts, ticket: &Ticket, value: &str, seconds: u64) -> String {
 /// Tells who is signed in, and what this user can do with each data cluster.
 pub(super) async fn describe(http: Http, KnownUser(user): KnownUser) -> Response {
     let catalog = http.dispatch.catalog();
-    let states = http.dispatch.services.gather_states().await;
+    let states = http
+        .dispatch
+        .services
+        .gather_states(ClusterScope::Open)
+        .await;
     let described = |cluster: &Arc<Cluster>| {
+        let closed = cluster
+            .group
+            .report
+            .closure
+            .iter()
+            .flat_map(|it| &it.replicas);
+        let replicas: Vec<_> = match states.get(&cluster.id) {
+            Some(state) => state.replicas.keys().collect(),
+            None => closed.map(|it| &it.id).collect(),
+        };
         json!({
             "id": cluster.id.to_string(),
             "name": catalog.name_for(cluster, &user),
             "may_connect": cluster.admits(user.id),
             "may_manage": cluster.is_administered_by(&user),
-            "replicas": Vec::from_iter(states.get(&cluster.id).into_iter().flat_map(|it| it.replicas.keys())),
+            "replicas": replicas,
         })
     };
     let visible = catalog

@@ -17,6 +17,7 @@ use axum::response::{IntoResponse, Response};
 use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Table;
 use pyql_catalog::{Catalog, SYSTEM_CLUSTER};
+use pyql_dispatch::report::ClusterScope;
 use pyql_planner::pyql;
 use pyql_planner::pyql::{Condition, Json, RowSelection, Scope};
 use pyql_types::Row;
@@ -46,7 +47,12 @@ pub(super) async fn read(
         RestSystemTable::Clusters | RestSystemTable::Auth | RestSystemTable::Quorum => {
             States::new()
         }
-        _ => http.dispatch.services.gather_states().await,
+        _ => {
+            http.dispatch
+                .services
+                .gather_states(ClusterScope::All)
+                .await
+        }
     };
     let text = answer(view, wanted, (&http.dispatch.catalog(), &states), &live)?;
     Ok(([(CONTENT_TYPE, "application/json")], text).into_response())

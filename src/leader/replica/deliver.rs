@@ -75,9 +75,8 @@ impl Replicas {
                 continue;
             }
             if self.idle.is_idle() {
-                let pause = self.idle.pause(IDLE_CLUSTER_TICK, self.runtime.now());
-                let woken = self.runtime.timeout(pause, self.idle.awake());
-                stopped.run_until_cancelled(woken).await;
+                let pause = self.idle.pause(IDLE_CLUSTER_TICK, &self.runtime);
+                stopped.run_until_cancelled(pause).await;
                 if !self.idle.is_idle() {
                     // Nobody has proven the leadership meanwhile, and a lease needs that.
                     stopped.run_until_cancelled(self.confirm_lead()).await;

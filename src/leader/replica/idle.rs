@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pyql_base::runtime::{Instant, idle_pause};
+use pyql_base::runtime::{Instant, Runtime, idle_pause};
 use pyql_catalog::ClusterState;
 use tokio::sync::watch;
 
@@ -21,7 +21,16 @@ pub struct IdleState {
     is_used: AtomicBool,
     /// When the data cluster was last found in use, and its definition then.
     last_use: Mutex<Option<(Instant, Arc<ClusterState>)>>,
-    is_idle: watch::Sender<bool>,
+    phase: watch::Sender<UsePhase>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+enum UsePhase {
+    #[default]
+    Awake,
+    Idle,
+    /// The replicas are not called any more, since their nodes are about to close them.
+    Closing,
 }
 
 impl IdleState {
@@ -29,44 +38,72 @@ impl IdleState {
         // Sessions on other cores only read the flag.
         if !self.is_used.load(Ordering::Relaxed) {
             self.is_used.store(true, Ordering::Relaxed);
-            self.set(false);
+            self.change(|_| UsePhase::Awake);
         }
     }
 
-    /// Decides whether the data cluster is idle. Any change in the log counts as a use, and so
-    /// does a repair.
-    pub fn consider(&self, definition: Option<Arc<ClusterState>>, now: Instant) {
-        let is_used = self.is_used.swap(false, Ordering::Relaxed);
-        let is_sound = |it: &Arc<ClusterState>| it.in_sync().count() == it.replicas.len();
-        let mut last_use = self.last_use.lock();
-        match (definition.filter(is_sound), &*last_use) {
-            (Some(it), Some((at, before))) if !is_used && Arc::ptr_eq(&it, before) => {
-                self.set(now.since(*at) >= UNUSED_MAX);
+    /// Decides whether the data cluster is idle. Any change in the log counts as a use. `state` is
+    /// `None` while there is other work, such as a repair.
+    pub fn consider(&self, state: Option<Arc<ClusterState>>, now: Instant) {
+        // The phase is locked meanwhile, so that a concurrent use is not overwritten.
+        self.change(|phase| {
+            let is_used = self.is_used.swap(false, Ordering::Relaxed);
+            let mut last_use = self.last_use.lock();
+            match (state, &*last_use) {
+                (Some(it), Some((at, before))) if !is_used && Arc::ptr_eq(&it, before) => {
+                    let is_due = phase == UsePhase::Awake && now.since(*at) >= UNUSED_MAX;
+                    if is_due { UsePhase::Idle } else { phase }
+                }
+                (state, _) => {
+                    *last_use = state.map(|it| (now, it));
+                    UsePhase::Awake
+                }
             }
-            (definition, _) => {
-                *last_use = definition.map(|it| (now, it));
-                self.set(false);
-            }
-        }
+        });
+    }
+
+    /// Ends the calls to the replicas until the next use. Does nothing unless the data cluster is idle.
+    pub fn begin_closing(&self) {
+        self.change(|phase| match phase {
+            UsePhase::Idle => UsePhase::Closing,
+            other => other,
+        });
     }
 
     pub fn is_idle(&self) -> bool {
-        *self.is_idle.borrow()
+        *self.phase.borrow() != UsePhase::Awake
     }
 
-    /// The time until the next periodic check. It starts at `usual` and grows with the idle time.
-    pub(super) fn pause(&self, usual: Duration, now: Instant) -> Duration {
-        let last_use = self.last_use.lock().as_ref().map_or(now, |(at, _)| *at);
-        idle_pause(now.since(last_use).saturating_sub(UNUSED_MAX), usual)
+    pub fn is_closing(&self) -> bool {
+        *self.phase.borrow() == UsePhase::Closing
+    }
+
+    /// The time since the last use; `None` unless the data cluster is idle.
+    pub fn unused_for(&self, now: Instant) -> Option<Duration> {
+        let last_use = self.last_use.lock().as_ref()?.0;
+        self.is_idle().then(|| now.since(last_use))
+    }
+
+    /// Waits until the next periodic check, or until the data cluster is used. The pause starts at
+    /// `usual` and grows with the idle time.
+    pub(super) async fn pause(&self, usual: Duration, runtime: &Runtime) {
+        let unused = self.unused_for(runtime.now()).unwrap_or_default();
+        let pause = idle_pause(unused.saturating_sub(UNUSED_MAX), usual);
+        if runtime.timeout(pause, self.awake()).await.is_err() && self.is_closing() {
+            self.awake().await;
+        }
     }
 
     /// Completes when the data cluster is not idle.
     pub async fn awake(&self) {
-        drop(self.is_idle.subscribe().wait_for(|it| !it).await);
+        let mut phase = self.phase.subscribe();
+        drop(phase.wait_for(|it| *it == UsePhase::Awake).await);
     }
 
-    fn set(&self, is_idle: bool) {
-        let change = |it: &mut bool| std::mem::replace(it, is_idle) != is_idle;
-        self.is_idle.send_if_modified(change);
+    fn change(&self, next: impl FnOnce(UsePhase) -> UsePhase) {
+        self.phase.send_if_modified(|phase| {
+            let next = next(*phase);
+            std::mem::replace(phase, next) != next
+        });
     }
 }

@@ -113,9 +113,7 @@ impl Replicas {
 
     async fn pause(&self) {
         self.runtime.sleep(ROUND_PAUSE).await;
-        // The time limit ends the pause as well.
-        let pause = self.idle.pause(IDLE_PAUSE, self.runtime.now());
-        let _ = self.runtime.timeout(pause, self.idle.awake()).await;
+        self.idle.pause(IDLE_PAUSE, &self.runtime).await;
     }
 
     /// Compares all tables once, and then the stored outcomes.

@@ -150,6 +150,11 @@ impl LogFile {
         self.write(Slot::SYSTEM, vec![change]).await
     }
 
+    /// The data cluster of the member with this number, if its log is here.
+    pub(crate) fn cluster_of(&self, number: u64) -> Option<ClusterId> {
+        Some(self.0.members.lock().by_number.get(&number)?.1)
+    }
+
     pub(crate) fn members(&self) -> Vec<StoredMember> {
         let members = self.0.members.lock();
         let member = |(number, (_, cluster)): (&u64, &(Slot, ClusterId))| StoredMember {

@@ -51,8 +51,7 @@ pub(super) async fn run(group: Arc<GroupHandle>) {
         }
         begun.retain(|id, since| {
             let record = catalog.cluster(*id).map(|it| &it.group);
-            record.is_some_and(|it| it.is_moving() || it.successor.is_some())
-                && now.since(*since) < MOVE_AWAITED_MAX
+            record.is_some_and(|it| it.has_orders()) && now.since(*since) < MOVE_AWAITED_MAX
         });
         let facts = (group.log.position().applied, health, begun.len());
         if planned.as_ref() == Some(&facts) {

@@ -181,8 +181,7 @@ fn conform(loads: &Loads, cluster: &Cluster) -> Option<Change> {
 fn is_resting(loads: &Loads, cluster: &Cluster) -> bool {
     let record = &cluster.group;
     let mut nodes = record.assignment.members.keys().map(|it| it.node);
-    !record.is_moving()
-        && record.successor.is_none()
+    !record.has_orders()
         && record.report.leader.is_some()
         && nodes.all(|it| loads.health(it) == Health::Steady)
 }

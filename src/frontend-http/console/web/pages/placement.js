@@ -12,9 +12,11 @@ export function whereabouts(cluster) {
   if (!nodes) return null;
   const members = live.status.members.filter((it) => it.cluster_id === id);
   const moving = members.filter((it) => ["joining", "leaving"].includes(it.state));
+  const isClosed = members.some((it) => it.state === "closed");
+  const withoutLeader = isClosed ? "It is closed until its next client." : "No leader answers.";
   const parts = [
     `On ${count(nodes.length, "node", "nodes")}: ${nodes.join(", ")}.`,
-    leader === null ? "No leader answers." : `Node ${leader} leads.`,
+    leader === null ? withoutLeader : `Node ${leader} leads.`,
     ...moving.map((it) => `Node ${it.node} is ${it.state}.`),
     members.length > 0 && sentence(`last change: ${members[0].reason}`),
   ];

@@ -1,0 +1,86 @@
+//! Decides when a data cluster is idle, and when it is closed.
+//!
+//! The leader of an unused data cluster compacts its log, stops calling its replicas, and reports a
+//! [closure](pyql_catalog::placement::Closure). Each node then closes its member, unless it is in
+//! demand there. To Raft that is a restart, so safety does not depend on any of this.
+//!
+//! A data cluster with a joined database stays open, because other programs may change that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pyql_catalog::{ClusterState, Replica, ReplicaLocation, ReplicaState};
+use pyql_leader::cluster::DataCluster;
+
+use super::compact::Compactor;
+use super::group::GroupHandle;
+use super::pace::Pace;
+
+/// The default for the time without use after which a data cluster is closed.
+pub const CLOSE_AFTER: Duration = Duration::from_secs(300);
+
+/// The interval between checks whether the data cluster is idle.
+const IDLE_LOOK: Duration = Duration::from_millis(100);
+
+/// The interval between checks whether an idle one may be closed.
+const CLOSE_LOOK: Duration = Duration::from_secs(1);
+
+/// Decides at intervals whether the data cluster is idle. Never returns.
+pub(super) async fn watch_use(group: Arc<GroupHandle>, cluster: Arc<DataCluster>) {
+    let replicas = &cluster.replicas;
+    let mut pace = Pace::new(&group, Some(replicas.clone()), IDLE_LOOK);
+    loop {
+        pace.next().await;
+        let state = replicas.definition();
+        let state = state.filter(|it| !replicas.is_stalled() && !can_repair(&group, it));
+        replicas.idle.consider(state, group.runtime.now());
+    }
+}
+
+/// Has the data cluster closed when it has been unused for long enough. Never returns.
+pub(super) async fn run(
+    group: Arc<GroupHandle>,
+    cluster: Arc<DataCluster>,
+    compactor: Arc<Compactor>,
+) {
+    let idle = &cluster.replicas.idle;
+    let mut last_error = None;
+    loop {
+        group.runtime.sleep(CLOSE_LOOK).await;
+        if is_due(&group, &cluster) {
+            let compacted = compactor.compact_for_closing().await;
+            group.warn_once("compact the log", &mut last_error, compacted);
+            idle.begin_closing();
+            // This wakes the task that reports.
+            group.note_directory_change();
+            idle.awake().await;
+        }
+    }
+}
+
+fn is_due(group: &GroupHandle, cluster: &DataCluster) -> bool {
+    let replicas = &cluster.replicas;
+    let Some(unused) = replicas.idle.unused_for(group.runtime.now()) else {
+        return false;
+    };
+    let (Ok(entry), Ok(state)) = (cluster.entry(), cluster.definition()) else {
+        return false;
+    };
+    let is_old = unused >= group.parts.close_after && !replicas.comparison.is_running();
+    (is_old || group.parts.host.is_crowded())
+        && !group.parts.logs.demand.has(cluster.id)
+        && !group.is_lead_kept()
+        && !entry.group.has_orders()
+        && state.replicas.values().all(|it| !it.location.is_remote())
+}
+
+/// Whether a replica is not in sync, other than one whose node is missing.
+fn can_repair(group: &GroupHandle, state: &ClusterState) -> bool {
+    let neighbours = &group.log.node.neighbours;
+    let is_away = |replica: &Replica| match replica.location {
+        ReplicaLocation::Embedded(node) => neighbours.is_missing(node),
+        ReplicaLocation::Remote(_) => false,
+    };
+    let mut replicas = state.replicas.values();
+    replicas.any(|it| it.state != ReplicaState::InSync && !is_away(it))
+}
