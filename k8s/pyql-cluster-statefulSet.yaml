@@ -20,9 +20,15 @@ spec:
     spec:
       serviceAccountName: pyql-cluster
       # For other pods to return if this one is needed for a majority, for clients to finish, the
-      # lead to be handed over, and a surplus pod to leave the group.
-      terminationGracePeriodSeconds: 120
+      # lead to be handed over, and the data clusters of a surplus pod to move. Most stops take seconds.
+      terminationGracePeriodSeconds: 3600
       enableServiceLinks: false
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: pyql-cluster}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:

@@ -30,6 +30,10 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [list]
+  # A pod tells its address before DNS does, and on which machine it runs.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -39,3 +43,24 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: pyql-cluster}
 subjects:
   - {kind: ServiceAccount, name: pyql-cluster}
+---
+# The labels of the machines have their zones. Without this the nodes run, but may know no zones.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: pyql-cluster-zones
+  labels: {app: pyql-cluster}
+rules:
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: pyql-cluster-zones
+  labels: {app: pyql-cluster}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: pyql-cluster-zones}
+subjects:
+  # Must be the namespace of the pods.
+  - {kind: ServiceAccount, name: pyql-cluster, namespace: default}

@@ -40,15 +40,18 @@ class Api(http.server.BaseHTTPRequestHandler):
 
     def do_GET(self):
         cluster = self.server.cluster
-        group, resource, name = re.fullmatch(r"/apis?/(\w*?)/?v1/namespaces/default/(\w+)/?(.*)", self.path).groups()
-        roles = [cluster.objects["Role", it["roleRef"]["name"]] for (kind, _), it in list(cluster.objects.items())
-                 if kind == "RoleBinding" and any(subject["name"] == "pyql-cluster" for subject in it["subjects"])]
+        group, resource, name = re.fullmatch(r"/apis?/(\w*?)/?v1/(?:namespaces/default/)?(\w+)/?(.*)", self.path).groups()
+        roles = [cluster.objects[it["roleRef"]["kind"], it["roleRef"]["name"]] for (kind, _), it in list(cluster.objects.items())
+                 if kind.endswith("RoleBinding") and any(subject["name"] == "pyql-cluster" for subject in it["subjects"])]
         allowed = any(group in it["apiGroups"] and resource in it["resources"] and name in it.get("resourceNames", [name])
                       and ("get" if name else "list") in it["verbs"] for role in roles for it in role["rules"])
         if not allowed or self.headers["Authorization"] != f"Bearer {TOKEN}":
             return self.send_error(403)
         claims = {"items": [{"metadata": {"name": it.name}} for it in cluster.claims.iterdir()]}
-        body = json.dumps(cluster.objects["StatefulSet", name] if name else claims).encode()
+        # Each pod has a machine and a zone of its own name.
+        others = {"persistentvolumeclaims": claims, "nodes": {"metadata": {"labels": {"topology.kubernetes.io/zone": name}}},
+                  "pods": {"spec": {"nodeName": name}, "status": {"podIP": getattr(cluster.pods.get(name), "address", None)}}}
+        body = json.dumps(others.get(resource) or cluster.objects["StatefulSet", name]).encode()
         self.send_response(200)
         self.send_header("Content-Length", len(body))
         self.end_headers()

@@ -87,7 +87,11 @@ impl GroupMembership {
             return Ok(membership);
         };
         if let Bootstrap::Pod { .. } = group.joining {
-            membership.pod = Some(Pod::new(group.advertise.as_deref(), http.port(), runtime)?);
+            let pod = Pod::new(group.advertise.as_deref(), http.port(), runtime)?;
+            if config.zone.is_none() {
+                membership.record.zone = pod.zone(&config.data).await?;
+            }
+            membership.pod = Some(pod);
         }
         let mut group_file = usable(runtime, &config.data, &group.joining)?;
         let is_new = group_file.is_none() && !runtime.disk().exists(&config.data.join("log"));

@@ -1,5 +1,6 @@
 //! Reads from the Kubernetes API, with the service account of the pod.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,6 +12,9 @@ use serde_json::Value as Json;
 
 /// Where Kubernetes mounts the service account.
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
+/// The label with the zone of a machine.
+const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// The time limit for an answer.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -62,6 +66,31 @@ pub(super) async fn claiming_pods(runtime: &Runtime, set: &str) -> Result<Vec<u6
     Ok(claims.iter().filter_map(ordinal).collect())
 }
 
+/// The IP address of a pod, if it has one and may be read.
+pub(super) async fn pod_ip(runtime: &Runtime, pod: &str) -> Result<Option<IpAddr>> {
+    let found = get(runtime, "api/v1", None, &format!("pods/{pod}")).await?;
+    Ok(found.and_then(|it| it["status"]["podIP"].as_str()?.parse().ok()))
+}
+
+/// The zone of the machine on which a pod runs; `None` if it has none.
+pub(super) async fn pod_zone(runtime: &Runtime, pod: &str) -> Result<Option<String>> {
+    let zone = |object: &Json| {
+        object["metadata"]["labels"][ZONE]
+            .as_str()
+            .map(str::to_owned)
+    };
+    let pod = get(runtime, "api/v1", None, &format!("pods/{pod}")).await?;
+    let pod = pod.ok_or_else(|| unavailable("the pod may not be read"))?;
+    // Newer versions of Kubernetes copy the label to the pod.
+    let (None, Some(machine)) = (zone(&pod), pod["spec"]["nodeName"].as_str()) else {
+        return Ok(zone(&pod));
+    };
+    let machine = get_path(runtime, &format!("api/v1/nodes/{machine}")).await?;
+    Ok(zone(&machine.ok_or_else(|| {
+        unavailable("the pod's node may not be read")
+    })?))
+}
+
 /// Reads a resource, by default in the pod's namespace. Returns `None` if it does not exist, or
 /// the account may not read it. The account's files are read each time, since they change.
 async fn get(
@@ -70,14 +99,21 @@ async fn get(
     namespace: Option<&str>,
     resource: &str,
 ) -> Result<Option<Json>> {
-    let file = |name: &str| {
-        let path = Path::new(ACCOUNT).join(name);
-        let read = runtime
-            .disk()
-            .read(&path)
-            .map_err(|error| failed("read", &path, &error));
-        read.map(|it| String::from_utf8_lossy(&it).trim().to_owned())
+    let namespace = match namespace {
+        Some(given) => given.to_owned(),
+        None => account_file(runtime, "namespace")?,
     };
+    get_path(runtime, &format!("{api}/namespaces/{namespace}/{resource}")).await
+}
+
+fn account_file(runtime: &Runtime, name: &str) -> Result<String> {
+    let path = Path::new(ACCOUNT).join(name);
+    let read = runtime.disk().read(&path);
+    let bytes = read.map_err(|error| failed("read", &path, &error))?;
+    Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
+}
+
+async fn get_path(runtime: &Runtime, path: &str) -> Result<Option<Json>> {
     let variable =
         |name: &str| std::env::var(name).map_err(|_| unavailable(&format!("{name} is not set")));
     let host = variable("KUBERNETES_SERVICE_HOST")?;
@@ -87,10 +123,9 @@ async fn get(
     } else {
         host
     };
-    let namespace = namespace.map_or_else(|| file("namespace"), |it| Ok(it.to_owned()))?;
-    let token = file("token")?;
-    let roots = file("ca.crt")?;
-    let url = format!("https://{host}:{port}/{api}/namespaces/{namespace}/{resource}");
+    let token = account_file(runtime, "token")?;
+    let roots = account_file(runtime, "ca.crt")?;
+    let url = format!("https://{host}:{port}/{path}");
     // This fails if another part of the process has chosen a provider.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let asking = async {

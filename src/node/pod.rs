@@ -6,9 +6,10 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::path::Path;
 use std::time::Duration;
 
-use futures::future::join;
+use futures::future::join3;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
@@ -16,18 +17,23 @@ use hyper_util::rt::TokioIo;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_dispatch::groups::Groups;
+use pyql_endpoint::directory::keep;
 use pyql_log::{Log, Logs};
 use pyql_manager::admission::Admission;
 use pyql_peer::joining::plain_client;
 use serde_json::{Value as Json, json};
 use tokio::net::TcpListener;
 
+use super::directory::stored;
 use super::endpoint_pods;
-use super::kubernetes::{claiming_pods, split_pod_address, wanted_pods};
+use super::kubernetes::{claiming_pods, pod_ip, pod_zone, split_pod_address, wanted_pods};
 
 /// The path at which a pod tells whether it has never been a member. The probe for liveness uses
 /// it too.
 const NODE: &str = "/pyql/node";
+
+/// The file with the zone of the last start.
+const ZONE_FILE: &str = "zone";
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -65,6 +71,22 @@ impl Pod {
             domain: format!("{domain}:{port}"),
             runtime: runtime.clone(),
         })
+    }
+
+    /// The zone of this pod's machine. If the API does not tell it, it is that of the last start,
+    /// so that no data cluster moves for that reason.
+    pub(super) async fn zone(&self, data: &Path) -> Result<Option<String>> {
+        let path = data.join(ZONE_FILE);
+        let earlier = stored(&path, &self.runtime)?;
+        let zone = pod_zone(&self.runtime, &format!("{}-{}", self.set, self.ordinal)).await;
+        let zone = zone.unwrap_or_else(|error| {
+            tracing::warn!(%error, "the zone of this pod is not known");
+            earlier.clone()
+        });
+        if zone != earlier {
+            keep(&self.runtime, &path, json!(zone).to_string().as_bytes())?;
+        }
+        Ok(zone)
     }
 
     /// Waits until another pod has admitted this one, or (`None`) until it may found the group.
@@ -188,8 +210,8 @@ impl Pod {
         false
     }
 
-    /// While this pod leads, removes the surplus nodes that could not leave by themselves, and
-    /// the replicas of surplus agents. Never returns.
+    /// Looks for missing pods. While this one leads, it also removes the surplus nodes that could
+    /// not leave by themselves, and the replicas of surplus agents. Never returns.
     pub(super) async fn watch_others(&self, groups: &Groups) {
         let nodes = async {
             loop {
@@ -207,7 +229,27 @@ impl Pod {
                 }
             }
         };
-        join(nodes, agents).await;
+        join3(nodes, agents, self.locate_missing(groups)).await;
+    }
+
+    /// Asks the API where the missing pods are, since DNS lags when all have new addresses. Never
+    /// returns.
+    async fn locate_missing(&self, groups: &Groups) {
+        let parts = groups.parts();
+        let Some(peers) = &parts.peers else { return };
+        loop {
+            self.runtime.sleep(PAUSE).await;
+            for node in peers.roster().nodes {
+                if parts.logs.node.neighbours.is_missing(node.id)
+                    && let Some((set, ordinal, _)) = split_pod_address(&node.peer.address)
+                    && set == self.set
+                    && let Ok(Some(address)) =
+                        pod_ip(&self.runtime, &format!("{set}-{ordinal}")).await
+                {
+                    peers.seen_at(node.id, address);
+                }
+            }
+        }
     }
 
     async fn remove_surplus(&self, groups: &Groups) -> Result<()> {

@@ -4,6 +4,7 @@
 //! certificate of the leader, and a removed one receives no more entries. So nodes also ask each
 //! other.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -11,6 +12,7 @@ use pyql_base::runtime::Scaled;
 use pyql_catalog::Catalog;
 use pyql_catalog::group::Format;
 use pyql_dispatch::groups::Groups;
+use pyql_log::Log;
 use pyql_manager::NodeParts;
 use pyql_peer::{Peers, ROSTER, Roster, says_removed};
 use pyql_types::id::NodeId;
@@ -28,7 +30,8 @@ const EXCHANGE_EVERY: Duration = Duration::from_secs(1);
 /// The time limit for another node to answer.
 const ANSWER_MAX: Scaled = Scaled::from_secs(2);
 
-/// The time limit for a node that stops to be removed.
+/// The time limit for a node that stops to be removed. It is extended while its data clusters
+/// move, until Kubernetes ends the process.
 const LEAVE_MAX: Duration = Duration::from_secs(30);
 
 impl GroupMembership {
@@ -126,11 +129,21 @@ impl GroupMembership {
     /// majority without it.
     pub(super) async fn leave(&self, groups: &Groups) {
         let NodeParts { runtime, logs, .. } = &**groups.parts();
-        let deadline = runtime.now() + LEAVE_MAX;
+        let mut deadline = runtime.now() + LEAVE_MAX;
         let mut reason = "its data clusters have not moved yet".to_owned();
         while !logs.node.removed().is_cancelled() {
             if runtime.now() >= deadline {
-                return tracing::error!(reason, "this node stops before it was removed");
+                let can_move = |log: &Arc<Log>| {
+                    log.cluster().is_some() && log.isolation().borrow().check().is_ok()
+                };
+                let is_moving = logs.node.lease.is_valid()
+                    && logs.node.catalog().is_leaving(self.node)
+                    && logs.all().iter().any(can_move);
+                if !is_moving {
+                    return tracing::error!(reason, "this node stops before it was removed");
+                }
+                tracing::warn!("this node does not stop yet: its data clusters are moving");
+                deadline = runtime.now() + LEAVE_MAX;
             }
             logs.system.hand_over(None).await;
             let admin = groups.system.following().admin();

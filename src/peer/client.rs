@@ -5,7 +5,6 @@ use std::error::Error;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -23,9 +22,7 @@ use pyql_types::id::NodeId;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use super::connect::{HandshakeLocks, Protocol, connect};
-use super::identity::PeerIdentity;
-use super::trust::KnownNodes;
+use super::connect::{Connector, Protocol};
 
 /// The time after which an unused connection is closed.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -68,19 +65,11 @@ pub fn body(bytes: Vec<u8>) -> Body {
     Body::new(full.map_err(|never| match never {}))
 }
 
-pub(super) fn client(
-    identity: PeerIdentity,
-    known: Arc<KnownNodes>,
-    turns: Option<Arc<HandshakeLocks>>,
-) -> Client {
+pub(super) fn client(connector: Connector) -> Client {
     legacy::Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_MAX)
-        .build(Connector {
-            identity,
-            known,
-            turns,
-        })
+        .build(connector)
 }
 
 pub(super) async fn call(
@@ -137,14 +126,6 @@ fn node_of(uri: &Uri) -> io::Result<NodeId> {
     Ok(NodeId(id))
 }
 
-/// Opens connections for the client.
-#[derive(Clone)]
-pub(super) struct Connector {
-    identity: PeerIdentity,
-    known: Arc<KnownNodes>,
-    turns: Option<Arc<HandshakeLocks>>,
-}
-
 impl tower_service::Service<Uri> for Connector {
     type Response = PeerStream;
     type Error = io::Error;
@@ -155,20 +136,9 @@ impl tower_service::Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let Connector {
-            identity,
-            known,
-            turns,
-        } = self.clone();
+        let connector = self.clone();
         Box::pin(async move {
-            let stream = connect(
-                &identity,
-                &known,
-                node_of(&uri)?,
-                Protocol::Http,
-                turns.as_deref(),
-            )
-            .await?;
+            let stream = connector.connect(node_of(&uri)?, Protocol::Http).await?;
             Ok(PeerStream(TokioIo::new(stream)))
         })
     }

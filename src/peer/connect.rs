@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dashmap::DashMap;
+use futures::future::select_ok;
 use pyql_base::runtime::{Runtime, Scaled};
 use pyql_types::id::NodeId;
 use rustls::ClientConfig;
@@ -13,6 +14,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::identity::PeerIdentity;
+use super::routes::{Route, Routes};
 use super::trust::{self, KnownNodes, OneServer, TlsVerifier};
 
 /// The maximum time that a handshake waits for an earlier one with the same node.
@@ -23,7 +25,10 @@ const STRANGER_PAUSE: Duration = Duration::from_millis(500);
 
 /// Serializes the handshakes with each node. The log calls many times per second whether or not it
 /// gets answers, and a handshake for each call would keep a busy node from ever answering.
-pub(super) type HandshakeLocks = DashMap<NodeId, Arc<tokio::sync::Mutex<()>>>;
+type HandshakeLocks = DashMap<(NodeId, Route), Arc<tokio::sync::Mutex<()>>>;
+
+/// The delay before a node's second address is tried beside the first (RFC 8305, section 5).
+const HEAD_START: Scaled = Scaled::from_millis(200);
 
 /// The time limit for a connection, and that for its TLS handshake.
 const CONNECT_MAX: Scaled = Scaled::from_secs(2);
@@ -47,54 +52,94 @@ impl Protocol {
     }
 }
 
-/// Opens a connection to a node whose address and certificate are known.
-pub(super) async fn connect(
-    identity: &PeerIdentity,
-    known: &KnownNodes,
-    node: NodeId,
-    protocol: Protocol,
-    turns: Option<&HandshakeLocks>,
-) -> io::Result<TlsStream<TcpStream>> {
-    let peer = known.read().get(&node).map(|known| known.peer.clone());
-    let peer = peer.ok_or_else(|| io::Error::other(format!("node {node} is not known")))?;
-    let configured = ClientConfig::builder_with_provider(trust::provider())
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .map(|builder| {
-            let server = TlsVerifier::new(OneServer(peer.certificate), None);
-            let trusting = builder.dangerous().with_custom_certificate_verifier(server);
-            trusting.with_client_auth_cert(vec![identity.chain()], identity.key())
+/// Opens connections to the nodes whose addresses and certificates are known.
+#[derive(Clone)]
+pub(super) struct Connector {
+    pub(super) identity: PeerIdentity,
+    pub(super) known: Arc<KnownNodes>,
+    pub(super) routes: Arc<Routes>,
+    /// `None` if handshakes may overlap.
+    pub(super) turns: Option<Arc<HandshakeLocks>>,
+}
+
+impl Connector {
+    pub(super) async fn connect(
+        &self,
+        node: NodeId,
+        protocol: Protocol,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let Connector {
+            identity,
+            known,
+            routes,
+            ..
+        } = self;
+        let peer = known.read().get(&node).map(|known| known.peer.clone());
+        let peer = peer.ok_or_else(|| io::Error::other(format!("node {node} is not known")))?;
+        let configured = ClientConfig::builder_with_provider(trust::provider())
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .map(|builder| {
+                let server = TlsVerifier::new(OneServer(peer.certificate), None);
+                let trusting = builder.dangerous().with_custom_certificate_verifier(server);
+                trusting.with_client_auth_cert(vec![identity.chain()], identity.key())
+            });
+        let mut config = configured.and_then(|it| it).map_err(io::Error::other)?;
+        config.alpn_protocols = vec![protocol.name().to_vec()];
+        let tls = &TlsConnector::from(Arc::new(config));
+        let attempts = routes.of(node, &peer.address).into_iter().enumerate();
+        let attempts = attempts.map(|(position, (route, address))| {
+            Box::pin(async move {
+                if position > 0 {
+                    Runtime::current().sleep(HEAD_START.get()).await;
+                }
+                let stream = self.connect_at((node, route), &address, tls).await?;
+                routes.note_success(node, route);
+                Ok(stream)
+            })
         });
-    let mut config = configured.and_then(|it| it).map_err(io::Error::other)?;
-    config.alpn_protocols = vec![protocol.name().to_vec()];
-    let runtime = Runtime::current();
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the connection took too long");
-    let stream = runtime
-        .timeout(CONNECT_MAX.get(), TcpStream::connect(&peer.address))
-        .await
-        .map_err(late)??;
-    // Messages are written as a whole, so waiting for more data would only
-    // delay them.
-    stream.set_nodelay(true)?;
-    let turn = match turns.map(|it| it.entry(node).or_default().clone()) {
-        Some(turn) => Some(
-            runtime
-                .timeout(TURN_MAX.get(), turn.lock_owned())
-                .await
-                .map_err(late)?,
-        ),
-        None => None,
-    };
-    let shaking = TlsConnector::from(Arc::new(config)).connect(trust::server_name()?, stream);
-    let shaken = runtime
-        .timeout(CONNECT_MAX.get(), shaking)
-        .await
-        .map_err(late)?;
-    if turn.is_some()
-        && shaken
-            .as_ref()
-            .is_err_and(|it| it.kind() == io::ErrorKind::InvalidData)
-    {
-        runtime.sleep(STRANGER_PAUSE).await;
+        select_ok(attempts).await.map(|(stream, _)| stream)
     }
-    shaken
+
+    async fn connect_at(
+        &self,
+        way: (NodeId, Route),
+        address: &str,
+        tls: &TlsConnector,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let runtime = Runtime::current();
+        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the connection took too long");
+        let stream = runtime
+            .timeout(CONNECT_MAX.get(), TcpStream::connect(address))
+            .await
+            .map_err(late)??;
+        // Messages are written as a whole, so waiting for more data would only
+        // delay them.
+        stream.set_nodelay(true)?;
+        let turn = match self
+            .turns
+            .as_ref()
+            .map(|it| it.entry(way).or_default().clone())
+        {
+            Some(turn) => Some(
+                runtime
+                    .timeout(TURN_MAX.get(), turn.lock_owned())
+                    .await
+                    .map_err(late)?,
+            ),
+            None => None,
+        };
+        let shaking = tls.connect(trust::server_name()?, stream);
+        let shaken = runtime
+            .timeout(CONNECT_MAX.get(), shaking)
+            .await
+            .map_err(late)?;
+        if turn.is_some()
+            && shaken
+                .as_ref()
+                .is_err_and(|it| it.kind() == io::ErrorKind::InvalidData)
+        {
+            runtime.sleep(STRANGER_PAUSE).await;
+        }
+        shaken
+    }
 }

@@ -15,6 +15,7 @@ pub mod joining;
 pub mod keys;
 pub mod multiplex;
 mod roster;
+mod routes;
 mod sessions;
 mod trust;
 
@@ -34,13 +35,14 @@ use tokio_rustls::TlsAcceptor;
 
 pub use client::{Answer, Body, body, has_same_scale, says_removed};
 use client::{Client, client};
+use connect::Connector;
 pub use connect::Protocol;
 pub use identity::CERTIFICATE_FILE;
 use identity::PeerIdentity;
 pub use roster::Roster;
 pub use sessions::SessionStream;
 use sessions::Sessions;
-use trust::{KnownNodes, TlsVerifier};
+use trust::TlsVerifier;
 
 /// The URL path for Raft's messages.
 pub const LOG: &str = "/log";
@@ -56,8 +58,7 @@ pub const REPORT: &str = "/report";
 
 /// The other nodes of the group, and this node's identity towards them.
 pub struct Peers {
-    identity: PeerIdentity,
-    known: Arc<KnownNodes>,
+    connector: Connector,
     removed: watch::Sender<BTreeSet<NodeId>>,
     client: Client,
     sessions: Sessions,
@@ -67,13 +68,16 @@ impl Peers {
     /// Reads this node's certificate and key from the data directory. At the first
     /// start they are generated.
     pub fn open(data: &Path, runtime: &Runtime) -> Result<Arc<Peers>, TlsError> {
-        let identity = PeerIdentity::open(data, runtime)?;
-        let known = Arc::default();
+        let connector = Connector {
+            identity: PeerIdentity::open(data, runtime)?,
+            known: Arc::default(),
+            routes: Arc::default(),
+            turns: None,
+        };
         Ok(Arc::new(Peers {
-            client: client(identity.clone(), Arc::clone(&known), None),
-            sessions: Sessions::new(&identity, &known, runtime),
-            identity,
-            known,
+            client: client(connector.clone()),
+            sessions: Sessions::new(connector.clone(), runtime),
+            connector,
             removed: watch::Sender::default(),
         }))
     }
@@ -82,7 +86,7 @@ impl Peers {
     pub fn own(&self, address: String) -> PeerAddress {
         PeerAddress {
             address,
-            certificate: self.identity.certificate.to_vec(),
+            certificate: self.connector.identity.certificate.to_vec(),
         }
     }
 
@@ -90,9 +94,14 @@ impl Peers {
     /// what it knew before.
     pub fn learn(&self, nodes: &[KnownNode]) {
         for node in nodes {
-            let known = self.known.read().get(&node.id).map(|known| known.since);
+            let known = self
+                .connector
+                .known
+                .read()
+                .get(&node.id)
+                .map(|known| known.since);
             if known.is_none_or(|since| since < node.since) {
-                self.known.write().insert(node.id, node.clone());
+                self.connector.known.write().insert(node.id, node.clone());
             }
         }
     }
@@ -101,8 +110,11 @@ impl Peers {
     pub fn acceptor(&self) -> Result<TlsAcceptor, TlsError> {
         let mut config = ServerConfig::builder_with_provider(trust::provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_client_cert_verifier(TlsVerifier::new(self.known.clone(), None))
-            .with_single_cert(vec![self.identity.chain()], self.identity.key())?;
+            .with_client_cert_verifier(TlsVerifier::new(self.connector.known.clone(), None))
+            .with_single_cert(
+                vec![self.connector.identity.chain()],
+                self.connector.identity.key(),
+            )?;
         let protocols = [Protocol::Http, Protocol::Sessions];
         config.alpn_protocols = protocols.iter().map(|it| it.name().to_vec()).collect();
         Ok(TlsAcceptor::from(Arc::new(config)))
@@ -128,15 +140,13 @@ impl Peers {
     /// threads that open them, and are opened one at a time.
     pub fn with_own_connections(&self) -> Peers {
         Peers {
-            identity: self.identity.clone(),
-            known: self.known.clone(),
+            connector: self.connector.clone(),
             removed: self.removed.clone(),
             sessions: self.sessions.clone(),
-            client: client(
-                self.identity.clone(),
-                self.known.clone(),
-                Some(Arc::default()),
-            ),
+            client: client(Connector {
+                turns: Some(Arc::default()),
+                ..self.connector.clone()
+            }),
         }
     }
 

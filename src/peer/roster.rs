@@ -4,6 +4,7 @@
 //! its removal. Nothing else is done for it.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use pyql_catalog::KnownNode;
 use pyql_types::id::NodeId;
@@ -20,7 +21,7 @@ pub struct Roster {
 
 impl Peers {
     pub fn roster(&self) -> Roster {
-        let nodes = self.known.read().values().cloned().collect();
+        let nodes = self.connector.known.read().values().cloned().collect();
         Roster {
             nodes,
             removed: self.removed.borrow().clone(),
@@ -39,14 +40,20 @@ impl Peers {
     /// Records a new address that a node has reported for itself. The log may need it to elect a
     /// leader.
     pub fn moved(&self, node: NodeId, address: &str) {
-        if let Some(known) = self.known.write().get_mut(&node) {
+        if let Some(known) = self.connector.known.write().get_mut(&node) {
             address.clone_into(&mut known.peer.address);
         }
     }
 
+    /// Records an IP address of a node, which is tried if its host name does not lead to it.
+    pub fn seen_at(&self, node: NodeId, address: IpAddr) {
+        self.connector.routes.note_seen(node, address);
+    }
+
     /// The node that has a certificate.
     pub fn owner(&self, certificate: &[u8]) -> Option<NodeId> {
-        self.known
+        self.connector
+            .known
             .read()
             .values()
             .find(|it| it.peer.certificate == certificate)

@@ -8,32 +8,24 @@ use pyql_base::runtime::{Runtime, TaskSet};
 use pyql_types::id::NodeId;
 use tokio::sync::{Mutex, oneshot};
 
-use super::connect::{Protocol, connect};
-use super::identity::PeerIdentity;
+use super::connect::{Connector, Protocol};
 use super::multiplex::{Multiplexer, Side, Stream};
-use super::trust::KnownNodes;
 
 /// The byte stream of a relayed session.
 pub type SessionStream = Stream;
 
 #[derive(Clone)]
 pub(super) struct Sessions {
-    identity: PeerIdentity,
-    known: Arc<KnownNodes>,
+    connector: Connector,
     /// The last connection to each node. It is locked while the next one is opened.
     newest: Arc<DashMap<NodeId, Arc<Mutex<Option<Multiplexer>>>>>,
     tasks: TaskSet,
 }
 
 impl Sessions {
-    pub(super) fn new(
-        identity: &PeerIdentity,
-        known: &Arc<KnownNodes>,
-        runtime: &Runtime,
-    ) -> Sessions {
+    pub(super) fn new(connector: Connector, runtime: &Runtime) -> Sessions {
         Sessions {
-            identity: identity.clone(),
-            known: known.clone(),
+            connector,
             newest: Arc::default(),
             tasks: TaskSet::new(runtime),
         }
@@ -48,12 +40,10 @@ impl Sessions {
         if let Some(stream) = newest.as_ref().and_then(Multiplexer::open) {
             return Ok(stream);
         }
-        let identity = self.identity.clone();
-        let known = self.known.clone();
+        let connector = self.connector.clone();
         let (answer, answered) = oneshot::channel();
         self.tasks.spawn("sessions", async move {
-            let connection = match connect(&identity, &known, node, Protocol::Sessions, None).await
-            {
+            let connection = match connector.connect(node, Protocol::Sessions).await {
                 Ok(connection) => connection,
                 Err(error) => return drop(answer.send(Err(error))),
             };

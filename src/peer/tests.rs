@@ -114,3 +114,22 @@ async fn sessions_share_a_connection() {
     assert_eq!(echo, [7]);
     drop(serving);
 }
+
+#[tokio::test]
+async fn a_node_is_reached_where_it_was_seen_while_its_name_leads_elsewhere() {
+    let (_first, server) = open();
+    let (_second, client) = open();
+    let listener = TcpListener::bind("127.0.0.9:0").await.expect("it listens");
+    let address = listener.local_addr().expect("it has an address");
+    let known = |id, peers: &Peers| KnownNode {
+        id,
+        peer: peers.own(format!("localhost:{}", address.port())),
+        since: Index(1),
+    };
+    client.learn(&[known(SERVER, &server)]);
+    server.learn(&[known(CLIENT, &client)]);
+    let _serving = Runtime::real().spawn("server", serve(listener, server.clone()));
+    assert!(client.call(SERVER, "/a", Vec::new()).await.is_err());
+    client.seen_at(SERVER, address.ip());
+    assert!(client.call(SERVER, "/a", Vec::new()).await.is_ok());
+}

@@ -102,6 +102,7 @@ impl PeerServer {
         let Some(caller) = certificate.and_then(|it| peers.owner(it)) else {
             return;
         };
+        peers.seen_at(caller, peer.ip().to_canonical());
         if stream.get_ref().1.alpn_protocol() != Some(Protocol::Sessions.name()) {
             return self.calls(stream, caller, peer, &slot).await;
         }
