@@ -25,3 +25,5 @@ spec:
       from:
         - podSelector:
             matchLabels: {app: pyql-cluster}
+        - podSelector:
+            matchLabels: {job-name: pyql-cluster-recover}

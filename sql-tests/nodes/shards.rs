@@ -513,3 +513,64 @@ async fn unused_data_clusters_are_closed_until_they_are_needed() {
     shows(&nodes.all[0], in_sync, "18").await;
     assert_eq!(values(&nodes.client(3, "e").await, read).await, "1");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_system_group_is_recovered_without_harm_to_data_clusters() {
+    let names = ["a", "b", "c"];
+    let mut nodes = Nodes::start(3, &names).await;
+    nodes.admin("CALL pyql.pause_balancer()").await;
+    nodes.add();
+    nodes
+        .admin("CALL pyql.set_placement(voters => 1, labels => '{id=2}', database => 'b')")
+        .await;
+    nodes.admin("CALL pyql.move_replica(1, 4, 'c')").await;
+    nodes.has_members("b", "2:leader").await;
+    nodes
+        .has_members("c", "2:follower 3:leader 4:follower")
+        .await;
+    for name in names {
+        let client = nodes.client(1, name).await;
+        assert_eq!(values(&client, "INSERT INTO t VALUES (0, 1)").await, "");
+    }
+    let recover = |nodes: &Nodes, flags: String| {
+        let login = format!(
+            "--user=admin --password={PASSWORD} --url={}",
+            nodes.all[0].url()
+        );
+        let ran = Command::new(crate::program())
+            .args(format!("recover {flags} {login}").split(' '))
+            .output();
+        let ran = ran.expect("it starts");
+        String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned()
+    };
+    // Nodes 3 and 4 are lost, and node 2 has missed a change.
+    nodes.all[1].kill();
+    nodes.admin("CREATE USER late").await;
+    nodes.all[2..].iter_mut().for_each(|it| it.kill());
+    let told = recover(&nodes, format!("--data={}", nodes.data(2).display()));
+    assert!(told.contains("node 1 has a later log"), "{told}");
+    let roster = nodes.data(1).join("group.json");
+    let (before, began) = (std::fs::read(&roster).ok(), Instant::now());
+    nodes.all[1].restart();
+    while std::fs::read(&roster).ok() == before {
+        assert!(began.elapsed() < REACH_MAX, "node 1 learns the new port");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    nodes.all[0].kill();
+    let told = recover(&nodes, format!("--data={}", nodes.data(1).display()));
+    for expected in ["Node 2 answers", "a goes on", "b goes on", "c has lost"] {
+        assert!(told.contains(expected), "{told}");
+    }
+    nodes.all[0].restart();
+    let states = "SELECT state FROM pyql.nodes ORDER BY id";
+    shows(&nodes.all[1], states, "leader follower").await;
+    let told = recover(&nodes, "--cluster=c".to_owned());
+    assert!(told.contains("served again"), "{told}");
+    let replicas = "SELECT cluster || ':' || state FROM pyql.replicas ORDER BY 1";
+    let expected = "a:in_sync a:in_sync b:in_sync c:in_sync c:in_sync";
+    shows(&nodes.all[0], replicas, expected).await;
+    for name in names {
+        let sum = "INSERT INTO t VALUES (0, 2); SELECT sum(number) FROM t";
+        assert_eq!(values(&nodes.client(1, name).await, sum).await, "3");
+    }
+}

@@ -66,7 +66,7 @@ pub enum MemberRole {
 /// The members that a data cluster is to have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// The index of the system log's entry that made this assignment.
+    /// Orders the assignments of a data cluster; see [`Assignment::version_at`].
     pub version: Index,
     pub members: BTreeMap<MemberId, MemberRole>,
 }
@@ -225,6 +225,13 @@ impl MemberRole {
 }
 
 impl Assignment {
+    /// The version of an assignment that an entry of the system log makes. A recovery of that log
+    /// uses the indexes of lost entries again, so the number of recoveries decides first.
+    pub fn version_at(recoveries: u64, index: Index) -> Index {
+        const INDEX_BITS: u32 = 48;
+        Index(recoveries << INDEX_BITS | index.0)
+    }
+
     /// The member on a node, with its role.
     pub fn on(&self, node: NodeId) -> Option<(MemberId, MemberRole)> {
         let found = self.members.iter().find(|(member, _)| member.node == node);
@@ -273,10 +280,10 @@ impl GroupRecord {
         self.report.closure.as_ref().filter(|_| !self.has_orders())
     }
 
-    /// Gives up all members but the survivor, in the entry at `index`.
-    pub fn continue_from(&mut self, index: Index, survivor: Option<MemberId>) {
+    /// Gives up all members but the survivor, in an assignment of this version.
+    pub fn continue_from(&mut self, version: Index, survivor: Option<MemberId>) {
         self.assignment = Assignment {
-            version: index,
+            version,
             members: survivor.iter().map(|it| (*it, MemberRole::Voter)).collect(),
         };
         self.retiring.clear();

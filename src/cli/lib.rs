@@ -104,8 +104,8 @@ enum Command {
     /// Continues a group or one data cluster, after most of its nodes were lost for good.
     ///
     /// Writes that only the lost nodes had are gone. With --cluster, a data cluster continues from
-    /// its best member. Otherwise a stopped node becomes the only one of its group: use --dry-run beside each survivor first, and
-    /// recover only the one whose log is the latest.
+    /// its best member. Otherwise a stopped node becomes the first voter of the system group, and
+    /// the nodes that do not answer it are removed. Use --dry-run first.
     Recover(recover::Recover),
     /// Generates objects of Kubernetes, and applies them with kubectl.
     K8s(k8s::K8s),

@@ -30,7 +30,8 @@ const CLUSTER_COSTS: &str = "\
 ";
 
 const GROUP_COSTS: &str = "\
-- Changes of users and rights that only the lost nodes had are gone too.
+- Changes of users and rights that only the lost nodes had are gone too: revoked rights and
+  old passwords may work again.
 - The removed nodes refuse clients once they reach this one. If most of them run and cannot reach
   it, or have removed it, they go on as a second group. Keep them stopped, or empty their data
   directories.
@@ -52,7 +53,7 @@ Examples:
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Recover {
-    /// The data directory of the surviving node, which must be stopped
+    /// The data directory of the surviving node, which must be stopped. All other survivors must run
     #[arg(long, env = "PYQL_DATA", required_unless_present = "cluster")]
     data: Option<PathBuf>,
     /// Recovers only this data cluster, through a running node. Needs an admin
@@ -107,15 +108,20 @@ impl Recover {
             survivor,
             epoch,
             end: (term, end),
+            kept,
             removed,
             clusters,
         } = recover(&data, self.dry_run, runtime).await?;
         print(&format!(
-            "The log of node {survivor} ends in term {term} at entry {end}.\n\
-             Of several survivors, recover the one with the highest term, and of those the one with the highest entry.\n"
+            "The log of node {survivor} ends in term {term} at entry {end}.\n"
         ));
+        for id in kept {
+            print(&format!("Node {id} answers, and stays.\n"));
+        }
         for (id, address) in removed {
-            print(&format!("Node {id} at {address} is given up.\n"));
+            print(&format!(
+                "Node {id} at {address} does not answer, and is given up.\n"
+            ));
         }
         for (name, source) in clusters {
             print(&format!("Database {name} {}.\n", explained(source)));
@@ -125,7 +131,7 @@ impl Recover {
             UNCHANGED.to_owned()
         } else {
             format!(
-                "\nNode {survivor} is the only node of epoch {epoch}. Start it, and let new nodes join.\n"
+                "\nNode {survivor} is the first voter of epoch {epoch}. Start it, and let new nodes join.\n"
             )
         });
         Ok(())
@@ -144,7 +150,11 @@ fn explained(source: RecoverySource) -> &'static str {
              drop it, which leaves them their tables, and let one of them found it again"
         }
         RecoverySource::Elsewhere => {
-            "CANNOT BE SERVED: it was only on other nodes. Drop it, and restore it from a backup"
+            "CANNOT BE SERVED: none of its nodes answers. If one exists, start it before the recovery"
+        }
+        RecoverySource::Majority => "goes on, since most of its voters remain",
+        RecoverySource::Minority => {
+            "has lost its majority: use pyql recover --cluster once this node runs"
         }
         RecoverySource::Nothing => {
             "CANNOT BE SERVED: this node lacks rows that are no longer in the log. Put back the file \

@@ -10,17 +10,17 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pyql_base::msgpack;
-use pyql_base::runtime::Scaled;
+use pyql_base::runtime::{Runtime, Scaled};
 use pyql_catalog::ClusterState;
 use pyql_catalog::privilege::Role;
 use pyql_expression::monitor::Interrupt;
 use pyql_leader::lock::Owner;
 use pyql_leader::statistics::StatisticsEvent;
 use pyql_manager::recovery::{RecoverySource, Remains};
-use pyql_peer::REPORT;
+use pyql_peer::{Peers, REPORT};
 use pyql_system::ClusterSummary;
 use pyql_types::datetime::UNIX_EPOCH;
-use pyql_types::id::{ClusterId, NodeId, UserId};
+use pyql_types::id::{ClusterId, Index, NodeId, Term, UserId};
 
 use super::registry::SessionEntry;
 use super::report::{
@@ -219,6 +219,7 @@ impl NodeServices {
             ReportRequest::States(scope) => report.states = self.states(scope, identity).await,
             ReportRequest::Dependents(role) => report.dependents = self.dependents(role).await,
             ReportRequest::Member(cluster) => report.member = self.member(cluster).await,
+            ReportRequest::SystemEnd => report.system_end = self.parts.logs.system.end(),
             ReportRequest::Interrupt(process, how) => self.interrupt(process, how, true).await,
         }
         msgpack::encode(&report).ok()
@@ -235,14 +236,7 @@ impl NodeServices {
     async fn ask(&self, node: NodeId, request: ReportRequest) -> Option<NodeReport> {
         let is_quiet = self.parts.logs.node.neighbours.is_quiet(node);
         let peers = self.parts.peers.as_ref().filter(|_| !is_quiet)?;
-        let call = peers.call(node, REPORT, msgpack::encode(&request).ok()?);
-        let answer = self
-            .parts
-            .runtime
-            .timeout(ANSWER_MAX.get(), call)
-            .await
-            .ok()?;
-        msgpack::decode(&answer.ok()?).ok()
+        ask_node(&self.parts.runtime, peers, node, request).await
     }
 
     /// Interrupts the reads of a session on this node and, `with_session`, the session itself.
@@ -358,4 +352,25 @@ impl NodeServices {
             }
         }
     }
+}
+
+/// Asks a node for the last entry of its system log. `None` if it does not answer.
+pub async fn ask_system_end(
+    runtime: &Runtime,
+    peers: &Peers,
+    node: NodeId,
+) -> Option<(Term, Index)> {
+    let report = ask_node(runtime, peers, node, ReportRequest::SystemEnd).await?;
+    Some(report.system_end)
+}
+
+async fn ask_node(
+    runtime: &Runtime,
+    peers: &Peers,
+    node: NodeId,
+    request: ReportRequest,
+) -> Option<NodeReport> {
+    let call = peers.call(node, REPORT, msgpack::encode(&request).ok()?);
+    let answer = runtime.timeout(ANSWER_MAX.get(), call).await.ok()?;
+    msgpack::decode(&answer.ok()?).ok()
 }

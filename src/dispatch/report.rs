@@ -27,6 +27,8 @@ pub(super) enum ReportRequest {
     Dependents(UserId),
     /// Asks about the node's member of a data cluster.
     Member(ClusterId),
+    /// Asks where the node's system log ends.
+    SystemEnd,
     /// Interrupts the session with this process id.
     Interrupt(i32, Interrupt),
 }
@@ -50,6 +52,7 @@ pub(super) struct NodeReport {
     pub(super) states: Vec<Arc<ClusterState>>,
     pub(super) dependents: Vec<(ClusterId, bool)>,
     pub(super) member: Option<MemberReport>,
+    pub(super) system_end: (Term, Index),
 }
 
 /// What a member has of its data cluster, with or without a leader.

@@ -1,6 +1,6 @@
 //! The commands of the system group, which change the catalog.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pyql_catalog::budget::Limit;
 use pyql_catalog::defaults::{DefaultChange, DefaultScope};
@@ -45,9 +45,11 @@ pub enum CatalogCommand {
     DismissNode(NodeId),
     /// Removes a node that no longer votes, and has no member of a data cluster.
     RemoveNode(NodeId),
-    /// Begins an epoch in which all nodes but one are removed.
+    /// Begins an epoch in which all nodes are removed but the survivor and those that are `kept`.
+    /// The data clusters without a member on a kept node continue from the survivor alone.
     Recover {
         survivor: NodeId,
+        kept: BTreeSet<NodeId>,
         /// The replica ids below this one were used by the recovery.
         next_replica: u64,
     },

@@ -66,6 +66,10 @@ impl Logs {
         let is_removed = self.node.removed().is_cancelled();
         let others = members.filter(|it| *it != self.node.id() && !is_removed);
         let others: Vec<NodeId> = others.collect();
+        let catalog = self.node.catalog();
+        self.node
+            .neighbours
+            .note_removed(catalog.removed.iter().map(|it| it.id));
         self.node.neighbours.begin_round(&others);
         for node in others {
             // The time limit of calls limits their number.

@@ -4,7 +4,7 @@
 //! of [polls](super::liveness), not in time, so that a node that was paused does not suspect the
 //! others. Safety does not depend on any of this.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -34,6 +34,8 @@ pub(super) struct NodeMark {
 #[derive(Default)]
 pub struct Neighbours {
     nodes: Mutex<BTreeMap<NodeId, Neighbour>>,
+    /// The nodes that were removed. After a recovery, groups may still have members on them.
+    removed: Mutex<BTreeSet<NodeId>>,
     changes: watch::Sender<()>,
 }
 
@@ -114,7 +116,19 @@ impl Neighbours {
     }
 
     fn read<T: Default>(&self, node: NodeId, read: impl FnOnce(&Neighbour) -> T) -> T {
-        self.nodes.lock().get(&node).map(read).unwrap_or_default()
+        match self.nodes.lock().get(&node) {
+            Some(known) => read(known),
+            None if self.removed.lock().contains(&node) => read(&Neighbour {
+                silent_rounds: u32::MAX,
+                ..Neighbour::default()
+            }),
+            None => T::default(),
+        }
+    }
+
+    /// Lets these nodes count as missing once they are no longer polled.
+    pub(super) fn note_removed(&self, nodes: impl Iterator<Item = NodeId>) {
+        self.removed.lock().extend(nodes);
     }
 
     /// Begins a round in which these nodes are polled, and forgets all others.

@@ -24,8 +24,12 @@ pub enum RecoverySource {
     Joined,
     /// Nothing is known to have the entries that were deleted from the log.
     Nothing,
-    /// The survivor has no member of it.
+    /// No node that remains has a member of it.
     Elsewhere,
+    /// Most of its voters remain, so it needs no recovery.
+    Majority,
+    /// Other nodes remain that have members, but no majority. It is recovered once they run.
+    Minority,
 }
 
 /// A data cluster as the member that is to continue it knows it.

@@ -40,12 +40,12 @@ pub(super) fn open_directory(data: &Path, runtime: &Runtime) -> Result<Directory
 /// the end of the longer leases, for which no later leader would.
 pub(super) async fn adopt_timeout_scale(data: &Path, runtime: &Runtime, scale: u32) -> Result<()> {
     set_timeout_scale(scale);
-    let earlier = stored(&data.join(SCALE_FILE), runtime)?.unwrap_or(1);
+    let earlier = last_timeout_scale(data, runtime)?;
     if earlier == scale {
         return Ok(());
     }
     if earlier > scale {
-        let wait = LEASES_MAX.at(TIMEOUT_SCALE_MAX.min(earlier));
+        let wait = LEASES_MAX.at(earlier);
         tracing::warn!(
             ?wait,
             "--timeout-scale was lowered: earlier leases must end"
@@ -57,6 +57,11 @@ pub(super) async fn adopt_timeout_scale(data: &Path, runtime: &Runtime, scale: u
         &data.join(SCALE_FILE),
         scale.to_string().as_bytes(),
     )
+}
+
+pub(super) fn last_timeout_scale(data: &Path, runtime: &Runtime) -> Result<u32> {
+    let scale = stored(&data.join(SCALE_FILE), runtime)?.unwrap_or(1);
+    Ok(scale.clamp(1, TIMEOUT_SCALE_MAX))
 }
 
 /// Records that the data may use a format from now on.

@@ -1,21 +1,26 @@
 //! Recovers a group that has permanently lost its majority, from the data of one stopped node.
+//!
+//! The nodes that answer keep their ids and their data clusters. None of them may have a later
+//! system log than the survivor. So they continue as its followers, and have no member that its
+//! directory does not know.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::runtime::Runtime;
-use pyql_catalog::placement::PendingRecovery;
+use pyql_base::runtime::{Runtime, set_timeout_scale};
+use pyql_catalog::placement::{Assignment, PendingRecovery};
 use pyql_catalog::{Catalog, Cluster};
+use pyql_dispatch::gather::ask_system_end;
 use pyql_executor::memory;
-use pyql_log::command::CatalogCommand;
+use pyql_log::command::{CatalogCommand, Command};
 use pyql_log::{StoppedLog, StoppedLogs};
 use pyql_manager::recovery::{RecoverySource, Remains};
 use pyql_peer::Peers;
 use pyql_types::id::{Index, NodeId, ReplicaId, Term};
 
 use super::config::refused_certificate;
-use super::directory::open_directory;
+use super::directory::{last_timeout_scale, open_directory};
 use super::group_file::GroupFile;
 
 /// The effects of a recovery, for its report.
@@ -24,20 +29,24 @@ pub struct Recovery {
     pub epoch: u64,
     /// The last entry of the survivor's log. The term decides first which log is newer.
     pub end: (Term, Index),
+    /// The other nodes that remain.
+    pub kept: BTreeSet<NodeId>,
     /// The nodes that are removed, with their REST addresses.
     pub removed: Vec<(NodeId, String)>,
     /// The data clusters by name.
     pub clusters: Vec<(String, RecoverySource)>,
 }
 
-/// Makes the node in a directory the only one of its group, or only tells what that would do.
-/// Fails if the node runs, or if it would have a majority with the nodes that answer.
+/// Makes the node in a directory the only voter of the system group, or only tells what that would
+/// do. Fails if the node runs, if it would have a majority with the nodes that answer, or if one of
+/// these has a later log.
 pub async fn recover(data: &Path, is_dry_run: bool, runtime: &Runtime) -> Result<Recovery> {
     memory::install();
     let group_file = GroupFile::read(runtime, data)?;
     let group_file = group_file
         .ok_or_else(|| refused(format!("there is no node of a group in {}", data.display())))?;
     let _lock = open_directory(data, runtime)?;
+    set_timeout_scale(last_timeout_scale(data, runtime)?);
     if let Some(obstacle) = group_file.obstacle(runtime, data) {
         return Err(refused(obstacle));
     }
@@ -70,11 +79,16 @@ impl Survivor<'_> {
                 "node {survivor} is not a member according to its own log"
             )));
         }
-        self.check_is_lost(&system).await?;
+        let kept = self.kept_nodes(&system).await?;
+        let epoch = catalog.recoveries + 1;
         let mut clusters = Vec::new();
         let mut next_replica = catalog.next_replica;
         let mut groups = Vec::new();
         for cluster in catalog.clusters.values() {
+            if let Some(source) = source_among(&catalog, cluster, survivor, &kept) {
+                clusters.push((cluster.name.clone(), source));
+                continue;
+            }
             let member = catalog
                 .member_on(cluster, survivor)
                 .filter(|it| self.logs.has(it.number));
@@ -93,51 +107,67 @@ impl Survivor<'_> {
             };
             clusters.push((cluster.name.clone(), remains.source()));
             let recovery = PendingRecovery {
-                version: Index(state.applied.0 + 1),
+                version: Assignment::version_at(epoch, Index(state.applied.0 + 1)),
                 spare_replica: ReplicaId(next_replica),
             };
             next_replica += 1;
             groups.push((remains.command(recovery, self.runtime), log));
         }
         if !is_dry_run {
-            // The file may name nodes that the log does not know.
-            GroupFile {
-                nodes: catalog.reachable(),
-                ..self.group_file.clone()
-            }
-            .write(self.runtime, self.data)?;
+            let command = CatalogCommand::Recover {
+                survivor,
+                kept: kept.clone(),
+                next_replica,
+            };
             // The system group is last, so that an interrupted recovery can be repeated.
-            for (command, log) in groups {
-                log.recover(command).await?;
-            }
-            self.logs.forget_others().await?;
-            system
-                .recover(
-                    CatalogCommand::Recover {
-                        survivor,
-                        next_replica,
-                    }
-                    .into(),
-                )
-                .await?;
+            groups.push((command.into(), system));
+            self.write(&catalog, groups).await?;
         }
-        let others = catalog.nodes.values().filter(|it| it.id != survivor);
+        let others = catalog
+            .nodes
+            .values()
+            .filter(|it| it.id != survivor && !kept.contains(&it.id));
         Ok(Recovery {
             survivor,
-            epoch: catalog.recoveries + 1,
+            epoch,
             end: (state.term, state.applied),
             removed: others.map(|it| (it.id, it.address.clone())).collect(),
+            kept,
             clusters,
         })
     }
 
-    /// Fails if the system group has a majority, or if a node that answers has a data cluster that
-    /// the survivor lacks, which would be lost with it.
-    async fn check_is_lost(&self, system: &StoppedLog) -> Result<()> {
+    async fn write(&self, catalog: &Catalog, groups: Vec<(Command, StoppedLog)>) -> Result<()> {
+        // The file may name nodes that the log does not know.
+        let mut file = self.group_file.clone();
+        file.nodes.retain(|it| catalog.nodes.contains_key(&it.id));
+        file.write(self.runtime, self.data)?;
+        self.logs.forget_others().await?;
+        for (command, log) in groups {
+            log.recover(command).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the other nodes that answer. Fails if the survivor is not the one to recover from.
+    async fn kept_nodes(&self, system: &StoppedLog) -> Result<BTreeSet<NodeId>> {
+        let survivor = self.group_file.id;
+        let state = system.state();
         let catalog = system.catalog();
-        let reached = self.reached(&catalog).await?;
+        let peers = Peers::open(self.data, self.runtime).map_err(refused_certificate)?;
+        peers.learn(&self.group_file.nodes);
+        peers.learn(&catalog.reachable());
+        let mut kept = BTreeSet::new();
+        for node in catalog.nodes.keys().filter(|it| **it != survivor) {
+            if peers.connect(*node).await.is_ok() {
+                kept.insert(*node);
+            }
+        }
         let voters = system.voters();
-        let count = voters.iter().filter(|it| reached.contains(it)).count();
+        let count = voters
+            .iter()
+            .filter(|it| **it == survivor || kept.contains(it))
+            .count();
         if count > voters.len() / 2 {
             let message = format!(
                 "the majority is not lost: {count} of {} voters are there",
@@ -146,37 +176,33 @@ impl Survivor<'_> {
             return Err(refused(message)
                 .hint("Start this node, and remove lost ones with CALL pyql.remove_node(ID)."));
         }
-        let is_on = |cluster: &Cluster, node| catalog.member_on(cluster, node).is_some();
-        for cluster in catalog
-            .clusters
-            .values()
-            .filter(|it| !is_on(it, self.group_file.id))
-        {
-            if let Some(node) = reached.iter().find(|it| is_on(cluster, **it)) {
-                let message = format!(
-                    "database \"{}\" is on node {node}, which would be removed",
-                    cluster.name
-                );
-                return Err(refused(message)
-                    .hint("Stop that node, recover it too, and back the database up from there."));
+        for node in &kept {
+            let end = ask_system_end(self.runtime, &peers, *node).await;
+            let end =
+                end.ok_or_else(|| refused(format!("node {node} runs, but does not answer")))?;
+            if end > (state.term, state.applied) {
+                let error = refused(format!("node {node} has a later log than this one"));
+                return Err(error.hint("Start this node, stop that one, and recover there."));
             }
         }
-        Ok(())
+        Ok(kept)
     }
+}
 
-    /// The survivor, and the nodes that answer.
-    async fn reached(&self, catalog: &Catalog) -> Result<BTreeSet<NodeId>> {
-        let peers = Peers::open(self.data, self.runtime).map_err(refused_certificate)?;
-        peers.learn(&self.group_file.nodes);
-        peers.learn(&catalog.reachable());
-        let mut reached = BTreeSet::new();
-        for node in catalog.nodes.keys() {
-            if *node == self.group_file.id || peers.connect(*node).await.is_ok() {
-                reached.insert(*node);
-            }
-        }
-        Ok(reached)
-    }
+/// What remains of a data cluster; `None` if the `kept` nodes have nothing of it.
+fn source_among(
+    catalog: &Catalog,
+    cluster: &Cluster,
+    survivor: NodeId,
+    kept: &BTreeSet<NodeId>,
+) -> Option<RecoverySource> {
+    kept.iter().find_map(|it| catalog.member_on(cluster, *it))?;
+    let remains = |node| node == survivor || kept.contains(&node);
+    Some(if cluster.group.assignment.has_majority(remains) {
+        RecoverySource::Majority
+    } else {
+        RecoverySource::Minority
+    })
 }
 
 fn refused(message: String) -> Error {

@@ -18,6 +18,7 @@ const FOUNDER_REPLICAS_MAX: u32 = 64;
 
 impl CatalogMachine {
     pub(super) fn change_members(&mut self, index: Index, command: &CatalogCommand) -> Result<()> {
+        let version = Assignment::version_at(self.catalog.recoveries, index);
         match command {
             CatalogCommand::SetPlacement { cluster, placement } => {
                 placement.check()?;
@@ -30,7 +31,7 @@ impl CatalogMachine {
                 reason,
             } => {
                 self.check_version(*cluster, *replaces)?;
-                self.assign(index, *cluster, roles)?;
+                self.assign(version, *cluster, roles)?;
                 self.group_mut(*cluster)?.reason.clone_from(reason);
             }
             CatalogCommand::RecoverCluster {
@@ -39,7 +40,7 @@ impl CatalogMachine {
                 survivor,
             } => {
                 self.check_version(*cluster, *replaces)?;
-                self.recover_cluster(index, *cluster, *survivor)?;
+                self.recover_cluster(version, *cluster, *survivor)?;
             }
             CatalogCommand::MoveLeader { cluster, to } => self.move_leader(*cluster, *to)?,
             CatalogCommand::Report { cluster, report } => self.report(*cluster, report)?,
@@ -87,13 +88,14 @@ impl CatalogMachine {
         };
         let founders: Vec<_> = nodes.iter().map(&mut founder).collect();
         let voters = founders.iter().map(|it| (it.member, MemberRole::Voter));
+        let version = Assignment::version_at(self.catalog.recoveries, index);
         Ok(GroupRecord {
             assignment: Assignment {
-                version: index,
+                version,
                 members: voters.collect(),
             },
             report: GroupReport {
-                fulfilled: index,
+                fulfilled: version,
                 ..GroupReport::default()
             },
             founders,
@@ -137,7 +139,7 @@ impl CatalogMachine {
         Ok(())
     }
 
-    fn recover_cluster(&mut self, index: Index, id: ClusterId, survivor: MemberId) -> Result<()> {
+    fn recover_cluster(&mut self, version: Index, id: ClusterId, survivor: MemberId) -> Result<()> {
         let mut others = BTreeSet::from_iter(self.cluster(id)?.group.members());
         if !others.remove(&survivor) || !self.catalog.is_usable(survivor) {
             let node = survivor.node;
@@ -146,9 +148,9 @@ impl CatalogMachine {
         others.into_iter().for_each(|it| self.bury(id, it, None));
         let spare_replica = self.new_replica();
         let group = self.group_mut(id)?;
-        group.continue_from(index, Some(survivor));
+        group.continue_from(version, Some(survivor));
         group.recovery = Some(PendingRecovery {
-            version: index,
+            version,
             spare_replica,
         });
         Ok(())
@@ -156,7 +158,7 @@ impl CatalogMachine {
 
     fn assign(
         &mut self,
-        index: Index,
+        version: Index,
         id: ClusterId,
         roles: &BTreeMap<NodeId, MemberRole>,
     ) -> Result<()> {
@@ -193,10 +195,7 @@ impl CatalogMachine {
         group
             .successor
             .take_if(|it| roles.get(it) != Some(&MemberRole::Voter));
-        group.assignment = Assignment {
-            version: index,
-            members,
-        };
+        group.assignment = Assignment { version, members };
         Ok(())
     }
 

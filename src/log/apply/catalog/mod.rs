@@ -98,8 +98,9 @@ impl CatalogMachine {
             CatalogCommand::RemoveNode(id) => self.remove_node(*id)?,
             CatalogCommand::Recover {
                 survivor,
+                kept,
                 next_replica,
-            } => self.recover(index, *survivor, *next_replica),
+            } => self.recover(index, *survivor, kept, *next_replica),
             CatalogCommand::SetTokenKey(key) => {
                 Arc::make_mut(&mut self.catalog).token_key = Some(key.clone());
             }

@@ -1,14 +1,20 @@
 //! Commands that add and remove nodes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::group::SKIPPED_IDS;
+use pyql_catalog::placement::Assignment;
 use pyql_catalog::{Cluster, Node};
 use pyql_types::id::{Index, NodeId};
 
 use super::CatalogMachine;
 use crate::command::CatalogCommand;
+
+/// The number of member numbers and of replica ids that a recovery skips. The groups on other nodes
+/// may know some that lost entries have drawn.
+const SKIPPED_NUMBERS: u64 = 100_000;
 
 impl CatalogMachine {
     pub(super) fn add_node(&mut self, index: Index, command: &CatalogCommand) -> Result<()> {
@@ -91,19 +97,38 @@ impl CatalogMachine {
         catalog.nodes.retain(|id, _| !is_gone(*id));
     }
 
-    pub(super) fn recover(&mut self, index: Index, survivor: NodeId, next_replica: u64) {
-        self.forget_nodes(|it| it != survivor);
+    pub(super) fn recover(
+        &mut self,
+        index: Index,
+        survivor: NodeId,
+        kept: &BTreeSet<NodeId>,
+        next_replica: u64,
+    ) {
+        self.forget_nodes(|it| it != survivor && !kept.contains(&it));
         let before = self.catalog.clone();
         let catalog = Arc::make_mut(&mut self.catalog);
         catalog.recoveries += 1;
         catalog.skipped_node = Some(NodeId(catalog.last_node().0 + SKIPPED_IDS));
         catalog.next_replica = catalog.next_replica.max(next_replica);
+        if !kept.is_empty() {
+            catalog.next_replica += SKIPPED_NUMBERS;
+            catalog.last_member += SKIPPED_NUMBERS;
+        }
+        let version = Assignment::version_at(catalog.recoveries, index);
         for node in catalog.nodes.values_mut() {
             node.is_leaving = false;
         }
         for cluster in catalog.clusters.values_mut().map(Arc::make_mut) {
-            let own = before.member_on(cluster, survivor);
-            cluster.group.continue_from(index, own);
+            if kept
+                .iter()
+                .any(|it| before.member_on(cluster, *it).is_some())
+            {
+                // The balancer replaces the lost members.
+                cluster.group.assignment.version = version;
+            } else {
+                let own = before.member_on(cluster, survivor);
+                cluster.group.continue_from(version, own);
+            }
         }
     }
 }
