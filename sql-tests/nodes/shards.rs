@@ -447,9 +447,11 @@ async fn a_data_cluster_is_recovered_while_the_others_go_on() {
     nodes.all[2].signal("-CONT");
     shows(&nodes.all[0], in_sync, "3").await;
     writers.end().await;
-    nodes.all.iter_mut().for_each(|it| it.kill());
-    nodes.all.iter_mut().for_each(|it| it.restart());
-    shows(&nodes.all[0], in_sync, "3").await;
+    for node in &mut nodes.all {
+        node.kill();
+        node.restart();
+        shows(node, in_sync, "3").await;
+    }
     let rows = "SELECT number FROM t ORDER BY 1";
     assert_eq!(values(&nodes.client(3, "b").await, rows).await, "1 2");
 }
@@ -573,4 +575,23 @@ async fn the_system_group_is_recovered_without_harm_to_data_clusters() {
         let sum = "INSERT INTO t VALUES (0, 2); SELECT sum(number) FROM t";
         assert_eq!(values(&nodes.client(1, name).await, sum).await, "3");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn voters_spread_over_zones_and_outlast_the_loss_of_one() {
+    let mut nodes = Nodes::start_with(3, &["a"], "--zone=x").await;
+    nodes.flags = "";
+    for zone in ["--zone=y", "--zone=y", "--zone=z"] {
+        nodes.add_with(&[zone]);
+    }
+    let voters = "SELECT zone FROM pyql.nodes WHERE state IN ('leader', 'follower') ORDER BY 1";
+    shows(&nodes.all[5], voters, "x x y y z").await;
+    let members = "SELECT zone FROM pyql.members ORDER BY 1";
+    shows(&nodes.all[5], members, "x y z").await;
+    let mut writers = Writers::default();
+    writers.add(nodes.client(6, "a").await);
+    nodes.all[3..5].iter_mut().for_each(|it| it.kill());
+    shows(&nodes.all[5], voters, "x x x z").await;
+    shows(&nodes.all[5], members, "x x z").await;
+    writers.end().await;
 }

@@ -15,6 +15,7 @@ use pyql_catalog::{Catalog, Cluster};
 use pyql_log::command::CatalogCommand;
 use pyql_types::id::NodeId;
 
+use super::balancer::{health, system_voters};
 use super::nodes::{NodeManager, VOTERS_MAX};
 
 /// The interval at which the members of the log are compared with the catalog.
@@ -148,7 +149,36 @@ impl NodeManager {
                 removed = removed.and(self.dismiss(node.id).await);
             }
         }
-        self.promote_one().await.and(removed)
+        self.promote_one().await?;
+        self.exchange_voter().await.and(removed)
+    }
+
+    /// Takes the next step in passing the vote of a lost node, or of one in a crowded zone, to a
+    /// learner. The new voter is added before the old one is removed.
+    async fn exchange_voter(&self) -> Result<()> {
+        let log = &self.group.log;
+        let catalog = self.group.catalog();
+        let health = health(&self.group);
+        let voters = log.voters();
+        let weakest = system_voters::weakest(&catalog, &health, &voters, self.group.node);
+        let Some(weakest) = weakest.filter(|_| voters.len() >= VOTERS_MAX) else {
+            return Ok(());
+        };
+        if voters.len() > VOTERS_MAX && weakest == self.group.node {
+            self.group.leave_to(None);
+        } else if voters.len() > VOTERS_MAX {
+            log.demote(MemberId::of_system(weakest)).await?;
+        } else if let Some(learner) = system_voters::better(&catalog, &health, &voters, weakest) {
+            let member = MemberId::of_system(learner);
+            let caught_up = self
+                .group
+                .runtime
+                .timeout(CATCH_UP_MAX.get(), log.caught_up(member));
+            if matches!(caught_up.await, Ok(Ok(()))) {
+                log.promote(member).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Whether a new node answers at the address of an old one, which is silent.

@@ -46,13 +46,18 @@ pub(super) fn nodes_with(roles: &Roles, role: MemberRole) -> impl Iterator<Item 
 }
 
 impl<'a> Loads<'a> {
-    pub(super) fn of(catalog: &'a Catalog, health: &'a BTreeMap<NodeId, Health>) -> Loads<'a> {
-        let mut loads = Loads {
+    /// The nodes without their data clusters.
+    pub(super) fn empty(catalog: &'a Catalog, health: &'a BTreeMap<NodeId, Health>) -> Loads<'a> {
+        Loads {
             catalog,
             health,
             bytes: BTreeMap::new(),
             leaders: BTreeMap::new(),
-        };
+        }
+    }
+
+    pub(super) fn of(catalog: &'a Catalog, health: &'a BTreeMap<NodeId, Health>) -> Loads<'a> {
+        let mut loads = Loads::empty(catalog, health);
         for cluster in catalog.clusters.values() {
             loads.reassign(cluster, &Roles::new(), &cluster.group.assignment.roles());
             loads.move_leader(None, cluster.group.expected_leader());

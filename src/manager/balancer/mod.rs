@@ -6,6 +6,7 @@
 
 mod load;
 mod plan;
+pub(crate) mod system_voters;
 #[cfg(test)]
 mod tests;
 
