@@ -1,4 +1,4 @@
-//! Faults of three real nodes under load, each in a network namespace of its own.
+//! Faults of three or five real nodes under load, each in a network namespace of its own.
 //!
 //! A run starts the nodes (`stage`, `network`) and their clients (`load`, `clients`), causes
 //! one kind of fault several times (`nemesis`), and then checks what the clients saw
@@ -15,6 +15,7 @@ mod power;
 mod proxy;
 mod register;
 mod rest_reads;
+mod shards;
 mod stage;
 
 use std::cell::Cell;
@@ -23,6 +24,7 @@ use std::io::Write;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
+use tokio::task::JoinSet;
 
 use load::Load;
 use nemesis::{Fault, Nemesis};
@@ -41,6 +43,8 @@ enum Members {
     Change,
     /// The nodes stay, and a joined database is the only replica.
     Joined,
+    /// There are five nodes and several data clusters, which move all the time.
+    Move,
 }
 
 macro_rules! faults {
@@ -59,6 +63,12 @@ macro_rules! faults {
             #[ignore = "long; runs with ./test all"]
             fn while_members_change() {
                 run(Fault::$fault, Members::Change, 1);
+            }
+
+            #[test]
+            #[ignore = "long; runs with ./test all"]
+            fn while_data_clusters_move() {
+                run(Fault::$fault, Members::Move, 2);
             }
         })*
     };
@@ -133,7 +143,7 @@ fn run(fault: Fault, members: Members, rounds: usize) {
 }
 
 async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String> {
-    let stage = Stage::new();
+    let stage = Stage::new(members == Members::Move);
     if fault == Fault::PowerLoss
         && let Err(error) = stage::NODES.into_iter().try_for_each(power::format)
     {
@@ -142,20 +152,61 @@ async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String
         ));
         return Vec::new();
     }
-    let load = Load::new();
-    let mut nemesis = Nemesis::prepare(fault, &stage, &load)
+    let count = if stage.is_sharded {
+        shards::DATABASES.len()
+    } else {
+        1
+    };
+    let loads = Vec::from_iter(
+        shards::DATABASES[..count]
+            .iter()
+            .map(|it| Load::new(it, count as u32)),
+    );
+    let mut nemesis = Nemesis::prepare(fault, &stage, &loads)
         .await
         .expect("the group starts");
     if members == Members::Joined {
         stage.move_to_endpoint().await.expect("the database joins");
     }
-    let mut clients = clients::start(&load);
-    rest_reads::start(&load, &mut clients);
+    let mut clients = JoinSet::new();
+    for load in &loads {
+        clients::start(load, &mut clients);
+        rest_reads::start(load, &mut clients);
+    }
+    let mut wrong = Vec::from_iter(strike(&mut nemesis, &stage, members, rounds).await.err());
+    loads.iter().for_each(|it| it.stop());
+    clients.join_all().await;
+    for load in &loads {
+        say(&format!(
+            "{fault:?}, members {members:?}: {}",
+            load.summary()
+        ));
+        wrong.extend(load.errors_other_than(fault.errors()));
+        wrong.extend(load.anomalies().await.unwrap_or_else(|error| vec![error]));
+    }
+    wrong.extend(stage.has_no_differences().await.err());
+    wrong.extend(stage.replicas_are_equal().await.err());
+    wrong.extend(
+        crate::cluster::has_logged("panicked").then(|| "a process has panicked".to_owned()),
+    );
+    wrong
+}
+
+/// Causes the fault at least `rounds` times, and meanwhile changes the members.
+async fn strike(
+    nemesis: &mut Nemesis<'_>,
+    stage: &Stage,
+    members: Members,
+    rounds: usize,
+) -> Result<(), String> {
+    nemesis.are_served_by(&stage::NODES).await?;
     let is_changing = Cell::new(members == Members::Change);
+    let is_over = Cell::new(false);
     let faults = async {
         for round in (0..ROUNDS_MAX).take_while(|it| *it < rounds || is_changing.get()) {
             nemesis.strike(round).await?;
         }
+        is_over.set(true);
         Ok(())
     };
     let change = async {
@@ -163,25 +214,17 @@ async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String
             stage.add_and_remove_a_node().await?;
             is_changing.set(false);
         }
+        if members == Members::Move {
+            let (moves, revoked) = tokio::try_join!(
+                shards::keep_moving(stage, &is_over),
+                shards::keep_revoking(&is_over)
+            )?;
+            say(&format!(
+                "{moves} moves, {revoked} sessions lost their access"
+            ));
+            shards::come_to_rest().await?;
+        }
         Ok(())
     };
-    let ran = async {
-        load.is_served_by(&stage::NODES).await?;
-        tokio::try_join!(faults, change)
-    };
-    let mut wrong: Vec<String> = ran.await.err().into_iter().collect();
-    load.stop();
-    clients.join_all().await;
-    say(&format!(
-        "{fault:?}, members {members:?}: {}",
-        load.summary()
-    ));
-    wrong.extend(load.errors_other_than(fault.errors()));
-    wrong.extend(load.anomalies().await.unwrap_or_else(|error| vec![error]));
-    wrong.extend(stage.has_no_differences().await.err());
-    wrong.extend(stage.replicas_are_equal().await.err());
-    wrong.extend(
-        crate::cluster::has_logged("panicked").then(|| "a process has panicked".to_owned()),
-    );
-    wrong
+    tokio::try_join!(faults, change).map(drop)
 }

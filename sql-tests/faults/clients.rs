@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::Statement;
 
-use super::connection::{self, DATABASE, Failure, column, connect, send, url};
+use super::connection::{self, Failure, column, connect, send, url};
 use super::lists::Step;
 use super::load::{LEVELS, LISTS, Load, WORKS, Work, numbers};
 use super::register::Access;
@@ -37,8 +37,7 @@ struct Session {
     write: Statement,
 }
 
-pub(super) fn start(load: &Arc<Load>) -> JoinSet<()> {
-    let mut clients = JoinSet::new();
+pub(super) fn start(load: &Arc<Load>, clients: &mut JoinSet<()>) {
     let mut random = StdRng::seed_from_u64(crate::seed());
     for node in NODES {
         for work in WORKS {
@@ -52,7 +51,6 @@ pub(super) fn start(load: &Arc<Load>) -> JoinSet<()> {
             clients.spawn(client.run(work));
         }
     }
-    clients
 }
 
 impl Client {
@@ -83,7 +81,7 @@ impl Client {
                         .note((self.node, work), &Failure::new("hang", "no answer"));
                 }
             }
-            sleep(PAUSE_MAX.mul_f64(self.random.random())).await;
+            sleep(PAUSE_MAX.mul_f64(self.random.random()) * self.load.sharers).await;
         }
     }
 
@@ -91,7 +89,7 @@ impl Client {
         if let Some(open) = self.sessions[node].clone().filter(|it| !it.sql.is_closed()) {
             return Ok(open);
         }
-        let sql = connect(node, DATABASE).await?;
+        let sql = connect(node, self.load.database).await?;
         let read = sql.prepare("SELECT v FROM register WHERE k = 0").await?;
         let write = sql
             .prepare("UPDATE register SET v = $1 WHERE k = 0")
@@ -152,7 +150,10 @@ impl Client {
     }
 
     async fn access_over_rest(&self, asked: Access) -> Result<Access, Failure> {
-        let row = url(self.node, &format!("/cluster/{DATABASE}/table/register/0"));
+        let row = url(
+            self.node,
+            &format!("/cluster/{}/table/register/0", self.load.database),
+        );
         if let Access::Write(value) = asked {
             return send(self.http.post(row).json(&json!({"v": value})))
                 .await
@@ -260,7 +261,10 @@ impl Client {
         if value % 2 == 0 {
             let request = self
                 .http
-                .post(url(node, &format!("/cluster/{DATABASE}/table/inserts")))
+                .post(url(
+                    node,
+                    &format!("/cluster/{}/table/inserts", self.load.database),
+                ))
                 .json(&json!({"v": value}));
             return send(if has_id {
                 request.header("Idempotency-Key", value)

@@ -69,8 +69,12 @@ impl From<Failure> for String {
 }
 
 pub(super) async fn connect(node: usize, database: &str) -> Result<Client, Failure> {
+    connect_as(node, "admin", database).await
+}
+
+pub(super) async fn connect_as(node: usize, user: &str, database: &str) -> Result<Client, Failure> {
     let config = format!(
-        "host={} user=admin password={PASSWORD} dbname={database}",
+        "host={} user={user} password={PASSWORD} dbname={database}",
         address(node)
     );
     let (client, connection) = tokio_postgres::connect(&config, NoTls).await?;

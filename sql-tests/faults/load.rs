@@ -1,4 +1,4 @@
-//! What all clients of a run have seen, and its checks.
+//! What the clients of one data cluster have seen, and its checks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::connection::{DATABASE, Failure, ask, require, until};
+use super::connection::{Failure, ask, require, until};
 use super::history::Call;
 use super::lists::{self, Level, Lists, Transaction};
 use super::register::{self, Access};
@@ -51,6 +51,9 @@ pub(super) const WORKS: [Work; 7] = [
 ];
 
 pub(super) struct Load {
+    pub(super) database: &'static str,
+    /// The number of loads that share the machine, by which the pauses of clients are multiplied.
+    pub(super) sharers: u32,
     pub(super) seen: Mutex<Seen>,
     values: AtomicI64,
     started: Instant,
@@ -92,8 +95,10 @@ pub(super) fn numbers(text: &str) -> Vec<i64> {
 }
 
 impl Load {
-    pub(super) fn new() -> Arc<Load> {
+    pub(super) fn new(database: &'static str, sharers: u32) -> Arc<Load> {
         Arc::new(Load {
+            database,
+            sharers,
             seen: Mutex::default(),
             values: 1.into(),
             started: Instant::now(),
@@ -214,7 +219,7 @@ impl Load {
     pub(super) async fn anomalies(&self) -> Result<Vec<String>, String> {
         let read = async |sql: &str| {
             until("the final state is read", async || {
-                ask(0, DATABASE, sql).await
+                ask(0, self.database, sql).await
             })
             .await
         };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, SystemTime};
 
+use futures::future::try_join_all;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
@@ -54,7 +55,7 @@ impl Fault {
 pub(super) struct Nemesis<'a> {
     fault: Fault,
     stage: &'a Stage,
-    load: &'a Load,
+    loads: &'a [Arc<Load>],
     proxy: Option<Arc<Proxy>>,
     random: StdRng,
 }
@@ -89,7 +90,7 @@ impl<'a> Nemesis<'a> {
     pub(super) async fn prepare(
         fault: Fault,
         stage: &'a Stage,
-        load: &'a Load,
+        loads: &'a [Arc<Load>],
     ) -> Result<Nemesis<'a>, String> {
         let proxy = if fault == Fault::BadLinks {
             Some(Proxy::start().await)
@@ -103,6 +104,9 @@ impl<'a> Nemesis<'a> {
             stage.release.set(stage::Release::Previous);
         }
         stage.found().await?;
+        if stage.is_sharded {
+            super::shards::found(stage).await?;
+        }
         if fault == Fault::Upgrade {
             stage.release.set(stage::Release::Next);
         }
@@ -112,7 +116,7 @@ impl<'a> Nemesis<'a> {
         Ok(Nemesis {
             fault,
             stage,
-            load,
+            loads,
             proxy,
             random: StdRng::seed_from_u64(crate::seed()),
         })
@@ -124,17 +128,17 @@ impl<'a> Nemesis<'a> {
         let leader = stage::leader().await?;
         let what = format!(
             "round {round} at {:.2?}, in which host {leader} leads",
-            self.load.now()
+            self.loads[0].now()
         );
         self.stage.note(&what);
         let struck = async {
             let caused = self.cause(round % 3, leader).await;
             cut(&[]);
             self.stage
-                .note(&format!("the fault ends at {:.2?}", self.load.now()));
+                .note(&format!("the fault ends at {:.2?}", self.loads[0].now()));
             caused?;
             self.stage.is_whole().await?;
-            self.load.is_served_by(&NODES).await
+            self.are_served_by(&NODES).await
         };
         struck.await.map_err(|error| format!("{what}: {error}"))
     }
@@ -185,7 +189,7 @@ impl<'a> Nemesis<'a> {
             (Fault::FullDisk, 2) => self.fill_most([next, last]).await,
             (Fault::FullDisk, _) => self.fill(victim).await,
             (Fault::KillAll, _) => {
-                stage.kill(&[0, 1, 2, GUEST]);
+                stage.kill(&stage::ALL_NODES);
                 self.start_in_any_order().await
             }
             (Fault::PowerLoss, _) => self.lose_power().await,
@@ -196,6 +200,13 @@ impl<'a> Nemesis<'a> {
             }
             (Fault::RollingRestart | Fault::Upgrade, _) => self.restart([next, leader, last]).await,
         }
+    }
+
+    /// Waits until these nodes have served the clients of every data cluster.
+    pub(super) async fn are_served_by(&self, nodes: &[usize]) -> Result<(), String> {
+        try_join_all(self.loads.iter().map(|it| it.is_served_by(nodes)))
+            .await
+            .map(drop)
     }
 
     async fn wait_up_to(&mut self, time: Duration) {
@@ -215,7 +226,7 @@ impl<'a> Nemesis<'a> {
             ask(others(victim)[0], DATABASE, LOCK).await
         })
         .await?;
-        self.load.is_served_by(&others(victim)).await
+        self.are_served_by(&others(victim)).await
     }
 
     async fn isolate(&self, victim: usize, packets: &[String]) -> Result<(), String> {
@@ -243,7 +254,12 @@ impl<'a> Nemesis<'a> {
     async fn endure(&self, packets: &[String], serving: &[usize]) -> Result<(), String> {
         cut(packets);
         sleep(NOTICED).await;
-        self.load.is_served_by(serving).await
+        if self.stage.is_sharded && self.fault == Fault::Ring {
+            // No node need reach the leaders of all data clusters.
+            sleep(NOTICED * 3).await;
+            return Ok(());
+        }
+        self.are_served_by(serving).await
     }
 
     /// One long pause, and then pauses of the leader that end before, in or after an election.
@@ -264,8 +280,14 @@ impl<'a> Nemesis<'a> {
 
     /// The first leader resumes when its successor pauses, which later wakes up deposed.
     async fn pause_in_turn(&self, first: usize) -> Result<(), String> {
+        let mut nodes = others(first).to_vec();
+        nodes.extend(
+            stage::FURTHER_NODES
+                .iter()
+                .filter(|_| self.stage.is_sharded),
+        );
         self.stage.signal(first, "-STOP");
-        let second = stage::leader_among(&others(first)).await;
+        let second = stage::leader_among(&nodes).await;
         sleep(Duration::from_millis(700)).await;
         second
             .iter()
@@ -282,7 +304,7 @@ impl<'a> Nemesis<'a> {
         proxy.delay.store(delay, SeqCst);
         proxy.rate.store(rate, SeqCst);
         sleep(NOTICED * 2).await;
-        let served = self.load.is_served_by(&NODES).await;
+        let served = self.are_served_by(&NODES).await;
         let reset = until("a connection is reset", async || {
             require(proxy.resets.swap(0, SeqCst) > 0, "none was")
         })
@@ -314,7 +336,7 @@ impl<'a> Nemesis<'a> {
             require(offsets.iter().any(|it| (it - offset).abs() < 60), offset)
         })
         .await?;
-        self.load.is_served_by(&NODES).await?;
+        self.are_served_by(&NODES).await?;
         stage::set_clock(leader, offsets[leader] - 3600);
         self.isolate(leader, &[from(leader), to(leader)]).await
     }
@@ -356,7 +378,7 @@ impl<'a> Nemesis<'a> {
             .into_iter()
             .for_each(|node| self.stage.signal(node, "-STOP"));
         NODES.into_iter().try_for_each(power::cut).map_err(failed)?;
-        self.stage.kill(&[0, 1, 2, GUEST]);
+        self.stage.kill(&stage::ALL_NODES);
         let lost: Result<Vec<_>, _> = NODES.into_iter().map(power::restore).collect();
         require(
             lost.map_err(failed)?.contains(&true),
@@ -371,7 +393,7 @@ impl<'a> Nemesis<'a> {
         self.stage.start(order[0], &[]);
         self.wait_up_to(NOTICED).await;
         self.stage.start(order[1], &[]);
-        let served = self.load.is_served_by(&order[..2]).await;
+        let served = self.are_served_by(&order[..2]).await;
         self.stage.start(order[2], &[]);
         served
     }

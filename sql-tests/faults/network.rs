@@ -4,8 +4,8 @@
 use std::io;
 use std::process::Command;
 
-/// Four nodes and an endpoint.
-pub(super) const HOSTS: usize = 5;
+/// Five nodes and an endpoint.
+pub(super) const HOSTS: usize = 6;
 
 pub(super) const HTTP: u16 = 8080;
 pub(super) const PEER: u16 = 7433;

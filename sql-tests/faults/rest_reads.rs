@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::connection::{self, DATABASE, Failure, send, url};
+use super::connection::{self, Failure, send, url};
 use super::load::{Load, Work};
 use super::register::Access;
 use super::stage::NODES;
@@ -30,9 +30,10 @@ pub(super) fn start(load: &Arc<Load>, clients: &mut JoinSet<()>) {
 
 async fn run(load: Arc<Load>, node: usize) {
     let http = connection::http();
+    let table = url(node, &format!("/cluster/{}/table/register", load.database));
     for turn in (0..).take_while(|_| !load.is_stopped()) {
         let began = load.now();
-        match timeout(ANSWER_MAX, read(&http, node, turn)).await {
+        match timeout(ANSWER_MAX, read(&http, table.clone(), turn)).await {
             Ok(Ok(value)) => {
                 let call = load.call(Access::Read(value), Told::Done, began);
                 load.seen.lock().register.push(call);
@@ -40,12 +41,11 @@ async fn run(load: Arc<Load>, node: usize) {
             Ok(Err(failure)) => load.note((node, Work::Rest), &failure),
             Err(_) => return load.note((node, Work::Rest), &Failure::new("hang", "no answer")),
         }
-        sleep(PAUSE).await;
+        sleep(PAUSE * load.sharers).await;
     }
 }
 
-async fn read(http: &reqwest::Client, node: usize, turn: usize) -> Result<i64, Failure> {
-    let table = url(node, &format!("/cluster/{DATABASE}/table/register"));
+async fn read(http: &reqwest::Client, table: String, turn: usize) -> Result<i64, Failure> {
     let request = match turn % 3 {
         // The rows are ordered by their keys.
         0 => http.get(table),

@@ -20,6 +20,12 @@ pub(super) const NODES: [usize; 3] = [0, 1, 2];
 pub(super) const GUEST: usize = 3;
 pub(super) const ENDPOINT: usize = 4;
 
+/// The hosts of the nodes without clients, in a run with five nodes.
+pub(super) const FURTHER_NODES: [usize; 2] = [GUEST, 5];
+
+/// All hosts that may have a node.
+pub(super) const ALL_NODES: [usize; 5] = [0, 1, 2, GUEST, 5];
+
 #[derive(Clone, Copy)]
 pub(super) enum Release {
     /// The program in `PYQL_PREVIOUS`, or else the one under test.
@@ -34,6 +40,8 @@ pub(super) struct Stage {
     pub(super) release: Cell<Release>,
     running: RefCell<BTreeMap<usize, Child>>,
     has_endpoint: Cell<bool>,
+    /// Whether there are five nodes, between which data clusters move.
+    pub(super) is_sharded: bool,
     log: File,
     _disks: Vec<Mounted>,
 }
@@ -71,7 +79,7 @@ pub(super) async fn leader_among(nodes: &[usize]) -> Result<usize, String> {
         for &node in nodes {
             if get(node, "/metrics")
                 .await
-                .is_ok_and(|it| it.contains("\npyql_clusters_led 1"))
+                .is_ok_and(|it| !it.contains("\npyql_clusters_led 0"))
             {
                 return Ok(node);
             }
@@ -82,7 +90,7 @@ pub(super) async fn leader_among(nodes: &[usize]) -> Result<usize, String> {
 }
 
 impl Stage {
-    pub(super) fn new() -> Stage {
+    pub(super) fn new(is_sharded: bool) -> Stage {
         let mount = |host| {
             std::fs::create_dir(disk(host)).expect("it is new");
             Mounted::new(&disk(host)).expect("a disk can be mounted")
@@ -92,6 +100,7 @@ impl Stage {
             release: Release::UnderTest.into(),
             running: RefCell::default(),
             has_endpoint: false.into(),
+            is_sharded,
             log,
             _disks: (0..HOSTS).map(mount).collect(),
         }
@@ -208,12 +217,18 @@ impl Stage {
         children.iter_mut().for_each(|it| drop(it.wait()));
     }
 
+    /// Whether the process of a host was started, and not killed since.
+    pub(super) fn runs(&self, host: usize) -> bool {
+        self.running.borrow().contains_key(&host)
+    }
+
     /// How the process of a host has ended by itself, if it has.
     pub(super) fn exit(&self, host: usize) -> Option<ExitStatus> {
         self.running.borrow_mut().get_mut(&host)?.try_wait().ok()?
     }
 
-    /// Waits until the three nodes are ready, and all replicas but the guest's are in sync.
+    /// Waits until the three nodes are ready, and each data cluster has all its replicas in sync. A
+    /// guest that is about to leave does not count.
     pub(super) async fn is_whole(&self) -> Result<(), String> {
         let count = if self.has_endpoint.get() {
             1
@@ -221,18 +236,16 @@ impl Stage {
             NODES.len()
         };
         let states = format!(
-            "SELECT concat_ws(' ', state, reason) FROM pyql.replicas WHERE address NOT LIKE '{}:%'",
-            address(GUEST)
-        );
+            "SELECT string_agg(concat_ws(' ', cluster, state, reason), ', ') FROM pyql.replicas
+             WHERE {} OR address NOT LIKE '{}:%' OR id IS NULL GROUP BY cluster
+             HAVING count(*) FILTER (WHERE state = 'in_sync') <> CASE cluster WHEN '{DATABASE}' THEN {count} ELSE 3 END",
+self.is_sharded, address(GUEST));
         for node in NODES {
             is_ready(node).await?;
         }
         until("all replicas are in sync", async || {
-            let states = ask(0, DATABASE, &states).await?;
-            require(
-                states.len() == count && states.iter().all(|it| it.starts_with("in_sync")),
-                states,
-            )
+            let lacking = ask(0, "pyql", &states).await?;
+            require(lacking.is_empty(), lacking)
         })
         .await
     }
@@ -245,7 +258,7 @@ impl Stage {
         );
         let mut turn = 0;
         let mut ask_next = async |sql: &str| {
-            if !self.running.borrow().contains_key(&GUEST) {
+            if !self.runs(GUEST) {
                 self.start(GUEST, &["--join", &url(1, "")]);
             }
             turn += 1;
@@ -276,7 +289,7 @@ impl Stage {
     pub(super) async fn has_no_differences(&self) -> Result<(), String> {
         self.is_whole().await?;
         let kept = until("the differences are read", async || {
-            ask(0, DATABASE, "SELECT d::text FROM pyql.differences d").await
+            ask(0, "pyql", "SELECT d::text FROM pyql.differences d").await
         })
         .await?;
         require(kept.is_empty(), kept)
@@ -285,14 +298,18 @@ impl Stage {
     /// Ends the nodes and compares the files of their replicas.
     pub(super) async fn replicas_are_equal(&self) -> Result<(), String> {
         self.is_whole().await?;
-        if self.has_endpoint.get() {
-            // It has the only replica.
-            return Ok(());
-        }
-        self.kill(&NODES);
-        let [first, second, third] =
-            NODES.map(|it| replicas::content(&replicas::file(&disk(it).join("data"), 0)));
-        require(first == second && first == third, "the replicas differ")
+        let files = "SELECT string_agg(format('/run/disk%s/data/replicas/%s-%s.db', split_part(r.address, '.', 3), c.id, r.id), ' ')
+            FROM pyql.replicas r JOIN pyql.clusters c ON c.name = r.cluster GROUP BY c.id HAVING count(*) > 1";
+        let clusters = ask(0, "pyql", files).await?;
+        require(
+            self.has_endpoint.get() || !clusters.is_empty(),
+            "no replicas",
+        )?;
+        self.kill(&ALL_NODES);
+        clusters.iter().try_for_each(|files| {
+            let all = Vec::from_iter(files.split(' ').map(|it| replicas::content(it.as_ref())));
+            require(all.iter().all(|it| *it == all[0]), ("they differ", files))
+        })
     }
 }
 
