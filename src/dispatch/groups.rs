@@ -334,6 +334,16 @@ impl Groups {
 
     async fn close_barred(&self, catalog: &Catalog) {
         let logs = &self.parts().logs;
+        #[cfg(feature = "testing")]
+        if pyql_base::runtime::Rule::Tombstone.is_off() {
+            for (_, number) in logs
+                .stored()
+                .iter()
+                .filter(|it| catalog.cluster(it.0).is_none())
+            {
+                drop(logs.delete_member(*number).await);
+            }
+        }
         let barred_below = catalog
             .nodes
             .get(&logs.node.id())

@@ -49,6 +49,8 @@ impl Log {
     async fn offer_lead(&self, preferred: Option<NodeId>) {
         let released = self.election.new_proof();
         let valid = PROOF_AGE_MAX.with_drift().get();
+        #[cfg(any(test, feature = "testing"))]
+        let valid = valid * u32::from(!pyql_base::runtime::Rule::ProofsEndBeforeTransfer.is_off());
         self.runtime
             .sleep(valid.saturating_sub(self.election.since_support()))
             .await;

@@ -41,13 +41,14 @@ pub(super) enum WriteMethod {
 }
 
 pub(super) fn session(dispatch: &Arc<Dispatch>) -> Session {
-    session_with(dispatch, "strong")
+    session_with(dispatch, "strong").expect("the user has access")
 }
 
-pub(super) fn session_with(dispatch: &Arc<Dispatch>, consistency: &str) -> Session {
+pub(super) fn session_with(dispatch: &Arc<Dispatch>, consistency: &str) -> Result<Session> {
     let settings = [("pyql.consistency".to_owned(), consistency.to_owned())];
     let user = dispatch.catalog().user_named(NAME).unwrap().clone();
-    Session::open(dispatch.clone(), user, NAME, &settings).expect("the user has access")
+    let name = &dispatch.cluster.get()?.entry()?.name;
+    Session::open(dispatch.clone(), user, name, &settings)
 }
 
 /// Runs a statement, and returns the lists that it selects.
@@ -207,7 +208,7 @@ impl World {
         let serving = self.serving(node)?;
         let read = process.run(async move {
             let mut session = match serving.dispatch() {
-                Some(dispatch) => session_with(&dispatch, consistency),
+                Some(dispatch) => session_with(&dispatch, consistency).ok()?,
                 None => Session::for_follower_reads(serving.following(), &state)?,
             };
             sql(&mut session, READ)

@@ -51,7 +51,7 @@ where
         without.into_iter().for_each(Rule::switch_off);
         let runtime = Runtime::simulated(seed);
         let directory = directory();
-        let world = World::new(&runtime, directory.path());
+        let world = Arc::new(World::new(&runtime, directory.path()));
         scheduler::install(seed, network::carrier(&world));
         let script = runtime.timeout(RUN_MAX, script(world.clone()));
         let ended = runtime.block_on(async {

@@ -3,13 +3,15 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use futures::future::join_all;
 use pyql_leader::replica::truncation::LogExtent;
+use pyql_log::command::CatalogCommand;
 use tokio_util::sync::CancellationToken;
 
 use super::client::{KEYS, WriteMethod};
 use super::network::Network;
-use super::world::{HEAL_MAX, World};
+use super::world::{HEAL_MAX, HEIR, USER, World};
 use super::{Verdict, chosen_seeds, simulate};
 
 /// The number of faults in a run.
@@ -92,7 +94,8 @@ fn choose(world: &World, compacts: bool) -> Fault {
     ])
 }
 
-async fn inject(world: &Arc<World>, fault: Fault, at: u64) {
+/// Causes a fault at a machine. One that concerns a data cluster strikes `shard`.
+async fn inject(world: &Arc<World>, shard: &Arc<World>, fault: Fault, at: u64) {
     let resets = world.chance(50);
     world.note(format!("fault {fault:?} at {at}, resets: {resets}"));
     world.network.lock().resets = resets;
@@ -138,27 +141,29 @@ async fn inject(world: &Arc<World>, fault: Fault, at: u64) {
             world.go_back(at);
             world.start(at).await;
         }
-        Fault::Compact => world
+        Fault::Compact => shard
             .leaders()
             .into_iter()
-            .for_each(|it| compact(world, it)),
-        Fault::HandOver => world
+            .for_each(|it| compact(shard, it)),
+        Fault::HandOver => shard
             .dispatch(at)
             .into_iter()
             .for_each(|it| it.group.leaving(false).cancel()),
-        Fault::Move => {
-            let (mut with, without): (Vec<_>, Vec<_>) = world
-                .nodes()
-                .into_iter()
-                .partition(|it| world.serving(*it).is_some());
-            with.retain(|it| !world.process(*it).crashed.is_cancelled());
-            if !with.is_empty() && !without.is_empty() {
-                let (world, from, to) = (world.clone(), world.any(&with), world.any(&without));
-                world
-                    .clone()
-                    .spawn(async move { world.move_replica(from, from, to).await });
-            }
-        }
+        Fault::Move => move_a_member(shard),
+    }
+}
+
+fn move_a_member(world: &Arc<World>) {
+    let (mut with, without): (Vec<_>, Vec<_>) = world
+        .nodes()
+        .into_iter()
+        .partition(|it| world.serving(*it).is_some());
+    with.retain(|it| !world.process(*it).crashed.is_cancelled());
+    if !with.is_empty() && !without.is_empty() {
+        let (world, from, to) = (world.clone(), world.any(&with), world.any(&without));
+        world
+            .clone()
+            .spawn(async move { world.move_replica(from, from, to).await });
     }
 }
 
@@ -180,7 +185,12 @@ fn compact(world: &World, leader: u64) {
 }
 
 /// Writes and then reads on any node at once, which is when a stale read is most likely.
-async fn client(world: Arc<World>, writes: bool, stop: CancellationToken) {
+async fn client(
+    world: Arc<World>,
+    writes: bool,
+    pause_millis: Range<u64>,
+    stop: CancellationToken,
+) {
     while !stop.is_cancelled() {
         if writes {
             let way = world.any(&[
@@ -194,7 +204,41 @@ async fn client(world: Arc<World>, writes: bool, stop: CancellationToken) {
             world.clone().append(world.leader().await, way, key).await;
         }
         world.read(world.any(&world.nodes())).await;
-        world.sleep(1 + world.below(250)).await;
+        let pause = pause_millis.start + world.below(pause_millis.end - pause_millis.start);
+        stop.run_until_cancelled(world.sleep(pause)).await;
+    }
+}
+
+/// Takes the data cluster from its user and gives it back. In between, no node may let her read.
+async fn revoker(world: Arc<World>, stop: CancellationToken) {
+    let give = async |owner| loop {
+        let node = world.any(&world.nodes());
+        if let Some(groups) = world.process(node).node.get().cloned() {
+            let clusters = vec![world.cluster];
+            // As for a client, an attempt is refused if it arrives after a later one.
+            let given = async move {
+                let admin = groups
+                    .system
+                    .following()
+                    .admin()
+                    .on_behalf_of(vec![USER, HEIR]);
+                admin
+                    .change(CatalogCommand::SetOwner { clusters, owner })
+                    .await
+            };
+            if let Some(Ok(())) = world.process(node).run(given.boxed()).await {
+                return;
+            }
+        }
+        world.sleep(100).await;
+    };
+    while !stop.is_cancelled() {
+        world.read(world.leader().await).await;
+        world.sleep(world.below(1000)).await;
+        give(HEIR).await;
+        let reads = join_all(world.nodes().into_iter().map(|it| world.read(it))).await;
+        assert!(reads.iter().all(Option::is_none), "a revoked user reads");
+        give(USER).await;
     }
 }
 
@@ -206,16 +250,31 @@ async fn faults_under_load(world: Arc<World>) -> Verdict {
     }
     let stop = CancellationToken::new();
     let compacts = world.chance(50);
-    let clients = [true, true, true, false, false].map(|writes| {
+    let other = world
+        .sibling("other", [nodes, nodes - 1, nodes - 2])
+        .await?;
+    let revoked = world.sibling("revoked", [2, nodes, 1]).await?;
+    let start = |shard: &Arc<World>, writes, pause| {
         world
             .runtime
-            .spawn("client", client(world.clone(), writes, stop.clone()))
-    });
+            .spawn("client", client(shard.clone(), writes, pause, stop.clone()))
+    };
+    let mut clients =
+        Vec::from([true, true, true, false, false].map(|it| start(&world, it, 1..250)));
+    // With the long pauses, its data cluster is closed at about the time of the next write.
+    let pause = if world.chance(50) { 1..500 } else { 5500..7500 };
+    clients.push(start(&other, true, pause));
+    clients.push(
+        world
+            .runtime
+            .spawn("client", revoker(revoked.clone(), stop.clone())),
+    );
     for _ in 0..FAULTS_PER_RUN {
         world.back_up(world.any(&world.machines()));
         world.sleep(world.below(400)).await;
-        let targets = [world.machines(), world.leaders(), world.leaders()].concat();
-        inject(&world, choose(&world, compacts), world.any(&targets)).await;
+        let shard = world.any(&[&world, &world, &other, &revoked]);
+        let targets = [world.machines(), shard.leaders(), shard.leaders()].concat();
+        inject(&world, shard, choose(&world, compacts), world.any(&targets)).await;
         world.sleep(world.below(world.any(&[200, 800, 2000]))).await;
         match world.below(6) {
             0..3 => world.calm().await,
@@ -230,7 +289,10 @@ async fn faults_under_load(world: Arc<World>) -> Verdict {
     stop.cancel();
     let answered = world.runtime.timeout(HEAL_MAX, join_all(clients)).await;
     answered.map_err(|_| "a client is never answered")?;
-    world.judge().await
+    for shard in [world, other, revoked] {
+        shard.judge().await?;
+    }
+    Ok(())
 }
 
 fn run_seeds(seeds: Range<u64>) {

@@ -1,5 +1,6 @@
 //! A scenario for each [`Rule`]. It must pass with the rule, and show the flaw without it.
 
+mod members;
 mod rights;
 mod skips;
 
@@ -329,13 +330,9 @@ fn a_new_leader_learns_from_votes_how_long_the_old_one_led() {
         world.process(3).pid.hold(Some("log-elections"));
         world.cut(|it| it.is_log && it.touches(1) && it.touches(2));
         world.sleep(400).await;
-        let proven = world
-            .serving(1)
-            .unwrap()
-            .log
-            .prove_leadership()
-            .await
-            .unwrap();
+        let log = world.serving(1).unwrap().log.clone();
+        let proof = async move { log.prove_leadership().await };
+        let proven = world.process(1).run(proof).await.unwrap().unwrap();
         world.crash(1);
         let end = world
             .dispatch(world.leader().await)

@@ -31,7 +31,7 @@ use super::history::{self, Effect, Operation};
 use super::network::{Message, Network, transport};
 use super::process::{AGENT, DATABASE, Process, copy_files};
 
-/// The name of the user and of the data cluster.
+/// The name of the user and of the first data cluster.
 pub(super) const NAME: &str = "lists";
 pub(super) const USER: UserId = UserId(Uuid::from_u128(2));
 pub(super) const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(3));
@@ -40,11 +40,16 @@ pub(super) const CLUSTER: ClusterId = ClusterId(Uuid::from_u128(3));
 /// s.
 pub(super) const HEAL_MAX: Duration = Duration::from_secs(30);
 
+/// A user to whom a data cluster is given, so that the clients' user loses its access.
+pub(super) const HEIR: UserId = UserId(Uuid::from_u128(7));
+
+/// One data cluster with its history. It shares the machines with its [siblings](World::sibling).
 pub(super) struct World {
     pub(super) runtime: Runtime,
-    pub(super) network: Mutex<Network>,
+    pub(super) cluster: ClusterId,
+    pub(super) network: Arc<Mutex<Network>>,
     pub(super) history: Mutex<Vec<Operation>>,
-    pub(super) trace: Mutex<Vec<String>>,
+    pub(super) trace: Arc<Mutex<Vec<String>>>,
     /// The next number to append.
     pub(super) items: AtomicU64,
     /// A session at the leader, for which other nodes read.
@@ -53,24 +58,49 @@ pub(super) struct World {
     pub(super) stale_session: OnceLock<SessionState>,
     directory: PathBuf,
     /// The last process of each machine.
-    processes: Mutex<BTreeMap<u64, Arc<Process>>>,
+    processes: Arc<Mutex<BTreeMap<u64, Arc<Process>>>>,
     tasks: TaskSet,
 }
 
 impl World {
-    pub(super) fn new(runtime: &Runtime, directory: &Path) -> Arc<World> {
-        Arc::new(World {
+    pub(super) fn new(runtime: &Runtime, directory: &Path) -> World {
+        World {
             runtime: runtime.clone(),
-            network: Mutex::default(),
+            cluster: CLUSTER,
+            network: Arc::default(),
             history: Mutex::default(),
-            trace: Mutex::default(),
+            trace: Arc::default(),
             items: AtomicU64::new(1),
             session: OnceLock::new(),
             stale_session: OnceLock::new(),
             directory: directory.to_owned(),
-            processes: Mutex::default(),
+            processes: Arc::default(),
             tasks: TaskSet::new(runtime),
-        })
+        }
+    }
+
+    /// Founds a further data cluster on the same machines. The first of its `voters` leads it.
+    pub(super) async fn sibling(&self, name: &str, voters: [u64; 3]) -> Verdict<Arc<World>> {
+        let sibling = Arc::new(World {
+            cluster: ClusterId(self.runtime.random_uuid()),
+            network: self.network.clone(),
+            trace: self.trace.clone(),
+            processes: self.processes.clone(),
+            tasks: self.tasks.clone(),
+            ..World::new(&self.runtime, &self.directory)
+        });
+        let creation = create_cluster(sibling.cluster, name, USER, &voters.map(|it| (it, 1)));
+        self.change(1, creation).await.unwrap().unwrap();
+        sibling.fill(voters[0]).await.map(|()| sibling)
+    }
+
+    /// Has the data cluster opened, as clients of all nodes would.
+    fn note_demand(&self) {
+        for process in self.processes.lock().values() {
+            if let Some(groups) = process.node.get() {
+                groups.parts().logs.demand.note(self.cluster);
+            }
+        }
     }
 
     pub(super) fn shut_down(&self) {
@@ -148,7 +178,7 @@ impl World {
 
     /// The role of a node in the group of the data cluster, if it has a member.
     pub(super) fn serving(&self, node: u64) -> Option<Arc<Serving>> {
-        self.process(node).node.get()?.serving(Some(CLUSTER))
+        self.process(node).node.get()?.serving(Some(self.cluster))
     }
 
     /// The services of a node that runs and believes that it leads the data cluster.
@@ -180,8 +210,9 @@ impl World {
             .process(node)
             .pid
             .enter(|| self.groups(node).system.following().clone());
+        let id = self.cluster;
         let moved = async move {
-            let cluster = dispatch.catalog().cluster(CLUSTER)?.clone();
+            let cluster = dispatch.catalog().cluster(id)?.clone();
             Some(
                 dispatch
                     .admin()
@@ -206,6 +237,7 @@ impl World {
     /// Waits for any node that believes that it leads.
     pub(super) async fn leader(&self) -> u64 {
         while self.leaders().is_empty() {
+            self.note_demand();
             self.sleep(5).await;
         }
         self.any(&self.leaders())
@@ -319,6 +351,7 @@ impl World {
         let commands = [
             CatalogCommand::PauseBalancer(true),
             create_user(USER.0.as_u128(), NAME, None),
+            create_user(HEIR.0.as_u128(), "heir", None),
             create_cluster(CLUSTER, NAME, USER, &founders),
             CatalogCommand::SetPlacement {
                 cluster: CLUSTER,
@@ -338,10 +371,15 @@ impl World {
                 .unwrap();
         }
         founder.pid.recover();
-        self.until("the first leader", || self.dispatch(1).is_some())
+        self.fill(1).await
+    }
+
+    /// Creates the lists of a new data cluster.
+    async fn fill(self: &Arc<Self>, leader: u64) -> Verdict {
+        self.until("the first leader", || self.dispatch(leader).is_some())
             .await?;
-        founder
-            .run(self.clone().create().boxed())
+        self.process(leader)
+            .run(self.clone().create(leader).boxed())
             .await
             .unwrap()
             .unwrap();
@@ -378,9 +416,9 @@ impl World {
         Ok(())
     }
 
-    async fn create(self: Arc<Self>) -> Result<()> {
-        let dispatch = self.dispatch(1).unwrap();
-        let stale = || session_with(&dispatch, "any").failover().state();
+    async fn create(self: Arc<Self>, leader: u64) -> Result<()> {
+        let dispatch = self.dispatch(leader).unwrap();
+        let stale = || session_with(&dispatch, "any").unwrap().failover().state();
         self.stale_session.get_or_init(stale);
         let session = &mut session(&dispatch);
         self.session.get_or_init(|| session.failover().state());
@@ -432,7 +470,8 @@ impl World {
         let wanted = if cluster.no_embedded {
             1
         } else {
-            cluster.assignment.members.len() + usize::from(self.machines().contains(&AGENT))
+            cluster.assignment.members.len()
+                + usize::from(self.cluster == CLUSTER && self.machines().contains(&AGENT))
         };
         cluster.replicas.len() == wanted
             && cluster
@@ -443,13 +482,17 @@ impl World {
             && !replicas.is_stalled()
             && self.nodes().into_iter().all(|node| {
                 let catalog = self.groups(node).parts().logs.node.catalog();
-                let group = catalog.cluster(CLUSTER).map(|it| &it.group);
+                let group = catalog.cluster(self.cluster).map(|it| &it.group);
                 group.is_some_and(|it| !it.is_moving() && it.assignment == cluster.assignment)
             })
     }
 
     async fn settled(&self) -> Verdict {
-        self.until("replicas in sync", || self.is_settled()).await?;
+        self.until("replicas in sync", || {
+            self.note_demand();
+            self.is_settled()
+        })
+        .await?;
         // Leases come with the next deliveries.
         self.sleep(250).await;
         Ok(())

@@ -46,6 +46,16 @@ pub enum Rule {
     EarlierCatalogLeases,
     /// A voter refuses votes while a proof of leadership may rest on its support.
     Support,
+    /// A leader hands over only when its last proof of leadership has ended.
+    ProofsEndBeforeTransfer,
+    /// A new member replaces an old one only when its replica is in sync.
+    RowsBeforeVote,
+    /// Only a tombstone deletes a member.
+    Tombstone,
+    /// A node creates the member with a number at most once.
+    MemberOnce,
+    /// A forwarded change of the catalog is barred before it is said to have had no effect.
+    BarredChanges,
 }
 
 thread_local! {

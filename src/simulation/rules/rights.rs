@@ -5,15 +5,12 @@ use std::sync::Arc;
 use futures::FutureExt;
 use pyql_base::runtime::Rule;
 use pyql_log::command::CatalogCommand;
-use pyql_log::testing::create_user;
-use pyql_types::id::UserId;
-use uuid::Uuid;
+use pyql_types::id::NodeId;
+use pyql_types::idempotency::Relayed;
 
 use super::{needs, require, write};
 use crate::Verdict;
-use crate::world::{CLUSTER, USER, World};
-
-const HEIR: UserId = UserId(Uuid::from_u128(7));
+use crate::world::{CLUSTER, HEIR, USER, World};
 
 /// Gives the data cluster to another user, so that the clients' user loses its access.
 fn revocation() -> CatalogCommand {
@@ -26,11 +23,7 @@ fn revocation() -> CatalogCommand {
 /// Node 3 leads the data cluster, of which it is the only voter.
 async fn found_on_the_third(world: &Arc<World>) -> Verdict {
     world.found_on(3, 1).await?;
-    world
-        .change(1, create_user(HEIR.0.as_u128(), "heir", None))
-        .await
-        .unwrap()
-        .unwrap();
+
     world.move_replica(1, 1, 3).await;
     world
         .until("the move", || {
@@ -91,4 +84,52 @@ fn a_delayed_change_does_not_use_a_right_that_is_gone() {
             "a revoked user has dropped the data cluster",
         )
     });
+}
+
+/// The leader of the data cluster cannot forward a change until its successor has looked for it.
+#[test]
+fn a_change_that_was_not_found_never_takes_effect() {
+    needs(
+        Rule::BarredChanges,
+        "refused but applied",
+        |world| async move {
+            world.found(3).await?;
+            let move_lead = async |from, to| {
+                world
+                    .dispatch(from)
+                    .unwrap()
+                    .group
+                    .leave_to(Some(NodeId(to)));
+                world
+                    .until("the successor", || world.leaders() == [to])
+                    .await
+            };
+            move_lead(1, 3).await?;
+            world.network.lock().resets = true;
+            world.cut(|it| it.is_catalog && it.from == 3);
+            let request = Relayed {
+                session: 1,
+                request: 1,
+                is_first: true,
+            };
+            let admin = world.dispatch(3).unwrap().admin();
+            let admin = admin.on_behalf_of(vec![USER]).for_request(Some(request));
+            let process = world.process(3);
+            let changed = async move { admin.change(revocation()).await };
+            world.spawn(async move { drop(process.run(changed.boxed()).await) });
+            world.sleep(50).await;
+            move_lead(3, 2).await?;
+            let admin = world.dispatch(2).unwrap().admin();
+            let found = async move { admin.was_logged(request).await };
+            let found = world.process(2).run(found.boxed()).await;
+            require(matches!(found, Some(Ok(false))), "it was not delayed")?;
+            world.calm().await;
+            world.sleep(500).await;
+            let catalog = world.groups(1).parts().logs.node.catalog();
+            require(
+                catalog.clusters[&CLUSTER].owner == USER,
+                "refused but applied",
+            )
+        },
+    );
 }

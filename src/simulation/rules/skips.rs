@@ -136,6 +136,8 @@ fn a_replica_that_catches_up_remains_able_to_take_over() {
             world.runtime.timeout(ANSWER_MAX, write).await.is_ok(),
             "never answered",
         )?;
+        // Node 3 can be elected only if it has all entries.
+        world.sleep(20).await;
         let read = read_after_losing_the_leader(&world).await;
         require(read.is_some(), "no successor")?;
         world.judge().await

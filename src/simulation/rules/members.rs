@@ -1,0 +1,116 @@
+//! The scenarios in which members and leaders move, and data clusters are closed.
+
+use pyql_base::runtime::Rule;
+use pyql_log::command::CatalogCommand;
+use pyql_types::id::NodeId;
+
+use super::{needs, require, write};
+use crate::simulate;
+
+/// A transfer bypasses the voters' support, so the last proof of the old leader must have ended.
+#[test]
+fn a_leader_ends_its_proofs_before_it_hands_over() {
+    needs(
+        Rule::ProofsEndBeforeTransfer,
+        "two leaders",
+        |world| async move {
+            world.found(3).await?;
+            let old = world.dispatch(1).unwrap();
+            let proven = old.group.log.prove_leadership().await.unwrap();
+            old.group.leave_to(Some(NodeId(2)));
+            world
+                .until("the successor", || world.dispatch(2).is_some())
+                .await?;
+            let age = world.runtime.now().since(proven);
+            require(
+                age >= pyql_log::PROOF_AGE_MAX.get(),
+                "two leaders have a proof",
+            )?;
+            world.judge().await
+        },
+    );
+}
+
+/// The new member receives the log, but no rows.
+#[test]
+fn an_old_member_stays_until_the_new_one_has_the_rows() {
+    needs(Rule::RowsBeforeVote, "a copy is lost", |world| async move {
+        world.found_on(4, 3).await?;
+        world.network.lock().resets = true;
+        world.cut(|it| it.touches(4) && !it.is_log);
+        world.move_replica(1, 3, 4).await;
+        world.sleep(3000).await;
+        require(world.definition(1).in_sync().count() == 3, "a copy is lost")?;
+        world.judge().await
+    });
+}
+
+/// After a crash, a node's directory is at first older than its members.
+#[test]
+fn a_member_that_the_directory_lacks_is_kept() {
+    needs(Rule::Tombstone, "a member is deleted", |world| async move {
+        world.found(3).await?;
+        write(&world, 1).await?;
+        world.crash(3);
+        world.start(3).await;
+        world.sleep(1000).await;
+        require(world.serving(3).is_some(), "a member is deleted")?;
+        world.judge().await
+    });
+}
+
+/// After a crash, a node's directory may again assign it a member that it has deleted since. That
+/// one would have forgotten its votes, and could elect a member that was away for long.
+#[test]
+fn a_deleted_member_never_returns() {
+    needs(Rule::MemberOnce, "a member returns", |world| async move {
+        world.found_on(4, 3).await?;
+        let logs = world.groups(3).parts().logs.clone();
+        let old = logs.node.catalog().clusters[&world.cluster].clone();
+        let number = world.serving(3).unwrap().log.member().number;
+        world.move_replica(1, 3, 4).await;
+        world.until("the deletion", || !logs.has(number)).await?;
+        world.crash(3);
+        world.start(3).await;
+        let logs = world.groups(3).parts().logs.clone();
+        let opened = async move { logs.open_member(old.id, number, &old.group.founders).await };
+        let opened = world.process(3).run(opened).await;
+        require(
+            matches!(opened, Some(Ok(None))),
+            "a member returns without its votes",
+        )
+    });
+}
+
+/// It is closed, loses its last leader, is written without that one, and is closed again.
+#[test]
+fn a_closed_data_cluster_is_repaired_and_moved() {
+    let run = simulate(0, None, |world| async move {
+        world.found_on(4, 3).await?;
+        write(&world, 1).await?;
+        let is_closed_on = |nodes: &[u64]| nodes.iter().all(|it| world.serving(*it).is_none());
+        world
+            .until("the closing", || is_closed_on(&[1, 2, 3]))
+            .await?;
+        world.crash(1);
+        write(&world, world.leader().await).await?;
+        world
+            .until("the next closing", || is_closed_on(&[2, 3]))
+            .await?;
+        world.start(1).await;
+        let is_whole = |leader: &u64| world.definition(*leader).in_sync().count() == 3;
+        world
+            .until("the repair", || world.leaders().iter().any(is_whole))
+            .await?;
+        world
+            .until("the last closing", || is_closed_on(&[1, 2, 3]))
+            .await?;
+        let (cluster, to) = (world.cluster, Some(NodeId(1)));
+        world
+            .change(4, CatalogCommand::MoveLeader { cluster, to })
+            .await;
+        world.until("the move", || world.leaders() == [1]).await?;
+        world.judge().await
+    });
+    assert_eq!(run.verdict, Ok(()));
+}
