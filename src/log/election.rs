@@ -69,8 +69,8 @@ struct Promises {
     voting: u32,
     /// When it last granted a vote.
     voted: Option<Instant>,
-    /// When a member with a longer log last refused its vote.
-    outrun: Option<Instant>,
+    /// Until when it leaves the lead to another member, and does not campaign.
+    yields_until: Option<Instant>,
     /// The proofs that the previous leader has released for this member's campaign.
     released: Option<ProofId>,
     /// A later vote of another member, which openraft has not heard of yet.
@@ -144,6 +144,7 @@ impl ElectionState {
             }
         };
         promises.supported = Some(self.runtime.now());
+        promises.yields_until = None;
         Ok(())
     }
 
@@ -199,14 +200,19 @@ impl ElectionState {
 
     /// Notes that a member has refused its vote because its log is longer.
     pub(super) fn note_longer_log(&self) {
-        self.promises.lock().outrun = Some(self.runtime.now());
+        #[cfg(any(test, feature = "testing"))]
+        if pyql_base::runtime::Rule::Yield.is_off() {
+            return;
+        }
+        self.yield_for(YIELD_FOR.get());
+    }
+
+    pub(super) fn yield_for(&self, time: Duration) {
+        self.promises.lock().yields_until = Some(self.runtime.now() + time);
     }
 
     pub(super) fn yields(&self) -> bool {
-        let outrun = self.promises.lock().outrun;
-        #[cfg(any(test, feature = "testing"))]
-        let outrun = outrun.filter(|_| !pyql_base::runtime::Rule::Yield.is_off());
-        self.since(outrun) < YIELD_FOR.get()
+        self.promises.lock().yields_until > Some(self.runtime.now())
     }
 
     /// Lets this member campaign at once, since the leader has ended its proofs up to `released`.

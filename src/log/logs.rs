@@ -32,6 +32,9 @@ const SEEK_MAX: Scaled = Scaled::from_millis(300);
 /// The time limit for a closed member to be opened.
 const WAKE_MAX: Scaled = Scaled::from_secs(1);
 
+/// The time for which only the first founder of a group campaigns. A restore may wait on its node.
+const FIRST_FOUNDER_MAX: Scaled = Scaled::from_secs(3);
+
 /// The logs of a node: that of the system group, and those of the data clusters that are open.
 pub struct Logs {
     pub node: Arc<LocalNode>,
@@ -172,6 +175,8 @@ impl Logs {
             let is_first = is_new && founders.first().is_some_and(|it| it.member == member);
             if is_first || log.is_alone() && !log.is_leader() {
                 log.campaign(None).await;
+            } else if is_new {
+                log.election.yield_for(FIRST_FOUNDER_MAX.get());
             }
             Ok(Some(log))
         })
