@@ -5,7 +5,12 @@
 //! one are logged while the other waits. If the sequencer waits briefly for the clients that it
 //! has just answered, all of them share one entry and one fsync. It stops waiting if they do not
 //! return.
+//!
+//! Between distant nodes, an entry is applied while the next one is logged, and each takes a round
+//! trip. The sequencer then waits for the clients of the entry before the last, which would
+//! otherwise just miss the next one.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use pyql_base::runtime::{Instant, Runtime};
@@ -13,6 +18,14 @@ use tokio::sync::mpsc;
 
 /// The maximum time after an entry for which the sequencer waits for its clients to write again.
 const RETURN_MAX: Duration = Duration::from_millis(1);
+
+/// The time for logging an entry from which the nodes count as distant, and the part of that time
+/// for which the sequencer then waits.
+const DISTANT_MIN: Duration = Duration::from_millis(10);
+const DISTANT_PART: u32 = 4;
+
+/// The limit for that wait, since a large entry takes long anywhere.
+const DISTANT_MAX: Duration = Duration::from_millis(20);
 
 /// The maximum number of transactions to wait for. Larger entries gain little, since the CPU is
 /// then the limit.
@@ -26,6 +39,9 @@ const FAILURE_COST: u32 = 8;
 /// The number of entries that are formed without waiting after the credit has run out.
 const PAUSE_ENTRIES: u32 = 128;
 
+/// The same between distant nodes, where a failed wait costs only a part of an entry's time.
+const DISTANT_PAUSE_ENTRIES: u32 = 4;
+
 /// The maximum number of times that the sequencer otherwise yields to tasks that may be about to
 /// submit transactions, and the number after which it stops if none has come.
 const TURNS_MAX: usize = 8;
@@ -35,15 +51,28 @@ const IDLE_TURNS_MAX: usize = 2;
 pub(super) struct GroupCommitDelay {
     /// The number of transactions that are expected for the next entry, and until when.
     expected: Option<(usize, Instant)>,
+    /// The number of transactions in the last entry.
+    last_count: usize,
     credit: u32,
     /// The number of entries that remain to be formed without waiting.
     pause: u32,
 }
 
 impl GroupCommitDelay {
-    /// Records that an entry was logged. `clients` counts its transactions and the queued ones.
-    pub(super) fn logged(&mut self, clients: usize, now: Instant) {
-        self.expected = Some((clients, now + RETURN_MAX));
+    /// Records that an entry with `count` transactions was logged during a time, in which `queued`
+    /// others have come.
+    pub(super) fn logged(&mut self, count: usize, queued: usize, time: Range<Instant>) {
+        let count_before = std::mem::replace(&mut self.last_count, count);
+        let took = time.end.since(time.start);
+        self.expected = Some(if took < DISTANT_MIN {
+            (count + queued, time.end + RETURN_MAX)
+        } else {
+            self.pause = self.pause.min(DISTANT_PAUSE_ENTRIES);
+            (
+                count_before + queued,
+                time.end + DISTANT_MAX.min(took / DISTANT_PART),
+            )
+        });
     }
 
     /// Adds the submissions for the next entry to those that are `waiting`, up to `limit`.
@@ -127,7 +156,8 @@ mod tests {
                 let mut entry = Vec::from_iter(queue.recv().await);
                 delay.collect(&runtime, &mut queue, &mut entry, 8).await;
                 runtime.sleep(SYNC).await;
-                delay.logged(entry.len() + queue.len(), runtime.now());
+                let now = runtime.now();
+                delay.logged(entry.len(), queue.len(), now - SYNC..now);
                 written += entry.len() as u32;
                 entry.into_iter().for_each(&mut write);
             }

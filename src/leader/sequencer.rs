@@ -188,9 +188,10 @@ impl SequencerTask {
             self.wait_for_replicas(&stop).await;
             (delay.collect(&runtime, &mut queue, &mut waiting, BATCH_TRANSACTIONS_MAX)).await;
             let count = waiting.len();
+            let began = runtime.now();
             self.order(std::mem::take(&mut waiting)).await;
             self.storage.note_logged(|| self.last_write());
-            delay.logged(count + queue.len(), runtime.now());
+            delay.logged(count, queue.len(), began..runtime.now());
         }
     }
 
