@@ -595,3 +595,32 @@ async fn voters_spread_over_zones_and_outlast_the_loss_of_one() {
     shows(&nodes.all[5], members, "x x z").await;
     writers.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_moves_when_that_ends_no_session_and_no_long_transaction() {
+    let nodes = Nodes::start(2, &["a"]).await;
+    let client = nodes.client(2, "a").await;
+    for (begin, end, to, members) in [
+        (
+            "BEGIN; INSERT INTO t VALUES (0, 1)",
+            "COMMIT",
+            2,
+            "1:follower 2:leader",
+        ),
+        (
+            "PREPARE p AS DELETE FROM t",
+            "EXECUTE p; DEALLOCATE p",
+            1,
+            "1:leader 2:follower",
+        ),
+    ] {
+        assert_eq!(values(&client, begin).await, "");
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        nodes
+            .admin(&format!("CALL pyql.move_leader({to}, 'a')"))
+            .await;
+        tokio::time::sleep(Duration::from_millis(1500)).await;
+        assert_eq!(values(&client, end).await, "");
+        nodes.has_members("a", members).await;
+    }
+}

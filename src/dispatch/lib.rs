@@ -86,7 +86,12 @@ pub struct Dispatch {
     manager: Option<Manager>,
     /// What the nodes have last said of their data clusters.
     gathered: Mutex<Arc<Gathered>>,
+    /// Shared with each [`BoundSession`].
+    bound_sessions: Arc<()>,
 }
+
+/// Stands for a session that would end with the term of its leader, until it is dropped.
+pub struct BoundSession(#[expect(dead_code, reason = "its clones are counted")] Arc<()>);
 
 #[derive(Clone)]
 enum Manager {
@@ -207,6 +212,7 @@ impl Dispatch {
             services: services.clone(),
             manager,
             gathered: Mutex::default(),
+            bound_sessions: Arc::default(),
         })
     }
 
@@ -230,6 +236,11 @@ impl Dispatch {
     /// Returns the means to change the catalog, whatever the rights of users are by then.
     pub fn admin(&self) -> CatalogAdmin {
         CatalogAdmin::new(&self.group)
+    }
+
+    /// Delays transfers of the lead for a session that could not follow.
+    pub fn bind_session(&self) -> BoundSession {
+        BoundSession(self.bound_sessions.clone())
     }
 
     pub fn node(&self) -> NodeId {

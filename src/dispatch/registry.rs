@@ -119,6 +119,19 @@ impl SessionRegistry {
         self.all.iter().any(|it| it.database == database)
     }
 
+    /// Whether a session of a data cluster is in a transaction or statement that began before a time,
+    /// in microseconds since 2000-01-01 UTC.
+    pub(super) fn has_work_from_before(&self, database: u32, time: i64) -> bool {
+        self.all
+            .iter()
+            .filter(|it| it.database == database)
+            .any(|it| {
+                let activity = it.activity.lock();
+                activity.is_active && activity.changed_at < time
+                    || activity.block.is_some_and(|(began, _)| began < time)
+            })
+    }
+
     /// The oids of the data clusters that have a session on this node.
     pub(super) fn databases(&self) -> HashSet<u32> {
         self.all.iter().map(|it| it.database).collect()

@@ -7,6 +7,7 @@ use std::time::Duration;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Scaled;
 use pyql_log::{Leadership, Log};
+use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::NodeId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -18,8 +19,13 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// How long open transactions may finish before leadership is transferred. No new ones begin
 /// meanwhile.
-const FINISH_MAX: Scaled = Scaled::from_secs(1);
+const FINISH_MAX: Scaled = Scaled::from_millis(600);
 const FINISH_LOOK: Duration = Duration::from_millis(10);
+
+/// The time for which a planned transfer waits for a moment at which it ends no session and no long
+/// transaction, and the same if the node is being removed.
+const GOOD_MOMENT_MAX: Duration = Duration::from_secs(300);
+const GOOD_MOMENT_AT_REMOVAL_MAX: Duration = Duration::from_secs(5);
 
 /// Whether this node leads, follows, or cannot serve clients.
 #[derive(Clone)]
@@ -195,7 +201,9 @@ impl Serving {
     async fn give_up(&self, role: &NodeRole) {
         match role {
             NodeRole::Leads(dispatch) => {
-                dispatch.group.leaving(false).cancelled().await;
+                let leaving = dispatch.group.leaving(false);
+                leaving.run_until_cancelled(good_moment(dispatch)).await;
+                leaving.cancel();
                 if !dispatch.group.ended().is_cancelled() {
                     self.set(NodeRole::Unknown);
                     resign(dispatch).await;
@@ -233,6 +241,30 @@ impl Serving {
                 tracing::info!(%error, cluster, "another node leads")
             }
         })
+    }
+}
+
+/// Completes when the directory wants another leader, and no client would notice more than a pause.
+async fn good_moment(dispatch: &Dispatch) {
+    let runtime = dispatch.runtime();
+    let mut first_wanted = None;
+    loop {
+        dispatch.group.transfer_wanted().await;
+        let waited = runtime
+            .now()
+            .since(*first_wanted.get_or_insert(runtime.now()));
+        let limit = if dispatch.catalog().is_leaving(dispatch.node()) {
+            GOOD_MOMENT_AT_REMOVAL_MAX
+        } else {
+            GOOD_MOMENT_MAX
+        };
+        let long_ago = runtime.unix_micros() + UNIX_EPOCH - FINISH_MAX.get().as_micros() as i64;
+        let database = dispatch.cluster.opened().map(|it| it.id.oid());
+        let would_disturb = Arc::strong_count(&dispatch.bound_sessions) > 1
+            || database.is_some_and(|it| dispatch.registry().has_work_from_before(it, long_ago));
+        if !would_disturb || waited >= limit {
+            return;
+        }
     }
 }
 

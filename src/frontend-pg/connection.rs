@@ -17,7 +17,7 @@ use futures::future::OptionFuture;
 use pgwire::messages::response::NotificationResponse;
 use pgwire::messages::startup::ParameterStatus;
 use pyql_base::error::{Error, SqlState};
-use pyql_dispatch::Dispatch;
+use pyql_dispatch::{BoundSession, Dispatch};
 use pyql_expression::monitor::Interrupt;
 use pyql_session::{Canceller, ClientInfo, Session, TransactionStatus};
 use pyql_types::encoding::Encoding;
@@ -70,6 +70,8 @@ pub(super) struct Connection {
     /// During a simple query: whether its last statement is running.
     pub(super) is_last_of_query: Option<bool>,
     dispatch: Arc<Dispatch>,
+    /// Set while the session could not continue at another leader.
+    bound: Option<BoundSession>,
     /// Asks the session to leave after its transaction.
     leaving: CancellationToken,
     /// Completes when `leaving` is cancelled. It is stored because polling the same future again
@@ -216,6 +218,7 @@ impl Connection {
             is_unnamed_used: false,
             is_last_of_query: None,
             dispatch: dispatch.clone(),
+            bound: None,
             asked_to_leave: Box::pin(leaving.clone().cancelled_owned()),
             leaving,
             closing: [dispatch.group.ended().clone(), CancellationToken::new()],
@@ -610,6 +613,12 @@ impl Connection {
             return Err(shut_down());
         }
         self.is_ready = true;
+        if self.session.failover().is_bound() {
+            self.bound
+                .get_or_insert_with(|| self.dispatch.bind_session());
+        } else {
+            self.bound = None;
+        }
         self.session.activity().show_idle();
         self.put_notifications()?;
         self.put_reports();

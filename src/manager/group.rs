@@ -19,7 +19,7 @@ use pyql_log::{Log, Logs};
 use pyql_peer::Peers;
 use pyql_system::work::QuorumView;
 use pyql_types::id::{ClusterId, Index, NodeId, UserId};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::retention::LogRetention;
@@ -100,6 +100,8 @@ pub struct GroupHandle {
     successor: Mutex<Option<NodeId>>,
     /// Shared with each [`KeptLead`].
     keepers: Arc<()>,
+    /// Notified again and again while the directory wants another leader.
+    transfer_wanted: Notify,
     directory: watch::Sender<()>,
 }
 
@@ -136,6 +138,7 @@ impl GroupHandle {
             ended,
             successor: Mutex::default(),
             keepers: Arc::default(),
+            transfer_wanted: Notify::new(),
             directory: watch::Sender::default(),
         })
     }
@@ -282,12 +285,18 @@ impl GroupHandle {
         self.leaving.cancel();
     }
 
-    /// Like [`GroupHandle::leave_to`], but does nothing while somebody keeps the lead here. No
-    /// user can hold up the removal of the node that way.
+    /// Asks for a transfer at a good moment, and must be repeated until then. Does nothing while
+    /// somebody keeps the lead here, but no user can hold up the removal of the node that way.
     pub(super) fn ask_to_hand_over(&self, successor: Option<NodeId>) {
         if !self.is_lead_kept() || self.catalog().is_leaving(self.node) {
-            self.leave_to(successor);
+            *self.successor.lock() = successor;
+            self.transfer_wanted.notify_one();
         }
+    }
+
+    /// Completes at the next request for a transfer that is not urgent.
+    pub async fn transfer_wanted(&self) {
+        self.transfer_wanted.notified().await;
     }
 
     pub fn successor(&self) -> Option<NodeId> {
