@@ -238,6 +238,16 @@ async fn rest_and_backups_find_the_leader(nodes: &Nodes) {
         .rest(1, "/cluster/b/table/t/select", Some(select))
         .await;
     assert_eq!(found.1["data"], json!([row]));
+    back_up_and_restore(nodes);
+    let copy = nodes.client(4, "copy").await;
+    assert_eq!(
+        values(&copy, "SELECT number FROM t WHERE writer = -1").await,
+        "1"
+    );
+}
+
+/// Restores a backup of `b` as `copy`.
+fn back_up_and_restore(nodes: &Nodes) {
     let shelf = nodes.directory.path().join("backups");
     for arguments in [
         ["backup", "--cluster=b", "--to"],
@@ -262,11 +272,6 @@ async fn rest_and_backups_find_the_leader(nodes: &Nodes) {
             String::from_utf8_lossy(&ran.stderr)
         );
     }
-    let copy = nodes.client(4, "copy").await;
-    assert_eq!(
-        values(&copy, "SELECT number FROM t WHERE writer = -1").await,
-        "1"
-    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -501,8 +506,10 @@ async fn unused_data_clusters_are_closed_until_they_are_needed() {
 
     let read = "SELECT number FROM t";
     assert_eq!(values(&nodes.client(4, "a").await, read).await, "1");
+    back_up_and_restore(&nodes);
     let row = json!({"writer": 1, "number": 2});
-    assert_eq!(nodes.rest(1, "/cluster/b/table/t", Some(row)).await.0, 200);
+    assert_eq!(nodes.rest(1, "/cluster/a/table/t", Some(row)).await.0, 200);
+    nodes.admin("DROP DATABASE copy").await;
     nodes.admin("CALL pyql.move_replica(2, 4, 'd')").await;
     nodes.has_replicas(2, 5).await;
 

@@ -10,9 +10,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::{
-    Catalog, Cluster, ClusterState, Replica, ReplicaLocation, ReplicaState, SequenceValues,
-};
+use pyql_catalog::{Catalog, Cluster, Replica, ReplicaLocation, ReplicaState, SequenceValues};
 use pyql_endpoint::CopySource;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::dropped;
@@ -95,8 +93,10 @@ async fn snapshot(job: &Job, cluster: &DataCluster) -> Result<(CopyFile, Head, D
     let _hold = job.dispatch.manager()?.compactor.hold_log(state.applied);
     let (catalog, entry) = (&job.dispatch.catalog(), cluster.entry()?);
     let before = state.cluster.as_ref().ok_or_else(dropped)?;
-    wait_until_stable(cluster, before.last_write).await?;
-    let (file, copy) = copy_any(job, cluster, before).await?;
+    // Replicas that were just opened pass the fencing entry only after their checks.
+    let fencing_index = cluster.log.fencing_index().unwrap_or_default();
+    wait_until_stable(cluster, before.last_write.max(fencing_index)).await?;
+    let (file, copy) = copy_any(job, cluster, before.last_write).await?;
     // The positions of sequences are not in the replicas, and may have moved since.
     let mut sequence_values = before.sequence_values.clone();
     history::scan(&cluster.log, state.applied, copy.index, |entry| {
@@ -163,15 +163,16 @@ fn name_of(catalog: &Catalog, user: UserId) -> Option<String> {
 async fn copy_any(
     job: &Job,
     cluster: &DataCluster,
-    before: &ClusterState,
+    at_least: Index,
 ) -> Result<(CopyFile, CopySource)> {
-    let mut sources: Vec<&Replica> = before.in_sync().collect();
+    let state = cluster.definition()?;
+    let mut sources: Vec<&Replica> = state.in_sync().collect();
     let here = ReplicaLocation::Embedded(job.dispatch.node());
     sources.sort_by_key(|it| (it.location != here, it.location.is_remote()));
     let mut copied = Err(Error::unavailable("no replica is in sync"));
     for replica in sources {
         if copied.is_err() && !job.cancel.is_cancelled() {
-            copied = copy(job, cluster, replica, before.last_write).await;
+            copied = copy(job, cluster, replica, at_least).await;
         }
     }
     copied
