@@ -135,6 +135,12 @@ fn conform(loads: &Loads, cluster: &Cluster) -> Option<Change> {
         roles.remove(id);
         unfit.insert(*id, *role);
     }
+    let admitted = loads
+        .catalog
+        .nodes
+        .values()
+        .filter(|it| cluster.placement.admits(it))
+        .count();
     let read_replicas = match cluster.placement.read_replicas {
         ReadReplicas::Count(count) => count as usize,
         ReadReplicas::AllNodes => usize::MAX,
@@ -155,10 +161,12 @@ fn conform(loads: &Loads, cluster: &Cluster) -> Option<Change> {
         {
             roles.insert(node, role);
         }
-        // Without a replacement a voter stays, unless its node leaves and another one remains.
+        // Without a replacement a voter stays, unless another one remains and its node leaves, or
+        // lacks a label while all that qualify are members.
         for node in nodes_with(&unfit, Voter).filter(|_| role == Voter) {
             let count = nodes_with(&roles, role).count();
-            if count < wanted && (count == 0 || !loads.catalog.is_leaving(node)) {
+            let is_needed = !loads.catalog.is_leaving(node) && count < admitted;
+            if count < wanted && (count == 0 || is_needed) {
                 roles.insert(node, role);
             }
         }
