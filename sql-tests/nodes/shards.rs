@@ -604,9 +604,11 @@ async fn voters_spread_over_zones_and_outlast_the_loss_of_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_moves_when_that_ends_no_session_and_no_long_transaction() {
+async fn moves_end_no_session_and_no_long_transaction() {
     let nodes = Nodes::start(2, &["a"]).await;
     let client = nodes.client(2, "a").await;
+    let listener = nodes.client(1, "a").await;
+    assert_eq!(values(&listener, "LISTEN news").await, "");
     for (begin, end, to, members) in [
         (
             "BEGIN; INSERT INTO t VALUES (0, 1)",
@@ -630,4 +632,16 @@ async fn a_leader_moves_when_that_ends_no_session_and_no_long_transaction() {
         assert_eq!(values(&client, end).await, "");
         nodes.has_members("a", members).await;
     }
+    let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
+    let reader = nodes.client(2, "a").await;
+    assert_eq!(values(&reader, begin).await, "");
+    assert_eq!(values(&reader, "TABLE t").await, "");
+    assert_eq!(values(&client, "INSERT INTO t VALUES (0, 2)").await, "");
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    nodes
+        .admin("CALL pyql.set_placement(labels => '{id=1}', database => 'a')")
+        .await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(values(&reader, "TABLE t; COMMIT").await, "");
+    nodes.has_members("a", "1:leader").await;
 }

@@ -19,7 +19,7 @@ use pyql_types::id::ClusterId;
 use tokio::sync::watch;
 
 use super::recovery::continue_alone;
-use super::serving::Serving;
+use super::serving::{Serving, keep_noting_long_work};
 use super::{Dispatch, GroupId, NodeServices, closed};
 
 /// The intervals at which a new tombstone is looked at again, and an older one.
@@ -76,6 +76,9 @@ impl Groups {
         });
         groups.spawn("follow the directory", Groups::follow_directory);
         groups.spawn("forget members", Groups::forget_members);
+        groups.spawn("note long work", |it| async move {
+            keep_noting_long_work(&it.services).await
+        });
         groups.spawn("check closed data clusters", |it| async move {
             closed::keep_checking(it.parts()).await
         });

@@ -8,7 +8,7 @@ use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Scaled;
 use pyql_log::{Leadership, Log};
 use pyql_types::datetime::UNIX_EPOCH;
-use pyql_types::id::NodeId;
+use pyql_types::id::{ClusterId, NodeId};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -22,10 +22,11 @@ const RETRY: Duration = Duration::from_millis(500);
 const FINISH_MAX: Scaled = Scaled::from_millis(600);
 const FINISH_LOOK: Duration = Duration::from_millis(10);
 
-/// The time for which a planned transfer waits for a moment at which it ends no session and no long
-/// transaction, and the same if the node is being removed.
-const GOOD_MOMENT_MAX: Duration = Duration::from_secs(300);
-const GOOD_MOMENT_AT_REMOVAL_MAX: Duration = Duration::from_secs(5);
+/// The time after which a request for a transfer counts as withdrawn unless it is repeated.
+const WITHDRAWN_AFTER: Scaled = Scaled::from_secs(10);
+
+/// The interval at which the data clusters that move are checked for long transactions.
+const LONG_WORK_LOOK: Duration = Duration::from_millis(500);
 
 /// Whether this node leads, follows, or cannot serve clients.
 #[derive(Clone)]
@@ -249,23 +250,57 @@ async fn good_moment(dispatch: &Dispatch) {
     let runtime = dispatch.runtime();
     let mut first_wanted = None;
     loop {
-        dispatch.group.transfer_wanted().await;
+        if runtime
+            .timeout(WITHDRAWN_AFTER.get(), dispatch.group.transfer_wanted())
+            .await
+            .is_err()
+        {
+            first_wanted = None;
+            dispatch.group.transfer_wanted().await;
+        }
         let waited = runtime
             .now()
             .since(*first_wanted.get_or_insert(runtime.now()));
-        let limit = if dispatch.catalog().is_leaving(dispatch.node()) {
-            GOOD_MOMENT_AT_REMOVAL_MAX
-        } else {
-            GOOD_MOMENT_MAX
-        };
-        let long_ago = runtime.unix_micros() + UNIX_EPOCH - FINISH_MAX.get().as_micros() as i64;
-        let database = dispatch.cluster.opened().map(|it| it.id.oid());
+        let limit = dispatch.group.patience_with(dispatch.node());
+        let cluster = dispatch.group.log.cluster_id();
         let would_disturb = Arc::strong_count(&dispatch.bound_sessions) > 1
-            || database.is_some_and(|it| dispatch.registry().has_work_from_before(it, long_ago));
+            || cluster.is_some_and(|it| has_long_work(&dispatch.services, it));
         if !would_disturb || waited >= limit {
             return;
         }
     }
+}
+
+/// Tells the logs of the data clusters that move whether they have long transactions on this node.
+/// Never returns.
+pub(super) async fn keep_noting_long_work(services: &NodeServices) {
+    let logs = &services.parts.logs;
+    let mut applied = logs.node.catalog_applied();
+    loop {
+        let catalog = logs.node.catalog();
+        for log in logs.all() {
+            let entry = log.cluster_id().and_then(|it| catalog.cluster(it));
+            log.note_long_work(
+                entry.is_some_and(|it| it.group.is_moving() && has_long_work(services, it.id)),
+            );
+        }
+        drop(
+            services
+                .parts
+                .runtime
+                .timeout(LONG_WORK_LOOK, applied.changed())
+                .await,
+        );
+    }
+}
+
+/// Whether a statement or transaction on this node has already run for longer than [`FINISH_MAX`].
+fn has_long_work(services: &NodeServices, cluster: ClusterId) -> bool {
+    let now = services.parts.runtime.unix_micros() + UNIX_EPOCH;
+    let long_ago = now - FINISH_MAX.get().as_micros() as i64;
+    [&services.sessions, &services.reads]
+        .iter()
+        .any(|it| it.has_work_from_before(cluster.oid(), long_ago))
 }
 
 /// Waits briefly for the sessions that were asked to leave, and then transfers leadership.

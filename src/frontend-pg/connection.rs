@@ -613,14 +613,14 @@ impl Connection {
             return Err(shut_down());
         }
         self.is_ready = true;
+        self.session.activity().show_idle();
+        self.put_notifications()?;
         if self.session.failover().is_bound() {
             self.bound
                 .get_or_insert_with(|| self.dispatch.bind_session());
         } else {
             self.bound = None;
         }
-        self.session.activity().show_idle();
-        self.put_notifications()?;
         self.put_reports();
         let status = self.status();
         if self.reader.is_some() {

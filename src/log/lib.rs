@@ -57,7 +57,7 @@ mod watch;
 mod witness;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -127,6 +127,8 @@ pub struct Log {
     leadership: Receiver<Leadership>,
     election: Arc<ElectionState>,
     isolation: Sender<Isolation>,
+    /// See [`Log::note_long_work`].
+    has_long_work: Arc<AtomicBool>,
     /// Held from the check of a command until it is applied, so that the next check counts it.
     budget: Arc<tokio::sync::Mutex<()>>,
     /// The fenced term under which this handle proposes.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::future::BoxFuture;
 use openraft::{ChangeMembers, EmptyNode};
@@ -11,6 +12,7 @@ use pyql_catalog::placement::{MemberId, MemberRole};
 use pyql_types::id::NodeId;
 
 use super::Log;
+use super::message::{Question, ShortAnswer};
 use super::raft::{Membership, member_of, raft_id};
 
 /// A learner is promoted once it needs less than this time to receive the entries that were added
@@ -125,6 +127,23 @@ impl Log {
         debug_assert_ne!(member, self.member, "a leader is a voter");
         self.change(ChangeMembers::RemoveVoters([raft_id(member)].into()))
             .await
+    }
+
+    /// Records whether this node has a long transaction of the data cluster, which the removal of a
+    /// member could end.
+    pub fn note_long_work(&self, has_it: bool) {
+        self.has_long_work.store(has_it, Ordering::Relaxed);
+    }
+
+    /// Whether another member answers, and a long transaction on its node or on this one may have a
+    /// snapshot there.
+    pub async fn may_serve_long_work(&self, member: MemberId) -> bool {
+        match self.network.ask(member, Question::LongWork).await {
+            Some(ShortAnswer::LongWork(has_it)) => {
+                has_it || self.has_long_work.load(Ordering::Relaxed)
+            }
+            _ => false,
+        }
     }
 
     pub async fn remove_learner(&self, member: MemberId) -> Result<()> {

@@ -65,6 +65,8 @@ pub(super) enum Question {
     Confirm(Vote, ProofId),
     /// Asks the member to campaign. The leader has ended its proofs up to this one.
     TakeOver(ProofId),
+    /// Asks whether its node has a long transaction of the data cluster.
+    LongWork,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -95,6 +97,7 @@ pub(super) enum Response {
 pub(super) enum ShortAnswer {
     Pulse(Pulse),
     Done,
+    LongWork(bool),
     /// A proof is not confirmed, with the member's own vote.
     Refused(Option<Vote>),
 }

@@ -138,6 +138,11 @@ impl Log {
             Question::Pulse if self.is_leader() => requests.ask(&requests.heartbeat),
             Question::Seek if !self.is_leader() => self.suspect_leader(),
             Question::Pulse | Question::Seek => {}
+            Question::LongWork => {
+                return Some(ShortAnswer::LongWork(
+                    self.has_long_work.load(Ordering::Relaxed),
+                ));
+            }
             Question::Confirm(vote, proof) => {
                 let confirmed = self.election.confirm(vote, proof);
                 return Some(confirmed.map_or_else(ShortAnswer::Refused, |()| ShortAnswer::Done));

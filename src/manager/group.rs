@@ -31,6 +31,11 @@ const END_MAX: Duration = Duration::from_secs(5);
 /// The maximum time for ending tasks if the node no longer leads, so that they can achieve nothing.
 const DEPOSED_END_MAX: Duration = Duration::from_millis(100);
 
+/// The time for which a move waits for a moment at which it ends no session and no long
+/// transaction, and the same if it empties a node that is being removed.
+const GOOD_MOMENT_MAX: Duration = Duration::from_secs(300);
+const GOOD_MOMENT_AT_REMOVAL_MAX: Duration = Duration::from_secs(5);
+
 /// The components of a node that outlive terms.
 pub struct NodeParts {
     pub runtime: Runtime,
@@ -297,6 +302,15 @@ impl GroupHandle {
     /// Completes at the next request for a transfer that is not urgent.
     pub async fn transfer_wanted(&self) {
         self.transfer_wanted.notified().await;
+    }
+
+    /// The time for which a move away from a node waits for a good moment.
+    pub fn patience_with(&self, node: NodeId) -> Duration {
+        if self.catalog().is_leaving(node) {
+            GOOD_MOMENT_AT_REMOVAL_MAX
+        } else {
+            GOOD_MOMENT_MAX
+        }
     }
 
     pub fn successor(&self) -> Option<NodeId> {

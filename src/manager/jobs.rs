@@ -44,6 +44,15 @@ impl ClusterManager {
                 note: Some(entry.group.reason.clone()),
                 ..JobView::default()
             }));
+        } else if let Some(node) = entry.group.successor {
+            jobs.push(of_cluster(JobView {
+                kind: "move".into(),
+                state: "queued".into(),
+                note: Some(format!(
+                    "node {node} is to lead, once it can and that disturbs no client"
+                )),
+                ..JobView::default()
+            }));
         }
         jobs
     }

@@ -9,8 +9,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use pyql_base::error::Result;
-use pyql_base::runtime::Scaled;
+use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::placement::{Closure, GroupReport, MemberId, MemberRole};
 use pyql_catalog::{Catalog, Cluster, ClusterState, Replica, ReplicaLocation, ReplicaState};
 use pyql_leader::cluster::DataCluster;
@@ -40,6 +41,8 @@ pub(super) struct Membership {
     group: Arc<GroupHandle>,
     open: Arc<OpenCluster>,
     cluster: Arc<DataCluster>,
+    /// Since when the members that are no longer assigned could be removed.
+    removable_since: Mutex<Option<Instant>>,
 }
 
 impl Membership {
@@ -48,6 +51,7 @@ impl Membership {
             group: open.group.clone(),
             open: open.clone(),
             cluster: cluster.clone(),
+            removable_since: Mutex::default(),
         }
     }
 
@@ -109,6 +113,7 @@ impl Membership {
         self.remove_unwanted_replicas(&catalog, &state).await?;
         self.open.refresh().await?;
         if self.is_fulfilled(&state) {
+            *self.removable_since.lock() = None;
             return Ok(true);
         }
         if self.promote(&catalog).await? {
@@ -187,6 +192,9 @@ impl Membership {
             }
             return Ok(());
         }
+        if self.spares_long_work(&state).await {
+            return Ok(());
+        }
         for replica in state
             .replicas
             .values()
@@ -209,6 +217,22 @@ impl Membership {
             }
         }
         Ok(())
+    }
+
+    /// Whether the retiring replicas stay for now, since they may hold snapshots of long transactions.
+    async fn spares_long_work(&self, state: &ClusterState) -> bool {
+        let now = self.group.runtime.now();
+        let waited = now.since(*self.removable_since.lock().get_or_insert(now));
+        for member in self.group.log.members().into_keys() {
+            if state.assignment.on(member.node).is_none()
+                && has_rows(state, member.node)
+                && waited < self.group.patience_with(member.node)
+                && self.group.log.may_serve_long_work(member).await
+            {
+                return true;
+            }
+        }
+        false
     }
 
     /// Removes the embedded replicas that the data cluster or their node does not want, once the
