@@ -165,7 +165,22 @@ fn replicas(page: &mut MetricsPage, dispatch: &Dispatch) {
             .filter_map(|log| log.cluster()),
     );
     let now = dispatch.runtime().unix_micros();
-    let replicas = states.iter().flat_map(|it| it.replicas.values());
+    let (catalog, logs) = (dispatch.catalog(), &dispatch.group.parts.logs);
+    let closed = catalog.clusters.values().filter(|it| {
+        logs.get(it.id).is_none() && it.group.assignment.on(dispatch.node()).is_some()
+    });
+    let closed = closed
+        .filter_map(|it| it.group.closure())
+        .flat_map(|it| &it.replicas);
+    let replicas = closed.filter(|it| {
+        states
+            .iter()
+            .all(|open| !open.replicas.contains_key(&it.id))
+    });
+    let replicas = states
+        .iter()
+        .flat_map(|it| it.replicas.values())
+        .chain(replicas);
     let states = replicas.clone().map(|replica| {
         let labels = [
             label("replica", replica.id),
@@ -274,26 +289,24 @@ fn activity(page: &mut MetricsPage, dispatch: &Dispatch) {
 
 /// Counts the data clusters on this node, of which it leads `led`.
 fn members(page: &mut MetricsPage, logs: &Logs, led: usize) {
-    let help = "Data clusters with a member on this node";
-    page.gauge("clusters", help, logs.stored().len());
-    page.gauge(
-        "clusters_open",
-        "Those of them that are open",
-        logs.open_count(),
-    );
-    page.gauge("clusters_led", "Data clusters that this node leads", led);
     let catalog = logs.node.catalog();
+    let own = catalog
+        .clusters
+        .values()
+        .filter(|it| catalog.member_on(it, logs.node.id()).is_some());
+    let help = "Data clusters with a member on this node";
+    page.gauge("clusters", help, own.clone().count());
+    let open = own.filter(|it| logs.get(it.id).is_some());
+    page.gauge("clusters_open", "Those of them that are open", open.count());
+    page.gauge("clusters_led", "Data clusters that this node leads", led);
     let cut_off = catalog.clusters.values().filter(|cluster| {
         let assignment = &cluster.group.assignment;
         match logs.get(cluster.id) {
             Some(log) => log.isolation().borrow().check().is_err(),
-            None => {
-                assignment.on(logs.node.id()).is_some()
-                    && !assignment.has_majority(|it| !logs.node.neighbours.is_missing(it))
-            }
+            None => !assignment.has_majority(|it| !logs.node.neighbours.is_missing(it)),
         }
     });
-    let help = "Data clusters in which this node is cut off";
+    let help = "Data clusters whose majority this node does not reach";
     page.gauge("clusters_without_quorum", help, cut_off.count());
 }
 

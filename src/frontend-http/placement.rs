@@ -61,6 +61,8 @@ pub(super) fn routes() -> Router {
 async fn show(http: Http, caller: RestCaller, Path(name): Path<String>) -> RouteResult {
     let cluster = visible(&http, &caller.user, &name)?;
     let (placement, group) = (&cluster.placement, &cluster.group);
+    let answers = |node| http.dispatch.group.silence_of(node).is_none();
+    let is_led = group.closure().is_none() && group.assignment.has_majority(answers);
     let members = group.assignment.members.iter();
     let members = members.map(|(member, role)| json!({"node": member.node, "role": role.name()}));
     Ok(ok(&json!({
@@ -68,7 +70,7 @@ async fn show(http: Http, caller: RestCaller, Path(name): Path<String>) -> Route
         "read_replicas": placement.read_replicas.number(),
         "labels": Vec::from_iter(label_texts(&placement.labels)),
         "members": Vec::from_iter(members),
-        "leader": group.report.leader,
+        "leader": group.report.leader.filter(|it| is_led && answers(*it)),
         "is_moving": group.is_moving(),
         "reason": group.reason,
     })))
