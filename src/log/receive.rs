@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use openraft::raft::{InstallSnapshotRequest, VoteRequest};
@@ -11,6 +10,7 @@ use pyql_base::runtime::Scaled;
 use super::election::ProofId;
 use super::logs::Logs;
 use super::message::{Envelope, Question, Reply, Request, Response, ShortAnswer, SnapshotChunk};
+use super::raft::Vote;
 use super::{Log, codec};
 
 /// The time for which a call waits for its member, which this node may be about to create.
@@ -52,16 +52,24 @@ impl Logs {
     async fn answer(&self, request: Request) -> Option<Response> {
         Some(match request {
             Request::Append(number, request) => Response::Append(
-                self.awaited(number)
+                self.addressed(number, request.vote)
                     .await?
                     .raft
                     .append_entries(request)
                     .await,
             ),
             Request::Vote(number, request, released) => {
-                self.awaited(number).await?.vote(request, released).await?
+                self.addressed(number, request.vote)
+                    .await?
+                    .vote(request, released)
+                    .await?
             }
-            Request::Snapshot(number, chunk) => self.awaited(number).await?.install(chunk).await,
+            Request::Snapshot(number, chunk) => {
+                self.addressed(number, chunk.vote)
+                    .await?
+                    .install(chunk)
+                    .await
+            }
             Request::Questions(questions) => {
                 let answer = |(number, question)| self.member(number)?.answer(question);
                 Response::Answers(questions.into_iter().map(answer).collect())
@@ -82,6 +90,12 @@ impl Logs {
                 open
             }
         }
+    }
+
+    /// The member that is to answer the call of a leader or candidate with this vote.
+    async fn addressed(&self, number: u64, vote: Vote) -> Option<Arc<Log>> {
+        let log = self.awaited(number).await;
+        log.filter(|it| !it.is_of_earlier_epoch(vote))
     }
 
     async fn awaited(&self, number: u64) -> Option<Arc<Log>> {
@@ -113,7 +127,7 @@ impl Log {
         let since_support = self.election.since_support();
         #[cfg(any(test, feature = "testing"))]
         let since_support = if pyql_base::runtime::Rule::SupportInVotes.is_off() {
-            Duration::from_secs(3600)
+            std::time::Duration::from_secs(3600)
         } else {
             since_support
         };
@@ -143,6 +157,7 @@ impl Log {
                     self.has_long_work.load(Ordering::Relaxed),
                 ));
             }
+            Question::Confirm(vote, _) if self.is_of_earlier_epoch(vote) => return None,
             Question::Confirm(vote, proof) => {
                 let confirmed = self.election.confirm(vote, proof);
                 return Some(confirmed.map_or_else(ShortAnswer::Refused, |()| ShortAnswer::Done));

@@ -21,9 +21,9 @@ use super::store::{Identity, LogFile, Store};
 use super::witness::WitnessRecord;
 use super::{Log, Logs, fatal};
 
-/// The number of terms that a recovery skips. Joined databases refuse terms below the highest that
-/// they have seen, which fences the lost nodes if they return.
-const SKIPPED_TERMS: u64 = 1 << 20;
+/// The number of terms in an epoch. A recovery skips at least so many. Replicas refuse terms below
+/// the highest that they have seen, which fences the lost nodes if they return.
+const EPOCH_TERMS: u64 = 1 << 20;
 
 /// The size of the entries that are read at once.
 const READ_BYTES: usize = 8 << 20;
@@ -53,6 +53,13 @@ impl Logs {
 }
 
 impl Log {
+    /// Whether a vote is from before a recovery. Its sender must get no answer: the members that were
+    /// given up would learn the new term from it, and could elect a leader with a higher one.
+    pub(super) fn is_of_earlier_epoch(&self, vote: Vote) -> bool {
+        let epoch = |it: Vote| it.leader_id.term / EPOCH_TERMS;
+        Some(epoch(vote)) < self.machine.store().vote().map(epoch)
+    }
+
     /// The term and the index of the last entry, committed or not.
     pub fn end(&self) -> (Term, Index) {
         let last = self.machine.store().last().unwrap_or_default();
@@ -149,7 +156,7 @@ impl StoppedLog {
         Box::pin(async move {
             let state = self.state();
             let id = raft_id(self.member);
-            let term = state.term.0 + SKIPPED_TERMS;
+            let term = (state.term.0 / EPOCH_TERMS + 2) * EPOCH_TERMS;
             let entry = |offset: u64, payload| Entry {
                 log_id: LogId::new(CommittedLeaderId::new(term, id), state.applied.0 + offset),
                 payload,

@@ -114,3 +114,35 @@ fn a_closed_data_cluster_is_repaired_and_moved() {
     });
     assert_eq!(run.verdict, Ok(()));
 }
+
+/// The members that were given up are a majority, and return before they hear of that.
+#[test]
+fn members_from_before_a_recovery_never_learn_its_term() {
+    let run = simulate(0, None, |machines| async move {
+        machines.found_on(5, 3).await?;
+        let world = machines.sibling("recovered", [4, 5, 3]).await?;
+        let lost = [4, 5].map(|it| world.process(it).pid);
+        lost.iter().for_each(|it| it.hold(None));
+        let log = world.serving(3).unwrap().log.clone();
+        let recovery = CatalogCommand::RecoverCluster {
+            cluster: world.cluster,
+            replaces: world.definition(3).assignment.version,
+            survivor: log.member(),
+        };
+        world.change(1, recovery).await.unwrap().unwrap();
+        write(&world, 3).await?;
+        let term = world.serving(3).unwrap().log.term();
+        for pid in lost {
+            pid.recover();
+            pid.hold(Some("follow the directory"));
+        }
+        world.sleep(3000).await;
+        let is_fenced = |node| world.serving(node).unwrap().log.term() < term;
+        require(
+            is_fenced(4) && is_fenced(5),
+            "an old member has the new term",
+        )?;
+        world.judge().await
+    });
+    assert_eq!(run.verdict, Ok(()));
+}
