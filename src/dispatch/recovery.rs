@@ -46,7 +46,9 @@ impl Dispatch {
         let latest = latest.ok_or_else(|| no_source("none of its nodes answers"))?;
         let is_left = |voter: &&MemberId| left.iter().any(|it| it.member == **voter);
         let mut sets = latest.quorum_sets.iter();
-        if sets.all(|set| set.iter().filter(is_left).count() > set.len() / 2) {
+        if !latest.quorum_sets.is_empty()
+            && sets.all(|set| set.iter().filter(is_left).count() > set.len() / 2)
+        {
             return Err(refused("the majority is not lost: most voters answer"));
         }
         let complete = left

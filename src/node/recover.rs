@@ -92,15 +92,19 @@ impl Survivor<'_> {
             let member = catalog
                 .member_on(cluster, survivor)
                 .filter(|it| self.logs.has(it.number));
-            let Some(member) = member else {
+            let log = match member {
+                Some(member) => Some(self.logs.load(member.number).await?),
+                None => None,
+            };
+            // A new member may have received nothing yet.
+            let Some(log) = log.filter(|it| !it.voters().is_empty()) else {
                 clusters.push((cluster.name.clone(), RecoverySource::Elsewhere));
                 continue;
             };
-            let log = self.logs.load(member.number).await?;
             let own = log.state().cluster.clone();
             next_replica = next_replica.max(own.as_ref().map_or(0, |it| it.next_replica));
             let remains = Remains {
-                member,
+                member: log.member(),
                 state: own.as_deref(),
                 first_index: log.first_index(),
                 directory: &self.data.join("replicas"),
