@@ -79,7 +79,10 @@ impl NodeManager {
                 .map(|it| *it.0)
         };
         let name = &cluster.name;
-        if voters().filter(|it| answers(*it)).count() <= voters().count() / 2 {
+        // The directory does not know which new members have got their votes.
+        let may_be_led =
+            cluster.group.is_moving() && cluster.group.report.leader.is_some_and(answers);
+        if !may_be_led && voters().filter(|it| answers(*it)).count() <= voters().count() / 2 {
             let reason = format!("database \"{name}\" has no majority that could remove it");
             return Err(needed(id, &reason)
                 .hint("Start its missing nodes, use pyql recover --cluster, or drop it."));

@@ -58,7 +58,8 @@ pub(super) async fn run(group: Arc<GroupHandle>) {
         if planned.as_ref() == Some(&facts) {
             continue;
         }
-        for command in plan::next_moves(&catalog, &facts.1, begun.len()) {
+        let in_flight = Vec::from_iter(begun.keys().copied());
+        for command in plan::next_moves(&catalog, &facts.1, &in_flight) {
             let (CatalogCommand::Assign { cluster, .. }
             | CatalogCommand::MoveLeader { cluster, .. }) = command
             else {
@@ -66,7 +67,7 @@ pub(super) async fn run(group: Arc<GroupHandle>) {
             };
             tracing::info!(%cluster, ?command, "a data cluster moves");
             if group.agree(command).await.is_ok() {
-                begun.insert(cluster, now);
+                begun.entry(cluster).or_insert(now);
             }
         }
         planned = Some(facts);

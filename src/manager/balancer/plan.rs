@@ -10,7 +10,7 @@ use pyql_catalog::placement::MemberRole::{ReadReplica, Voter};
 use pyql_catalog::placement::{Placement, ReadReplicas};
 use pyql_catalog::{Catalog, Cluster};
 use pyql_log::command::CatalogCommand;
-use pyql_types::id::NodeId;
+use pyql_types::id::{ClusterId, NodeId};
 
 use super::load::{Health, Loads, Roles, nodes_with, weight};
 
@@ -19,17 +19,22 @@ use super::load::{Health, Loads, Roles, nodes_with, weight};
 const MOVES_MAX: usize = 16;
 const BALANCING_MOVES_MAX: usize = 4;
 
+/// The number up to which moves begin that owners ask for, and the same for one owner. An owner can
+/// delay these, and must leave room for repairs and for others.
+const WISHED_MOVES_MAX: usize = 8;
+const OWNER_MOVES_MAX: usize = 3;
+
 /// Disks are not evened out if they differ by less than the fuller one divided by this number.
 const TOLERATED_PART: u64 = 10;
 
 /// A new assignment, and the reason for it.
 type Change = (Roles, String);
 
-/// Returns the commands for the moves that are to begin beside `in_flight` others.
+/// Returns the commands for the moves that are to begin beside those `in_flight`.
 pub(super) fn next_moves(
     catalog: &Catalog,
     health: &BTreeMap<NodeId, Health>,
-    in_flight: usize,
+    in_flight: &[ClusterId],
 ) -> Vec<CatalogCommand> {
     let mut loads = Loads::of(catalog, health);
     let mut moves = Vec::new();
@@ -41,16 +46,39 @@ pub(super) fn next_moves(
         let answering = nodes_with(&roles, Voter).filter(|it| loads.health(*it) >= Health::Answers);
         (answering.count(), it.created_at)
     });
+    let mut owners = Vec::from_iter(
+        in_flight
+            .iter()
+            .filter_map(|it| Some(catalog.cluster(*it)?.owner)),
+    );
     for cluster in clusters {
+        let record = &cluster.group;
+        if record
+            .successor
+            .is_some_and(|it| loads.health(it) <= Health::Down)
+        {
+            moves.push(CatalogCommand::MoveLeader {
+                cluster: cluster.id,
+                to: None,
+            });
+        }
+        let own = owners.iter().filter(|it| **it == cluster.owner).count();
+        let has_room = if needs_repair(&loads, cluster) {
+            owners.len() < MOVES_MAX
+        } else {
+            owners.len() < WISHED_MOVES_MAX && own < OWNER_MOVES_MAX
+        };
         match conform(&loads, cluster) {
-            Some(change) if cluster.group.is_moving() || in_flight + moves.len() < MOVES_MAX => {
+            _ if needs_recovery(&loads, cluster) => {}
+            Some(change) if record.is_moving() || has_room => {
+                owners.push(cluster.owner);
                 moves.push(assign(&mut loads, cluster, change));
             }
             None if is_resting(&loads, cluster) => resting.push(cluster),
             _ => {}
         }
     }
-    while !catalog.is_balancer_paused && in_flight + moves.len() < BALANCING_MOVES_MAX {
+    while !catalog.is_balancer_paused && in_flight.len() + moves.len() < BALANCING_MOVES_MAX {
         let Some((position, command)) = improve(&mut loads, &resting) else {
             break;
         };
@@ -105,16 +133,29 @@ fn assign(loads: &mut Loads, cluster: &Cluster, (roles, reason): Change) -> Cata
     }
 }
 
+/// Whether a member is on a node that is lost, is leaving or has lost its state.
+fn needs_repair(loads: &Loads, cluster: &Cluster) -> bool {
+    let catalog = loads.catalog;
+    let mut members = cluster.group.assignment.members.keys();
+    members.any(|it| {
+        loads.health(it.node) == Health::Lost
+            || catalog.is_leaving(it.node)
+            || !catalog.is_usable(*it)
+    })
+}
+
+/// Whether a data cluster can carry out no move before it is recovered.
+fn needs_recovery(loads: &Loads, cluster: &Cluster) -> bool {
+    let record = &cluster.group;
+    let remains = |node| loads.health(node) != Health::Lost;
+    // During a move, the lost ones may be those that have no vote yet.
+    let may_be_led = record.is_moving() && record.report.leader.is_some_and(remains);
+    record.recovery.is_some() || !may_be_led && !record.assignment.has_majority(remains)
+}
+
 /// The nodes that may get a new member of a data cluster, or keep one.
 fn candidates(loads: &Loads, cluster: &Cluster) -> Vec<NodeId> {
-    let is_retiring = |node| {
-        let member = loads.catalog.member_on(cluster, node);
-        member.is_some_and(|it| cluster.group.retiring.contains(&it))
-    };
-    loads
-        .open_nodes(&cluster.placement)
-        .filter(|it| !is_retiring(*it))
-        .collect()
+    loads.open_nodes(&cluster.placement).collect()
 }
 
 /// Returns the members that a data cluster needs by its placement, unless it has them.

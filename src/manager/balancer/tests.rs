@@ -71,7 +71,7 @@ impl World {
     /// Carries out moves until none is planned, and returns their number.
     fn settle(&mut self) -> usize {
         let mut count = 0;
-        while let moves @ [_, ..] = &next_moves(&self.catalog, &self.health, 0)[..] {
+        while let moves @ [_, ..] = &next_moves(&self.catalog, &self.health, &[])[..] {
             for command in moves {
                 self.apply(command);
                 if let CatalogCommand::Assign { cluster, .. }
@@ -179,5 +179,49 @@ fn members_follow_the_placement() {
             .voters()
             .len(),
         1
+    );
+}
+
+#[test]
+fn there_are_fewer_voters_while_too_few_nodes_have_the_labels() {
+    let mut world = World::new(&[""; 4], 1);
+    assert_eq!(
+        world.place(3, ReadReplicas::Count(0), &["disk=ssd"]),
+        [2, 4]
+    );
+}
+
+#[test]
+fn the_wishes_of_an_owner_leave_room_for_repairs() {
+    let mut world = World::new(&[""; 4], 30);
+    world.apply(&CatalogCommand::PauseBalancer(true));
+    for cluster in Vec::from_iter(world.catalog.clusters.keys().copied()) {
+        let placement = Placement {
+            voters: 1,
+            ..Placement::default()
+        };
+        world.apply(&CatalogCommand::SetPlacement { cluster, placement });
+    }
+    assert_eq!(next_moves(&world.catalog, &world.health, &[]).len(), 3);
+    let delayed = [FIRST; 3];
+    assert_eq!(next_moves(&world.catalog, &world.health, &delayed), []);
+    world.health.insert(NodeId(4), Health::Lost);
+    assert_eq!(
+        next_moves(&world.catalog, &world.health, &delayed).len(),
+        13
+    );
+}
+
+#[test]
+fn no_order_waits_for_nodes_that_are_lost() {
+    let mut world = World::new(&[""; 5], 1);
+    let order = |to| CatalogCommand::MoveLeader { cluster: FIRST, to };
+    world.apply(&order(Some(NodeId(2))));
+    world
+        .health
+        .extend([2, 3].map(|it| (NodeId(it), Health::Lost)));
+    assert_eq!(
+        next_moves(&world.catalog, &world.health, &[]),
+        [order(None)]
     );
 }

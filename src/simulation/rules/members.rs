@@ -146,3 +146,21 @@ fn members_from_before_a_recovery_never_learn_its_term() {
     });
     assert_eq!(run.verdict, Ok(()));
 }
+
+#[test]
+fn a_move_to_a_lost_node_can_be_undone() {
+    let run = simulate(0, None, |world| async move {
+        world.found_on(4, 3).await?;
+        let log = world.serving(1).unwrap().log.clone();
+        let before = log.members();
+        world.crash(4);
+        world.move_replica(1, 3, 4).await;
+        world.until("a learner", || log.members() != before).await?;
+        world.move_replica(1, 4, 3).await;
+        world
+            .until("the old members", || log.members() == before)
+            .await?;
+        world.judge().await
+    });
+    assert_eq!(run.verdict, Ok(()));
+}

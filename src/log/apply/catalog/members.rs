@@ -171,17 +171,12 @@ impl CatalogMachine {
         }
         let before = self.catalog.clone();
         let kept = |node: NodeId| before.member_on(&cluster, node);
-        for node in roles.keys() {
-            match kept(*node) {
-                None => self.check_stays(*node)?,
-                // A node keeps one log of a data cluster, and a retiring member never returns.
-                Some(member) if cluster.group.retiring.contains(&member) => {
-                    return Err(refused(format!(
-                        "the database is still leaving node {node}"
-                    )));
-                }
-                Some(_) => {}
-            }
+        // A retiring member has no tombstone yet, and so all its state. It may stay after all.
+        for node in roles
+            .keys()
+            .filter(|it| cluster.group.assignment.on(**it).is_none() || kept(**it).is_none())
+        {
+            self.check_stays(*node)?;
         }
         let mut members = BTreeMap::new();
         for (node, role) in roles {
@@ -189,9 +184,8 @@ impl CatalogMachine {
         }
         let group = self.group_mut(id)?;
         let earlier = group.assignment.members.keys();
-        group
-            .retiring
-            .extend(earlier.filter(|it| !members.contains_key(it)));
+        group.retiring.extend(earlier);
+        group.retiring.retain(|it| !members.contains_key(it));
         group
             .successor
             .take_if(|it| roles.get(it) != Some(&MemberRole::Voter));

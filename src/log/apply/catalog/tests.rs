@@ -198,7 +198,6 @@ fn a_member_is_buried_only_when_the_leader_reports_its_removal() {
     let away = run.assign(2);
     assert_eq!(run.apply(&away), Answer::default());
     assert_eq!(run.refusal(&away), "40001");
-    assert_eq!(run.refusal(&run.assign(1)), "55000");
     assert_eq!(run.refusal(&CatalogCommand::RemoveNode(NodeId(1))), "55000");
     run.report(6);
     assert_eq!(tombstones(&run), 0, "a former leader is not believed");
