@@ -29,6 +29,9 @@ const REMOVE_PAUSE: Duration = Duration::from_millis(5);
 /// written.
 const CHECKPOINT_BYTES: u64 = 8 << 20;
 
+/// Each job adds at least one page to the WAL, however small it is.
+const PAGE_BYTES: u64 = 4096;
+
 /// A WAL larger than this is restarted, although the writer has to wait for it.
 /// Otherwise it could grow without limit under constant load.
 const RESTART_BYTES: u64 = 16 << 20;
@@ -211,7 +214,7 @@ impl LogWriter {
             self.note_removed(slot, removed.end);
         }
         let changes = jobs.iter().flat_map(|job| &job.changes);
-        self.since_checkpoint += changes.map(size).sum::<u64>();
+        self.since_checkpoint += changes.map(size).sum::<u64>() + PAGE_BYTES * jobs.len() as u64;
         if self.since_checkpoint >= CHECKPOINT_BYTES {
             self.since_checkpoint = 0;
             // This fails only if the checkpointer has ended.
