@@ -42,7 +42,7 @@ impl ClusterManager {
                 compactor: Arc::new(Compactor::new(group, Some(replicas.clone()))),
                 cluster: cluster.clone(),
             });
-            group.keep_proving(Some(replicas.clone()));
+            group.keep_proving(replicas.clone());
             group.spawn("compact", manager.compactor.clone().run());
             group.spawn("change members", Membership::new(open, &cluster).run());
             group.spawn(

@@ -164,13 +164,11 @@ impl GroupHandle {
     }
 
     /// Starts to prove the leadership at intervals, as long as `replicas` are not idle.
-    pub(super) fn keep_proving(&self, replicas: Option<Arc<Replicas>>) {
+    pub(super) fn keep_proving(&self, replicas: Arc<Replicas>) {
         if let Some(leadership) = self.leadership.clone() {
             let log = self.log.clone();
             self.spawn("prove leadership", async move {
-                leadership
-                    .prove(&log, replicas.as_ref().map(|it| &it.idle))
-                    .await;
+                leadership.prove(&log, &replicas.idle).await;
             });
         }
     }

@@ -45,7 +45,6 @@ impl SystemManager {
             leases: CatalogLeases::new(group),
             compactor: Arc::new(Compactor::new(group, None)),
         });
-        group.keep_proving(None);
         group.spawn("compact", manager.compactor.clone().run());
         group.spawn("change voters", manager.nodes.clone().run());
         group.spawn("balance", balancer::run(group.clone()));

@@ -68,9 +68,9 @@ impl LeadershipProof {
     }
 
     /// Proves leadership at regular intervals, except while the data cluster is idle. Never returns.
-    pub async fn prove(&self, log: &Log, idle: Option<&IdleState>) {
+    pub async fn prove(&self, log: &Log, idle: &IdleState) {
         loop {
-            if let Some(idle) = idle.filter(|it| it.is_idle()) {
+            if idle.is_idle() {
                 log.release_memory();
                 idle.awake().await;
             }

@@ -268,7 +268,9 @@ impl Bench {
         if proves {
             let leadership = leadership.clone();
             let log = log.clone();
-            tasks.spawn("prove", async move { leadership.prove(&log, None).await });
+            tasks.spawn("prove", async move {
+                leadership.prove(&log, &Default::default()).await
+            });
         }
         let metrics = Arc::default();
         let replicas = Replicas::new(
