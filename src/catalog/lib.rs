@@ -30,9 +30,11 @@ mod orphans;
 pub mod partition;
 mod partition_lookup;
 pub mod placement;
+mod placement_lookup;
 pub mod privilege;
 mod privilege_lookup;
 pub mod properties;
+mod replica;
 pub mod role;
 pub mod routine;
 mod routine_lookup;
@@ -54,13 +56,13 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::id::{
-    ClusterId, Incarnation, Index, NodeId, ObjectId, ReplicaId, SchemaVersion, TransactionId,
-    UserId,
+    ClusterId, Index, NodeId, ObjectId, ReplicaId, SchemaVersion, TransactionId, UserId,
 };
 use serde::{Deserialize, Serialize};
 
 use group::{Format, Version};
 use placement::{Assignment, GroupRecord, Labels, Placement, Tombstone};
+pub use replica::{Agent, EngineKind, Replica, ReplicaLocation, ReplicaState};
 use schema::Schema;
 use shared_map::SharedMap;
 
@@ -320,133 +322,6 @@ impl SequenceValue {
 pub struct Settled {
     pub index: Index,
     pub checksum: u128,
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Replica {
-    pub id: ReplicaId,
-    /// The endpoint's uuid in the REST API.
-    pub endpoint: uuid::Uuid,
-    pub engine: EngineKind,
-    pub location: ReplicaLocation,
-    pub state: ReplicaState,
-    /// The incarnation of the replica's database to which `state` applies.
-    pub incarnation: Option<Incarnation>,
-    /// The index of the entry that set `state`.
-    pub since: Index,
-    /// The times at which the replica's result recently diverged from the majority's, in
-    /// microseconds since 1970. Three within an hour quarantine the replica.
-    pub diverged_at: Vec<i64>,
-    /// Why the replica is not in sync, as text for the operator.
-    pub reason: Option<String>,
-    /// The replica's share of the reads, relative to equally fast replicas. With 0, it answers only
-    /// if no other can take its place.
-    #[serde(default = "Replica::default_weight")]
-    pub weight: u32,
-}
-
-impl Replica {
-    /// The highest weight.
-    pub const WEIGHT_MAX: u32 = 1000;
-
-    /// The weight of a new replica, unless its database has brought its own tables.
-    pub fn default_weight() -> u32 {
-        1
-    }
-
-    /// The number of divergences in the hour before `now`, which is in microseconds since 1970.
-    pub fn divergences(&self, now: i64) -> usize {
-        const HOUR_MICROS: i64 = 3_600_000_000;
-        self.diverged_at
-            .iter()
-            .filter(|at| **at > now - HOUR_MICROS)
-            .count()
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum EngineKind {
-    Sqlite,
-    Mysql,
-    Postgres,
-}
-
-impl EngineKind {
-    pub fn name(self) -> &'static str {
-        match self {
-            EngineKind::Sqlite => "sqlite",
-            EngineKind::Mysql => "mysql",
-            EngineKind::Postgres => "postgres",
-        }
-    }
-}
-
-/// The location of a replica's endpoint.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum ReplicaLocation {
-    /// In the process of this node, in a file named after the replica's id.
-    Embedded(NodeId),
-    /// In a joined database, which this agent serves.
-    Remote(Agent),
-}
-
-/// The address and token of an agent: the process `pyql rest` that serves a joined database.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Agent {
-    /// The host and port of the agent's HTTP interface.
-    pub address: String,
-    pub engine: EngineKind,
-    /// The token that the agent accepts. `Debug` does not print it.
-    pub token: String,
-}
-
-impl std::fmt::Debug for Agent {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Agent({} {})", self.engine.name(), self.address)
-    }
-}
-
-impl ReplicaLocation {
-    pub fn engine(&self) -> EngineKind {
-        match self {
-            ReplicaLocation::Embedded(_) => EngineKind::Sqlite,
-            ReplicaLocation::Remote(agent) => agent.engine,
-        }
-    }
-
-    /// Whether the replica is in a database of a user.
-    pub fn is_remote(&self) -> bool {
-        matches!(self, ReplicaLocation::Remote(_))
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ReplicaState {
-    /// Registered, but holds no rows yet.
-    New,
-    /// Receives a snapshot of another replica.
-    Copying,
-    /// Applies the log entries that it lacks.
-    CatchingUp,
-    /// Up to date: takes part in every write and may answer reads.
-    InSync,
-    /// Failed or removed. Its repair starts when it answers again.
-    OutOfSync,
-    /// Diverged three times within an hour: out of sync until an operator admits it again.
-    Quarantined,
-}
-
-impl ReplicaState {
-    pub fn name(self) -> &'static str {
-        match self {
-            ReplicaState::New => "new",
-            ReplicaState::Copying => "copying",
-            ReplicaState::CatchingUp => "catching_up",
-            ReplicaState::InSync => "in_sync",
-            ReplicaState::OutOfSync => "out_of_sync",
-            ReplicaState::Quarantined => "quarantined",
-        }
-    }
 }
 
 impl Catalog {

@@ -10,7 +10,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Cluster, Node, Replica};
+use super::replica::Replica;
 
 /// The labels of a node, or those that a data cluster requires of its nodes.
 pub type Labels = BTreeMap<String, String>;
@@ -169,12 +169,6 @@ impl Placement {
         };
         changed.check().map(|()| changed)
     }
-
-    /// Whether a node may get a member of the data cluster.
-    pub fn admits(&self, node: &Node) -> bool {
-        let has = |(key, value)| node.labels.get(key) == Some(value);
-        !node.is_leaving && self.labels.iter().all(has)
-    }
 }
 
 impl Default for Placement {
@@ -298,21 +292,6 @@ impl GroupRecord {
     pub fn expected_leader(&self) -> Option<NodeId> {
         let first = || self.founders.first().map(|founder| founder.member.node);
         self.successor.or(self.report.leader).or_else(first)
-    }
-}
-
-impl Catalog {
-    /// Whether a member may take part in its group: its node is known, and has not lost state
-    /// since the member was assigned.
-    pub fn is_usable(&self, member: MemberId) -> bool {
-        let node = self.nodes.get(&member.node);
-        node.is_some_and(|node| member.number >= node.barred_below)
-    }
-
-    /// The usable member of a data cluster on a node, assigned or retiring.
-    pub fn member_on(&self, cluster: &Cluster, node: NodeId) -> Option<MemberId> {
-        let mut members = cluster.group.members();
-        members.find(|member| member.node == node && self.is_usable(*member))
     }
 }
 
