@@ -241,6 +241,11 @@ class InAGroup(Pages):
         page.click("Remove endpoint")
         page.loses(endpoint.address, ".replica")
 
+        page.click("Placement")
+        page.submit(labels="disk=none")
+        page.sees("node has these labels", "dialog")
+        page.press(Keys.ESCAPE)
+
         page.sign_in(self.url, "admin")
         page.click("Add node")
         page.submit(host="127.0.0.1", password=PASSWORD)

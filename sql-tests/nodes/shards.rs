@@ -645,3 +645,27 @@ async fn moves_end_no_session_and_no_long_transaction() {
     assert_eq!(values(&reader, "TABLE t; COMMIT").await, "");
     nodes.has_members("a", "1:leader").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_nodes_need_the_same_timeout_scale() {
+    let mut nodes = Nodes::start(3, &["a"]).await;
+    let joined = Command::new(crate::program())
+        .args([
+            "node",
+            "--pg=127.0.0.1:0",
+            "--http=127.0.0.1:0",
+            "--timeout-scale=2",
+            "--data",
+        ])
+        .arg(nodes.data(4))
+        .args(super::join_flags(&nodes.all[0].url()))
+        .output()
+        .expect("it starts");
+    let told = String::from_utf8_lossy(&joined.stderr);
+    assert!(told.contains("all nodes need --timeout-scale 1"), "{told}");
+
+    nodes.all[2].kill();
+    nodes.all[2].restart_after("export PYQL_TIMEOUT_SCALE=2");
+    assert_eq!(nodes.rest(3, "/cluster/a/tables", None).await.0, 503);
+    assert!(crate::cluster::has_logged("has another --timeout-scale"));
+}
