@@ -108,6 +108,8 @@
 //!   a channel of LISTEN and NOTIFY.
 //! - **chunk**: a part of a transaction that is too large for one log entry. When replicas
 //!   are compared, a part of a table.
+//! - **closure**: the directory's note that a data cluster is unused, so that nodes close it. A
+//!   *demand* of a client or of another member opens it again.
 //! - **constant folding**: evaluating the parts of an expression that refer to no column. For a
 //!   point write it includes volatile functions, so that all replicas receive the same values.
 //! - **data cluster**: a named set of tables of which each replica has a full
