@@ -158,7 +158,7 @@ impl Serving {
             let cut = isolation.borrow_and_update().clone();
             let role = match cut.check() {
                 Err(error) => NodeRole::CutOff(error),
-                Ok(()) if now.leads && !self.services.parts.shutdown.is_cancelled() => self
+                Ok(()) if now.leads && !log.is_retired() => self
                     .begin(&prepare)
                     .await
                     .map_or_else(NodeRole::Failed, NodeRole::Leads),

@@ -45,6 +45,8 @@ pub(super) struct Condition {
     resignations: AtomicU64,
     /// Whether the node is about to stop, and so starts no election.
     pub(super) is_retired: AtomicBool,
+    /// The same for the system group alone.
+    pub(super) is_retired_from_system: AtomicBool,
     /// Whether the log has waited for its disk for so long that another node should lead.
     pub(super) is_stuck: AtomicBool,
     removed: CancellationToken,
@@ -158,6 +160,14 @@ impl LocalNode {
     /// Keeps this node from being elected, because it is about to stop.
     pub fn retire(&self) {
         self.condition.is_retired.store(true, Ordering::Relaxed);
+    }
+
+    /// Keeps this node from being elected in the system group, because it is about to be removed. It
+    /// still leads data clusters, which need a leader to move.
+    pub fn retire_from_system(&self) {
+        self.condition
+            .is_retired_from_system
+            .store(true, Ordering::Relaxed);
     }
 
     /// Whether a node's disk is too full for writes. It may be this one.

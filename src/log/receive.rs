@@ -162,7 +162,7 @@ impl Log {
                 let confirmed = self.election.confirm(vote, proof);
                 return Some(confirmed.map_or_else(ShortAnswer::Refused, |()| ShortAnswer::Done));
             }
-            Question::TakeOver(_) if self.node.condition.is_retired.load(Ordering::Relaxed) => {
+            Question::TakeOver(_) if self.is_retired() => {
                 return None;
             }
             Question::TakeOver(released) => {

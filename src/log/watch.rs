@@ -120,6 +120,13 @@ impl Log {
             .map(drop)
     }
 
+    /// Whether this member begins no further term, because its node is about to stop.
+    pub fn is_retired(&self) -> bool {
+        let condition = &self.node.condition;
+        condition.is_retired.load(Ordering::Relaxed)
+            || self.cluster_id.is_none() && condition.is_retired_from_system.load(Ordering::Relaxed)
+    }
+
     /// This member's view of the leader.
     pub(super) fn pulse(&self) -> Pulse {
         let leadership = self.leadership();
@@ -259,7 +266,7 @@ impl Watcher {
         let is_able = log.is_voter()
             && supported.is_zero()
             && !log.election.yields()
-            && !log.node.condition.is_retired.load(Ordering::Relaxed)
+            && !log.is_retired()
             && !log.node.witness.is_barred(log.member.number);
         // A leader that has answered without saying that it leads has resigned.
         let is_in_favour = |pulse: &&Pulse| match pulse {

@@ -274,8 +274,16 @@ impl Node {
                 () = pod.wait_for_others(logs) => {}
             }
         }
+        let leaves = match &self.membership.pod {
+            Some(pod) => pod.is_surplus().await,
+            None => false,
+        };
         self.parts.shutdown.cancel();
-        logs.node.retire();
+        if leaves {
+            logs.node.retire_from_system();
+        } else {
+            logs.node.retire();
+        }
         if self.parts.peers.is_none() {
             self.parts.stopped.cancel();
         }
@@ -284,12 +292,8 @@ impl Node {
         }
         // Meanwhile it serves the clients of other nodes as before.
         self.clients.shutdown(DRAIN_MAX).await;
-        let leaves = match &self.membership.pod {
-            Some(pod) => pod.is_surplus().await,
-            None => false,
-        };
         let mut leading = self.groups.services.all_leading();
-        leading.retain(|it| leaves || it.group.log.is_dispensable());
+        leading.retain(|it| it.group.log.is_retired() && (leaves || it.group.log.is_dispensable()));
         join_all(leading.iter().map(|it| it.group.hand_over())).await;
         if leaves {
             self.membership.leave(&self.groups).await;
