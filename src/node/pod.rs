@@ -241,6 +241,7 @@ impl Pod {
             self.runtime.sleep(PAUSE).await;
             for node in peers.roster().nodes {
                 if parts.logs.node.neighbours.is_missing(node.id)
+                    && !peers.is_removed(node.id)
                     && let Some((set, ordinal, _)) = split_pod_address(&node.peer.address)
                     && set == self.set
                     && let Ok(Some(address)) =
