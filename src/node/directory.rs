@@ -113,12 +113,11 @@ fn stored_format(data: &Path, runtime: &Runtime) -> Result<Option<Format>> {
 
 /// Reads a file with a JSON value; `None` if there is no such file.
 pub(super) fn stored<T: DeserializeOwned>(path: &Path, runtime: &Runtime) -> Result<Option<T>> {
-    let disk = runtime.disk();
-    if !disk.exists(path) {
-        return Ok(None);
+    match runtime.disk().read(path) {
+        Ok(text) => {
+            serde_json::from_slice(&text).map_err(|error| failed("read", path, &error.into()))
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(failed("read", path, &error)),
     }
-    let text = disk
-        .read(path)
-        .map_err(|error| failed("read", path, &error))?;
-    serde_json::from_slice(&text).map_err(|error| failed("read", path, &error.into()))
 }

@@ -13,6 +13,8 @@ use pyql_peer::CERTIFICATE_FILE;
 use pyql_types::id::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::directory::stored;
+
 const FILE: &str = "group.json";
 
 /// The directory with the data that the node had under its last id.
@@ -31,14 +33,7 @@ pub(super) struct GroupFile {
 
 impl GroupFile {
     pub(super) fn read(runtime: &Runtime, data: &Path) -> Result<Option<GroupFile>> {
-        let path = data.join(FILE);
-        match runtime.disk().read(&path) {
-            Ok(text) => {
-                serde_json::from_slice(&text).map_err(|error| failed("read", &path, &error.into()))
-            }
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(failed("read", &path, &error)),
-        }
+        stored(&data.join(FILE), runtime)
     }
 
     pub(super) fn write(&self, runtime: &Runtime, data: &Path) -> Result<()> {
