@@ -82,7 +82,7 @@ impl StoppedLogs {
 
     /// Whether the member with this number has a log here.
     pub fn has(&self, number: u64) -> bool {
-        self.file.members().iter().any(|it| it.number == number)
+        self.file.cluster_of(number).is_some()
     }
 
     /// Applies all entries of a member in memory, including those not known to be committed, since
