@@ -160,11 +160,14 @@ impl NodeManager {
     /// learner. The new voter is added before the old one is removed.
     async fn exchange_voter(&self) -> Result<()> {
         let log = &self.group.log;
+        let voters = log.voters();
+        if voters.len() < VOTERS_MAX {
+            return Ok(());
+        }
         let catalog = self.group.catalog();
         let health = health(&self.group);
-        let voters = log.voters();
-        let weakest = system_voters::weakest(&catalog, &health, &voters, self.group.node);
-        let Some(weakest) = weakest.filter(|_| voters.len() >= VOTERS_MAX) else {
+        let Some(weakest) = system_voters::weakest(&catalog, &health, &voters, self.group.node)
+        else {
             return Ok(());
         };
         if voters.len() > VOTERS_MAX && weakest == self.group.node {

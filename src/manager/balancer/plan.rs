@@ -62,6 +62,9 @@ pub(super) fn next_moves(
                 to: None,
             });
         }
+        if needs_recovery(&loads, cluster) {
+            continue;
+        }
         let own = owners.iter().filter(|it| **it == cluster.owner).count();
         let has_room = if needs_repair(&loads, cluster) {
             owners.len() < MOVES_MAX
@@ -69,7 +72,6 @@ pub(super) fn next_moves(
             owners.len() < WISHED_MOVES_MAX && own < OWNER_MOVES_MAX
         };
         match conform(&loads, cluster) {
-            _ if needs_recovery(&loads, cluster) => {}
             Some(change) if record.is_moving() || has_room => {
                 owners.push(cluster.owner);
                 moves.push(assign(&mut loads, cluster, change));
