@@ -3,6 +3,7 @@
 
 mod page;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use pyql_base::error::Kind;
@@ -155,32 +156,25 @@ fn node(page: &mut MetricsPage, dispatch: &Dispatch, quorum: &Quorum) {
 }
 
 fn replicas(page: &mut MetricsPage, dispatch: &Dispatch) {
-    let states = Vec::from_iter(
-        dispatch
-            .group
-            .parts
-            .logs
-            .all()
-            .iter()
-            .filter_map(|log| log.cluster()),
+    let (catalog, logs) = (dispatch.catalog(), dispatch.group.parts.logs.all());
+    let open = BTreeMap::from_iter(
+        logs.iter()
+            .filter_map(|log| Some((log.cluster_id()?, log.cluster()))),
     );
     let now = dispatch.runtime().unix_micros();
-    let (catalog, logs) = (dispatch.catalog(), &dispatch.group.parts.logs);
-    let closed = catalog.clusters.values().filter(|it| {
-        logs.get(it.id).is_none() && it.group.assignment.on(dispatch.node()).is_some()
-    });
-    let closed = closed
+    let closed = catalog
+        .clusters
+        .values()
+        .filter(|it| {
+            !open.contains_key(&it.id) && it.group.assignment.on(dispatch.node()).is_some()
+        })
         .filter_map(|it| it.group.closure())
         .flat_map(|it| &it.replicas);
-    let replicas = closed.filter(|it| {
-        states
-            .iter()
-            .all(|open| !open.replicas.contains_key(&it.id))
-    });
-    let replicas = states
-        .iter()
+    let replicas = open
+        .values()
+        .flatten()
         .flat_map(|it| it.replicas.values())
-        .chain(replicas);
+        .chain(closed);
     let states = replicas.clone().map(|replica| {
         let labels = [
             label("replica", replica.id),
