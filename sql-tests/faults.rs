@@ -26,6 +26,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use tokio::task::JoinSet;
 
+use connection::require;
 use load::Load;
 use nemesis::{Fault, Nemesis};
 use stage::Stage;
@@ -222,6 +223,7 @@ async fn strike(
             say(&format!(
                 "{moves} moves, {revoked} sessions lost their access"
             ));
+            require(moves > 0 && revoked > 0, "no move or no revocation")?;
             shards::come_to_rest().await?;
         }
         Ok(())

@@ -54,6 +54,9 @@ pub(super) async fn keep_moving(stage: &Stage, is_over: &Cell<bool>) -> Result<u
         for node in FURTHER_NODES.into_iter().filter(|it| !stage.runs(*it)) {
             stage.start(node, &[]);
         }
+        if stage.is_settling.get() {
+            continue;
+        }
         let name = DATABASES.choose(&mut random).expect("there are some");
         let node = random.random_range(0..NODES.len());
         let call = format!(
@@ -85,7 +88,7 @@ pub(super) async fn keep_revoking(is_over: &Cell<bool>) -> Result<usize, String>
         reads(&client).await.then_some(client)
     };
     let readers = async || {
-        let all = join_all(NODES.into_iter().chain(FURTHER_NODES).map(&log_in)).await;
+        let all = join_all(stage::ALL_NODES.map(&log_in)).await;
         Vec::from_iter(all.into_iter().flatten())
     };
     let mut nodes = NODES.into_iter().cycle();

@@ -42,6 +42,8 @@ pub(super) struct Stage {
     has_endpoint: Cell<bool>,
     /// Whether there are five nodes, between which data clusters move.
     pub(super) is_sharded: bool,
+    /// Whether [`Stage::is_whole`] waits for the replicas. No move may be ordered meanwhile.
+    pub(super) is_settling: Cell<bool>,
     log: File,
     _disks: Vec<Mounted>,
 }
@@ -77,10 +79,10 @@ pub(super) async fn leader() -> Result<usize, String> {
 pub(super) async fn leader_among(nodes: &[usize]) -> Result<usize, String> {
     until("one of the nodes leads", async || {
         for &node in nodes {
-            if get(node, "/metrics")
-                .await
-                .is_ok_and(|it| !it.contains("\npyql_clusters_led 0"))
-            {
+            if get(node, "/metrics").await.is_ok_and(|it| {
+                it.split_once("\npyql_clusters_led ")
+                    .is_some_and(|(_, count)| !count.starts_with('0'))
+            }) {
                 return Ok(node);
             }
         }
@@ -101,6 +103,7 @@ impl Stage {
             running: RefCell::default(),
             has_endpoint: false.into(),
             is_sharded,
+            is_settling: false.into(),
             log,
             _disks: (0..HOSTS).map(mount).collect(),
         }
@@ -235,19 +238,33 @@ impl Stage {
         } else {
             NODES.len()
         };
+        let (is_sharded, guest) = (self.is_sharded, address(GUEST));
+        let count = format!("CASE cluster WHEN '{DATABASE}' THEN {count} ELSE 3 END");
         let states = format!(
-            "SELECT string_agg(concat_ws(' ', cluster, state, reason), ', ') FROM pyql.replicas
-             WHERE {} OR address NOT LIKE '{}:%' OR id IS NULL GROUP BY cluster
-             HAVING count(*) FILTER (WHERE state = 'in_sync') <> CASE cluster WHEN '{DATABASE}' THEN {count} ELSE 3 END",
-self.is_sharded, address(GUEST));
+            "SELECT concat_ws(' ',
+                 CASE WHEN count(*) FILTER (WHERE state = 'in_sync') = {count}
+                     AND count(*) = {count} THEN 'whole:' ELSE 'not whole:' END,
+                 cluster, string_agg(concat_ws(' ', state, reason), ', '))
+             FROM pyql.replicas WHERE {is_sharded} OR address NOT LIKE '{guest}:%' OR id IS NULL
+             GROUP BY cluster"
+        );
         for node in NODES {
             is_ready(node).await?;
         }
-        until("all replicas are in sync", async || {
-            let lacking = ask(0, "pyql", &states).await?;
-            require(lacking.is_empty(), lacking)
+        self.is_settling.set(true);
+        let whole = until("all replicas are in sync", async || {
+            let states = ask(0, "pyql", &states).await?;
+            let is_listed = states
+                .iter()
+                .any(|it| it.contains(&format!(": {DATABASE} ")));
+            require(
+                is_listed && states.iter().all(|it| it.starts_with("whole:")),
+                states,
+            )
         })
-        .await
+        .await;
+        self.is_settling.set(false);
+        whole
     }
 
     /// Lets a node join until it votes, and removes it. Any node may fail meanwhile.
