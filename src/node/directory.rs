@@ -1,5 +1,6 @@
 //! The data directory of a node.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use parking_lot::Mutex;
@@ -117,7 +118,9 @@ pub(super) fn stored<T: DeserializeOwned>(path: &Path, runtime: &Runtime) -> Res
         Ok(text) => {
             serde_json::from_slice(&text).map_err(|error| failed("read", path, &error.into()))
         }
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(None)
+        }
         Err(error) => Err(failed("read", path, &error)),
     }
 }
