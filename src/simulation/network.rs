@@ -36,6 +36,8 @@ impl Message {
 pub(super) struct Network {
     /// Predicates that select the messages to drop.
     pub(super) cuts: Vec<Box<dyn Fn(Message) -> bool + Send>>,
+    /// The time that every message takes at least.
+    pub(super) latency: Duration,
     pub(super) lost_percent: u64,
     pub(super) delayed_percent: u64,
     pub(super) repeated_percent: u64,
@@ -138,9 +140,10 @@ async fn travel(world: &World, message: Message) -> Option<()> {
     } else {
         2000
     };
+    let latency = world.network.lock().latency;
     world
         .runtime
-        .sleep(Duration::from_micros(500 + world.below(most_micros)))
+        .sleep(latency + Duration::from_micros(500 + world.below(most_micros)))
         .await;
     (!is_lost).then_some(())
 }

@@ -1,5 +1,6 @@
 //! A scenario for each [`Rule`]. It must pass with the rule, and show the flaw without it.
 
+mod distance;
 mod members;
 mod rights;
 mod skips;

@@ -1,6 +1,6 @@
 //! Delivers committed entries to one replica, in log order.
 //!
-//! Only one delivery is in progress at a time. Repeating one is harmless,
+//! Only one delivery of entries is in progress at a time. Repeating one is harmless,
 //! because the replica then returns the stored outcomes. A replica is taken out
 //! of sync if it does not respond, keeps failing, is much slower than the
 //! others or returns with other data.
@@ -261,7 +261,8 @@ impl Replicas {
         let began = self.runtime.now();
         for attempt in 1.. {
             match self.attempt(member, &request).await {
-                Ok(applied) => {
+                Ok(None) => return true,
+                Ok(Some(applied)) => {
                     // Its first request for a lease is answered at once.
                     let has_asked = member.update(|status| status.lease_request.is_some());
                     self.accept(member, &request, applied);
@@ -393,12 +394,12 @@ impl Replicas {
     }
 
     /// Sends a delivery once. Fails if the replica does not respond or is too
-    /// slow.
+    /// slow. `None` if it was [superseded](super::renewal).
     async fn attempt(
         self: &Arc<Self>,
         member: &Arc<Member>,
         request: &Apply,
-    ) -> Result<ApplyResult, Fault> {
+    ) -> Result<Option<ApplyResult>, Fault> {
         let began = self.runtime.now();
         let numbered = Apply {
             attempt: self
@@ -409,7 +410,7 @@ impl Replicas {
         };
         let applied = tokio::select! {
             biased;
-            applied = member.endpoint.apply(numbered) => applied,
+            applied = self.send(member, numbered) => applied,
             fault = self.watch_delivery(member, request, began) => return Err(fault),
         };
         if !request.entries.is_empty() {

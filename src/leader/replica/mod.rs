@@ -19,6 +19,7 @@ mod operator;
 mod outcome;
 mod progress;
 mod readers;
+mod renewal;
 pub(crate) mod repair;
 pub(crate) mod results;
 mod skip;
