@@ -119,17 +119,16 @@ impl SessionRegistry {
         self.all.iter().any(|it| it.database == database)
     }
 
-    /// Whether a session of a data cluster is in a transaction or statement that began before a time,
-    /// in microseconds since 2000-01-01 UTC.
-    pub(super) fn has_work_from_before(&self, database: u32, time: i64) -> bool {
-        self.all
-            .iter()
-            .filter(|it| it.database == database)
-            .any(|it| {
-                let activity = it.activity.lock();
-                activity.is_active && activity.changed_at < time
-                    || activity.block.is_some_and(|(began, _)| began < time)
-            })
+    /// When the oldest open transaction or statement of a data cluster began, in microseconds since
+    /// 2000-01-01 UTC.
+    pub(super) fn oldest_work(&self, database: u32) -> Option<i64> {
+        let sessions = self.all.iter().filter(|it| it.database == database);
+        let starts = sessions.filter_map(|it| {
+            let activity = it.activity.lock();
+            let statement = activity.is_active.then_some(activity.changed_at);
+            activity.block.map(|(began, _)| began).or(statement)
+        });
+        starts.min()
     }
 
     /// The oids of the data clusters that have a session on this node.

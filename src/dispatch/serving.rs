@@ -7,6 +7,7 @@ use std::time::Duration;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Scaled;
 use pyql_log::{Leadership, Log};
+use pyql_manager::patience::{FINISH_MAX, is_long_work};
 use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::{ClusterId, NodeId};
 use tokio::sync::watch;
@@ -17,9 +18,7 @@ use super::{Dispatch, NodeServices};
 /// The pause before a newly elected node tries again to start its term.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// How long open transactions may finish before leadership is transferred. No new ones begin
-/// meanwhile.
-const FINISH_MAX: Scaled = Scaled::from_millis(600);
+/// The interval at which a leader that resigns checks whether its sessions have left.
 const FINISH_LOOK: Duration = Duration::from_millis(10);
 
 /// The time after which a request for a transfer counts as withdrawn unless it is repeated.
@@ -264,14 +263,14 @@ async fn good_moment(dispatch: &Dispatch) {
         let limit = dispatch.group.patience_with(dispatch.node());
         let cluster = dispatch.group.log.cluster_id();
         let would_disturb = Arc::strong_count(&dispatch.bound_sessions) > 1
-            || cluster.is_some_and(|it| has_long_work(&dispatch.services, it));
+            || cluster.is_some_and(|it| is_long_work(oldest_work(&dispatch.services, it), waited));
         if !would_disturb || waited >= limit {
             return;
         }
     }
 }
 
-/// Tells the logs of the data clusters that move whether they have long transactions on this node.
+/// Tells the logs of the data clusters that move how old their transactions on this node are.
 /// Never returns.
 pub(super) async fn keep_noting_long_work(services: &NodeServices) {
     let logs = &services.parts.logs;
@@ -280,9 +279,8 @@ pub(super) async fn keep_noting_long_work(services: &NodeServices) {
         let catalog = logs.node.catalog();
         for log in logs.all() {
             let entry = log.cluster_id().and_then(|it| catalog.cluster(it));
-            log.note_long_work(
-                entry.is_some_and(|it| it.group.is_moving() && has_long_work(services, it.id)),
-            );
+            let moving = entry.filter(|it| it.group.is_moving());
+            log.note_oldest_work(moving.map_or(Duration::ZERO, |it| oldest_work(services, it.id)));
         }
         drop(
             services
@@ -294,13 +292,14 @@ pub(super) async fn keep_noting_long_work(services: &NodeServices) {
     }
 }
 
-/// Whether a statement or transaction on this node has already run for longer than [`FINISH_MAX`].
-fn has_long_work(services: &NodeServices, cluster: ClusterId) -> bool {
+/// The age of the oldest open statement or transaction of a data cluster on this node.
+fn oldest_work(services: &NodeServices, cluster: ClusterId) -> Duration {
     let now = services.parts.runtime.unix_micros() + UNIX_EPOCH;
-    let long_ago = now - FINISH_MAX.get().as_micros() as i64;
-    [&services.sessions, &services.reads]
+    let registries = [&services.sessions, &services.reads];
+    let starts = registries
         .iter()
-        .any(|it| it.has_work_from_before(cluster.oid(), long_ago))
+        .filter_map(|it| it.oldest_work(cluster.oid()));
+    Duration::from_micros(now.abs_diff(starts.fold(now, i64::min)))
 }
 
 /// Waits briefly for the sessions that were asked to leave, and then transfers leadership.

@@ -57,12 +57,13 @@ mod watch;
 mod witness;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{EmptyNode, Raft};
+use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Runtime, Scaled, TaskSet};
 use pyql_catalog::ClusterState;
@@ -127,8 +128,8 @@ pub struct Log {
     leadership: Receiver<Leadership>,
     election: Arc<ElectionState>,
     isolation: Sender<Isolation>,
-    /// See [`Log::note_long_work`].
-    has_long_work: Arc<AtomicBool>,
+    /// See [`Log::note_oldest_work`].
+    oldest_work: Arc<Mutex<Duration>>,
     /// Held from the check of a command until it is applied, so that the next check counts it.
     budget: Arc<tokio::sync::Mutex<()>>,
     /// The fenced term under which this handle proposes.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use openraft::{ChangeMembers, EmptyNode};
@@ -129,20 +129,18 @@ impl Log {
             .await
     }
 
-    /// Records whether this node has a long transaction of the data cluster, which the removal of a
+    /// Records the age of this node's oldest transaction of the data cluster, which the removal of a
     /// member could end.
-    pub fn note_long_work(&self, has_it: bool) {
-        self.has_long_work.store(has_it, Ordering::Relaxed);
+    pub fn note_oldest_work(&self, age: Duration) {
+        *self.oldest_work.lock() = age;
     }
 
-    /// Whether another member answers, and a long transaction on its node or on this one may have a
-    /// snapshot there.
-    pub async fn may_serve_long_work(&self, member: MemberId) -> bool {
-        match self.network.ask(member, Question::LongWork).await {
-            Some(ShortAnswer::LongWork(has_it)) => {
-                has_it || self.has_long_work.load(Ordering::Relaxed)
-            }
-            _ => false,
+    /// The age of the oldest transaction that may have a snapshot at another member: one of its node
+    /// or of this one. It is zero if that member does not answer.
+    pub async fn oldest_work_at(&self, member: MemberId) -> Duration {
+        match self.network.ask(member, Question::OldestWork).await {
+            Some(ShortAnswer::OldestWork(age)) => age.max(*self.oldest_work.lock()),
+            _ => Duration::ZERO,
         }
     }
 

@@ -65,8 +65,8 @@ pub(super) enum Question {
     Confirm(Vote, ProofId),
     /// Asks the member to campaign. The leader has ended its proofs up to this one.
     TakeOver(ProofId),
-    /// Asks whether its node has a long transaction of the data cluster.
-    LongWork,
+    /// Asks for the age of the oldest transaction of the data cluster on its node.
+    OldestWork,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -97,7 +97,7 @@ pub(super) enum Response {
 pub(super) enum ShortAnswer {
     Pulse(Pulse),
     Done,
-    LongWork(bool),
+    OldestWork(Duration),
     /// A proof is not confirmed, with the member's own vote.
     Refused(Option<Vote>),
 }

@@ -60,7 +60,7 @@ impl Log {
             leadership,
             election,
             isolation: Default::default(),
-            has_long_work: Arc::default(),
+            oldest_work: Arc::default(),
             budget: Arc::default(),
             fenced_term: None,
         });

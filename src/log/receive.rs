@@ -1,7 +1,6 @@
 //! Answers the [calls](super::message) of other nodes.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use futures::future::BoxFuture;
 use openraft::raft::{InstallSnapshotRequest, VoteRequest};
@@ -152,11 +151,7 @@ impl Log {
             Question::Pulse if self.is_leader() => requests.ask(&requests.heartbeat),
             Question::Seek if !self.is_leader() => self.suspect_leader(),
             Question::Pulse | Question::Seek => {}
-            Question::LongWork => {
-                return Some(ShortAnswer::LongWork(
-                    self.has_long_work.load(Ordering::Relaxed),
-                ));
-            }
+            Question::OldestWork => return Some(ShortAnswer::OldestWork(*self.oldest_work.lock())),
             Question::Confirm(vote, _) if self.is_of_earlier_epoch(vote) => return None,
             Question::Confirm(vote, proof) => {
                 let confirmed = self.election.confirm(vote, proof);

@@ -29,6 +29,7 @@ mod moves;
 mod nodes;
 mod open_cluster;
 mod pace;
+pub mod patience;
 mod quorum;
 pub mod recovery;
 mod replica_views;

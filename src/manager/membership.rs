@@ -22,6 +22,7 @@ use super::admin::CatalogAdmin;
 use super::group::GroupHandle;
 use super::open_cluster::OpenCluster;
 use super::pace::Pace;
+use super::patience::is_long_work;
 
 /// The interval at which the members are compared with the directory.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -227,7 +228,7 @@ impl Membership {
             if state.assignment.on(member.node).is_none()
                 && has_rows(state, member.node)
                 && waited < self.group.patience_with(member.node)
-                && self.group.log.may_serve_long_work(member).await
+                && is_long_work(self.group.log.oldest_work_at(member).await, waited)
             {
                 return true;
             }
