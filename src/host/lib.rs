@@ -259,6 +259,9 @@ impl Host {
     async fn sweep(&self) {
         let states = self.logs.all().into_iter().filter_map(|log| log.cluster());
         let states: BTreeMap<_, _> = states.map(|it| (it.id, it)).collect();
+        if states.is_empty() {
+            return;
+        }
         // The entry that creates a later one may not have been applied here yet.
         let is_removed = |id: ReplicaId, state: &Arc<ClusterState>| {
             id.0 < state.next_replica && !state.replicas.contains_key(&id)
@@ -387,7 +390,13 @@ impl Host {
         let here = ReplicaLocation::Embedded(log.node());
         match (&definition, replica.filter(|it| it.location == here)) {
             (Some(definition), Some(replica)) => self.open(definition, replica).await,
-            _ => Err(Fault::Failed(format!("replica {id} is not on this node"))),
+            (Some(definition), None) if id.0 < definition.next_replica => {
+                Err(Fault::Failed(format!("replica {id} is not on this node")))
+            }
+            // After a restart the file may well be there, so this is no reason for a copy.
+            _ => Err(Fault::Unreachable(format!(
+                "its node has not reached the entry that adds replica {id}"
+            ))),
         }
     }
 

@@ -59,6 +59,9 @@ pub async fn measure_storage(parts: &NodeParts) {
             by_owner.entry(entry.owner).or_default().push(cluster);
         }
     }
+    if by_owner.is_empty() {
+        return;
+    }
     let mut used = BTreeMap::<UserId, u64>::new();
     for entry in catalog.clusters.values() {
         *used.entry(entry.owner).or_default() += used_by(parts, entry);
