@@ -326,7 +326,7 @@ impl Checks<'_> {
         let more = insert.replace("1500", "2500");
         self.expect(&eve, &more, "53400").await;
         for database in ["d0", "d1"] {
-            self.expect(&eve, &format!("DROP DATABASE {database}"), "")
+            self.expect(&eve, &format!("DROP DATABASE {database} (FORCE)"), "")
                 .await;
             self.admin(&format!("CREATE DATABASE {database} OWNER eve"))
                 .await;

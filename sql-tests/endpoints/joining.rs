@@ -215,7 +215,7 @@ async fn founds(testbed: &Testbed) -> Vec<String> {
 /// again, and can found another one.
 async fn founds_again(testbed: &Testbed, database: &Client, mut agent: Agent) -> Vec<String> {
     run(database, "BEGIN; SELECT FROM customers LIMIT 1").await;
-    run(&testbed.client("pyql").await, "DROP DATABASE shop").await;
+    run(&testbed.client("pyql").await, "DROP DATABASE shop (FORCE)").await;
     agent
         .says("not released yet")
         .await

@@ -80,7 +80,11 @@ pub(crate) async fn objects_match(half: u64, seed: u64) -> Vec<String> {
             // The node would keep calling their stopped replicas, and get slower with each script.
             let admin = testbed.client("pyql").await;
             for copy in ["", "_on_mysql", "_alone", "_restored"] {
-                run(&admin, &format!("DROP DATABASE IF EXISTS of_{name}{copy}")).await;
+                run(
+                    &admin,
+                    &format!("DROP DATABASE IF EXISTS of_{name}{copy} (FORCE)"),
+                )
+                .await;
             }
             println!("{:6.2} s {name}", began.elapsed().as_secs_f64());
         }

@@ -311,7 +311,7 @@ async fn follow_the_names_of_databases(group: &Group) {
     for (sql, expected) in [
         ("CREATE DATABASE shop OWNER demo", (200, 404)),
         ("ALTER DATABASE shop RENAME TO store", (404, 200)),
-        ("DROP DATABASE store", (404, 404)),
+        ("DROP DATABASE store (FORCE)", (404, 404)),
     ] {
         assert_eq!(values(&admin, sql).await, "");
         let found = tokio::join!(caller.ask(follower, &shop), caller.ask(follower, &store));

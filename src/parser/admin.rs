@@ -12,6 +12,8 @@ pub enum AdminStatement {
     DropDatabase {
         name: String,
         if_exists: bool,
+        /// Whether its sessions are ended. Otherwise it must have none.
+        force: bool,
     },
     CreateUser {
         name: String,

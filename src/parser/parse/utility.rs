@@ -364,12 +364,14 @@ impl Parser<'_> {
                 let if_exists = self.if_exists();
                 let name = self.name()?.text;
                 self.take_keyword("with");
-                if self.is_mark("(") {
+                let force = self.is_mark("(");
+                if force {
                     self.parenthesized(|parser| parser.expect_keyword("force"))?;
                 }
                 return Ok(Statement::Admin(AdminStatement::DropDatabase {
                     name,
                     if_exists,
+                    force,
                 }));
             }
             Some("user" | "role") => {

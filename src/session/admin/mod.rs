@@ -42,7 +42,11 @@ impl<'a> Administration<'a> {
         self.env.check_access()?;
         match statement {
             A::CreateDatabase { name, owner } => self.create_database(name, owner.as_deref()).await,
-            A::DropDatabase { name, if_exists } => self.drop_database(name, *if_exists).await,
+            A::DropDatabase {
+                name,
+                if_exists,
+                force,
+            } => self.drop_database(name, *if_exists, *force).await,
             A::CreateUser { name, options } => self.create_user(name, options).await,
             A::AlterUser { name, options } => self.alter_user(name, options).await,
             A::DropUsers { names, if_exists } => self.drop_users(names, *if_exists).await,

@@ -1,6 +1,7 @@
 //! Statements that change the owner, the sharing and the name of databases.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::privilege::Privileges;
@@ -24,6 +25,11 @@ use crate::environment::Environment;
 
 /// The role that stands for all users.
 const PUBLIC: &str = "public";
+
+/// The time for which DROP DATABASE and RENAME wait for sessions that are just ending, as in
+/// PostgreSQL, and the interval at which they look.
+const SESSIONS_END_MAX: Duration = Duration::from_secs(5);
+const SESSIONS_LOOK: Duration = Duration::from_millis(100);
 
 impl Administration<'_> {
     /// Resolves the name of a data cluster. Fails with 42501 if the session's user may not drop
@@ -199,7 +205,12 @@ impl Administration<'_> {
         self.reuse_name(id).await
     }
 
-    pub(super) async fn drop_database(&mut self, name: &str, if_exists: bool) -> Result<()> {
+    pub(super) async fn drop_database(
+        &mut self,
+        name: &str,
+        if_exists: bool,
+        force: bool,
+    ) -> Result<()> {
         let catalog = self.env.dispatch.catalog();
         let Some(found) = self.administered(&catalog, name)? else {
             if if_exists {
@@ -213,6 +224,9 @@ impl Administration<'_> {
         if found.id == self.env.database.cluster().id {
             let message = "cannot drop the currently open database";
             return Err(Error::new(SqlState::OBJECT_IN_USE, message));
+        }
+        if !force {
+            self.await_no_sessions(found.id, name).await?;
         }
         self.admin.drop_cluster(found.id).await
     }
@@ -231,13 +245,29 @@ impl Administration<'_> {
             .identity
             .current_user()?
             .check_creates_databases()?;
-        self.env.dispatch.gather().await;
-        let sessions = self.env.dispatch.registry().views_with_reads();
-        if sessions.iter().any(|other| other.database == id.oid()) {
-            let message = format!("database \"{name}\" is being accessed by other users");
-            return Err(Error::new(SqlState::OBJECT_IN_USE, message));
-        }
+        self.await_no_sessions(id, name).await?;
         self.admin.rename_cluster(id, to).await
+    }
+
+    /// Fails with 55006 if a node that answers keeps a session of the data cluster.
+    async fn await_no_sessions(&mut self, id: ClusterId, name: &str) -> Result<()> {
+        let dispatch = &self.env.dispatch;
+        let deadline = dispatch.runtime().now() + SESSIONS_END_MAX;
+        loop {
+            dispatch.gather().await;
+            let sessions = dispatch.registry().views_with_reads();
+            let detail = match sessions.iter().filter(|it| it.database == id.oid()).count() {
+                0 => return Ok(()),
+                1 => "There is 1 other session using the database.".to_owned(),
+                count => format!("There are {count} other sessions using the database."),
+            };
+            if dispatch.runtime().now() >= deadline {
+                let message = format!("database \"{name}\" is being accessed by other users");
+                return Err(Error::new(SqlState::OBJECT_IN_USE, message).detail(detail));
+            }
+            dispatch.runtime().sleep(SESSIONS_LOOK).await;
+            self.env.control.check_cancel()?;
+        }
     }
 
     pub(super) async fn set_database_owner(&mut self, name: &str, owner: &str) -> Result<()> {
