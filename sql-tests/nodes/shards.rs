@@ -111,6 +111,17 @@ impl Nodes {
         }
     }
 
+    /// Runs `pyql recover`, and returns all that it prints.
+    fn recover(&self, flags: &str) -> String {
+        let url = self.all[0].url();
+        let arguments = format!("recover {flags} --user=admin --password={PASSWORD} --url={url}");
+        let ran = Command::new(crate::program())
+            .args(arguments.split_whitespace())
+            .output();
+        let ran = ran.expect("it starts");
+        String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned()
+    }
+
     /// Sends a POST, or without a body a GET.
     async fn rest(&self, id: usize, path: &str, body: Option<Json>) -> (u16, Json) {
         let url = format!("{}{path}", self.all[id - 1].url());
@@ -201,6 +212,7 @@ async fn sessions_are_seen_across_groups(nodes: &Nodes) {
     );
     let (victim, admin) = (nodes.client(1, "b").await, nodes.client(3, "a").await);
     assert_eq!(values(&victim, "SET application_name = victim").await, "");
+    assert!(values(&admin, "DROP DATABASE b").await.contains("55006"));
     let end = "SELECT datname, pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'victim'";
     assert_eq!(values(&admin, end).await, "b t");
     assert_eq!(values(&admin, end).await, "");
@@ -377,6 +389,7 @@ async fn placements_are_checked_and_followed() {
         .has_members("a", "1:leader 2:follower 3:follower")
         .await;
     let shown = nodes.rest(3, path, None).await.1;
+    assert_eq!(shown["leader"], 1);
     assert_eq!(
         shown["members"][2],
         json!({"node": 3, "role": "read_replica"})
@@ -408,37 +421,24 @@ async fn a_data_cluster_is_recovered_while_the_others_go_on() {
         values(&nodes.client(1, "b").await, "INSERT INTO t VALUES (0, 1)").await,
         ""
     );
-    let url = nodes.all[1].url();
-    let recover = |extra: &[&str]| {
-        let arguments = [
-            "recover",
-            "--cluster=b",
-            "--user=admin",
-            "--password",
-            PASSWORD,
-            "--url",
-            &url,
-        ];
-        let ran = Command::new(crate::program())
-            .args(arguments)
-            .args(extra)
-            .output()
-            .expect("it starts");
-        String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned()
-    };
-    assert!(recover(&[]).contains("the majority is not lost"));
+    let recover = |extra| nodes.recover(&format!("--cluster=b {extra}"));
+    let refused = recover("");
+    assert!(
+        refused.contains("the majority is not lost") && refused.contains("55000"),
+        "{refused}"
+    );
     let mut writers = Writers::default();
     writers.add(nodes.client(2, "a").await);
     nodes.all[2].signal("-STOP");
     let began = Instant::now();
-    while !recover(&["--dry-run"]).contains("Nothing was changed") {
-        assert!(began.elapsed() < REACH_MAX, "{}", recover(&["--dry-run"]));
+    while !recover("--dry-run").contains("Nothing was changed") {
+        assert!(began.elapsed() < REACH_MAX, "{}", recover("--dry-run"));
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     nodes
         .has_members("b", "1:unknown 2:unknown 3:unknown")
         .await;
-    let told = recover(&[]);
+    let told = recover("");
     assert!(
         told.contains("node 3 is given up") && told.contains("served again"),
         "{told}"
@@ -482,7 +482,7 @@ async fn rows_follow_a_data_cluster_to_a_node_that_wants_none() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unused_data_clusters_are_closed_until_they_are_needed() {
-    let names = ["a", "b", "c", "d", "e", "kept"];
+    let names = ["a", "b", "c", "d", "prepared", "kept"];
     let mut nodes = Nodes::start_with(3, &names, "--close-after=1s").await;
     nodes.admin("CALL pyql.pause_balancer()").await;
     nodes.admin("CREATE USER ann").await;
@@ -494,14 +494,19 @@ async fn unused_data_clusters_are_closed_until_they_are_needed() {
     let kept = nodes.client(4, "kept").await;
     assert_eq!(values(&kept, "CREATE TEMP TABLE own AS SELECT 7").await, "");
     let open = "SELECT DISTINCT cluster FROM pyql.members WHERE state <> 'closed' ORDER BY 1";
-    shows(&nodes.all[0], open, "kept").await;
+    let prepare = "BEGIN; UPDATE t SET writer = 1; PREPARE TRANSACTION 'p'";
+    assert_eq!(
+        values(&nodes.client(1, "prepared").await, prepare).await,
+        ""
+    );
+    shows(&nodes.all[0], open, "kept prepared").await;
 
     // None of this opens a data cluster.
     let admin = nodes.client(4, "pyql").await;
     assert!(values(&admin, "DROP USER ann").await.contains("2BP01"));
     let in_sync = "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync'";
     assert_eq!(values(&admin, in_sync).await, "18");
-    assert_eq!(values(&admin, open).await, "kept");
+    assert_eq!(values(&admin, open).await, "kept prepared");
     assert_eq!(values(&kept, "TABLE own").await, "7");
 
     let read = "SELECT number FROM t";
@@ -516,11 +521,19 @@ async fn unused_data_clusters_are_closed_until_they_are_needed() {
     // Node 3 has led `c` last, and returns without its replicas.
     nodes.all[2].kill();
     assert_eq!(values(&nodes.client(1, "c").await, read).await, "1");
+    shows(&nodes.all[0], in_sync, "12").await;
+    let metrics = http().get(nodes.all[0].url() + "/metrics").send().await;
+    let metrics = metrics
+        .expect("it answers")
+        .text()
+        .await
+        .expect("it is text");
+    assert_eq!(metrics.matches("state=\"in_sync\"").count(), 12);
     std::fs::remove_dir_all(nodes.data(3).join("replicas")).expect("it exists");
     nodes.all[2].restart();
     nodes.has_replicas(3, 6).await;
     shows(&nodes.all[0], in_sync, "18").await;
-    assert_eq!(values(&nodes.client(3, "e").await, read).await, "1");
+    assert_eq!(values(&nodes.client(3, "b").await, read).await, "1");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -541,22 +554,11 @@ async fn the_system_group_is_recovered_without_harm_to_data_clusters() {
         let client = nodes.client(1, name).await;
         assert_eq!(values(&client, "INSERT INTO t VALUES (0, 1)").await, "");
     }
-    let recover = |nodes: &Nodes, flags: String| {
-        let login = format!(
-            "--user=admin --password={PASSWORD} --url={}",
-            nodes.all[0].url()
-        );
-        let ran = Command::new(crate::program())
-            .args(format!("recover {flags} {login}").split(' '))
-            .output();
-        let ran = ran.expect("it starts");
-        String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned()
-    };
     // Nodes 3 and 4 are lost, and node 2 has missed a change.
     nodes.all[1].kill();
     nodes.admin("CREATE USER late").await;
     nodes.all[2..].iter_mut().for_each(|it| it.kill());
-    let told = recover(&nodes, format!("--data={}", nodes.data(2).display()));
+    let told = nodes.recover(&format!("--data={}", nodes.data(2).display()));
     assert!(told.contains("node 1 has a later log"), "{told}");
     let roster = nodes.data(1).join("group.json");
     let (before, began) = (std::fs::read(&roster).ok(), Instant::now());
@@ -566,14 +568,14 @@ async fn the_system_group_is_recovered_without_harm_to_data_clusters() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     nodes.all[0].kill();
-    let told = recover(&nodes, format!("--data={}", nodes.data(1).display()));
+    let told = nodes.recover(&format!("--data={}", nodes.data(1).display()));
     for expected in ["Node 2 answers", "a goes on", "b goes on", "c has lost"] {
         assert!(told.contains(expected), "{told}");
     }
     nodes.all[0].restart();
     let states = "SELECT state FROM pyql.nodes ORDER BY id";
     shows(&nodes.all[1], states, "leader follower").await;
-    let told = recover(&nodes, "--cluster=c".to_owned());
+    let told = nodes.recover("--cluster=c");
     assert!(told.contains("served again"), "{told}");
     let replicas = "SELECT cluster || ':' || state FROM pyql.replicas ORDER BY 1";
     let expected = "a:in_sync a:in_sync b:in_sync c:in_sync c:in_sync";

@@ -10,7 +10,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
-use super::replica::Replica;
+use super::replica::{Replica, ReplicaLocation, ReplicaState};
 
 /// The labels of a node, or those that a data cluster requires of its nodes.
 pub type Labels = BTreeMap<String, String>;
@@ -128,6 +128,19 @@ pub struct Closure {
     /// The last entry of its log.
     pub index: Index,
     pub replicas: Vec<Replica>,
+}
+
+impl Closure {
+    /// The replicas as a leader would find them: those on missing nodes are out of sync.
+    pub fn current_replicas(&self, is_missing: impl Fn(NodeId) -> bool) -> Vec<Replica> {
+        let mut replicas = self.replicas.clone();
+        for replica in &mut replicas {
+            if matches!(replica.location, ReplicaLocation::Embedded(node) if is_missing(node)) {
+                replica.state = ReplicaState::OutOfSync;
+            }
+        }
+        replicas
+    }
 }
 
 /// Permits a node to delete the log and the replicas of a member.

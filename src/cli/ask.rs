@@ -127,6 +127,9 @@ impl Nodes {
             StatusCode::NOT_FOUND if body.is_none() => {
                 Error::unavailable(format!("no node, or one of a version without {path}"))
             }
+            status if status.is_client_error() && body.is_some() => {
+                Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, reason)
+            }
             _ => Error::unavailable(reason),
         })
     }

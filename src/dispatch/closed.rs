@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_catalog::placement::Closure;
-use pyql_catalog::{Catalog, Cluster, ClusterState, Replica, ReplicaLocation, ReplicaState};
+use pyql_catalog::{Catalog, Cluster, ClusterState, Replica, ReplicaState};
 use pyql_log::Neighbours;
 use pyql_manager::NodeParts;
 use pyql_system::{ClusterSummary, ReplicaView};
@@ -82,25 +82,21 @@ pub(super) fn report(
     {
         return None;
     }
-    let state = |replica: &Replica| match replica.location {
-        ReplicaLocation::Embedded(node) if neighbours.is_missing(node) => ReplicaState::OutOfSync,
-        _ => replica.state,
-    };
+    let replicas = closure.current_replicas(|it| neighbours.is_missing(it));
     let view = |replica: &Replica| ReplicaView {
         id: Some(replica.id),
         cluster: cluster.name.clone(),
         endpoint: replica.endpoint,
         engine: replica.engine.name().into(),
-        state: state(replica).name().into(),
-        reason: (state(replica) != ReplicaState::InSync).then(|| "its node is missing".to_owned()),
+        state: replica.state.name().into(),
+        reason: (replica.state != ReplicaState::InSync).then(|| "its node is missing".to_owned()),
         address: catalog.address_of(replica).to_owned(),
         weight: Some(replica.weight),
         ..ReplicaView::default()
     };
-    let in_sync = closure
-        .replicas
+    let in_sync = replicas
         .iter()
-        .filter(|it| state(it) == ReplicaState::InSync);
+        .filter(|it| it.state == ReplicaState::InSync);
     Some(ClusterReport {
         fencing_index: record.report.fencing_index,
         summary: ClusterSummary {
@@ -111,7 +107,7 @@ pub(super) fn report(
         },
         counts: Default::default(),
         details: Some(ClusterDetails {
-            replicas: closure.replicas.iter().map(view).collect(),
+            replicas: replicas.iter().map(view).collect(),
             ..ClusterDetails::default()
         }),
     })

@@ -162,19 +162,21 @@ fn replicas(page: &mut MetricsPage, dispatch: &Dispatch) {
             .filter_map(|log| Some((log.cluster_id()?, log.cluster()))),
     );
     let now = dispatch.runtime().unix_micros();
-    let closed = catalog
+    let neighbours = &dispatch.group.log.node.neighbours;
+    let closed: Vec<_> = catalog
         .clusters
         .values()
         .filter(|it| {
             !open.contains_key(&it.id) && it.group.assignment.on(dispatch.node()).is_some()
         })
         .filter_map(|it| it.group.closure())
-        .flat_map(|it| &it.replicas);
+        .flat_map(|it| it.current_replicas(|node| neighbours.is_missing(node)))
+        .collect();
     let replicas = open
         .values()
         .flatten()
         .flat_map(|it| it.replicas.values())
-        .chain(closed);
+        .chain(&closed);
     let states = replicas.clone().map(|replica| {
         let labels = [
             label("replica", replica.id),

@@ -5,6 +5,7 @@
 //! demand there. To Raft that is a restart, so safety does not depend on any of this.
 //!
 //! A data cluster with a joined database stays open, because other programs may change that.
+//! So does one with a prepared transaction, which an operator must be able to see.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,6 +72,7 @@ fn is_due(group: &GroupHandle, cluster: &DataCluster) -> bool {
         && !group.parts.logs.demand.has(cluster.id)
         && !group.is_lead_kept()
         && !entry.group.has_orders()
+        && group.log.with_signals(|it| it.prepared.all().is_empty())
         && state.replicas.values().all(|it| !it.location.is_remote())
 }
 

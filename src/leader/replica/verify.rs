@@ -118,6 +118,12 @@ impl Replicas {
 
     /// Compares all tables once, and then the stored outcomes.
     pub(super) async fn verify(self: &Arc<Self>) {
+        if self.definition().is_some_and(|it| it.replicas.len() == 1) {
+            let note = "there is no second replica to compare with";
+            return self
+                .comparison
+                .end(Err(note.to_owned()), self.runtime.now());
+        }
         let mut round = VerificationRound::default();
         let began = self.runtime.now();
         self.compare_all(&mut round).await;
