@@ -14,8 +14,6 @@
 use pyql_catalog::ReplicaState;
 use pyql_endpoint::{Apply, DeliveryContent};
 use pyql_host::delivery::{DELIVERY_BYTES_MAX, delivery};
-use pyql_log::LogEntry;
-use pyql_log::command::Command;
 use tokio::sync::watch;
 
 use super::{Member, Replicas};
@@ -54,11 +52,8 @@ impl Replicas {
         if !is_ready {
             return None;
         }
-        // Batches of other data clusters do not concern this replica. Any other
-        // entry before may change what has to be delivered.
-        let is_others = |entry: &LogEntry| matches!(entry.command.as_deref(), Some(Command::Batch(batch)) if batch.cluster != self.cluster);
         let ahead = self.log.unapplied_entries(DELIVERY_BYTES_MAX);
-        let next = ahead.into_iter().find(|entry| !is_others(entry))?;
+        let next = ahead.into_iter().next()?;
         let entry = delivery(&self.log, self.cluster, next)?;
         if !matches!(entry.content, DeliveryContent::Batch(_)) {
             return None;
