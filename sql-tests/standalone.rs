@@ -158,10 +158,12 @@ pub(crate) async fn over_mysql() -> Vec<String> {
     let server = Mysql::start();
     server.create("company", &EXISTING.replace("timestamp", "datetime"));
     let url = server.url("company");
+    let kills =
+        "SELECT concat('KILL ', id, ';') FROM information_schema.processlist WHERE db = 'company'";
     let mut wrong = run(&url, directory.path(), async || {
-let sql = "SELECT concat('KILL ', id, ';') FROM information_schema.processlist WHERE db = 'company'";
-server.run("mysql", &server.run("mysql", sql));
-}).await;
+        server.run("mysql", &server.run("mysql", kills));
+    })
+    .await;
     server.run("company", OF_MYSQL);
     let agent = Agent::start(&url, &directory.path().join("data"), &[]);
     wrong.extend(agent.check_all(OF_MYSQL_REQUESTS).await);

@@ -59,11 +59,12 @@ pub(super) async fn keep_moving(stage: &Stage, is_over: &Cell<bool>) -> Result<u
         }
         let name = DATABASES.choose(&mut random).expect("there are some");
         let node = random.random_range(0..NODES.len());
+        let salt: u32 = random.random();
         let call = format!(
             "SELECT format('CALL pyql.move_replica(%s, %s, %L)', old, n.id, c.name)
              FROM pyql.clusters c, unnest(c.nodes) old, pyql.nodes n
-             WHERE c.name = '{name}' AND n.id <> ALL (c.nodes) ORDER BY md5(old || '{}' || n.id) LIMIT 1",
-random.random::<u32>());
+             WHERE c.name = '{name}' AND n.id <> ALL (c.nodes) ORDER BY md5(old || '{salt}' || n.id) LIMIT 1"
+        );
         let moved = async { ask(node, "pyql", &ask(node, "pyql", &call).await?.concat()).await };
         moves += usize::from(matches!(timeout(PAUSE * 3, moved).await, Ok(Ok(_))));
     }

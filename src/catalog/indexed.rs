@@ -216,29 +216,29 @@ mod tests {
     }
 
     proptest! {
-            #[test]
-            fn the_index_follows_changes_and_copies_stay_as_they_were(
-                steps in prop::collection::vec((0..3, 0..5u8, prop::collection::vec(0..6u32, 0..4)), 0..30)
-            ) {
-    let mut indexed = Indexed::default();
-    let mut plain = BTreeMap::new();
-                for (kind, id, parts) in steps {
-                    let before = (indexed.clone(), plain.clone());
-                    let parts = Parts(parts);
-                    match kind {
-                        0 => {
-                            indexed.insert(id, Arc::new(parts.clone()));
-                            plain.insert(id, parts);
-                        }
-                        1 => assert_eq!(indexed.remove(&id).as_deref(), plain.remove(&id).as_ref()),
-                        _ => {
-                            indexed.update(id, |it| it.clone_from(&parts));
-                            plain.entry(id).and_modify(|it| *it = parts);
-                        }
+        #[test]
+        fn the_index_follows_changes_and_copies_stay_as_they_were(
+            steps in prop::collection::vec((0..3, 0..5u8, prop::collection::vec(0..6u32, 0..4)), 0..30)
+        ) {
+            let mut indexed = Indexed::default();
+            let mut plain = BTreeMap::new();
+            for (kind, id, parts) in steps {
+                let before = (indexed.clone(), plain.clone());
+                let parts = Parts(parts);
+                match kind {
+                    0 => {
+                        indexed.insert(id, Arc::new(parts.clone()));
+                        plain.insert(id, parts);
                     }
-                    assert_same(&indexed, &plain);
-                    assert_same(&before.0, &before.1);
+                    1 => assert_eq!(indexed.remove(&id).as_deref(), plain.remove(&id).as_ref()),
+                    _ => {
+                        indexed.update(id, |it| it.clone_from(&parts));
+                        plain.entry(id).and_modify(|it| *it = parts);
+                    }
                 }
+                assert_same(&indexed, &plain);
+                assert_same(&before.0, &before.1);
             }
         }
+    }
 }

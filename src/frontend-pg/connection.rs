@@ -336,20 +336,21 @@ impl Connection {
             // A disabled branch is still evaluated, and making a timer reads the clock.
             let check_due = async { tokio::time::sleep(ACCESS_CHECK_INTERVAL).await };
             tokio::select! {
-                            biased;
-                            filled = self.wire.fill() => filled?,
-                            () = &mut self.asked_to_leave, if !is_leaving => if self.may_finish() {
-            is_leaving = true;
-            } else {
-            return Err(shut_down());
-            },
-                            () = self.closing[0].cancelled(), if is_leaving => return Err(shut_down()),
-                            () = self.closing[1].cancelled(), if is_leaving => return Err(shut_down()),
-                            Some(()) = arrived => Box::pin(self.notify()).await?,
-                            () = check_due, if self.session.may_hold_locks() || inbox.is_some() => {
-                                Box::pin(self.check_idle()).await?;
-                            }
-                        }
+                biased;
+                filled = self.wire.fill() => filled?,
+                () = &mut self.asked_to_leave, if !is_leaving => {
+                    if !self.may_finish() {
+                        return Err(shut_down());
+                    }
+                    is_leaving = true;
+                }
+                () = self.closing[0].cancelled(), if is_leaving => return Err(shut_down()),
+                () = self.closing[1].cancelled(), if is_leaving => return Err(shut_down()),
+                Some(()) = arrived => Box::pin(self.notify()).await?,
+                () = check_due, if self.session.may_hold_locks() || inbox.is_some() => {
+                    Box::pin(self.check_idle()).await?;
+                }
+            }
         }
     }
 

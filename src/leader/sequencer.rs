@@ -122,28 +122,28 @@ impl Sequencer {
         let mut is_proposed = false;
         loop {
             tokio::select! {
-                            biased;
-                            decided = &mut decided => {
-                                let took = self.replicas.runtime.now().since(submitted);
-                                self.replicas.metrics.answer.record(took);
-                                return decided.map_err(|_| if taken.swap(true, Ordering::AcqRel) {
-            outcome_unknown().into()
-            } else {
-            self.not_logged().into()
-            });
-                            }
-                            Ok(refused) = &mut refusal, if !refusal.is_terminated() => {
-                                self.replicas.forget(id);
-                                return Err(refused);
-                            }
-                            () = cancel.cancelled(), if !is_proposed => {
-                                is_proposed = taken.swap(true, Ordering::AcqRel);
-                                if !is_proposed {
-                                    self.replicas.forget(id);
-                                    return Err(cancelled().into());
-                                }
-                            }
-                        }
+                biased;
+                decided = &mut decided => {
+                    let took = self.replicas.runtime.now().since(submitted);
+                    self.replicas.metrics.answer.record(took);
+                    return match decided {
+                        Ok(decided) => Ok(decided),
+                        Err(_) if taken.swap(true, Ordering::AcqRel) => Err(outcome_unknown().into()),
+                        Err(_) => Err(self.not_logged().into()),
+                    };
+                }
+                Ok(refused) = &mut refusal, if !refusal.is_terminated() => {
+                    self.replicas.forget(id);
+                    return Err(refused);
+                }
+                () = cancel.cancelled(), if !is_proposed => {
+                    is_proposed = taken.swap(true, Ordering::AcqRel);
+                    if !is_proposed {
+                        self.replicas.forget(id);
+                        return Err(cancelled().into());
+                    }
+                }
+            }
         }
     }
 }

@@ -248,12 +248,14 @@ pub(super) fn columns_of(query: &Query, materialized: bool) -> Vec<FromColumn> {
     };
     let columns = query.columns.iter().enumerate();
     let column = |(position, column): (usize, &pyql_expression::query::OutputColumn)| {
+        let stored = merged.is_none_or(|columns| {
+            let kind = columns.get(position).map(|it| &it.kind);
+            matches!(kind, Some(ExpressionKind::Column { .. }))
+        });
         FromColumn {
-        ty: column.ty.clone(),
-        stored: merged.is_none_or(|columns| {
-            matches!(columns.get(position), Some(it) if matches!(it.kind, ExpressionKind::Column { .. }))
-        }),
-    }
+            ty: column.ty.clone(),
+            stored,
+        }
     };
     columns.map(column).collect()
 }

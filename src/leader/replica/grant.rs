@@ -71,11 +71,11 @@ impl Replicas {
         let mut stable = self.stable_watch();
         let mut stalled = self.stalled_watch();
         tokio::select! {
-        biased;
-        _ = stable.wait_for(|stable| *stable >= written) => {}
-        // There is no other replica in sync.
-        _ = stalled.wait_for(|stalled| *stalled) => {}
-        () = self.stopped().cancelled() => return Err(Error::unavailable("this node no longer leads")),
+            biased;
+            _ = stable.wait_for(|stable| *stable >= written) => {}
+            // There is no other replica in sync.
+            _ = stalled.wait_for(|stalled| *stalled) => {}
+            () = self.stopped().cancelled() => return Err(Error::unavailable("this node no longer leads")),
         }
         self.confirm_lead().await
     }
