@@ -169,7 +169,7 @@ pub(super) struct Handover {
 }
 
 /// The state that a leader needs to resume a session. It replaces the startup message.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Resumption {
     pub(super) state: SessionState,
     /// The transaction status in the last ReadyForQuery.

@@ -18,6 +18,7 @@ mod reads;
 mod request;
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,6 +54,10 @@ use reads::{LocalReads, Tried};
 /// The time limit for finding a leader that resumes a session, and the pause between attempts.
 const RESUME_MAX: Scaled = Scaled::from_secs(8);
 const RESUME_RETRY: Duration = Duration::from_millis(25);
+
+/// The range of the random pause after which an idle session looks for the next leader. Sessions
+/// with work go first.
+const IDLE_RESUME_AFTER: Range<Duration> = Duration::from_millis(200)..Duration::from_secs(1);
 
 /// A leader that closes a connection within this time has probably refused the session.
 const REFUSAL_MAX: Scaled = Scaled::from_secs(1);
@@ -283,33 +288,57 @@ impl Relay {
         Err(None)
     }
 
-    /// Connects to the next leader as soon as the client needs one.
+    /// Waits until an idle client sends something, or there is a leader. Only at a leader can a
+    /// session be seen, terminated or timed out.
+    async fn await_client_or_leader(&mut self) -> Result<(), RelayEnd> {
+        let stop = if self.reads.is_in_block() {
+            &self.closing
+        } else {
+            &self.shutdown
+        };
+        let has_leader = async {
+            loop {
+                tokio::time::sleep(rand::random_range(IDLE_RESUME_AFTER)).await;
+                if self.finder.find_node().await.is_ok() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            filled = self.client.fill() => filled.map_err(|_| None),
+            () = has_leader => Ok(()),
+            () = stop.cancelled() => Err(Some(ClosedBy::Here)),
+            error = idle_error(&self.idle_end) => Err(fatal(&mut self.client, error)),
+        }
+    }
+
+    /// Connects to the next leader. An idle session outlasts any time without one.
     async fn resume(&mut self) -> Result<(), RelayEnd> {
         let conversation = self.conversation.get_mut();
         let (resumption, unsent) = conversation.resumption().ok_or(Some(ClosedBy::Leader))?;
         let is_idle = resumption.unanswered.is_empty();
         let only_answers = resumption.only_answers;
-        if is_idle && !resumption.state.has_signals() && self.client.received().is_empty() {
-            let stop = if self.reads.is_in_block() {
-                &self.closing
-            } else {
-                &self.shutdown
-            };
-            tokio::select! {
-                filled = self.client.fill() => filled.map_err(|_| None)?,
-                () = stop.cancelled() => return Err(Some(ClosedBy::Here)),
-                error = idle_error(&self.idle_end) => return Err(fatal(&mut self.client, error)),
-            }
-        }
         let cancels = conversation.journal.cancels;
-        let found = LeaderConnection::find(
-            &self.server,
-            &self.finder,
-            &self.introduction,
-            resumption,
-            cancels,
-        )
-        .await;
+        let can_wait = |client: &mut Wire| {
+            is_idle && !resumption.state.has_signals() && client.received().is_empty()
+        };
+        let found = loop {
+            if can_wait(&mut self.client) {
+                self.await_client_or_leader().await?;
+            }
+            let found = LeaderConnection::find(
+                &self.server,
+                &self.finder,
+                &self.introduction,
+                resumption.clone(),
+                cancels,
+            )
+            .await;
+            if found.is_ok() || !can_wait(&mut self.client) {
+                break found;
+            }
+        };
+        let conversation = self.conversation.get_mut();
         let is_harmless = is_idle
             || !conversation.may_have_committed()
             || unsent
