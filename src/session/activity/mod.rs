@@ -299,6 +299,7 @@ impl ActivityReporter<'_> {
             let mut activity = registration.entry.activity.lock();
             activity.statement_at = None;
             activity.is_active = false;
+            activity.block = None;
         }
     }
 
