@@ -649,6 +649,32 @@ async fn moves_end_no_session_and_no_long_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sessions_follow_a_move_and_end_with_their_database() {
+    let nodes = Nodes::start(2, &["a"]).await;
+    let clients = [nodes.client(1, "a").await, nodes.client(2, "a").await];
+    // This transaction begins on the follower, which must forget it.
+    for sql in ["TABLE t", "BEGIN", "TABLE t", "DELETE FROM t", "COMMIT"] {
+        assert_eq!(values(&clients[1], sql).await, "");
+    }
+    let states = "SELECT state FROM pg_stat_activity WHERE datname = 'a'";
+    for (to, members) in [(2, "1:follower 2:leader"), (1, "1:leader 2:follower")] {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        nodes
+            .admin(&format!("CALL pyql.move_leader({to}, 'a')"))
+            .await;
+        nodes.has_members("a", members).await;
+        shows(&nodes.all[0], states, "idle idle").await;
+    }
+    let sleeps = clients
+        .map(|it| tokio::spawn(async move { it.batch_execute("SELECT pg_sleep(60)").await }));
+    shows(&nodes.all[0], states, "active active").await;
+    nodes.admin("DROP DATABASE a (FORCE)").await;
+    for sleep in sleeps {
+        assert!(sleep.await.expect("it ends").is_err());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_nodes_need_the_same_timeout_scale() {
     let mut nodes = Nodes::start(3, &["a"]).await;
     let joined = Command::new(crate::program())

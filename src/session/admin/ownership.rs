@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::privilege::Privileges;
 use pyql_catalog::role::{Granted, RoleChange};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Catalog, Cluster};
+use pyql_expression::monitor::Interrupt;
 use pyql_leader::refused::ambiguous;
 use pyql_log::command::CatalogCommand;
 use pyql_manager::admin::check_user_name;
@@ -228,7 +230,30 @@ impl Administration<'_> {
         if !force {
             self.await_no_sessions(found.id, name).await?;
         }
-        self.admin.drop_cluster(found.id).await
+        self.admin.drop_cluster(found.id).await?;
+        if force {
+            self.terminate_statements(found.id).await;
+        }
+        Ok(())
+    }
+
+    /// Ends the active sessions of a dropped data cluster. The others end at their next statement.
+    async fn terminate_statements(&mut self, id: ClusterId) {
+        let dispatch = &self.env.dispatch;
+        dispatch.gather().await;
+        let sessions = dispatch.registry().views_with_reads().into_iter();
+        let active = sessions.filter(|it| it.database == id.oid() && it.activity.is_active);
+        join_all(active.map(|it| async move {
+            let process = i32::try_from(it.id).unwrap_or_default();
+            if let Some(session) = dispatch.registry().get(process) {
+                (session.interrupt)(Interrupt::Terminate);
+                dispatch
+                    .services
+                    .interrupt_elsewhere(process, &session, Interrupt::Terminate)
+                    .await;
+            }
+        }))
+        .await;
     }
 
     /// Renames a data cluster to which nobody is connected, as in PostgreSQL.
