@@ -68,7 +68,8 @@ use writer_thread::{WriterShared, WriterThread, failed, unreadable};
 const DURABLE_PERIOD: Duration = Duration::from_millis(500);
 
 /// The free disk space below which a replica's write-ahead log is truncated whenever possible.
-const DISK_SHORT: u64 = 64 << 20;
+/// A checkpoint needs as much room as its log has, and several replicas may each have 32 MiB or more.
+const DISK_SHORT: u64 = 256 << 20;
 
 /// The interval at which an idle writer checks whether other programs have
 /// changed the file.
