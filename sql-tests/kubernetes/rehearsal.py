@@ -21,6 +21,8 @@ from pods import HTTP, NETWORK, Cluster, docker, within
 
 SET, PASSWORD = "pyql-cluster", "aVerySecretAdminPassword"
 REPLICAS = "pyql-rest-replica-ss-cluster-data1"
+# The default for the nodes of a data cluster.
+VOTERS = 3
 
 
 def build_image(program, context):
@@ -70,7 +72,7 @@ class Rehearsal:
             return False
         states = (["leader"] + 4 * ["follower"] + count * ["learner"])[:count]
         return (sorted(it["state"] for it in status["nodes"]) == sorted(states)
-                and [it["state"] for it in status["replicas"]] == (count + databases) * ["in_sync"])
+                and [it["state"] for it in status["replicas"]] == (min(count, VOTERS) + databases) * ["in_sync"])
 
     def write(self, stop, errors):
         """Sends each insert once, to the pods that are ready in turn."""
