@@ -253,10 +253,13 @@ class InAGroup(Pages):
         token, leader = re.match(r"\w+=(\S+) \\\npyql node --join (\S+)", page.text("dialog pre")).groups()
         page.press(Keys.ESCAPE)
         start_node(self.addCleanup, f"--join={leader}", f"--join-token={token}")
+        page.click("Placement")
+        page.submit(voters="4")
         page.sees("on node 4", ".replica.good")
         page.click("Remove node 4")
         page.click("Remove node")
         page.sees("3 of 3 in sync")
+        page.loses("Node 4", ".nodes")
 
     def test_lost_nodes(self):
         page, (first, _, third) = self.page, self.nodes
