@@ -180,6 +180,11 @@ async fn greet(node: &Running, runtime: &Runtime, password: Option<String>) -> R
                 node.id()
             ),
         }
+        // After a slow start, the node may have been cut off before this began to wait.
+        let known = node.groups.system.log.leader();
+        if let Some(leader) = known.filter(|it| *it != node.id()) {
+            break NodeRole::Follows(leader);
+        }
     };
     let leader = match role {
         NodeRole::Follows(leader) => format!("The last known leader is node {leader}."),
