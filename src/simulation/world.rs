@@ -17,6 +17,7 @@ use pyql_catalog::{Agent, ClusterState, EngineKind, ReplicaLocation, ReplicaStat
 use pyql_dispatch::Dispatch;
 use pyql_dispatch::groups::Groups;
 use pyql_dispatch::serving::Serving;
+use pyql_endpoint::embedded::found;
 use pyql_leader::replica::Replicas;
 use pyql_log::command::{CatalogCommand, Command};
 use pyql_log::testing::{create_cluster, create_user};
@@ -298,10 +299,19 @@ impl World {
     /// Crashes a machine and puts back the backup of its replica, or nothing if there is none.
     pub(super) fn go_back(&self, machine: u64) {
         self.crash(machine);
+        let directory = self.next_directory(machine).1.join("replicas");
+        let current = found::replicas(&directory);
         copy_files(
             &self.directory.join(format!("backup {machine}")),
-            &self.next_directory(machine).1.join("replicas"),
+            &directory,
         );
+        // A replica that has moved away may have no log here any more. The node would take that for
+        // lost entries, and refuse to start.
+        for (cluster, id) in found::replicas(&directory) {
+            if !current.contains(&(cluster, id)) {
+                found::remove(&self.runtime, &found::path(&directory, cluster, id)).unwrap();
+            }
+        }
     }
 
     /// Ends the faults of a machine.
