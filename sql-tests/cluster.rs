@@ -163,14 +163,19 @@ impl Sandbox {
 
     /// The value of a counter, whose name includes its labels.
     pub(crate) async fn metric(&self, name: &str) -> Option<u64> {
+        let text = self.metrics().await;
+        text.lines()
+            .find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
+    }
+
+    /// The page of all metrics.
+    pub(crate) async fn metrics(&self) -> String {
         let answer = http().get(format!("{}/metrics", self.url())).send().await;
-        let text = answer
+        answer
             .expect("the node answers")
             .text()
             .await
-            .expect("it is text");
-        text.lines()
-            .find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
+            .expect("it is text")
     }
 
     pub(crate) fn url(&self) -> String {

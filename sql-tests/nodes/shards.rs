@@ -111,9 +111,9 @@ impl Nodes {
         }
     }
 
-    /// Runs `pyql recover`, and returns all that it prints.
-    fn recover(&self, flags: &str) -> String {
-        let url = self.all[0].url();
+    /// Runs `pyql recover` through a node, and returns all that it prints.
+    fn recover(&self, id: usize, flags: &str) -> String {
+        let url = self.all[id - 1].url();
         let arguments = format!("recover {flags} --user=admin --password={PASSWORD} --url={url}");
         let ran = Command::new(crate::program())
             .args(arguments.split_whitespace())
@@ -421,7 +421,7 @@ async fn a_data_cluster_is_recovered_while_the_others_go_on() {
         values(&nodes.client(1, "b").await, "INSERT INTO t VALUES (0, 1)").await,
         ""
     );
-    let recover = |extra| nodes.recover(&format!("--cluster=b {extra}"));
+    let recover = |extra| nodes.recover(2, &format!("--cluster=b {extra}"));
     let refused = recover("");
     assert!(
         refused.contains("the majority is not lost") && refused.contains("55000"),
@@ -482,7 +482,7 @@ async fn rows_follow_a_data_cluster_to_a_node_that_wants_none() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unused_data_clusters_are_closed_until_they_are_needed() {
-    let names = ["a", "b", "c", "d", "prepared", "kept"];
+    let names = ["a", "b", "c", "d", "e", "prepared", "kept"];
     let mut nodes = Nodes::start_with(3, &names, "--close-after=1s").await;
     nodes.admin("CALL pyql.pause_balancer()").await;
     nodes.admin("CREATE USER ann").await;
@@ -505,7 +505,7 @@ async fn unused_data_clusters_are_closed_until_they_are_needed() {
     let admin = nodes.client(4, "pyql").await;
     assert!(values(&admin, "DROP USER ann").await.contains("2BP01"));
     let in_sync = "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync'";
-    assert_eq!(values(&admin, in_sync).await, "18");
+    assert_eq!(values(&admin, in_sync).await, "21");
     assert_eq!(values(&admin, open).await, "kept prepared");
     assert_eq!(values(&kept, "TABLE own").await, "7");
 
@@ -516,24 +516,19 @@ async fn unused_data_clusters_are_closed_until_they_are_needed() {
     assert_eq!(nodes.rest(1, "/cluster/a/table/t", Some(row)).await.0, 200);
     nodes.admin("DROP DATABASE copy").await;
     nodes.admin("CALL pyql.move_replica(2, 4, 'd')").await;
-    nodes.has_replicas(2, 5).await;
+    nodes.has_replicas(2, 6).await;
 
     // Node 3 has led `c` last, and returns without its replicas.
     nodes.all[2].kill();
     assert_eq!(values(&nodes.client(1, "c").await, read).await, "1");
-    shows(&nodes.all[0], in_sync, "12").await;
-    let metrics = http().get(nodes.all[0].url() + "/metrics").send().await;
-    let metrics = metrics
-        .expect("it answers")
-        .text()
-        .await
-        .expect("it is text");
-    assert_eq!(metrics.matches("state=\"in_sync\"").count(), 12);
+    shows(&nodes.all[0], in_sync, "14").await;
+    let metrics = nodes.all[0].metrics().await;
+    assert_eq!(metrics.matches("state=\"in_sync\"").count(), 14);
     std::fs::remove_dir_all(nodes.data(3).join("replicas")).expect("it exists");
     nodes.all[2].restart();
-    nodes.has_replicas(3, 6).await;
-    shows(&nodes.all[0], in_sync, "18").await;
-    assert_eq!(values(&nodes.client(3, "b").await, read).await, "1");
+    nodes.has_replicas(3, 7).await;
+    shows(&nodes.all[0], in_sync, "21").await;
+    assert_eq!(values(&nodes.client(3, "e").await, read).await, "1");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -558,7 +553,7 @@ async fn the_system_group_is_recovered_without_harm_to_data_clusters() {
     nodes.all[1].kill();
     nodes.admin("CREATE USER late").await;
     nodes.all[2..].iter_mut().for_each(|it| it.kill());
-    let told = nodes.recover(&format!("--data={}", nodes.data(2).display()));
+    let told = nodes.recover(1, &format!("--data={}", nodes.data(2).display()));
     assert!(told.contains("node 1 has a later log"), "{told}");
     let roster = nodes.data(1).join("group.json");
     let (before, began) = (std::fs::read(&roster).ok(), Instant::now());
@@ -568,14 +563,14 @@ async fn the_system_group_is_recovered_without_harm_to_data_clusters() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     nodes.all[0].kill();
-    let told = nodes.recover(&format!("--data={}", nodes.data(1).display()));
+    let told = nodes.recover(1, &format!("--data={}", nodes.data(1).display()));
     for expected in ["Node 2 answers", "a goes on", "b goes on", "c has lost"] {
         assert!(told.contains(expected), "{told}");
     }
     nodes.all[0].restart();
     let states = "SELECT state FROM pyql.nodes ORDER BY id";
     shows(&nodes.all[1], states, "leader follower").await;
-    let told = nodes.recover("--cluster=c");
+    let told = nodes.recover(1, "--cluster=c");
     assert!(told.contains("served again"), "{told}");
     let replicas = "SELECT cluster || ':' || state FROM pyql.replicas ORDER BY 1";
     let expected = "a:in_sync a:in_sync b:in_sync c:in_sync c:in_sync";
