@@ -17,7 +17,7 @@ use pyql_expression::monitor::Interrupt;
 use pyql_leader::lock::Owner;
 use pyql_leader::statistics::StatisticsEvent;
 use pyql_manager::recovery::{RecoverySource, Remains};
-use pyql_peer::{Peers, REPORT};
+use pyql_peer::{Peers, Service};
 use pyql_system::ClusterSummary;
 use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::{ClusterId, Index, NodeId, Term, UserId};
@@ -370,7 +370,7 @@ async fn ask_node(
     node: NodeId,
     request: ReportRequest,
 ) -> Option<NodeReport> {
-    let call = peers.call(node, REPORT, msgpack::encode(&request).ok()?);
+    let call = peers.call(node, Service::Report, msgpack::encode(&request).ok()?);
     let answer = runtime.timeout(ANSWER_MAX.get(), call).await.ok()?;
     msgpack::decode(&answer.ok()?).ok()
 }

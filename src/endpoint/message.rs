@@ -31,8 +31,7 @@ use super::{
     ReplicaPosition, SnapshotId, Stamp, TableHash,
 };
 
-/// The path of the calls in the HTTP interfaces between nodes and of the agent
-/// beside a database.
+/// The URL path at which the agent beside a database accepts calls.
 pub const PATH: &str = "/replica";
 
 /// The header in which nodes and agents tell each other their [`Format`]. Versions 0.1 and 0.2 send

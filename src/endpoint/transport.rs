@@ -7,17 +7,17 @@ mod route;
 
 use std::sync::Arc;
 
-use pyql_peer::Peers;
+use pyql_peer::{Peers, Service};
 use pyql_types::id::NodeId;
 use uuid::Uuid;
 
 use super::Fault;
-use super::message::{self, CallResult, EndpointAnswer, EndpointCall, EndpointRequest, PATH};
+use super::message::{self, CallResult, EndpointAnswer, EndpointCall, EndpointRequest};
 use super::reads::ReadService;
 
 pub use agent::{AgentTransport, CONNECT_MAX, is_address};
 pub(crate) use bounds::shortened;
-pub use route::{AgentRoute, INDIRECT, IndirectCall};
+pub use route::{AgentRoute, IndirectCall};
 
 /// The connection to the process that serves a replica.
 pub enum Transport {
@@ -55,7 +55,7 @@ impl Transport {
         }
         match self {
             Transport::Node { peers, node } => {
-                let answer = peers.call(*node, PATH, bytes).await;
+                let answer = peers.call(*node, Service::Replica, bytes).await;
                 answer.map_err(|error| Fault::Unreachable(error.to_string()))
             }
             Transport::Agent(transport, route) => route.call(transport, bytes).await,

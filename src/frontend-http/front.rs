@@ -16,9 +16,7 @@ use pyql_base::error::Result;
 use pyql_dispatch::leaders::{Leader, LeaderFinder, Leaders};
 use pyql_dispatch::{Dispatch, NodeParts};
 use pyql_frontend::logins::Logins;
-use pyql_host as host;
-use pyql_manager::indirect_route::INDIRECT;
-use pyql_manager::{CATALOG, Quorum};
+use pyql_manager::Quorum;
 use pyql_peer as peer;
 use pyql_peer::keys::Key;
 use pyql_types::id::NodeId;
@@ -28,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::error::Failure;
-use super::job_nodes::{self, FOUND, JOBS, job_of};
+use super::job_nodes::{self, FOUND, job_of};
 use super::local_reads::{Declined, LocalReads};
 use super::quorum::quorum_json;
 use super::relay::{self, ATTEMPT, Addressee, RelayAttempt, RelayedBody};
@@ -64,22 +62,7 @@ impl Front {
         &self.parts().shutdown
     }
 
-    /// Whether a path is for calls between nodes.
-    pub fn is_call(path: &str) -> bool {
-        [
-            peer::LOG,
-            peer::ROSTER,
-            peer::OUTCOME,
-            peer::REPORT,
-            CATALOG,
-            JOBS,
-            host::PATH,
-            INDIRECT,
-        ]
-        .contains(&path)
-    }
-
-    /// Answers the question of another node at [`JOBS`].
+    /// Tells another node whether this one has a backup or a restore.
     pub fn has_job(&self, id: &[u8]) -> Option<Vec<u8>> {
         let has_it = self.node.backups.has(Uuid::from_slice(id).ok()?);
         Some(if has_it { FOUND.to_vec() } else { Vec::new() })
@@ -219,10 +202,6 @@ impl Front {
 
 impl RequestHandler for Front {
     async fn answer(&self, mut request: Request<Incoming>) -> Response {
-        // If it were passed on, the leader would take it for a call of this node.
-        if Front::is_call(request.uri().path()) {
-            return StatusCode::NOT_FOUND.into_response();
-        }
         request.headers_mut().remove(ATTEMPT);
         // The leader gets the same id.
         let id = request_id::ensure(request.headers_mut());

@@ -4,11 +4,9 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use pyql_base::runtime::Scaled;
 use pyql_dispatch::NodeParts;
+use pyql_peer::Service;
 use pyql_types::id::NodeId;
 use uuid::Uuid;
-
-/// The path at which a node asks another whether it has the job with the id in the body.
-pub const JOBS: &str = "/jobs";
 
 /// The answer of a node that has it.
 pub(super) const FOUND: &[u8] = b"found";
@@ -30,7 +28,9 @@ pub(super) async fn ask_others(parts: &NodeParts, job: Uuid) -> Option<NodeId> {
     let ask = async |other| {
         (
             other,
-            peers.call(other, JOBS, job.as_bytes().to_vec()).await,
+            peers
+                .call(other, Service::Jobs, job.as_bytes().to_vec())
+                .await,
         )
     };
     let mut answers: FuturesUnordered<_> = others.map(ask).collect();

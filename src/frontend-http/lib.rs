@@ -62,7 +62,6 @@ use tokio::net::TcpListener;
 
 pub use clock::now;
 pub use front::Front;
-pub use job_nodes::JOBS;
 pub(crate) use state::Http;
 
 /// Serves clients until the node stops. Running requests may then finish.

@@ -25,7 +25,6 @@ use pyql_catalog::placement::Closure;
 use pyql_catalog::{Cluster, ClusterState, Replica, ReplicaLocation, ReplicaState};
 use pyql_endpoint::answer::CallHandler;
 use pyql_endpoint::embedded::{Embedded, EmbeddedConfig, found};
-pub use pyql_endpoint::message::PATH;
 use pyql_endpoint::message::{
     CallResult, DeliveryHeader, EndpointAnswer, EndpointCall, EndpointRequest,
 };

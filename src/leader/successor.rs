@@ -10,7 +10,7 @@ use pyql_base::msgpack;
 use pyql_base::runtime::Scaled;
 use pyql_log::Log;
 use pyql_log::command::Command;
-use pyql_peer::{OUTCOME, Peers};
+use pyql_peer::{Peers, Service};
 use pyql_types::id::{ClusterId, Index, TransactionId};
 use serde::{Deserialize, Serialize};
 
@@ -59,7 +59,10 @@ pub(super) async fn ask(
         .ok()?;
         loop {
             let leader = log.state().fencing_entry?.node;
-            let answer = peers.call(leader, OUTCOME, request.clone()).await.ok();
+            let answer = peers
+                .call(leader, Service::Outcome, request.clone())
+                .await
+                .ok();
             match answer.and_then(|it| msgpack::decode(&it).ok()) {
                 Some(StoredOutcome::Outcome(outcome)) => return Some(Ok((index, outcome))),
                 Some(StoredOutcome::Skipped) => return Some(Err(leader_has_changed())),

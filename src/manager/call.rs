@@ -8,9 +8,6 @@ use pyql_types::id::{Index, NodeId};
 use pyql_types::idempotency::Relayed;
 use serde::{Deserialize, Serialize};
 
-/// The URL path of these calls.
-pub const CATALOG: &str = "/catalog";
-
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum CatalogCall {
     /// Asks the leader of the system group for a lease.

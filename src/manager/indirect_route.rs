@@ -8,7 +8,6 @@ use dashmap::DashMap;
 use futures::future::join_all;
 use pyql_catalog::{ClusterState, ReplicaLocation};
 use pyql_endpoint::remote::Remote;
-pub use pyql_endpoint::transport::INDIRECT;
 use pyql_endpoint::transport::IndirectCall;
 use pyql_endpoint::{Endpoint, message};
 use pyql_leader::replica::Replicas;

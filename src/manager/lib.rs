@@ -40,7 +40,6 @@ mod system_link;
 mod voters;
 
 pub use balancer::REPLACE_AFTER;
-pub use call::CATALOG;
 pub use closing::CLOSE_AFTER;
 pub use cluster::ClusterManager;
 pub use compact::Compactor;

@@ -46,7 +46,7 @@ pub struct SystemLink {
 }
 
 impl SystemLink {
-    /// `transport` carries calls to the path [`CATALOG`](crate::CATALOG) of other nodes.
+    /// `transport` carries calls to [`SystemLink::receive`] of other nodes.
     pub fn new(runtime: &Runtime, system: Arc<Log>, transport: Transport) -> SystemLink {
         SystemLink {
             runtime: runtime.clone(),

@@ -20,7 +20,7 @@ use pyql_endpoint::directory::keep;
 use pyql_log::{Call, Transport, no_transport};
 use pyql_manager::admission::{Admission, NodeRecord};
 use pyql_peer::joining::JoinCredentials;
-use pyql_peer::{Peers, joining};
+use pyql_peer::{Peers, Service, joining};
 use pyql_types::id::NodeId;
 use tokio::net::TcpListener;
 
@@ -195,15 +195,15 @@ impl GroupMembership {
         Error::new(error.state(), message).hint("Start it with --join URL: it joins as a new node.")
     }
 
-    /// Returns the transport for calls to a path, which has connections of its own.
-    pub(super) fn transport(&self, path: &'static str) -> Transport {
+    /// Returns the transport for calls to a service, which has connections of its own.
+    pub(super) fn transport(&self, service: Service) -> Transport {
         let Some(peers) = &self.peers else {
             return no_transport();
         };
         let peers = Arc::new(peers.with_own_connections());
         Arc::new(move |call: Call| {
             let peers = peers.clone();
-            Box::pin(async move { peers.call(call.target, path, call.body).await })
+            Box::pin(async move { peers.call(call.target, service, call.body).await })
         })
     }
 }

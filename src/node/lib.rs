@@ -43,8 +43,8 @@ use pyql_host::Host;
 use pyql_leader::cluster::{ScratchSpace, TransactionIds};
 use pyql_log::{LogConfig, Logs};
 use pyql_manager::restoring::restores_in;
-use pyql_manager::{CATALOG, NodeParts, SystemLink};
-use pyql_peer::LOG;
+use pyql_manager::{NodeParts, SystemLink};
+use pyql_peer::Service;
 use pyql_sqlite::scratch::Scratch;
 use pyql_types::id::NodeId;
 use tokio::net::TcpListener;
@@ -359,7 +359,11 @@ fn parts(
         ids: Arc::new(TransactionIds::new(logs.node.id(), logs.node.boot())),
         shutdown: CancellationToken::new(),
         stopped: CancellationToken::new(),
-        link: SystemLink::new(runtime, logs.system.clone(), membership.transport(CATALOG)),
+        link: SystemLink::new(
+            runtime,
+            logs.system.clone(),
+            membership.transport(Service::Catalog),
+        ),
         replace_after: config.replace_after,
         close_after: config.close_after,
         led: Default::default(),
@@ -389,7 +393,7 @@ async fn log_config(
         at_least: at_least.await,
         single_voter_init: membership.founds,
         group: membership.group,
-        transport: membership.transport(LOG),
+        transport: membership.transport(Service::Log),
     }
 }
 

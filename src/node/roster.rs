@@ -14,7 +14,7 @@ use pyql_catalog::group::Format;
 use pyql_dispatch::groups::Groups;
 use pyql_log::Log;
 use pyql_manager::NodeParts;
-use pyql_peer::{Peers, ROSTER, Roster, says_removed};
+use pyql_peer::{Peers, Roster, Service, says_removed};
 use pyql_types::id::NodeId;
 
 use super::directory::raise_format;
@@ -112,7 +112,7 @@ impl GroupMembership {
         let Ok(record) = serde_json::to_vec(&self.record) else {
             return;
         };
-        let call = peers.call(node, ROSTER, record);
+        let call = peers.call(node, Service::Roster, record);
         match parts.runtime.timeout(ANSWER_MAX.get(), call).await {
             Ok(Ok(answer)) => {
                 let roster: Roster = serde_json::from_slice(&answer).unwrap_or_default();

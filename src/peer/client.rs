@@ -1,4 +1,4 @@
-//! The HTTP client for other nodes. It keeps connections open, and finds a
+//! The HTTP client that passes requests on to other nodes. It keeps connections open, and finds a
 //! node's address and certificate each time it opens one.
 
 use std::error::Error;
@@ -6,32 +6,21 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::rt::{Read, ReadBufCursor, Write};
-use hyper::{HeaderMap, Request, Response, StatusCode, Uri};
+use hyper::{Request, Response, Uri};
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use pyql_base::runtime::timeout_scale;
 use pyql_types::id::NodeId;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use super::connect::{Connector, Protocol};
-
-/// The time after which an unused connection is closed.
-const IDLE_MAX: Duration = Duration::from_secs(60);
-
-/// The maximum size of an answer to a call. A part of a copy is the largest.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
-
-/// The header with the caller's [`timeout_scale`].
-const SCALE: &str = "pyql-scale";
+use super::connect::{Connector, IDLE_MAX, Protocol};
 
 /// The body of a request.
 pub type Body = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
@@ -40,24 +29,6 @@ pub type Body = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 pub type Answer = Response<Incoming>;
 
 pub(super) type Client = legacy::Client<Connector, Body>;
-
-#[derive(Debug, thiserror::Error)]
-#[error("this node was removed from its group")]
-struct Removed;
-
-/// Whether a call has failed because the other node knows that this one was removed.
-pub fn says_removed(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|it| it.is::<Removed>())
-}
-
-/// Whether a call comes from a node with the same [`timeout_scale`]. Any other must be answered
-/// with status 409, since the two would disagree on when leases end.
-pub fn has_same_scale(headers: &HeaderMap) -> bool {
-    let told = headers
-        .get(SCALE)
-        .and_then(|it| it.to_str().ok()?.parse().ok());
-    told == Some(timeout_scale())
-}
 
 /// Returns a body with these bytes.
 pub fn body(bytes: Vec<u8>) -> Body {
@@ -70,32 +41,6 @@ pub(super) fn client(connector: Connector) -> Client {
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_MAX)
         .build(connector)
-}
-
-pub(super) async fn call(
-    client: &Client,
-    node: NodeId,
-    path: &str,
-    bytes: Vec<u8>,
-) -> io::Result<Vec<u8>> {
-    let request = Request::post(path)
-        .header(SCALE, timeout_scale())
-        .body(body(bytes));
-    let answer = forward(client, node, request.map_err(io::Error::other)?).await?;
-    let status = answer.status();
-    if status == StatusCode::GONE {
-        return Err(io::Error::other(Removed));
-    }
-    if status == StatusCode::CONFLICT {
-        let message = format!("node {node} has another --timeout-scale");
-        return Err(io::Error::new(io::ErrorKind::NotConnected, message));
-    }
-    if status != StatusCode::OK {
-        return Err(io::Error::other(format!("node {node} answers {status}")));
-    }
-    let read = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect();
-    let read = read.await.map_err(io::Error::other)?;
-    Ok(read.to_bytes().into())
 }
 
 /// Sends a request whose URI has only a path.

@@ -33,10 +33,15 @@ const HEAD_START: Scaled = Scaled::from_millis(200);
 /// The time limit for a connection, and that for its TLS handshake.
 const CONNECT_MAX: Scaled = Scaled::from_secs(2);
 
+/// The time after which an unused connection is not used again.
+pub(super) const IDLE_MAX: Duration = Duration::from_secs(60);
+
 /// The protocols that a connection between nodes can carry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// Calls of nodes, and requests of REST clients.
+    /// The [calls](super::calls) of nodes.
+    Calls,
+    /// The requests of REST clients.
     Http,
     /// The sessions of PostgreSQL clients: see [`super::multiplex`].
     Sessions,
@@ -46,6 +51,7 @@ impl Protocol {
     /// The ALPN identifier of the protocol.
     pub fn name(self) -> &'static [u8] {
         match self {
+            Protocol::Calls => b"pyql-node-calls/1",
             Protocol::Http => b"http/1.1",
             Protocol::Sessions => b"pyql-sessions/1",
         }

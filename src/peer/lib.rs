@@ -3,17 +3,19 @@
 //! Nodes talk over TLS 1.3. Each has a self-signed certificate, which the
 //! others know from the catalog, or from the answer to their request to join.
 //! Both ends of a connection accept only these certificates. A connection
-//! carries either HTTP/1.1 or the sessions of PostgreSQL clients, as agreed in
-//! the handshake (ALPN).
+//! carries the calls of nodes, the requests of REST clients or the sessions of PostgreSQL clients,
+//! as agreed in the handshake (ALPN).
 //!
 //! It never looks into what the connections carry.
 
+mod calls;
 mod client;
 mod connect;
 mod identity;
 pub mod joining;
 pub mod keys;
 pub mod multiplex;
+mod pool;
 mod roster;
 mod routes;
 mod sessions;
@@ -25,7 +27,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use pyql_base::runtime::Runtime;
+use pyql_base::runtime::{Runtime, TaskSet};
 use pyql_base::tls::TlsError;
 use pyql_catalog::{KnownNode, PeerAddress};
 use pyql_types::id::NodeId;
@@ -33,33 +35,24 @@ use rustls::ServerConfig;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
-pub use client::{Answer, Body, body, has_same_scale, says_removed};
+pub use calls::{CallRefusal, IncomingCalls, Service, says_removed};
+pub use client::{Answer, Body, body};
 use client::{Client, client};
 use connect::Connector;
 pub use connect::Protocol;
 pub use identity::CERTIFICATE_FILE;
 use identity::PeerIdentity;
+use pool::ConnectionPool;
 pub use roster::Roster;
 pub use sessions::SessionStream;
 use sessions::Sessions;
 use trust::TlsVerifier;
 
-/// The URL path for Raft's messages.
-pub const LOG: &str = "/log";
-
-/// The path at which a node tells another one about itself. The answer is a [`Roster`].
-pub const ROSTER: &str = "/roster";
-
-/// The path at which a former leader asks the present one for the outcome of a transaction.
-pub const OUTCOME: &str = "/outcome";
-
-/// The path at which a node asks another about its sessions and the data clusters that it leads.
-pub const REPORT: &str = "/report";
-
 /// The other nodes of the group, and this node's identity towards them.
 pub struct Peers {
     connector: Connector,
     removed: watch::Sender<BTreeSet<NodeId>>,
+    calls: ConnectionPool,
     client: Client,
     sessions: Sessions,
 }
@@ -75,6 +68,7 @@ impl Peers {
             turns: None,
         };
         Ok(Arc::new(Peers {
+            calls: ConnectionPool::new(connector.clone(), TaskSet::new(runtime)),
             client: client(connector.clone()),
             sessions: Sessions::new(connector.clone(), runtime),
             connector,
@@ -115,7 +109,7 @@ impl Peers {
                 vec![self.connector.identity.chain()],
                 self.connector.identity.key(),
             )?;
-        let protocols = [Protocol::Http, Protocol::Sessions];
+        let protocols = [Protocol::Calls, Protocol::Http, Protocol::Sessions];
         config.alpn_protocols = protocols.iter().map(|it| it.name().to_vec()).collect();
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
@@ -126,27 +120,26 @@ impl Peers {
     }
 
     /// Sends the bytes of a call to a node and returns those of its answer. There
-    /// is no time limit: the caller knows how long the work may take. See also [`says_removed`].
-    pub fn call<'a>(
-        &'a self,
+    /// is no time limit: the caller knows how long the work may take. After an error of the kind
+    /// `NotConnected` the call has had no effect. See also [`says_removed`].
+    pub fn call(
+        &self,
         node: NodeId,
-        path: &'a str,
+        service: Service,
         bytes: Vec<u8>,
-    ) -> BoxFuture<'a, io::Result<Vec<u8>>> {
-        Box::pin(async move { client::call(&self.client, node, path, bytes).await })
+    ) -> BoxFuture<'_, io::Result<Vec<u8>>> {
+        Box::pin(calls::call(&self.calls, node, service, bytes))
     }
 
-    /// Returns a handle for the same nodes with its own connections. Connections belong to the
+    /// Returns a handle for the same nodes with its own connections for calls. These belong to the
     /// threads that open them, and are opened one at a time.
     pub fn with_own_connections(&self) -> Peers {
         Peers {
             connector: self.connector.clone(),
             removed: self.removed.clone(),
             sessions: self.sessions.clone(),
-            client: client(Connector {
-                turns: Some(Arc::default()),
-                ..self.connector.clone()
-            }),
+            client: self.client.clone(),
+            calls: self.calls.taking_turns(),
         }
     }
 

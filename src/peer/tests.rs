@@ -1,11 +1,5 @@
 //! Two nodes over real connections.
 
-use http_body_util::BodyExt;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
-use pyql_base::runtime::TaskSet;
 use pyql_types::id::Index;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -22,7 +16,7 @@ fn open() -> (tempfile::TempDir, Arc<Peers>) {
     (directory, peers.expect("a key is made"))
 }
 
-/// Answers each call with its path and body, and each session with its bytes.
+/// Answers each call and each session with its bytes. Closes the connection after an empty call.
 async fn serve(listener: TcpListener, peers: Arc<Peers>) {
     let acceptor = peers.acceptor().expect("the certificate can be used");
     loop {
@@ -43,14 +37,13 @@ async fn serve(listener: TcpListener, peers: Arc<Peers>) {
                 .await;
             continue;
         }
-        let echo = async |request: Request<hyper::body::Incoming>| {
-            let path = request.uri().path().as_bytes().to_vec();
-            let sent = request.into_body().collect().await?.to_bytes();
-            let answer = [&path[..], &sent].concat();
-            Ok::<_, hyper::Error>(Response::new(body(answer)))
-        };
-        let served = http1::Builder::new().serve_connection(TokioIo::new(stream), service_fn(echo));
-        let _ = served.await;
+        let mut incoming = IncomingCalls(stream);
+        while let Ok((_, bytes)) = incoming.next().await {
+            let is_last = bytes.is_empty();
+            if incoming.answer(async { Ok(bytes) }).await.is_err() || is_last {
+                break;
+            }
+        }
     }
 }
 
@@ -69,13 +62,21 @@ async fn nodes_accept_only_those_that_they_know() {
         since: Index(1),
     };
     let serving = Runtime::real().spawn("server", serve(listener, server.clone()));
-    assert!(client.call(SERVER, "/a", vec![1]).await.is_err(), "unknown");
+    assert!(
+        client.call(SERVER, Service::Log, vec![1]).await.is_err(),
+        "unknown"
+    );
     client.learn(&[known(SERVER, &server)]);
-    let refused = client.call(SERVER, "/a", vec![1]).await;
+    let refused = client.call(SERVER, Service::Log, vec![1]).await;
     assert!(refused.is_err(), "the server does not know the client");
     server.learn(&[known(CLIENT, &client)]);
-    let answer = client.call(SERVER, "/a", b"bc".to_vec()).await;
-    assert_eq!(answer.expect("both know each other"), b"/abc");
+    let answer = client.call(SERVER, Service::Log, b"bc".to_vec()).await;
+    assert_eq!(answer.expect("both know each other"), b"bc");
+    // The server accepts one connection at a time, so these calls take turns on it.
+    let calls = (1..4).map(|it| client.call(SERVER, Service::Log, vec![it; 1 << 20]));
+    for (byte, answer) in (1..).zip(futures::future::join_all(calls).await) {
+        assert!(answer.is_ok_and(|it| it == vec![byte; 1 << 20]));
+    }
     // The certificate is kept in the directory.
     let again = Peers::open(directory.path(), &Runtime::real()).expect("it is there");
     assert_eq!(again.own(String::new()), client.own(String::new()));
@@ -129,7 +130,12 @@ async fn a_node_is_reached_where_it_was_seen_while_its_name_leads_elsewhere() {
     client.learn(&[known(SERVER, &server)]);
     server.learn(&[known(CLIENT, &client)]);
     let _serving = Runtime::real().spawn("server", serve(listener, server.clone()));
-    assert!(client.call(SERVER, "/a", Vec::new()).await.is_err());
+    assert!(client.call(SERVER, Service::Log, Vec::new()).await.is_err());
     client.seen_at(SERVER, address.ip());
-    assert!(client.call(SERVER, "/a", Vec::new()).await.is_ok());
+    assert!(client.call(SERVER, Service::Log, Vec::new()).await.is_ok());
+    // The server has closed that connection, as a node that restarts would.
+    Runtime::real()
+        .sleep(std::time::Duration::from_millis(50))
+        .await;
+    assert!(client.call(SERVER, Service::Log, Vec::new()).await.is_ok());
 }

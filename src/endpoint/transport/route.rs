@@ -7,16 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::join_all;
 use pyql_base::runtime::{Runtime, Scaled};
-use pyql_peer::Peers;
+use pyql_peer::{Peers, Service};
 use pyql_types::id::{ClusterId, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::agent::AgentTransport;
 use crate::{Fault, message};
-
-/// The path at which a node accepts an [`IndirectCall`].
-pub const INDIRECT: &str = "/indirect";
 
 /// The time limit for the agent to answer while routes are tried.
 const PROBE_MAX: Scaled = Scaled::from_secs(1);
@@ -117,7 +114,7 @@ impl AgentRoute {
             replica: self.replica,
             call,
         })?;
-        let answer = peers.call(node, INDIRECT, bytes).await;
+        let answer = peers.call(node, Service::Indirect, bytes).await;
         answer.map_err(|error| Fault::Unreachable(format!("{}: {error}", transport.address())))
     }
 }

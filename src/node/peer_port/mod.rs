@@ -10,10 +10,8 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use http_body_util::{BodyExt, Limited};
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -29,13 +27,12 @@ use pyql_frontend_http as http;
 use pyql_frontend_http::error::Failure;
 use pyql_frontend_http::server::until_shutdown;
 use pyql_frontend_pg as pg;
-use pyql_host::PATH;
 use pyql_leader::successor::OutcomeRequest;
+use pyql_manager::NodeManager;
 use pyql_manager::admission::NodeRecord;
-use pyql_manager::indirect_route::{INDIRECT, IndirectRoutes};
-use pyql_manager::{CATALOG, NodeManager};
+use pyql_manager::indirect_route::IndirectRoutes;
 use pyql_peer::multiplex::{Multiplexer, Side};
-use pyql_peer::{LOG, OUTCOME, Protocol, REPORT, has_same_scale};
+use pyql_peer::{CallRefusal, IncomingCalls, Protocol, Service};
 use pyql_types::id::NodeId;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -50,10 +47,6 @@ const HANDSHAKE_MAX: Scaled = Scaled::from_secs(5);
 
 /// The time limit for running calls after the signal to stop.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
-
-/// The maximum size of a call. The log sends the largest: a part of a snapshot,
-/// or an entry with its envelope.
-const CALL_BYTES_MAX: usize = 64 << 20;
 
 /// The services that this node offers to other nodes.
 pub(crate) struct PeerServer {
@@ -103,8 +96,12 @@ impl PeerServer {
             return;
         };
         peers.seen_at(caller, peer.ip().to_canonical());
-        if stream.get_ref().1.alpn_protocol() != Some(Protocol::Sessions.name()) {
-            return self.calls(stream, caller, peer, &slot).await;
+        let protocol = stream.get_ref().1.alpn_protocol();
+        if protocol == Some(Protocol::Calls.name()) {
+            return self.calls(stream, caller, &slot).await;
+        }
+        if protocol != Some(Protocol::Sessions.name()) {
+            return self.requests(stream, caller, peer, &slot).await;
         }
         let server = self.clone();
         let mut stream = Box::new(stream);
@@ -150,7 +147,8 @@ impl PeerServer {
         }
     }
 
-    async fn calls(
+    /// Serves the requests of REST clients that a node passes on.
+    async fn requests(
         self: Arc<Self>,
         stream: TlsStream<TcpStream>,
         caller: NodeId,
@@ -162,7 +160,7 @@ impl PeerServer {
             let server = self.clone();
             let busy = slot.busy();
             async move {
-                let answer = server.answer(request, caller).await;
+                let answer = server.answer_request(request, caller).await;
                 drop(busy);
                 Ok::<_, Infallible>(answer)
             }
@@ -171,57 +169,69 @@ impl PeerServer {
         until_shutdown(connection, (peer, slot), &shutdown).await;
     }
 
-    /// Answers a call of a node. A removed node only learns that it was removed.
-    async fn answer(&self, request: Request<Incoming>, caller: NodeId) -> Response {
-        let path = request.uri().path().to_owned();
-        let is_call = http::Front::is_call(&path);
-        if self
-            .groups
-            .parts()
-            .peers
-            .as_ref()
-            .is_some_and(|it| it.is_removed(caller))
-        {
+    async fn answer_request(&self, request: Request<Incoming>, caller: NodeId) -> Response {
+        if self.is_removed(caller) {
             let error = Error::unavailable(format!("node {caller} was removed from its group"));
-            return if is_call {
-                StatusCode::GONE.into_response()
-            } else {
-                Failure::read(&error).into_response()
+            return Failure::read(&error).into_response();
+        }
+        let http = self.http.clone();
+        let answering = async move { http.answer_node(request).await };
+        let answered = self.statements.spawn("relayed request", answering).await;
+        answered.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
+    }
+
+    /// Serves the calls of a node until this one stops. A running call may then finish.
+    async fn calls(
+        &self,
+        stream: TlsStream<TcpStream>,
+        caller: NodeId,
+        slot: &Arc<ConnectionSlot>,
+    ) {
+        let mut incoming = IncomingCalls(stream);
+        let stopped = &self.groups.parts().stopped;
+        let mut ended = std::pin::pin!(stopped.run_until_cancelled(slot.dropped()));
+        loop {
+            let call = tokio::select! {
+                biased;
+                _ = &mut ended => return,
+                call = incoming.next() => call,
             };
-        }
-        if !is_call {
-            let http = self.http.clone();
-            let answering = async move { http.answer_node(request).await };
-            let answered = self.statements.spawn("relayed request", answering).await;
-            let panicked = |_| StatusCode::INTERNAL_SERVER_ERROR.into_response();
-            return answered.unwrap_or_else(panicked);
-        }
-        if !has_same_scale(request.headers()) {
-            return StatusCode::CONFLICT.into_response();
-        }
-        let body = Limited::new(request.into_body(), CALL_BYTES_MAX).collect();
-        let Ok(body) = body.await else {
-            return StatusCode::BAD_REQUEST.into_response();
-        };
-        let bytes = body.to_bytes();
-        let answer = match path.as_str() {
-            INDIRECT => {
-                self.indirect_routes
-                    .pass_on(self.groups.parts(), &bytes)
-                    .await
+            let Ok((service, bytes)) = call else { return };
+            let _busy = slot.busy();
+            let answering = self.answer_call(service, &bytes, caller);
+            if incoming.answer(answering).await.is_err() {
+                return;
             }
-            REPORT => self.groups.services.answer_node(&bytes).await,
-            CATALOG => self.groups.parts().link.receive(caller, &bytes).await,
-            http::JOBS => self.http.has_job(&bytes),
-            LOG => self.groups.parts().logs.receive(&bytes).await,
-            PATH => self.groups.parts().host.receive(&bytes).await,
-            OUTCOME => self.outcome(&bytes).await,
-            _ => self.register(&bytes, caller).await,
-        };
-        match answer {
-            Some(answer) => Response::new(Body::from(answer)),
-            None => StatusCode::BAD_REQUEST.into_response(),
         }
+    }
+
+    /// Answers a call of a node. A removed node only learns that it was removed.
+    async fn answer_call(
+        &self,
+        service: Service,
+        bytes: &[u8],
+        caller: NodeId,
+    ) -> Result<Vec<u8>, CallRefusal> {
+        if self.is_removed(caller) {
+            return Err(CallRefusal::Removed);
+        }
+        let parts = self.groups.parts();
+        let answer = match service {
+            Service::Log => parts.logs.receive(bytes).await,
+            Service::Replica => parts.host.receive(bytes).await,
+            Service::Catalog => parts.link.receive(caller, bytes).await,
+            Service::Roster => self.register(bytes, caller).await,
+            Service::Outcome => self.outcome(bytes).await,
+            Service::Report => self.groups.services.answer_node(bytes).await,
+            Service::Indirect => self.indirect_routes.pass_on(parts, bytes).await,
+            Service::Jobs => self.http.has_job(bytes),
+        };
+        answer.ok_or(CallRefusal::Invalid)
+    }
+
+    fn is_removed(&self, node: NodeId) -> bool {
+        let peers = self.groups.parts().peers.as_ref();
+        peers.is_some_and(|it| it.is_removed(node))
     }
 
     /// Returns the manager of the nodes if this node leads.
