@@ -46,8 +46,8 @@ use pyql_log::command::{Batch, SchemaEntry};
 use pyql_types::chunk::ChunkReader;
 use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{
-    ClusterId, Incarnation, Index, NodeId, ReplicaId, SchemaVersion, TableId, Term, TransactionId,
-    UserId,
+    ClusterId, EntryId, Incarnation, Index, NodeId, ReplicaId, SchemaVersion, TableId, Term,
+    TransactionId, UserId,
 };
 pub use pyql_types::overlay::{Overlay, OverlayRow, OverlayTable};
 use pyql_types::write::Outcome;
@@ -303,6 +303,8 @@ pub struct Apply {
     pub stable: Index,
     /// `None` if the entries are only speculatively applied, or were applied before.
     pub attempt: Option<DeliveryAttempt>,
+    /// The last committed entry, for the log on the replica's node.
+    pub committed: Option<EntryId>,
 }
 
 /// Orders the deliveries of a term. A replica refuses a delivery that a later one has overtaken:

@@ -19,7 +19,7 @@ use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::digest::Digest;
 use pyql_types::fetch::{FetchedRows, OutdatedRows, RowRequest};
 use pyql_types::id::{
-    ClusterId, Incarnation, Index, ReplicaId, SchemaVersion, TableId, Term, TransactionId,
+    ClusterId, EntryId, Incarnation, Index, ReplicaId, SchemaVersion, TableId, Term, TransactionId,
 };
 use reqwest::header::HeaderValue;
 use serde::de::DeserializeOwned;
@@ -167,6 +167,7 @@ pub struct DeliveryHeader {
     pub grant: Option<LeaseGrant>,
     pub stable: Index,
     pub attempt: Option<DeliveryAttempt>,
+    pub committed: Option<EntryId>,
 }
 
 impl DeliveryHeader {
@@ -182,6 +183,7 @@ impl DeliveryHeader {
             grant: self.grant,
             stable: self.stable,
             attempt: self.attempt,
+            committed: self.committed,
         }
     }
 }

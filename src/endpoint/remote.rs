@@ -374,6 +374,7 @@ fn order(apply: Apply) -> DeliveryHeader {
         grant: apply.grant,
         stable: apply.stable,
         attempt: apply.attempt,
+        committed: apply.committed,
     }
 }
 

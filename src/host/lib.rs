@@ -31,7 +31,7 @@ use pyql_endpoint::message::{
 use pyql_endpoint::running::RunningCopies;
 use pyql_endpoint::{Apply, Delivery, Endpoint, Fault, message};
 use pyql_log::{Log, Logs};
-use pyql_types::id::{ClusterId, Index, ReplicaId};
+use pyql_types::id::{ClusterId, EntryId, Index, ReplicaId};
 
 use delivery::{DELIVERY_BYTES_MAX, delivery};
 
@@ -334,7 +334,7 @@ impl Host {
         }
         if let EndpointRequest::CopyIn(head) = &call.request {
             // A replica that is ahead of the log would look like lost entries at the next start.
-            self.reach(&log, head.index)
+            self.reach(&log, head.index, None)
                 .await
                 .map_err(Fault::Unreachable)?;
         }
@@ -399,10 +399,27 @@ impl Host {
         }
     }
 
-    /// Waits until this node has applied an entry.
-    async fn reach(&self, log: &Log, index: Index) -> Result<(), String> {
+    /// Waits until this node has applied an entry. `committed` is what the leader has told of its log.
+    async fn reach(
+        &self,
+        log: &Log,
+        index: Index,
+        committed: Option<EntryId>,
+    ) -> Result<(), String> {
         let mut applied = log.applied();
-        let reached = async { applied.wait_for(|it| *it >= index).await.is_ok() };
+        let learning = async {
+            if let Some(committed) = committed {
+                log.learn_committed(committed, index).await;
+            }
+            std::future::pending().await
+        };
+        let reached = async {
+            tokio::select! {
+                biased;
+                reached = applied.wait_for(|it| *it >= index) => reached.is_ok(),
+                never = learning => never,
+            }
+        };
         match self.runtime.timeout(REACH_MAX.get(), reached).await {
             Ok(true) => Ok(()),
             _ => Err(format!("its node has not reached entry {index} of the log")),
@@ -423,7 +440,9 @@ impl Host {
             .last()
             .filter(|_| pyql_base::runtime::Rule::Skips.is_off())
             .map_or(needed, |it| it.index);
-        self.reach(log, needed).await.map_err(Fault::Failed)?;
+        self.reach(log, needed, order.committed)
+            .await
+            .map_err(Fault::Failed)?;
         let mut entries: Vec<Delivery> = Vec::with_capacity(order.entries.len());
         let mut from = order.entries.first().map(|entry| entry.index);
         let mut wanted = std::mem::take(&mut order.entries).into_iter().peekable();

@@ -28,6 +28,7 @@ mod catalog_command;
 mod catalog_lease;
 mod chunks;
 mod codec;
+mod commit_notice;
 mod demand;
 mod disk_space;
 mod election;

@@ -38,6 +38,7 @@ impl Log {
         let senders = Senders {
             network: network.clone(),
             election: election.clone(),
+            machine: machine.clone(),
         };
         let settings = Arc::new(raft_config());
         let raft = Raft::new(raft_id(member), settings, senders, store, machine.clone());

@@ -3,7 +3,8 @@
 //! openraft waits for its calls when the leader or the members change, so no call may take long.
 //! But entries may, on a slow network or if a node is busy. So they are sent once, and their answer
 //! is awaited over several attempts. A message without entries only tells what is committed: nobody
-//! waits for its answer, so that it does not delay the next entries.
+//! waits for its answer, so that it does not delay the next entries. After a write it is postponed,
+//! since the delivery [tells the same](super::commit_notice).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +19,16 @@ use openraft::raft::{
 };
 use openraft::{AnyError, EmptyNode};
 use pyql_base::runtime::Scaled;
+use pyql_catalog::ReplicaLocation;
 use pyql_catalog::placement::MemberId;
+use tokio::sync::oneshot;
 
+use super::command::Command;
 use super::election::ElectionState;
 use super::message::{Request, Response, SnapshotChunk};
 use super::network::{Network, PendingResponse};
-use super::raft::{Group, LogId, member_of, raft_id};
+use super::raft::{Group, LogId, command, member_of, raft_id};
+use super::state_machine::StateMachine;
 
 /// The pause before the next call to a member that could not be reached.
 const RETRY_PAUSE: Scaled = Scaled::from_millis(100);
@@ -31,11 +36,15 @@ const RETRY_PAUSE: Scaled = Scaled::from_millis(100);
 /// The time for which one attempt waits for the answer to entries.
 const ATTEMPT_MAX: Duration = Duration::from_millis(50);
 
+/// The time after which a member is told that a write is committed, in case its delivery has failed.
+const POSTPONED_MAX: Duration = Duration::from_millis(50);
+
 /// Creates the senders of one group.
 #[derive(Clone)]
 pub(super) struct Senders {
     pub(super) network: Arc<Network>,
     pub(super) election: Arc<ElectionState>,
+    pub(super) machine: StateMachine,
 }
 
 pub(super) struct Sender {
@@ -43,6 +52,10 @@ pub(super) struct Sender {
     target: MemberId,
     /// Entries whose answer has not arrived.
     sent: Option<InFlightEntries>,
+    /// The last entry that was sent, if it is a write whose commit has not been announced.
+    last_write: Option<LogId>,
+    /// Cancels the announcement that is postponed.
+    postponed: Option<oneshot::Sender<()>>,
 }
 
 struct InFlightEntries {
@@ -63,16 +76,31 @@ impl RaftNetworkFactory<Group> for Senders {
             group: self.clone(),
             target: member_of(target),
             sent: None,
+            last_write: None,
+            postponed: None,
         }
     }
 }
 
 impl Sender {
     /// Tells the member what is committed. If that fails, a later heartbeat repeats it.
-    fn announce(&self, request: AppendEntriesRequest<Group>) {
-        let Senders { network, election } = self.group.clone();
+    fn announce(&mut self, request: AppendEntriesRequest<Group>) {
+        let Senders {
+            network, election, ..
+        } = self.group.clone();
         let MemberId { node, number } = self.target;
+        let write = self
+            .last_write
+            .take_if(|it| Some(*it) == request.leader_commit);
+        let is_delivered = write.is_some() && self.has_replica_in_sync();
+        let (postponed, cancelled) = is_delivered.then(oneshot::channel).unzip();
+        self.postponed = postponed;
         self.group.network.spawn(async move {
+            if let Some(cancelled) = cancelled
+                && let Ok(Ok(())) = network.node.runtime.timeout(POSTPONED_MAX, cancelled).await
+            {
+                return;
+            }
             match network.call(node, Request::Append(number, request)).await {
                 Some(Response::Append(Ok(AppendEntriesResponse::HigherVote(vote)))) => {
                     election.note_other_vote(vote);
@@ -85,6 +113,14 @@ impl Sender {
                 }
             }
         });
+    }
+
+    fn has_replica_in_sync(&self) -> bool {
+        let there = ReplicaLocation::Embedded(self.target.node);
+        self.group.machine.with_state(|state| {
+            let mut in_sync = state.cluster.iter().flat_map(|it| it.in_sync());
+            in_sync.any(|it| it.location == there)
+        })
     }
 
     async fn call(&self, request: Request) -> Option<Response> {
@@ -117,7 +153,9 @@ impl RaftNetwork<Group> for Sender {
         request: AppendEntriesRequest<Group>,
         _: RPCOption,
     ) -> Appended {
-        let Senders { network, election } = &self.group;
+        let Senders {
+            network, election, ..
+        } = &self.group;
         if let Some(later) = election.vote_after(request.vote) {
             return Ok(AppendEntriesResponse::HigherVote(later));
         }
@@ -130,6 +168,12 @@ impl RaftNetwork<Group> for Sender {
             self.announce(request);
             return Ok(AppendEntriesResponse::Success);
         };
+        let last = request.entries.last().and_then(command);
+        self.last_write = matches!(last.map(Arc::as_ref), Some(Command::Batch(_))).then_some(end);
+        if let Some(postponed) = self.postponed.take() {
+            // These entries tell what is committed, unless that has been done by now.
+            let _ = postponed.send(());
+        }
         let (before, committed) = (request.prev_log_id, request.leader_commit);
         let earlier = self.sent.take().filter(|sent| sent.before == before);
         let mut sent = earlier.unwrap_or_else(|| InFlightEntries {

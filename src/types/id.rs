@@ -50,6 +50,15 @@ number_id! {
     SessionId(u64);
 }
 
+/// Identifies a log entry among all that any leader has appended at its index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EntryId {
+    pub term: Term,
+    /// The Raft id of the leader, since openraft lets a term have several in turn.
+    pub leader: u64,
+    pub index: Index,
+}
+
 /// The ids of temporary objects: above those of stored objects, below those of roles.
 pub const TEMPORARY_IDS: std::ops::Range<u32> = (1 << 29)..(1 << 30);
 

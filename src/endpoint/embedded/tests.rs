@@ -157,6 +157,7 @@ impl Replica {
             grant: None,
             stable: Index(0),
             attempt: None,
+            committed: None,
         }
     }
 

@@ -341,6 +341,7 @@ impl Replicas {
             grant: self.grant(member, target),
             stable: self.stable(),
             attempt: None,
+            committed: self.log.committed(),
         };
         Ok((request, !idle && upto < target))
     }

@@ -91,6 +91,7 @@ impl Replicas {
             grant: None,
             stable: self.stable(),
             attempt: None,
+            committed: None,
         };
         let applied = self
             .runtime

@@ -68,6 +68,7 @@ impl Replicas {
             grant: None,
             stable: self.stable(),
             attempt: None,
+            committed: None,
         })
     }
 }
