@@ -379,7 +379,7 @@ impl Groups {
         let NodeParts { logs, runtime, .. } = &**self.parts();
         let node = logs.node.id();
         loop {
-            runtime.sleep(RETRY).await;
+            runtime.tick(RETRY).await;
             let catalog = logs.node.catalog();
             let tombstones = catalog
                 .nodes

@@ -104,7 +104,7 @@ impl Leaders {
     async fn renew_demand(self: Arc<Self>) {
         let parts = self.groups.parts();
         loop {
-            parts.runtime.sleep(DEMAND_FOR / 2).await;
+            parts.runtime.tick(DEMAND_FOR / 2).await;
             let used = self.groups.services.sessions.databases();
             for cluster in parts
                 .all_led()

@@ -100,7 +100,7 @@ impl Host {
         let stop = tasks.token().clone();
         let sweeping = host.clone();
         tasks.spawn("delete removed replicas", async move {
-            let pause = || stop.run_until_cancelled(sweeping.runtime.sleep(SWEEP_EVERY));
+            let pause = || stop.run_until_cancelled(sweeping.runtime.tick(SWEEP_EVERY));
             while pause().await.is_some() {
                 sweeping.sweep().await;
             }

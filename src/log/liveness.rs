@@ -55,7 +55,7 @@ impl Logs {
         self.network.tasks.spawn(name, async move {
             while !stop.is_cancelled() {
                 work(&logs);
-                stop.run_until_cancelled(logs.node.runtime.sleep(interval))
+                stop.run_until_cancelled(logs.node.runtime.tick(interval))
                     .await;
             }
         });
@@ -112,7 +112,7 @@ impl Logs {
             let mut is_running = true;
             while is_running {
                 is_running = stop
-                    .run_until_cancelled(node.runtime.sleep(SAVE_EVERY))
+                    .run_until_cancelled(node.runtime.tick(SAVE_EVERY))
                     .await
                     .is_some();
                 let record = node.witness.record();

@@ -40,7 +40,7 @@ impl Pace {
     /// Waits for the interval. If the data cluster is idle, it also waits until it is used, or
     /// its log, its entry in the directory or the state of another node has changed.
     pub(crate) async fn next(&mut self) {
-        self.runtime.sleep(self.interval).await;
+        self.runtime.tick(self.interval).await;
         if let Some(replicas) = &self.replicas {
             tokio::select! {
                 biased;
@@ -54,6 +54,6 @@ impl Pace {
 
     /// Waits for the interval, whether or not the data cluster is idle.
     pub(crate) async fn soon(&self) {
-        self.runtime.sleep(self.interval).await;
+        self.runtime.tick(self.interval).await;
     }
 }

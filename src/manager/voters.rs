@@ -29,7 +29,7 @@ impl NodeManager {
     pub(super) async fn run(self: Arc<Self>) {
         let mut last_error = None;
         loop {
-            self.group.runtime.sleep(LOOK_EVERY).await;
+            self.group.runtime.tick(LOOK_EVERY).await;
             let result = self.reconcile_voters().await;
             self.group
                 .warn_once("change voters", &mut last_error, result);

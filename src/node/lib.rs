@@ -219,7 +219,7 @@ impl Node {
         let parts = self.parts.clone();
         let stop = self.tasks.token().clone();
         self.tasks.spawn("prune metrics", async move {
-            let pause = || stop.run_until_cancelled(parts.runtime.sleep(PRUNE_METRICS_EVERY));
+            let pause = || stop.run_until_cancelled(parts.runtime.tick(PRUNE_METRICS_EVERY));
             while pause().await.is_some() {
                 let next_replica = parts.logs.node.catalog().next_replica;
                 let states = parts.logs.all().into_iter().filter_map(|log| log.cluster());

@@ -24,8 +24,10 @@ use super::group_file::GroupFile;
 /// The interval at which the catalog is read, and at which a node asks for its removal.
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 
-/// The pause between two exchanges with the other nodes.
+/// The pause between two exchanges with the other nodes, and the longer one while the catalog is
+/// enough. Each answer has the certificates of all nodes.
 const EXCHANGE_EVERY: Duration = Duration::from_secs(1);
+const SETTLED_EXCHANGE_EVERY: Duration = Duration::from_secs(30);
 
 /// The time limit for another node to answer.
 const ANSWER_MAX: Scaled = Scaled::from_secs(2);
@@ -57,7 +59,11 @@ impl GroupMembership {
                         .map(|it| self.exchange(parts, peers, it.id)),
                 )
                 .await;
-                parts.runtime.sleep(EXCHANGE_EVERY).await;
+                let due = parts.runtime.now() + SETTLED_EXCHANGE_EVERY;
+                parts.runtime.tick(EXCHANGE_EVERY).await;
+                while self.is_settled(parts) && parts.runtime.now() < due {
+                    parts.runtime.tick(EXCHANGE_EVERY).await;
+                }
             }
         };
         tokio::select! {
@@ -66,6 +72,19 @@ impl GroupMembership {
         }
         tracing::error!(node = %self.node, "this node was removed from its group, and refuses clients");
         parts.logs.node.note_removal();
+    }
+
+    /// Whether this node receives the catalog, is described correctly in it, and reaches all others.
+    fn is_settled(&self, parts: &NodeParts) -> bool {
+        let local = &parts.logs.node;
+        local.lease.is_valid()
+            && local.catalog().nodes.values().all(|node| {
+                if node.id == self.node {
+                    self.record.is_current(node)
+                } else {
+                    local.neighbours.answers(node.id)
+                }
+            })
     }
 
     async fn follow_catalog(&self, parts: &NodeParts, peers: &Peers) {

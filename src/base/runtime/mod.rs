@@ -146,6 +146,14 @@ impl Runtime {
         self.sleep_until(self.now() + duration)
     }
 
+    /// Sleeps for 0.5 to 1.5 intervals, until a multiple of the interval since the start. Periodic
+    /// tasks then wake together, and waking a thread costs more than most of them do.
+    pub fn tick(&self, interval: Duration) -> Sleep {
+        let latest = self.now() + interval * 3 / 2;
+        let late = latest.elapsed_since_start().as_nanos() % interval.as_nanos().max(1);
+        self.sleep_until(latest - Duration::from_nanos(late as u64))
+    }
+
     pub fn sleep_until(&self, deadline: Instant) -> Sleep {
         match &self.0 {
             RuntimeKind::Real => Sleep::real(deadline),

@@ -40,7 +40,7 @@ pub(super) async fn run(group: Arc<GroupHandle>) {
     let mut begun = BTreeMap::<ClusterId, Instant>::new();
     let mut planned = None;
     loop {
-        group.runtime.sleep(LOOK_EVERY).await;
+        group.runtime.tick(LOOK_EVERY).await;
         let now = group.runtime.now();
         let catalog = group.catalog();
         let mut health = health(&group);
