@@ -21,9 +21,6 @@ const SIZE: u64 = 160 << 20;
 /// space.
 const NOTICE_MAX: Duration = Duration::from_secs(10);
 
-/// Without this pause, an optimised program fills the whole file system between two checkpoints.
-const WRITE_PAUSE: Duration = Duration::from_millis(15);
-
 /// The size of all write-ahead logs that remains while the disk is full.
 const LOGS_MAX: u64 = 8 << 20;
 
@@ -107,7 +104,7 @@ impl Writing {
                 Err(Some(code)) if code == SqlState::DISK_FULL => return,
                 Err(Some(code)) => assert!(["08007", "57P03"].contains(&code.code()), "{code:?}"),
                 Err(None) => panic!("the connection was lost"),
-                Ok(()) => tokio::time::sleep(WRITE_PAUSE).await,
+                Ok(()) => {}
             }
         }
     }

@@ -106,7 +106,7 @@ impl DiskSpace {
                 false => tracing::warn!(free, "the log has free space again: writes are accepted"),
             }
         }
-        if free < RELEASE {
+        if full && self.bytes().is_some_and(|[free, _]| free < RELEASE) {
             // The replicas still have to apply what is in the log.
             self.release();
         }

@@ -43,9 +43,6 @@ pub(super) fn threshold(pages: u64) -> u64 {
 pub struct Checkpointer {
     connection: Connection,
     watch: Arc<FileWatch>,
-    /// The number of pages at the start of the log that are known to be in the
-    /// file.
-    moved_pages: u64,
 }
 
 impl Checkpointer {
@@ -53,7 +50,6 @@ impl Checkpointer {
         Ok(Checkpointer {
             connection: file::open_reader(path)?,
             watch: Arc::clone(watch),
-            moved_pages: 0,
         })
     }
 
@@ -67,47 +63,29 @@ impl Checkpointer {
     /// Runs a checkpoint if the log has grown enough. Readers and the writer
     /// can continue during it.
     pub fn run_if_due(&mut self) -> Result<(), StorageError> {
-        let written = self.watch.log_pages();
-        if written < self.moved_pages {
-            // The writer has restarted the log from its beginning.
-            self.moved_pages = 0;
-        }
-        if written - self.moved_pages < threshold(CHECKPOINT_PAGES) {
+        if self.watch.log_pages().unmoved() < threshold(CHECKPOINT_PAGES) {
             return Ok(());
         }
-        self.move_pages()
+        self.watch.move_pages(&self.connection)
     }
 
     /// The bytes by which the log exceeds its usual size. Right after a checkpoint, open snapshots
     /// are what retains them.
     pub fn retained_bytes(&self) -> u64 {
-        let unmoved = self.watch.log_pages().saturating_sub(self.moved_pages);
+        let unmoved = self.watch.log_pages().unmoved();
         unmoved.saturating_sub(threshold(CHECKPOINT_PAGES)) * self.watch.frame_bytes
     }
 
-    /// Moves the pages that no reader still needs in the log.
-    fn move_pages(&mut self) -> Result<(), StorageError> {
-        let connection = &self.connection;
-        let moved: Option<i64> = self.watch.checkpoint(|| {
-            let sql = "PRAGMA wal_checkpoint(PASSIVE)";
-            Ok(connection.query_row(sql, [], |row| row.get(2))?)
-        })?;
-        // Pages that a reader still needs are moved by a later checkpoint.
-        if let Some(moved) = moved {
-            self.moved_pages = u64::try_from(moved).unwrap_or(0);
-        }
-        Ok(())
-    }
-
-    /// Moves a large log into the file and makes the writer truncate it, to free
-    /// disk space.
+    /// Frees disk space: ends the log's claim on it, and makes the writer truncate a large log.
     pub fn cut(&mut self) -> Result<(), StorageError> {
         let log = std::fs::metadata(self.watch.log_path());
-        if log.map_or(0, |it| it.len()) < CUT_BYTES_MIN {
-            return Ok(());
+        let is_large = log.is_ok_and(|it| it.len() >= CUT_BYTES_MIN);
+        if is_large || self.watch.log_pages().claimed_bytes() > 0 {
+            self.watch.move_pages(&self.connection)?;
         }
-        self.move_pages()?;
-        self.watch.request_cut();
+        if is_large {
+            self.watch.request_cut();
+        }
         Ok(())
     }
 

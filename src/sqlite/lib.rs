@@ -30,6 +30,7 @@ mod testing;
 pub mod transfer;
 pub mod untrusted;
 pub mod user_file;
+mod wal_pages;
 mod watch;
 pub mod writer;
 

@@ -11,27 +11,23 @@
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use pyql_executor::connections::{Connections, SnapshotPause};
 use pyql_vfs::wal_index;
 use rusqlite::Connection;
 
 use super::StorageError;
 use super::file::beside;
-
-/// The size of the header before each page in a write-ahead log.
-const FRAME_HEADER_BYTES: u64 = 24;
+use super::wal_pages::{FRAME_HEADER_BYTES, WalPages};
 
 /// The last known state of the file and its write-ahead log.
 pub struct FileWatch {
     database: PathBuf,
     log: PathBuf,
-    /// The number of pages in the write-ahead log after the writer's last
-    /// commit.
-    log_pages: AtomicU64,
+    log_pages: Mutex<WalPages>,
     /// Whether the writer must truncate the write-ahead log.
     cut_requested: AtomicBool,
     /// The size of each page in the log, including its header.
@@ -127,7 +123,7 @@ impl FileWatch {
         Ok(FileWatch {
             database: database.to_owned(),
             log,
-            log_pages: AtomicU64::new(0),
+            log_pages: Mutex::new(WalPages::new(database, page.unsigned_abs())),
             cut_requested: AtomicBool::new(false),
             frame_bytes: FRAME_HEADER_BYTES + page.unsigned_abs(),
             seen: Mutex::new(seen),
@@ -150,12 +146,21 @@ impl FileWatch {
         &self.log
     }
 
-    pub fn log_pages(&self) -> u64 {
-        self.log_pages.load(Ordering::Relaxed)
+    pub(super) fn log_pages(&self) -> MutexGuard<'_, WalPages> {
+        self.log_pages.lock()
     }
 
-    pub(super) fn committed(&self, log_pages: u64) {
-        self.log_pages.store(log_pages, Ordering::Relaxed);
+    /// Moves the pages that no reader still needs in the log, unless another checkpoint is running.
+    pub(super) fn move_pages(&self, connection: &Connection) -> Result<(), StorageError> {
+        let moved: Option<i64> = self.checkpoint(|| {
+            let sql = "PRAGMA wal_checkpoint(PASSIVE)";
+            Ok(connection.query_row(sql, [], |row| row.get(2))?)
+        })?;
+        if let Some(moved) = moved {
+            self.log_pages()
+                .note_checkpoint(u64::try_from(moved).unwrap_or(0));
+        }
+        Ok(())
     }
 
     /// Requests that the writer truncates the write-ahead log.
@@ -174,7 +179,7 @@ impl FileWatch {
 
     /// The minimum size of the write-ahead log that contains all of its pages.
     fn log_bytes(&self, known: &FileStamp) -> u64 {
-        match self.log_pages() {
+        match self.log_pages().written() {
             // Nothing was committed since the file was opened or the log was
             // truncated.
             0 => known.size,

@@ -153,7 +153,8 @@ impl Writer {
         let watch = Arc::new(FileWatch::start(path, &connection)?);
         let told = Arc::clone(&watch);
         connection.wal_hook(Some(move |_: &mut Wal, pages| {
-            told.committed(u64::try_from(pages).unwrap_or(0));
+            told.log_pages()
+                .note_commit(u64::try_from(pages).unwrap_or(0));
             Ok(())
         }))?;
         Ok(Writer {
@@ -555,7 +556,7 @@ impl Writer {
 
     /// Whether [`Writer::bound_log`] has something to do.
     pub fn must_bound_log(&self) -> bool {
-        self.watch.has_cut_request() || self.watch.log_pages() >= threshold(MAX_LOG_PAGES)
+        self.watch.has_cut_request() || self.watch.log_pages().written() >= threshold(MAX_LOG_PAGES)
     }
 
     /// Truncates the write-ahead log if that was requested, and runs a
@@ -568,15 +569,10 @@ impl Writer {
         if self.watch.take_cut_request() {
             return self.cut_log();
         }
-        if self.watch.log_pages() < threshold(MAX_LOG_PAGES) {
+        if self.watch.log_pages().written() < threshold(MAX_LOG_PAGES) {
             return Ok(());
         }
-        let connection = self.database.connection();
-        self.watch.checkpoint(|| {
-            let sql = "PRAGMA wal_checkpoint(PASSIVE)";
-            Ok(connection.query_row(sql, [], |_| Ok(()))?)
-        })?;
-        Ok(())
+        self.watch.move_pages(self.database.connection())
     }
 
     /// Moves the whole write-ahead log into the file and truncates it, unless a
@@ -591,7 +587,7 @@ impl Writer {
         });
         connection.busy_timeout(file::BUSY_TIMEOUT)?;
         if busy? == Some(false) {
-            self.watch.committed(0);
+            self.watch.log_pages().note_commit(0);
         }
         Ok(())
     }

@@ -6,6 +6,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Access to files and directories.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +22,30 @@ pub struct DirectoryLock {
 #[derive(Debug)]
 pub struct FileLock {
     _file: File,
+}
+
+/// The sum of all claims of this process in bytes.
+static CLAIMED_BYTES: AtomicU64 = AtomicU64::new(0);
+
+/// Disk space that is still free, but that writes which were accepted will need.
+#[derive(Default)]
+pub struct SpaceClaim(u64);
+
+impl SpaceClaim {
+    pub fn bytes(&self) -> u64 {
+        self.0
+    }
+
+    pub fn set(&mut self, bytes: u64) {
+        let before = std::mem::replace(&mut self.0, bytes);
+        CLAIMED_BYTES.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+    }
+}
+
+impl Drop for SpaceClaim {
+    fn drop(&mut self) {
+        self.set(0);
+    }
 }
 
 impl Disk {
@@ -97,10 +122,11 @@ impl Disk {
         }
     }
 
-    /// The free space in bytes of the file system that contains a path; `None`
-    /// if it is unknown.
+    /// The free bytes of the file system that contains a path, less all [claims](SpaceClaim). `None`
+    /// if they are unknown.
     pub fn available(&self, path: &Path) -> Option<u64> {
-        self.space(path).map(|[free, _]| free)
+        let [free, _] = self.space(path)?;
+        Some(free.saturating_sub(CLAIMED_BYTES.load(Ordering::Relaxed)))
     }
 
     /// The free and the total bytes of the file system that contains a path.
