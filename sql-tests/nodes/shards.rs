@@ -660,6 +660,12 @@ async fn sessions_follow_a_move_and_end_with_their_database() {
         nodes.has_members("a", members).await;
         shows(&nodes.all[0], states, "idle idle").await;
     }
+    let prepare = "BEGIN; DELETE FROM t; PREPARE TRANSACTION 'p'";
+    assert_eq!(values(&clients[0], prepare).await, "");
+    let admin = nodes.client(2, "pyql").await;
+    let refused = values(&admin, "DROP DATABASE a (FORCE)").await;
+    assert!(refused.contains("55006"), "{refused}");
+    assert_eq!(values(&clients[1], "COMMIT PREPARED 'p'").await, "");
     let sleeps = clients
         .map(|it| tokio::spawn(async move { it.batch_execute("SELECT pg_sleep(60)").await }));
     shows(&nodes.all[0], states, "active active").await;

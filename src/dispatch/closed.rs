@@ -106,6 +106,7 @@ pub(super) fn report(
             members: record.assignment.members.clone().into_iter().collect(),
         },
         counts: Default::default(),
+        prepared_transactions: 0,
         details: Some(ClusterDetails {
             replicas: replicas.iter().map(view).collect(),
             ..ClusterDetails::default()

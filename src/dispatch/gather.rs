@@ -123,6 +123,7 @@ impl Dispatch {
             counts: cluster
                 .statistics
                 .counts(|it| state.schema.table(it).is_some()),
+            prepared_transactions: self.group.log.with_signals(|it| it.prepared.all().len()),
             details: has_details.then(details),
         };
         Some((cluster.id, report))

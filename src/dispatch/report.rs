@@ -85,6 +85,7 @@ pub struct ClusterReport {
     pub(super) fencing_index: Index,
     pub(super) summary: ClusterSummary,
     pub(super) counts: DatabaseCounts,
+    pub prepared_transactions: usize,
     /// `None` for a session in another data cluster, which does not see them.
     pub details: Option<ClusterDetails>,
 }

@@ -230,6 +230,7 @@ impl Administration<'_> {
         if !force {
             self.await_no_sessions(found.id, name).await?;
         }
+        self.check_nothing_prepared(found.id, name).await?;
         self.admin.drop_cluster(found.id).await?;
         if force {
             self.terminate_statements(found.id).await;
@@ -272,6 +273,27 @@ impl Administration<'_> {
             .check_creates_databases()?;
         self.await_no_sessions(id, name).await?;
         self.admin.rename_cluster(id, to).await
+    }
+
+    /// Fails with 55006 if the data cluster has prepared transactions, whose coordinator relies on
+    /// being able to commit them. It waits for an election, but one without a majority can be dropped.
+    async fn check_nothing_prepared(&mut self, id: ClusterId, name: &str) -> Result<()> {
+        let dispatch = &self.env.dispatch;
+        let deadline = dispatch.runtime().now() + SESSIONS_END_MAX;
+        let mut gathered = dispatch.gather().await;
+        while !gathered.clusters.contains_key(&id) && dispatch.runtime().now() < deadline {
+            dispatch.runtime().sleep(SESSIONS_LOOK).await;
+            self.env.control.check_cancel()?;
+            gathered = dispatch.gather().await;
+        }
+        let report = gathered.clusters.get(&id);
+        let detail = match report.map(|it| it.prepared_transactions) {
+            None | Some(0) => return Ok(()),
+            Some(1) => "There is 1 prepared transaction using the database.".to_owned(),
+            Some(count) => format!("There are {count} prepared transactions using the database."),
+        };
+        let message = format!("database \"{name}\" is being used by prepared transactions");
+        Err(Error::new(SqlState::OBJECT_IN_USE, message).detail(detail))
     }
 
     /// Fails with 55006 if a node that answers keeps a session of the data cluster.
