@@ -250,7 +250,7 @@ impl World {
     }
 
     /// The directory for the next start of a machine.
-    fn next_directory(&self, machine: u64) -> (Pid, PathBuf) {
+    pub(super) fn next_directory(&self, machine: u64) -> (Pid, PathBuf) {
         let start = self
             .processes
             .lock()

@@ -56,6 +56,8 @@ pub enum Rule {
     MemberOnce,
     /// A forwarded change of the catalog is barred before it is said to have had no effect.
     BarredChanges,
+    /// A recovery of the system group keeps the nodes that answer, with their data clusters.
+    RecoveryKeepsNodes,
 }
 
 thread_local! {

@@ -1,6 +1,7 @@
 //! The scenarios in which members and leaders move, and data clusters are closed.
 
 use pyql_base::runtime::Rule;
+use pyql_log::StoppedLogs;
 use pyql_log::command::CatalogCommand;
 use pyql_types::id::NodeId;
 
@@ -145,6 +146,41 @@ fn members_from_before_a_recovery_never_learn_its_term() {
         world.judge().await
     });
     assert_eq!(run.verdict, Ok(()));
+}
+
+/// Three of five nodes are lost. The data cluster is on the one that the recovery does not start from.
+#[test]
+fn a_recovery_of_the_system_group_keeps_the_data_clusters_of_other_nodes() {
+    needs(
+        Rule::RecoveryKeepsNodes,
+        "the rows are lost",
+        |world| async move {
+            world.found_on(5, 1).await?;
+            world.move_replica(1, 1, 5).await;
+            let has_moved = || world.leaders() == [5] && world.serving(1).is_none();
+            world.until("the move", has_moved).await?;
+            world.sleep(2000).await;
+            write(&world, 5).await?;
+            let written = world.read(5).await.unwrap();
+            (1..=4).for_each(|it| world.crash(it));
+            let directory = world.next_directory(4).1.join("log");
+            let logs = StoppedLogs::open(&world.runtime, &directory).await.unwrap();
+            let recovery = CatalogCommand::Recover {
+                survivor: NodeId(4),
+                kept: [NodeId(5)].into(),
+                next_replica: 0,
+            };
+            let system = logs.load(0).await.unwrap();
+            system.recover(recovery.into()).await.unwrap();
+            logs.close().await;
+            world.start(4).await;
+            world.sleep(6000).await;
+            world.groups(5).parts().logs.demand.note(world.cluster);
+            world.sleep(1000).await;
+            require(world.read(5).await == Some(written), "the rows are lost")?;
+            write(&world, 5).await
+        },
+    );
 }
 
 #[test]

@@ -104,6 +104,12 @@ impl CatalogMachine {
         kept: &BTreeSet<NodeId>,
         next_replica: u64,
     ) {
+        #[cfg(any(test, feature = "testing"))]
+        let kept = if pyql_base::runtime::Rule::RecoveryKeepsNodes.is_off() {
+            &BTreeSet::new()
+        } else {
+            kept
+        };
         self.forget_nodes(|it| it != survivor && !kept.contains(&it));
         let before = self.catalog.clone();
         let catalog = Arc::make_mut(&mut self.catalog);
