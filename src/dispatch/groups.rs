@@ -36,6 +36,8 @@ pub struct Groups {
     pub(super) members: watch::Sender<BTreeMap<ClusterId, Arc<Serving>>>,
     /// The catalog for which the members were last opened and closed.
     followed: watch::Sender<Option<Arc<Catalog>>>,
+    /// The data cluster that is being closed, beside the opening of others.
+    closing: watch::Sender<Option<ClusterId>>,
     tasks: TaskSet,
 }
 
@@ -61,6 +63,7 @@ impl Groups {
             services,
             members: watch::Sender::default(),
             followed: watch::Sender::default(),
+            closing: watch::Sender::default(),
             tasks: tasks.clone(),
         });
         let system = groups.system.clone();
@@ -157,6 +160,7 @@ impl Groups {
         let NodeParts { logs, runtime, .. } = &**self.parts();
         let mut applied = logs.node.catalog_applied();
         let mut demand = logs.demand.changes();
+        let mut closing = self.closing.subscribe();
         let mut buried_at = BTreeMap::new();
         loop {
             applied.mark_unchanged();
@@ -172,6 +176,7 @@ impl Groups {
                 biased;
                 _ = applied.changed() => {}
                 _ = demand.changed() => {}
+                _ = closing.changed() => {}
                 Some(()) = OptionFuture::from(pause) => {}
             }
         }
@@ -180,7 +185,7 @@ impl Groups {
     /// Fulfils the wishes of a catalog. Returns when to try again if some are left. `buried_at` has
     /// the time at which each remaining tombstone was first seen.
     async fn follow(
-        &self,
+        self: &Arc<Self>,
         catalog: &Catalog,
         buried_at: &mut BTreeMap<u64, Instant>,
     ) -> Result<Option<Duration>> {
@@ -211,20 +216,17 @@ impl Groups {
             }
         }
         self.close_barred(catalog).await;
-        for entry in unused {
-            if self.close_unused(entry).await {
-                // Clients may be waiting for another member to be opened.
-                return Ok(Some(Duration::ZERO));
-            }
-            pauses.push(RETRY);
+        if self.closing.borrow().is_none() {
+            let _ = unused.iter().find(|it| self.begin_closing(it));
         }
+        pauses.extend(unused.first().map(|_| RETRY));
         Ok(pauses.into_iter().min())
     }
 
-    /// Closes the member and the replicas of a data cluster. Returns `false` if it has been used
-    /// since its closure was reported.
-    async fn close_unused(&self, entry: &Cluster) -> bool {
-        let NodeParts { logs, host, .. } = &**self.parts();
+    /// Begins to close the member and the replicas of a data cluster. Returns `false` if it has been
+    /// used since its closure was reported.
+    fn begin_closing(self: &Arc<Self>, entry: &Cluster) -> bool {
+        let logs = &self.parts().logs;
         let closed_at = entry.group.closure().map(|it| it.index);
         let is_unused = |serving: &Arc<Serving>| {
             let led = self.parts().led(entry.id);
@@ -239,14 +241,31 @@ impl Groups {
             }
         });
         let Some(serving) = closed else { return false };
-        serving.close().await;
-        serving.log.shorten_replay().await;
-        logs.close_member(serving.log.member().number).await;
-        host.close_cluster(entry.id).await;
+        let id = entry.id;
+        // Only its end is signalled.
+        self.closing.send_if_modified(|it| it.replace(id).is_some());
+        self.spawn("close a data cluster", |groups| async move {
+            let NodeParts { logs, host, .. } = &**groups.parts();
+            serving.close().await;
+            serving.log.shorten_replay().await;
+            logs.close_member(serving.log.member().number).await;
+            host.close_cluster(id).await;
+            groups.closing.send_replace(None);
+        });
         true
     }
 
+    async fn finish_closing(&self, cluster: ClusterId) {
+        drop(
+            self.closing
+                .subscribe()
+                .wait_for(|it| *it != Some(cluster))
+                .await,
+        );
+    }
+
     async fn open(&self, number: u64, entry: &Cluster, has_changed: bool) -> Result<()> {
+        self.finish_closing(entry.id).await;
         let recovery = entry.group.recovery;
         let must_recover = |log: &Log| recovery.is_some() && has_changed && !log.is_alone();
         match self.serving(Some(entry.id)) {
@@ -298,6 +317,7 @@ impl Groups {
             number,
             dropped_at,
         } = tombstone;
+        self.finish_closing(cluster).await;
         if let Some(serving) = self
             .serving(Some(cluster))
             .filter(|it| it.log.member().number == number)

@@ -152,9 +152,10 @@ impl Host {
         own.all(|it| it.state == ReplicaState::InSync && files.contains_key(&it.id))
     }
 
-    /// Closes the replicas of a data cluster whose log is closed.
+    /// Closes the replicas of a data cluster whose log stays closed until this returns.
     pub async fn close_cluster(&self, cluster: ClusterId) {
-        let _alone = self.opening.lock().await;
+        // After an opening that has begun, none of them is opened any more.
+        drop(self.opening.lock().await);
         let ids = Vec::from_iter(
             self.files
                 .lock()

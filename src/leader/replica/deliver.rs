@@ -61,6 +61,10 @@ impl Replicas {
         let mut appended = self.log.appended();
         let stopped = self.stopped().clone();
         let mut last = None;
+        if member.endpoint.queries() == QueryMode::Run {
+            // It would ask for its lease before the first proof, and get it a tick later.
+            stopped.run_until_cancelled(self.confirm_lead()).await;
+        }
         while !stopped.is_cancelled() {
             let busy = self.step(&member).await;
             // The data cluster may have been dropped.
