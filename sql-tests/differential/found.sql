@@ -181,3 +181,4 @@ select count(*) over (order by id rows null preceding) from items;
 select count(*) over (order by id range between 1 preceding and null following) from items;
 select id, lag(id, -2, 0) over w, lag(id, id % 5 - 3) over w, lead(id, 1 - id % 4) over w, ntile(nullif(id, 2) + 1) over w from items window w as (order by id) order by id;
 select id, lag(id, -1) over w, lag(id, 2 + 0) over w from items window w as (partition by id % 2 order by id rows current row) order by id;
+select substring('a'::text from '1' for '1'), 'a' similar to 'a#' escape '#', 'a#' similar to 'a#' escape '#';

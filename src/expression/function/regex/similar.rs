@@ -42,12 +42,8 @@ pub(super) fn parts(pattern: &str, escape: Option<&str>) -> Result<Vec<String>> 
                 }
                 Some('"') if !in_bracket => parts.push(std::mem::take(&mut out)),
                 Some(literal) => out.extend(['\\', literal]),
-                None => {
-                    return Err(Error::new(
-                        SqlState::INVALID_ESCAPE_SEQUENCE,
-                        "invalid escape string",
-                    ));
-                }
+                // Unlike LIKE, PostgreSQL ignores an escape character at the end here.
+                None => {}
             }
         } else if in_bracket {
             if c == '\\' {
