@@ -83,6 +83,7 @@ impl Host {
         directory: PathBuf,
         tasks: &TaskSet,
     ) -> Arc<Host> {
+        logs.node.watch_replica_files(&directory);
         let files = found::replicas(&directory).into_iter();
         let host = Arc::new(Host {
             files: Mutex::new(files.map(|(cluster, id)| (id, cluster)).collect()),

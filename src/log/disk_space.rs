@@ -14,6 +14,7 @@
 //! sync like any replica that cannot apply.
 
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use pyql_base::runtime::Disk;
 /// Client writes are refused while the disk has fewer free bytes than this.
 pub(super) const FREE_MIN: u64 = 16 << 20;
 
-/// Client writes are refused while a file of the log can grow by fewer bytes than this.
+/// Client writes are refused while a file of the log or of a replica can grow by fewer bytes than this.
 const GROWTH_MIN: u64 = 4 << 20;
 
 /// The size of the file that reserves space for the log.
@@ -52,6 +53,8 @@ pub(super) struct DiskSpace {
     directory: PathBuf,
     /// The database file of the log and its WAL.
     files: [PathBuf; 2],
+    /// The directory with the files of the replicas.
+    pub(super) replicas: OnceLock<PathBuf>,
     /// The free bytes above [`FREE_MIN`], minus the cost of proposals since the
     /// last check.
     left: AtomicI64,
@@ -72,6 +75,7 @@ impl DiskSpace {
             disk,
             directory,
             files,
+            replicas: OnceLock::new(),
             left: AtomicI64::new(0),
             reserved: Mutex::new(reserved),
             full: AtomicBool::new(false),
@@ -88,8 +92,7 @@ impl DiskSpace {
             self.left.store(i64::MAX, Ordering::Relaxed);
             return;
         };
-        let growth = self.files.iter().filter_map(|file| self.disk.growth(file));
-        let growth = growth.min().unwrap_or(u64::MAX);
+        let growth = self.least_growth().unwrap_or(u64::MAX);
         let left = free.saturating_sub(FREE_MIN);
         let left = left.min(growth.saturating_sub(GROWTH_MIN));
         let left = i64::try_from(left).unwrap_or(i64::MAX);
@@ -117,6 +120,23 @@ impl DiskSpace {
                 Err(error) => tracing::debug!(%error, "cannot reserve disk space for the log"),
             }
         }
+    }
+
+    /// The bytes by which the largest file can grow; `None` without a limit of file sizes.
+    fn least_growth(&self) -> Option<u64> {
+        let of_log = self
+            .files
+            .iter()
+            .filter_map(|it| self.disk.growth(it))
+            .min()?;
+        let replicas = self.replicas.get().and_then(|it| it.read_dir().ok());
+        let replicas = replicas.into_iter().flatten().flatten().map(|it| it.path());
+        // Their write-ahead logs do not count, since only a further write shortens them.
+        replicas
+            .filter(|it| it.extension().is_some_and(|it| it == "db"))
+            .filter_map(|it| self.disk.growth(&it))
+            .chain([of_log])
+            .min()
     }
 
     /// Accounts for an entry of this size; fails with 53100 if there is too
@@ -173,8 +193,9 @@ impl DiskSpace {
     }
 }
 
-/// The reason if the log cannot grow although its disk has free space.
-const LIMITED: &str = "the log has reached the limit of file sizes of this process (ulimit -f)";
+/// The reason if a file cannot grow although its disk has free space.
+const LIMITED: &str =
+    "the log or a replica has reached the limit of file sizes of this process (ulimit -f)";
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,7 @@
 //! The state that all groups of a node share.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -112,6 +113,14 @@ impl LocalNode {
     /// Fails with 53100 while writes are refused because the disk is full.
     pub fn check_disk_space(&self) -> Result<()> {
         self.file.room().check()
+    }
+
+    /// Has writes refused too while a database in this directory is near the limit of file sizes.
+    pub fn watch_replica_files(&self, directory: &Path) {
+        self.file
+            .room()
+            .replicas
+            .get_or_init(|| directory.to_owned());
     }
 
     /// The free and the total bytes of the log's disk, if they are known.
