@@ -3,14 +3,18 @@
 //!
 //! All of it is changed in the transaction that changes the rows.
 
+use std::path::Path;
+
 use pyql_base::msgpack;
 use pyql_catalog::schema::Schema;
 use pyql_types::id::{Index, SchemaVersion, Term};
 use pyql_types::write::Outcome;
-use rusqlite::{Connection, OptionalExtension, params};
+use rusqlite::config::DbConfig;
+use rusqlite::{Connection, OpenFlags, OptionalExtension, params};
 
 use super::StorageError;
 use super::apply::ApplyConnection;
+use super::file::BUSY_TIMEOUT;
 
 /// The number of log indexes for which outcomes are stored. This is far more
 /// than needed, because only one delivery at a time can have an unknown result.
@@ -124,6 +128,15 @@ pub fn applied(connection: &Connection) -> rusqlite::Result<Index> {
         .prepare_cached("SELECT applied FROM _pyql_position WHERE id = 0")?
         .query_row([], |row| row.get::<_, i64>(0))
         .map(|applied| Index(applied as u64))
+}
+
+/// The applied index of the file at a path, which is not changed.
+pub fn applied_in(path: &Path) -> rusqlite::Result<Index> {
+    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let connection = Connection::open_with_flags(path, flags)?;
+    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
+    connection.busy_timeout(BUSY_TIMEOUT)?;
+    applied(&connection)
 }
 
 pub fn load(connection: &Connection) -> Result<LogPosition, StorageError> {

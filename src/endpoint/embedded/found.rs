@@ -10,13 +10,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use pyql_base::runtime::Runtime;
-use pyql_executor::connections::ReadConnection;
 use pyql_sqlite::file::beside;
 use pyql_sqlite::position;
 use pyql_types::id::{ClusterId, Index, ReplicaId};
 
 /// The extension of replica files.
 const ENDING: &str = ".db";
+
+/// The number of files that are read at once, each of which waits for the disk several times.
+const READERS_MAX: usize = 16;
 
 /// The path of a replica's file.
 pub fn path(directory: &Path, cluster: ClusterId, replica: ReplicaId) -> PathBuf {
@@ -50,9 +52,9 @@ pub fn replicas(directory: &Path) -> Vec<(ClusterId, ReplicaId)> {
 /// For each data cluster, the highest index that most of its replicas have applied.
 pub fn applied_by_most(directory: &Path) -> BTreeMap<ClusterId, Index> {
     let mut clusters: BTreeMap<ClusterId, Vec<Index>> = BTreeMap::new();
-    for (cluster, replica) in replicas(directory) {
+    for (cluster, applied) in applied_by_each(directory) {
         // An unreadable file is ignored here; it will be repaired.
-        if let Some(applied) = applied(&path(directory, cluster, replica)) {
+        if let Some(applied) = applied {
             clusters.entry(cluster).or_default().push(applied);
         }
     }
@@ -63,10 +65,30 @@ pub fn applied_by_most(directory: &Path) -> BTreeMap<ClusterId, Index> {
     most.collect()
 }
 
+fn applied_by_each(directory: &Path) -> Vec<(ClusterId, Option<Index>)> {
+    let read = |part: &[(ClusterId, ReplicaId)]| {
+        let one = |&(cluster, replica): &_| (cluster, applied(&path(directory, cluster, replica)));
+        Vec::from_iter(part.iter().map(one))
+    };
+    let replicas = replicas(directory);
+    let parts = replicas.chunks(replicas.len().div_ceil(READERS_MAX).max(READERS_MAX));
+    if parts.len() <= 1 {
+        return read(&replicas);
+    }
+    std::thread::scope(|scope| {
+        let start = |part| std::thread::Builder::new().spawn_scoped(scope, move || read(part));
+        let readers = Vec::from_iter(parts.map(|part| (part, start(part))));
+        let found = readers.into_iter().map(|(part, reader)| match reader {
+            Ok(reader) => reader.join().expect("reading does not panic"),
+            Err(_) => read(part),
+        });
+        found.flatten().collect()
+    })
+}
+
 /// The applied index of a file, if it can be read.
 pub fn applied(path: &Path) -> Option<Index> {
-    let connection = ReadConnection::open(path).ok()?;
-    position::applied(connection.connection()).ok()
+    position::applied_in(path).ok()
 }
 
 #[cfg(test)]
@@ -93,5 +115,7 @@ mod tests {
         std::fs::write(directory.path().join("other"), "").unwrap();
         assert_eq!(applied_by_most(directory.path())[&cluster], Index(12));
         assert!(applied_by_most(Path::new("/nowhere")).is_empty());
+        (3..41).for_each(|replica| make(replica, 100 + replica));
+        assert_eq!(applied_by_most(directory.path())[&cluster], Index(121));
     }
 }
