@@ -267,8 +267,9 @@ async fn open_node(config: &LogConfig, runtime: &Runtime) -> Result<Arc<LocalNod
     let (file, identity) = LogFile::open(runtime, directory, identity)
         .await
         .map_err(unreadable)?;
+    let ends = file.ends().await.map_err(unreadable)?;
     for (cluster, applied) in &config.at_least {
-        let end = file.end_of(*cluster).await.map_err(unreadable)?;
+        let end = ends.get(cluster).copied().unwrap_or(0);
         if *applied > Index(0) && end <= applied.0 {
             return Err(lost_entries(directory, *applied, Some(end)));
         }

@@ -18,11 +18,10 @@ use super::retention::{LogHold, Retention};
 /// The interval between checks of the log's length.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The log is compacted once this many entries or bytes can be removed. The groups of a node share
-/// the bytes, and also those that are kept for replicas that are away.
+/// The log is compacted once this many entries or bytes can be removed.
 const WORTHWHILE: CompactionThreshold = CompactionThreshold {
     entries: 4096,
-    bytes: 64 << 20,
+    bytes: 8 << 20,
 };
 
 /// The same before a data cluster is closed, whose log then stays as it is.
@@ -34,6 +33,10 @@ const WORTHWHILE_AT_CLOSING: CompactionThreshold = CompactionThreshold {
 /// The number of entries that the system log keeps, so that a node that lags a little needs no
 /// snapshot.
 const SYSTEM_ENTRIES_KEPT: u64 = 256;
+
+/// The removable bytes of all logs of a node. Its groups share them, and also those that are kept
+/// for replicas that are away.
+const REMOVABLE_BYTES_MAX: u64 = 64 << 20;
 
 /// The least share of these bytes that a group gets.
 const SHARE_BYTES_MIN: u64 = 1 << 20;
@@ -126,7 +129,7 @@ impl Compactor {
     }
 
     fn worthwhile_bytes(&self) -> u64 {
-        share(WORTHWHILE.bytes, self.group.parts.logs.open_count())
+        share(REMOVABLE_BYTES_MAX, self.group.parts.logs.open_count()).min(WORTHWHILE.bytes)
     }
 
     /// Reads the lengths of the last entries, unless none was applied since the last scan.

@@ -30,7 +30,7 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 const WRITES_MAX: u32 = 8;
 
 /// A WAL larger than this is truncated when it starts from the beginning again.
-const WAL_BYTES_KEPT: u64 = 32 << 20;
+const WAL_BYTES_KEPT: u64 = 16 << 20;
 
 /// SQLite's page cache per connection in KiB (negative, since positive values
 /// count pages).
@@ -64,6 +64,8 @@ pub(super) struct FileChanges<C> {
     pub(super) changes: C,
     /// Entries to delete.
     pub(super) removed: Option<(Slot, Range<u64>)>,
+    /// The number of free pages to return to the file system.
+    pub(super) released_pages: u64,
     /// The [progress](super::LogProgress) of the file after the transaction.
     pub(super) progress: u64,
 }
@@ -164,6 +166,10 @@ fn connect(path: &Path, extra: OpenFlags) -> Result<Connection, String> {
     let open = || -> rusqlite::Result<Connection> {
         let connection = Connection::open_with_flags_and_vfs(path, flags, gather::NAME)?;
         connection.busy_timeout(BUSY_TIMEOUT)?;
+        if connection.pragma_query_value(None, "page_count", |row| row.get::<_, i64>(0))? == 0 {
+            // This can only be chosen before the first page is written.
+            connection.pragma_update(None, "auto_vacuum", "INCREMENTAL")?;
+        }
         connection.pragma_update(None, "journal_mode", "WAL")?;
         connection.pragma_update(None, "synchronous", "FULL")?;
         // Makes SQLite sync at each commit; see `gather`.
@@ -239,6 +245,10 @@ fn apply_changes<'a>(
         connection
             .prepare_cached("DELETE FROM entries WHERE idx >= ?1 AND idx < ?2")?
             .execute([slot.key(removed.start), slot.key(removed.end)])?;
+    }
+    if transaction.released_pages > 0 {
+        let pages = transaction.released_pages as i64;
+        connection.pragma(None, "incremental_vacuum", pages, |_| Ok(()))?;
     }
     // Entries carry the progress, so that the usual transaction changes no further page.
     if !only_appends {
@@ -413,6 +423,19 @@ pub(super) fn snapshot(
         .prepare_cached("SELECT meta, state FROM snapshot WHERE slot = ?1")?
         .query_row([slot.0], |row| Ok((row.get(0)?, row.get(1)?)))
         .optional()
+}
+
+/// The number of pages of the file that hold nothing and can be released.
+pub(super) fn free_pages(connection: &Connection) -> rusqlite::Result<u64> {
+    let number = |name| {
+        connection
+            .pragma_query_value(None, name, |row| row.get(0))
+            .map(i64::unsigned_abs)
+    };
+    match number("auto_vacuum")? {
+        0 => Ok(0),
+        _ => number("freelist_count"),
+    }
 }
 
 /// The kinds of checkpoint.

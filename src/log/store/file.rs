@@ -164,23 +164,21 @@ impl LogFile {
         members.by_number.iter().map(member).collect()
     }
 
-    /// The index after the last entry that any member of a data cluster has stored, in its log or
-    /// in its snapshot.
-    pub(crate) async fn end_of(&self, cluster: ClusterId) -> Result<u64, String> {
-        let mut end = 0;
-        for member in self
-            .members()
-            .into_iter()
-            .filter(|it| it.cluster == cluster)
-        {
-            let slot = self.slot_of(member.number)?;
-            let read = move |it: &Connection| {
+    /// For each data cluster, the index after the last entry that any of its members has stored, in
+    /// its log or in its snapshot.
+    pub(crate) async fn ends(&self) -> Result<BTreeMap<ClusterId, u64>, String> {
+        let members = self.0.members.lock().by_number.clone();
+        let read = move |it: &Connection| {
+            let mut ends = BTreeMap::new();
+            for (slot, cluster) in members.into_values() {
                 let first = database::meta(it, slot, MetaKey::First)?.unwrap_or(0);
-                Ok(database::range(it, slot)?.map_or(first, |(_, last)| last + 1))
-            };
-            end = end.max(self.read_checked(read).await?);
-        }
-        Ok(end)
+                let end = database::range(it, slot)?.map_or(first, |(_, last)| last + 1);
+                let highest = ends.entry(cluster).or_default();
+                *highest = end.max(*highest);
+            }
+            Ok(ends)
+        };
+        self.read_checked(read).await
     }
 
     /// Whether a member may still be created. Members are created in the order of their numbers,
@@ -350,6 +348,7 @@ fn open(
         let transaction = FileChanges {
             changes: std::iter::once((Slot::SYSTEM, &change)),
             removed: None,
+            released_pages: 0,
             progress: inventory.progress,
         };
         database::write(&connection, &transaction)

@@ -131,6 +131,37 @@ fn entries_survive_reopening_and_are_deleted_in_steps() {
         .expect("simulations start");
 }
 
+#[test]
+fn the_file_shrinks_after_a_member_is_deleted() {
+    let directory = tempfile::tempdir().unwrap();
+    let megabytes = || directory.path().join(FILE).metadata().unwrap().len() >> 20;
+    let runtime = Runtime::simulated(1);
+    let test = async {
+        let mut system = open(&runtime, directory.path()).await.unwrap();
+        let file = system.0.file.clone();
+        let cluster = pyql_types::id::ClusterId(uuid::Uuid::nil());
+        file.create(StoredMember { cluster, number: 1 }, None)
+            .await
+            .unwrap();
+        let entries = (0..20).map(|index| StoreChange::Put {
+            index,
+            bytes: vec![7; 1 << 20],
+        });
+        file.write(file.slot_of(1).unwrap(), entries.collect())
+            .await
+            .unwrap();
+        append(&mut system, 0, 999).await;
+        runtime.sleep(Duration::from_secs(1)).await;
+        assert_eq!(megabytes(), 20);
+        file.delete(1).await.unwrap();
+        runtime.sleep(Duration::from_secs(5)).await;
+        assert_eq!(megabytes(), 4);
+        assert_eq!(rows(&directory.path().join(FILE)), 1000);
+        close(&system).await;
+    };
+    runtime.block_on(test).unwrap();
+}
+
 /// Damages a log of 50 entries and returns the result of opening and reading
 /// it.
 fn opening_after(damage: impl FnOnce(&Path)) -> Result<(), String> {

@@ -1,5 +1,5 @@
 //! The thread that writes the logs of all groups. It writes all queued jobs in one transaction
-//! with one fsync, and deletes unneeded entries in small steps.
+//! with one fsync, and in small steps deletes unneeded entries and shrinks the file.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,21 +22,28 @@ use crate::raft::{Group, LogId};
 /// The number of entries deleted in one transaction.
 const REMOVE_AT_ONCE: u64 = 256;
 
+/// The number of free pages that one transaction returns to the file system.
+const RELEASE_AT_ONCE: u64 = 128;
+
+/// The number of free pages that the file keeps for the next entries.
+const FREE_PAGES_KEPT: u64 = 1024;
+
 /// The pause between deletions while nothing else is written.
 const REMOVE_PAUSE: Duration = Duration::from_millis(5);
 
 /// The WAL is copied into the database file each time this many bytes have been
 /// written.
-const CHECKPOINT_BYTES: u64 = 8 << 20;
+const CHECKPOINT_BYTES: u64 = 4 << 20;
 
 /// Each job adds at least one page to the WAL, however small it is.
 const PAGE_BYTES: u64 = 4096;
 
 /// A WAL larger than this is restarted, although the writer has to wait for it.
 /// Otherwise it could grow without limit under constant load.
-const RESTART_BYTES: u64 = 16 << 20;
+const RESTART_BYTES: u64 = 8 << 20;
 
-/// The WAL is truncated while the disk has fewer free bytes than this.
+/// While the disk has fewer free bytes than this, the WAL is truncated. The file then keeps its free
+/// pages, since releasing them moves others through the WAL.
 const DISK_SHORT: u64 = 64 << 20;
 
 /// The size below which a WAL is not truncated, since about as much is preallocated.
@@ -104,6 +111,7 @@ pub(super) fn start(
 ) -> Result<Worker<WriteJob>, String> {
     let checkpointer = start_checkpointer(runtime, path)?;
     let mut writer = LogWriter {
+        surplus_pages: surplus_pages(&connection),
         connection,
         runtime: runtime.clone(),
         state,
@@ -123,6 +131,8 @@ struct LogWriter {
     checkpointer: Worker<()>,
     /// The bytes written since the last checkpoint was requested.
     since_checkpoint: u64,
+    /// The free pages that are to be released once all deletions are done.
+    surplus_pages: u64,
     /// The first failure. After it nothing more is written: the operating
     /// system may have dropped pages, and a later fsync could succeed without
     /// them.
@@ -135,7 +145,7 @@ struct LogWriter {
 impl LogWriter {
     fn run(&mut self, jobs: Vec<WriteJob>) -> Next {
         let removal = self.next_removal();
-        if !jobs.is_empty() || removal.is_some() {
+        if !jobs.is_empty() || removal.is_some() || self.next_release() > 0 {
             *self.state.writes_since.lock() = Some(self.runtime.now());
             let result = self.write(&jobs, removal);
             *self.state.writes_since.lock() = None;
@@ -143,7 +153,7 @@ impl LogWriter {
                 job.done.notify(&result);
             }
         }
-        if self.broken.is_none() && self.next_removal().is_some() {
+        if self.broken.is_none() && (self.next_removal().is_some() || self.next_release() > 0) {
             Next::JobOrTimeout(REMOVE_PAUSE)
         } else {
             Next::Job
@@ -156,7 +166,21 @@ impl LogWriter {
         Some((*slot, all.start..all.end.min(all.start + REMOVE_AT_ONCE)))
     }
 
-    fn note_removed(&self, slot: Slot, end: u64) {
+    fn next_release(&self) -> u64 {
+        let is_short = || {
+            self.state
+                .room
+                .bytes()
+                .is_some_and(|[free, _]| free < DISK_SHORT)
+        };
+        if self.surplus_pages > 0 && is_short() {
+            return 0;
+        }
+        self.surplus_pages.min(RELEASE_AT_ONCE)
+    }
+
+    fn note_removed(&mut self, slot: Slot, end: u64) {
+        self.surplus_pages = surplus_pages(&self.connection);
         let mut removals = self.state.removals.lock();
         if let Some(left) = removals.get_mut(&slot) {
             left.start = left.start.max(end);
@@ -188,9 +212,15 @@ impl LogWriter {
             )
         };
         let advances = changes.clone().any(|(_, change)| !is_of_others(change));
+        let released_pages = if removed.is_none() {
+            self.next_release()
+        } else {
+            0
+        };
         let transaction = FileChanges {
             changes,
             removed,
+            released_pages,
             progress: self.state.progress.load(Ordering::Acquire) + u64::from(advances),
         };
         let written = loop {
@@ -214,14 +244,22 @@ impl LogWriter {
             self.note_removed(slot, removed.end);
         }
         let changes = jobs.iter().flat_map(|job| &job.changes);
-        self.since_checkpoint += changes.map(size).sum::<u64>() + PAGE_BYTES * jobs.len() as u64;
-        if self.since_checkpoint >= CHECKPOINT_BYTES {
+        let pages = jobs.len() as u64 + released_pages;
+        self.since_checkpoint += changes.map(size).sum::<u64>() + PAGE_BYTES * pages;
+        self.surplus_pages -= released_pages;
+        // Only a checkpoint truncates the file.
+        let has_shrunk = released_pages > 0 && self.surplus_pages == 0;
+        if self.since_checkpoint >= CHECKPOINT_BYTES || has_shrunk {
             self.since_checkpoint = 0;
             // This fails only if the checkpointer has ended.
             let _ = self.checkpointer.send(());
         }
         Ok(())
     }
+}
+
+fn surplus_pages(connection: &Connection) -> u64 {
+    database::free_pages(connection).map_or(0, |it| it.saturating_sub(FREE_PAGES_KEPT))
 }
 
 fn is_full(error: &rusqlite::Error) -> bool {
