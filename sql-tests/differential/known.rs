@@ -11,7 +11,7 @@ pub(super) struct Known {
     section: Option<&'static str>,
     feature: Option<&'static str>,
     refused: Option<&'static str>,
-    contains: Option<&'static str>,
+    contains: Vec<&'static str>,
     /// A statement with a different result or error on PostgreSQL.
     pub(super) statement: &'static str,
     /// The first release of PostgreSQL that does not differ, as in `server_version_num`.
@@ -37,7 +37,7 @@ pub(super) fn read() -> Vec<Known> {
                 Some(("section", text)) => known.section = Some(text),
                 Some(("feature", text)) => known.feature = Some(text),
                 Some(("refused", text)) => known.refused = Some(text),
-                Some(("contains", text)) => known.contains = Some(text),
+                Some(("contains", text)) => known.contains.push(text),
                 Some(("shown by", text)) => known.statement = text,
                 Some(("mended by", text)) => known.mended_by = Some(text),
                 _ => {}
@@ -75,6 +75,6 @@ impl Known {
             && self.section.is_none_or(stands)
             && self.feature.is_none_or(has)
             && self.refused.is_none_or(refused)
-            && self.contains.is_none_or(holds)
+            && self.contains.iter().copied().all(holds)
     }
 }
