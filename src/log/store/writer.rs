@@ -25,6 +25,10 @@ const REMOVE_AT_ONCE: u64 = 256;
 /// The number of free pages that one transaction returns to the file system.
 const RELEASE_AT_ONCE: u64 = 128;
 
+/// SQLite may search all free pages for each one that it returns. One transaction searches at most
+/// so many, which takes a few milliseconds.
+const RELEASE_SEARCHED_MAX: u64 = 1 << 20;
+
 /// The number of free pages that the file keeps for the next entries.
 const FREE_PAGES_KEPT: u64 = 1024;
 
@@ -131,7 +135,7 @@ struct LogWriter {
     checkpointer: Worker<()>,
     /// The bytes written since the last checkpoint was requested.
     since_checkpoint: u64,
-    /// The free pages that are to be released once all deletions are done.
+    /// The free pages that are to be released once all deletions are done, while no job waits.
     surplus_pages: u64,
     /// The first failure. After it nothing more is written: the operating
     /// system may have dropped pages, and a later fsync could succeed without
@@ -176,7 +180,8 @@ impl LogWriter {
         if self.surplus_pages > 0 && is_short() {
             return 0;
         }
-        self.surplus_pages.min(RELEASE_AT_ONCE)
+        let affordable = RELEASE_SEARCHED_MAX / self.surplus_pages.max(1);
+        self.surplus_pages.min(affordable.clamp(1, RELEASE_AT_ONCE))
     }
 
     fn note_removed(&mut self, slot: Slot, end: u64) {
@@ -212,7 +217,7 @@ impl LogWriter {
             )
         };
         let advances = changes.clone().any(|(_, change)| !is_of_others(change));
-        let released_pages = if removed.is_none() {
+        let released_pages = if jobs.is_empty() && removed.is_none() {
             self.next_release()
         } else {
             0
