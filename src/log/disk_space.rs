@@ -62,7 +62,7 @@ pub(super) struct DiskSpace {
     reserved: Mutex<u64>,
     /// Whether the last check found less than [`FREE_MIN`].
     full: AtomicBool,
-    /// Whether the last check found less than [`GROWTH_MIN`].
+    /// Whether the limit of file sizes left less room than the disk at the last check.
     limited: AtomicBool,
 }
 
@@ -93,13 +93,13 @@ impl DiskSpace {
             return;
         };
         let growth = self.least_growth().unwrap_or(u64::MAX);
-        let left = free.saturating_sub(FREE_MIN);
-        let left = left.min(growth.saturating_sub(GROWTH_MIN));
-        let left = i64::try_from(left).unwrap_or(i64::MAX);
+        let on_disk = free.saturating_sub(FREE_MIN);
+        let in_files = growth.saturating_sub(GROWTH_MIN);
+        let left = i64::try_from(on_disk.min(in_files)).unwrap_or(i64::MAX);
         self.left.store(left, Ordering::Relaxed);
-        let limited = growth < GROWTH_MIN;
+        let limited = in_files <= on_disk;
         self.limited.store(limited, Ordering::Relaxed);
-        let full = limited || free < FREE_MIN;
+        let full = growth < GROWTH_MIN || free < FREE_MIN;
         if self.full.swap(full, Ordering::Relaxed) != full {
             match full {
                 true if limited => {
@@ -131,10 +131,18 @@ impl DiskSpace {
             .min()?;
         let replicas = self.replicas.get().and_then(|it| it.read_dir().ok());
         let replicas = replicas.into_iter().flatten().flatten().map(|it| it.path());
-        // Their write-ahead logs do not count, since only a further write shortens them.
+        // A checkpoint may add the whole write-ahead log to its file.
+        let of_replica = |file: PathBuf| {
+            let pending = self.disk.length(&file.with_extension("db-wal"));
+            Some(
+                self.disk
+                    .growth(&file)?
+                    .saturating_sub(pending.unwrap_or(0)),
+            )
+        };
         replicas
             .filter(|it| it.extension().is_some_and(|it| it == "db"))
-            .filter_map(|it| self.disk.growth(&it))
+            .filter_map(of_replica)
             .chain([of_log])
             .min()
     }
