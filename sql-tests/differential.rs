@@ -247,7 +247,7 @@ async fn work(
             return Ok(wrong);
         };
         let case = case(seed, &read, &written);
-        stage.set_hash_joins(seed % 2 == 1).await?;
+        stage.choose_methods(seed).await?;
         if let Some(difference) = stage.play(&case).await? {
             if known
                 .iter()

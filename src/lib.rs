@@ -80,7 +80,7 @@
 //! | `system` | `pg_catalog`, `information_schema` and the schema `pyql` |
 //! | `postgres`, `mysql`, `db-server`, `sqlite` | the engines, which apply writes |
 //! | `existing` | the description of tables that other programs have made |
-//! | `executor` | runs queries, on SQLite |
+//! | `executor`, `optimizer` | runs queries, on SQLite; chooses the indexes and joins of long ones |
 //! | `planner`, `expression`, `parser` | from SQL or JSON to a plan; functions and the evaluator |
 //! | `log`, `vfs` | the Raft groups and their state machines; SQLite's file operations |
 //! | `peer`, `auth` | connections between nodes; passwords and tokens |

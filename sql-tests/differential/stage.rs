@@ -208,10 +208,13 @@ impl Stage {
         })
     }
 
-    /// Chooses how pyql joins. By itself it would never hash tables as small as these.
-    pub(super) async fn set_hash_joins(&mut self, hashes: bool) -> Result<(), String> {
+    /// Turns one of three methods off, or none. By itself pyql would not optimize queries on tables as small as these.
+    pub(super) async fn choose_methods(&mut self, seed: u64) -> Result<(), String> {
         self.ours.reset(false).await?;
-        let set = format!("SET enable_nestloop = {}", !hashes);
+        let methods = [(1, "nestloop"), (2, "hashjoin"), (3, "seqscan")];
+        let set = methods
+            .map(|(turn, name)| format!("SET enable_{name} = {};", seed % 4 != turn))
+            .concat();
         for session in &mut self.ours.sessions {
             session.run(&set, Protocol::Simple, &[]).await?;
         }

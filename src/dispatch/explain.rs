@@ -173,8 +173,7 @@ async fn explain_read(
                 Some(cause) => format!("  Sent: no, because of {cause}"),
             });
         }
-        let text = explained.text.lines();
-        lines.extend(text.map(|line| format!("  Engine: {line}")));
+        lines.extend(explained.text.lines().map(|line| format!("  {line}")));
         return Ok(());
     }
     Err(Error::unavailable("no replica is in sync"))

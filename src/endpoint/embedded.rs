@@ -31,7 +31,6 @@ use pyql_base::runtime::{Next, Runtime, Scaled, SharedWorker, Worker};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_db_server::recent::ChangeHistory;
-use pyql_executor::dialect::Overlaid;
 use pyql_executor::read::now::ImmediateRead;
 use pyql_executor::read::{Answer, HeldId, ReadFailure, ReadRequest, Reader, SlowReads};
 use pyql_executor::sizes::SizeEstimate;
@@ -341,8 +340,16 @@ impl Endpoint for Embedded {
     }
 
     async fn explain(&self, request: Read) -> pyql_base::error::Result<crate::Explanation> {
+        let read = ReadRequest {
+            query: request.query,
+            parameters: request.parameters,
+            context: request.context,
+            overlay: request.overlay,
+            snapshot: None,
+            cancel: request.cancel,
+        };
         Ok(crate::Explanation {
-            text: dialect::render(&request.query, &Overlaid::new())?.sql,
+            text: self.reader.explain(&self.runtime, read).await?,
             not_sent: None,
         })
     }

@@ -535,7 +535,7 @@ pub struct QueryRows {
 
 /// How a replica would answer a read.
 pub struct Explanation {
-    /// The query in the language of the engine that runs it, or the rows that are fetched for it.
+    /// The optimizer's plan for a SQLite file, or else the query in the language of the engine that runs it.
     pub text: String,
     /// Why the query does not run in the replica's database. It completes the words "because of".
     pub not_sent: Option<String>,

@@ -7,17 +7,20 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::memory;
 use pyql_expression::context::Context;
+use pyql_types::id::TableId;
 use pyql_types::overlay::Overlay;
 use pyql_types::{Row, Value};
 
 use super::dialect::{FunctionSource, Rendered};
 use super::join_table::JoinTable;
+use super::written_rows::{Selection, WrittenRows};
 
 /// The maximum memory of a hash table, enough for some 500,000 groups or 3 million joined rows. A
 /// query that exceeds it restarts without hash tables.
@@ -53,9 +56,13 @@ impl Execution {
         let joins = tables
             .filter(|it| matches!(it, FunctionSource::Keys(_)))
             .count();
-        let room = self.context.limits.statement_bytes() / PART_OF_STATEMENT / joins.max(1);
-        HashMemory(memory::of_thread().saturating_add_unsigned(room.min(HASH_BYTES_MAX)))
+        HashMemory(memory::of_thread().saturating_add_unsigned(hash_bytes(&self.context, joins)))
     }
+}
+
+/// The memory for each of so many hash tables of a statement.
+pub(super) fn hash_bytes(context: &Context, tables: usize) -> usize {
+    (context.limits.statement_bytes() / PART_OF_STATEMENT / tables.max(1)).min(HASH_BYTES_MAX)
 }
 
 /// A limit for the memory of this thread.
@@ -74,6 +81,7 @@ impl HashMemory {
 
 thread_local! {
     static JOIN_TABLES: RefCell<Vec<Rc<JoinTable>>> = const { RefCell::new(Vec::new()) };
+    static WRITTEN: RefCell<BTreeMap<TableId, WrittenRows>> = const { RefCell::new(BTreeMap::new()) };
     /// The number of rows of each recursive CTE since it last started.
     static RECURSIONS: RefCell<BTreeMap<usize, u64>> = const { RefCell::new(BTreeMap::new()) };
     static CURRENT: RefCell<Option<Arc<Execution>>> = const { RefCell::new(None) };
@@ -85,6 +93,7 @@ thread_local! {
 pub struct ExecutionGuard {
     outer: Option<Arc<Execution>>,
     outer_tables: Vec<Rc<JoinTable>>,
+    outer_written: BTreeMap<TableId, WrittenRows>,
     outer_recursions: BTreeMap<usize, u64>,
 }
 
@@ -93,6 +102,7 @@ pub fn enter(execution: Arc<Execution>) -> ExecutionGuard {
     ExecutionGuard {
         outer: CURRENT.replace(Some(execution)),
         outer_tables: JOIN_TABLES.take(),
+        outer_written: WRITTEN.take(),
         outer_recursions: RECURSIONS.take(),
     }
 }
@@ -101,6 +111,7 @@ impl Drop for ExecutionGuard {
     fn drop(&mut self) {
         CURRENT.set(self.outer.take());
         JOIN_TABLES.set(std::mem::take(&mut self.outer_tables));
+        WRITTEN.set(std::mem::take(&mut self.outer_written));
         RECURSIONS.set(std::mem::take(&mut self.outer_recursions));
         GROUPS.set(None);
     }
@@ -153,6 +164,18 @@ pub(super) fn leave_groups(rows: Vec<Row>) {
 
 pub(super) fn take_groups() -> Option<Vec<Row>> {
     GROUPS.take()
+}
+
+/// Searches the written rows of a table, which `list` returns the first time.
+pub(super) fn find_written(
+    table: TableId,
+    equal: &[(usize, Value)],
+    list: impl FnOnce() -> Result<Vec<Row>>,
+) -> Result<Selection> {
+    WRITTEN.with_borrow_mut(|tables| match tables.entry(table) {
+        Entry::Occupied(known) => known.into_mut().find(equal),
+        Entry::Vacant(new) => new.insert(WrittenRows::new(list()?)).find(equal),
+    })
 }
 
 /// Keeps a table until the query ends, and returns its number.

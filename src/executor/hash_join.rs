@@ -2,19 +2,20 @@
 //!
 //! The aggregate `pyql_hash` collects the rows of one side, and returns the number of their table.
 //! The table-valued function `_pyql_hashed` takes that number and a key, and returns the rows.
+//! Without a key it returns all.
 
 use std::ffi::c_int;
 use std::rc::Rc;
 
 use pyql_base::limits;
 use pyql_base::limits::scope;
+use pyql_optimizer::plan::KEYS_MAX;
 use rusqlite::functions::{self, Aggregate};
 use rusqlite::types::{ToSqlOutput, ValueRef};
 use rusqlite::vtab::{Context, Filters, IndexInfo, VTabCursor};
 use rusqlite::{Connection, ffi};
 
 use super::dialect::FunctionSource;
-use super::dialect::scans::KEYS_MAX;
 use super::execution::{self, HashMemory};
 use super::functions::{DETERMINISTIC, VARIADIC, missing, number};
 use super::join_table::{JoinTable, RowNumber};
@@ -99,6 +100,7 @@ struct Matches {
     /// The hash table; `None` before the first probe, or if the build side is empty.
     table: Option<Rc<JoinTable>>,
     row: Option<RowNumber>,
+    has_key: bool,
     buffer: Vec<u8>,
 }
 
@@ -110,7 +112,14 @@ unsafe impl VTabCursor for Matches {
             let table = execution::join_table(number).ok_or_else(missing);
             self.table = Some(table.map_err(execution::fail)?);
         }
-        let find = |it: &Rc<JoinTable>| it.find(arguments, &mut self.buffer);
+        self.has_key = call.len() > 1;
+        let find = |it: &Rc<JoinTable>| {
+            if self.has_key {
+                it.find(arguments, &mut self.buffer)
+            } else {
+                Ok(it.row(0))
+            }
+        };
         self.row = self
             .table
             .as_ref()
@@ -120,7 +129,14 @@ unsafe impl VTabCursor for Matches {
     }
 
     fn next(&mut self) -> rusqlite::Result<()> {
-        self.row = self.row.and_then(|row| self.table.as_ref()?.after(row));
+        let current = self.table.as_ref().zip(self.row);
+        self.row = current.and_then(|(table, row)| {
+            if self.has_key {
+                table.after(row)
+            } else {
+                table.row(row + 1)
+            }
+        });
         Ok(())
     }
 

@@ -61,7 +61,8 @@ impl JoinTable {
     ) -> Result<()> {
         let row = self.next.len() as RowNumber;
         let ends = match self.key(&mut values, buffer)? {
-            None => return Ok(()),
+            // A FULL JOIN returns such a row, although no key finds it.
+            None => &mut [row; 2],
             Some(JoinKey::Integer(key)) => self.by_integer.entry(key).or_insert([row; 2]),
             Some(JoinKey::Bytes(key)) => self.by_bytes.entry(key.into()).or_insert([row; 2]),
         };
@@ -101,6 +102,11 @@ impl JoinTable {
         Ok(ends.map(|[first, _]| *first))
     }
 
+    /// The row with this number, if there are so many.
+    pub(super) fn row(&self, number: RowNumber) -> Option<RowNumber> {
+        self.next.get(number as usize).map(|_| number)
+    }
+
     /// The next row with the same key.
     pub(super) fn after(&self, row: RowNumber) -> Option<RowNumber> {
         self.next.get(row as usize).copied().filter(|it| *it != END)
@@ -125,15 +131,16 @@ impl JoinTable {
         buffer: &'b mut Vec<u8>,
     ) -> Result<Option<JoinKey<'b>>> {
         buffer.clear();
+        let mut has_null = false;
         for (ty, value) in self.key_types.iter().zip(values) {
             match value {
-                ValueRef::Null => return Ok(None),
+                ValueRef::Null => has_null = true,
                 ValueRef::Integer(key) if self.key_types.len() == 1 && ty.is_integer() => {
                     return Ok(Some(JoinKey::Integer(key)));
                 }
                 _ => values::put_key(value, ty, buffer)?,
             }
         }
-        Ok(Some(JoinKey::Bytes(buffer)))
+        Ok((!has_null).then_some(JoinKey::Bytes(buffer)))
     }
 }

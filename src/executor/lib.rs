@@ -3,6 +3,7 @@
 //! [`dialect`] renders a query as SQLite's SQL. What SQLite would compute differently from
 //! PostgreSQL, or slowly, is done by functions and virtual tables of this crate: expressions,
 //! aggregates, hash joins and windows. [`read`] keeps the connections and threads of one file.
+//! `optimized` has long queries planned, with the samples of `statistics`.
 //! [`layout`] and [`values`] define how tables and values are stored.
 //!
 //! It never changes a replica, and knows nothing of the log.
@@ -20,6 +21,7 @@ mod helpers;
 mod join_table;
 pub mod layout;
 pub mod memory;
+mod optimized;
 pub mod options;
 mod parallel_scan;
 mod plans;
@@ -28,7 +30,7 @@ pub mod read;
 mod rows;
 pub mod sizes;
 pub mod slow;
-mod strategy;
+mod statistics;
 mod table_function;
 mod temporary_table;
 #[cfg(any(test, feature = "testing"))]
@@ -36,3 +38,4 @@ pub mod testing;
 pub mod values;
 mod windows;
 mod write_set;
+mod written_rows;

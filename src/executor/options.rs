@@ -6,16 +6,19 @@
 
 /// The advice for operators whose SQLite lacks the options.
 pub(super) const REMEDY: &str = "Build pyql with LIBSQLITE3_FLAGS=\"-DHAVE_FDATASYNC=1 \
-    -DSQLITE_MAX_VARIABLE_NUMBER=250000\" in the environment.";
+    -DSQLITE_MAX_VARIABLE_NUMBER=250000 -DSQLITE_ENABLE_DBPAGE_VTAB\" in the environment.";
 
 /// Warns if SQLite lacks the options.
 pub fn check() {
-    // SQLite lists only this one of them.
-    let option = c"MAX_VARIABLE_NUMBER=250000";
-    // SAFETY: the text ends with a zero byte.
-    if unsafe { rusqlite::ffi::sqlite3_compileoption_used(option.as_ptr()) } == 0 {
+    // SQLite lists only these two of them.
+    let options = [c"ENABLE_DBPAGE_VTAB", c"MAX_VARIABLE_NUMBER=250000"];
+    // SAFETY: the texts end with a zero byte.
+    if options
+        .iter()
+        .any(|it| unsafe { rusqlite::ffi::sqlite3_compileoption_used(it.as_ptr()) } == 0)
+    {
         tracing::warn!(
-            "SQLite was compiled without pyql's options: writes may be slower, and a query can have \
+            "SQLite was compiled without pyql's options: writes and long queries may be slower, and a query can have \
              only 32,766 values. {REMEDY}"
         );
     }

@@ -3,7 +3,7 @@
 //!
 //! Every read uses one snapshot and returns its position. A query that exceeds
 //! the budget starts again on a slow thread, and its first rows are discarded.
-//! For some time, queries with the same text then run there immediately.
+//! For some time, queries with the same text then run there immediately. Only there are they optimized.
 
 mod held;
 pub mod now;
@@ -22,7 +22,6 @@ use pyql_expression::query::Query;
 use pyql_types::id::{SchemaVersion, UserId};
 use pyql_types::overlay::Overlay;
 use pyql_types::{Row, Value, row_bytes};
-use pyql_vfs::read_ahead;
 use pyql_vfs::read_ahead::ReadAhead;
 use rusqlite::Connection;
 use tokio::sync::{mpsc, oneshot};
@@ -31,10 +30,12 @@ use tokio_util::sync::CancellationToken;
 use super::connections::{Connections, ReadConnection, SnapshotPosition};
 use super::dialect::Rendered;
 use super::execution::Execution;
+use super::helpers;
+use super::optimized::{self, LongQuery};
 use super::plans::Plans;
 use super::query::{self, Failure};
 use super::slow::{ComputePermit, SlowThreads, Unwanted};
-use super::{helpers, strategy};
+use super::statistics::Samples;
 
 pub use held::HeldId;
 use held::{HeldSnapshot, HeldSnapshots};
@@ -148,6 +149,7 @@ impl SlowReads {
 pub struct Reader {
     connections: Arc<Connections>,
     plans: Plans,
+    samples: Arc<Samples>,
     slow: Option<SlowThreads>,
     held: HeldSnapshots,
     /// Stops running queries when the reader is dropped.
@@ -165,6 +167,7 @@ impl Reader {
         Reader {
             connections: Connections::new(path),
             plans: Plans::new(),
+            samples: Arc::new(Samples::new()),
             slow: (slow == SlowReads::Threads).then(SlowThreads::new),
             held: HeldSnapshots::new(),
             closing: CancellationToken::new(),
@@ -180,6 +183,7 @@ impl Reader {
     /// old file.
     pub fn file_changed(&self) {
         self.held.clear();
+        self.samples.clear();
         self.connections.file_changed();
     }
 
@@ -210,7 +214,7 @@ impl Reader {
         };
         let may_be_short = rendered.sql.len() <= INLINE_SQL_BYTES
             && !self.plans.is_slow(&rendered)
-            && !strategy::is_forced(&rendered, || request.context.clone());
+            && !optimized::is_forced(&request.context);
         if may_be_short {
             let budget = Some(INLINE_TICKS);
             let restart = request.context.restart_point();
@@ -226,6 +230,7 @@ impl Reader {
         let (opened, snapshot) = oneshot::channel();
         let stream = StreamingQuery {
             connections: self.connections.clone(),
+            samples: self.samples.clone(),
             query: request.query.clone(),
             execution: execution(&request, &rendered),
             admit,
@@ -251,6 +256,38 @@ impl Reader {
                 Ok((snapshot.map_err(|_| cancelled())??, Answer::Flowing(receiver)))
             }
         }
+    }
+
+    /// Returns the lines of the plan that the query would get on the newest snapshot.
+    pub async fn explain(
+        self: &Arc<Self>,
+        runtime: &Runtime,
+        request: ReadRequest,
+    ) -> Result<String, ReadFailure> {
+        let reader = self.clone();
+        runtime.blocking(move || reader.plan_text(&request)).await
+    }
+
+    fn plan_text(&self, request: &ReadRequest) -> Result<String, ReadFailure> {
+        let cancel = request.cancel.clone();
+        let _long = request
+            .context
+            .limits
+            .enter(Some(Box::new(move || cancel.is_cancelled())));
+        let rendered = self.plans.get(&request.query, request.overlay.as_deref())?;
+        let connection = self.connections.borrow().map_err(tell)?;
+        let lines = connection.on_snapshot(|snapshot| {
+            let long = LongQuery {
+                query: &request.query,
+                written: &execution(request, &rendered),
+                connection: connection.connection(),
+                applied: snapshot.applied,
+                samples: &self.samples,
+            };
+            Ok(long.explain().join("\n"))
+        });
+        scope::check()?;
+        lines.map_err(tell)
     }
 
     /// Opens a snapshot that is held until [`Reader::close_snapshot`].
@@ -419,6 +456,7 @@ impl SourceConnection {
 /// A query that runs on a slow thread and streams its rows.
 struct StreamingQuery {
     connections: Arc<Connections>,
+    samples: Arc<Samples>,
     query: Arc<Query>,
     execution: Arc<Execution>,
     admit: Admit,
@@ -443,12 +481,10 @@ impl StreamingQuery {
     fn run(mut self, source: &SourceConnection, turn: &Arc<ComputePermit>) {
         let outcome = source.with(Some(turn), |connection, snapshot| {
             let own = turn.clone();
-            let stop = move || own.is_over() || read_ahead::has_searched_enough();
-            connection.limit(None, Some(Box::new(stop)));
+            connection.limit(None, Some(Box::new(move || own.is_over())));
             let own = turn.clone();
             let limits = &self.execution.context.limits;
             let _long = limits.enter(Some(Box::new(move || own.is_over())));
-            let _ahead = ReadAhead::begin(limits.statement_bytes());
             let _helped = helpers::offer(&self.connections, snapshot, turn);
             (self.admit)(snapshot)?;
             if let Some(opened) = self.opened.take() {
@@ -456,7 +492,16 @@ impl StreamingQuery {
                 // will fail.
                 let _ = opened.send(Ok(snapshot));
             }
-            self.gathered = self.stream(connection, source, turn)?;
+            let long = LongQuery {
+                query: &self.query,
+                written: &self.execution,
+                connection: connection.connection(),
+                applied: snapshot.applied,
+                samples: &self.samples,
+            };
+            let execution = long.execution();
+            let _ahead = ReadAhead::begin(limits.statement_bytes());
+            self.gathered = self.stream(connection, &execution, source, turn)?;
             Ok(())
         });
         match outcome {
@@ -481,6 +526,7 @@ impl StreamingQuery {
     fn stream(
         &self,
         connection: &ReadConnection,
+        execution: &Arc<Execution>,
         source: &SourceConnection,
         turn: &Arc<ComputePermit>,
     ) -> Result<Vec<Vec<Row>>, ReadFailure> {
@@ -514,13 +560,7 @@ impl StreamingQuery {
             }
             Ok(ControlFlow::Continue(()))
         };
-        strategy::run(
-            connection.connection(),
-            &self.query,
-            &self.execution,
-            &mut take,
-        )
-        .map_err(tell)?;
+        query::run(connection.connection(), execution, &mut take).map_err(tell)?;
         if !batch.is_empty() {
             pass(batch, bytes).map_err(tell)?;
         }

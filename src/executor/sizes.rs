@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits;
-use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::schema::Schema;
 use pyql_expression::monitor::Stored;
 use rusqlite::Connection;
 
@@ -78,14 +78,6 @@ pub fn measure(
 
 /// Estimates the size of a table from the pages between its root and its first row. `None` if the
 /// file does not have it.
-pub(super) fn estimate(connection: &Connection, table: &Table) -> Option<SizeEstimate> {
-    if table.id.is_temporary() || table.namespace.is_system() {
-        return None;
-    }
-    estimate_named(connection, &table.storage_name())
-}
-
-/// Like [`estimate`], for the table with this storage name.
 pub fn estimate_named(connection: &Connection, name: &str) -> Option<SizeEstimate> {
     let sql = "SELECT pagetype, ncell, pgsize FROM dbstat('main') WHERE name = ?";
     let mut statement = connection.prepare_cached(sql).ok()?;

@@ -15,7 +15,7 @@ use pyql_base::limits::sorted;
 use pyql_types::compare::compare_lists;
 use pyql_types::id::TableId;
 use pyql_types::overlay::{OverlayTable, Spilled};
-use pyql_types::{Row, Value, encode};
+use pyql_types::{Value, encode};
 use rusqlite::vtab::{Context, Filters, IndexConstraintOp, IndexInfo, VTabCursor};
 use rusqlite::{Connection, ffi};
 
@@ -24,6 +24,7 @@ use super::dialect::from::{NARROW_COLUMNS, WIDE_COLUMNS};
 use super::execution::{self, Execution};
 use super::functions::{SqliteValue, missing};
 use super::table_function::TableFunction;
+use super::written_rows::Selection;
 use super::{table_function, values};
 
 /// The estimated numbers of rows for SQLite's planner: of all rows, and of
@@ -90,10 +91,8 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for WriteSetCursor<WIDTH> {
 #[derive(Default)]
 struct WriteSetCursor<const WIDTH: usize> {
     base: ffi::sqlite3_vtab_cursor,
-    rows: Vec<Row>,
+    rows: Selection,
     position: usize,
-    /// The number of rows before those in `rows`.
-    passed: i64,
     more: Option<More>,
     /// The first argument, because SQLite may compare it again.
     source: i64,
@@ -119,7 +118,6 @@ unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
         call: &Filters<'_>,
     ) -> rusqlite::Result<()> {
         self.position = 0;
-        self.passed = 0;
         self.source = call.get(0)?;
         (self.rows, self.more, self.is_memory_table) = execution::with(|execution| {
             let mut given = call.iter();
@@ -144,7 +142,8 @@ unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
             }
             let overlay = execution.overlay.as_deref();
             if let Some(rows) = overlay.and_then(|overlay| overlay.memory_tables.get(table)) {
-                return Ok((rows.to_vec(), None, true));
+                let found = execution::find_written(*table, &equal, || Ok(rows.to_vec()))?;
+                return Ok((found, None, true));
             }
             let (rows, more) = rows(execution, *table, key, equal)?;
             Ok((rows, more, false))
@@ -154,24 +153,21 @@ unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
 
     fn next(&mut self) -> rusqlite::Result<()> {
         self.position += 1;
-        if self.position < self.rows.len() {
+        if !self.eof() {
             return Ok(());
         }
         let Some(more) = &self.more else {
             return Ok(());
         };
-        let next = more
-            .spilled
-            .rows
-            .rows(more.table, &more.equal, self.rows.last());
-        self.passed += self.rows.len() as i64;
-        self.rows = next.map_err(execution::fail)?;
+        let last = self.rows.get(self.position - 1).map(|it| it.1);
+        let next = more.spilled.rows.rows(more.table, &more.equal, last);
+        self.rows = Selection::all(next.map_err(execution::fail)?);
         self.position = 0;
         Ok(())
     }
 
     fn eof(&self) -> bool {
-        self.position >= self.rows.len()
+        self.rows.get(self.position).is_none()
     }
 
     fn column(&self, answer: &mut Context, column: c_int) -> rusqlite::Result<()> {
@@ -179,7 +175,11 @@ unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
         if column == WIDTH {
             return answer.set_result(self.source);
         }
-        match self.rows.get(self.position).and_then(|row| row.get(column)) {
+        match self
+            .rows
+            .get(self.position)
+            .and_then(|(_, row)| row.get(column))
+        {
             Some(value) => answer.set_result(values::encode(value)),
             None => answer.set_result(SqliteValue(Value::Null)),
         }
@@ -189,12 +189,11 @@ unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
     /// SQLite uses it to remove duplicates when several conditions of an OR
     /// find the same row.
     fn rowid(&self) -> rusqlite::Result<i64> {
-        let position = self.passed + self.position as i64;
-        if self.is_memory_table {
-            return Ok(position);
-        }
-        let row = self.rows.get(self.position);
-        Ok(row.map_or(position, |row| encode::row_hash(row).0 as i64))
+        Ok(match self.rows.get(self.position) {
+            Some((number, _)) if self.is_memory_table => number as i64,
+            Some((_, row)) => encode::row_hash(row).0 as i64,
+            None => -1,
+        })
     }
 }
 
@@ -203,9 +202,9 @@ fn rows(
     table: TableId,
     key: &[usize],
     equal: Vec<(usize, Value)>,
-) -> Result<(Vec<Row>, Option<More>)> {
+) -> Result<(Selection, Option<More>)> {
     let Some(overlay) = execution.overlay.as_deref() else {
-        return Ok((Vec::new(), None));
+        return Ok(Default::default());
     };
     if let Some(spilled) = &overlay.spilled {
         let first = spilled.rows.rows(table, &equal, None)?;
@@ -214,15 +213,20 @@ fn rows(
             table,
             equal,
         };
-        return Ok((first, Some(more)));
+        return Ok((Selection::all(first), Some(more)));
     }
     let rows = overlay.tables.get(&table);
-    let rows = rows.map(|written| in_memory(written, key, &equal));
+    let rows = rows.map(|written| in_memory(table, written, key, &equal));
     Ok((rows.transpose()?.unwrap_or_default(), None))
 }
 
-/// Returns one row if the whole key is given, otherwise all rows in key order.
-fn in_memory(written: &OverlayTable, key: &[usize], equal: &[(usize, Value)]) -> Result<Vec<Row>> {
+/// Returns the matching rows in key order.
+fn in_memory(
+    table: TableId,
+    written: &OverlayTable,
+    key: &[usize],
+    equal: &[(usize, Value)],
+) -> Result<Selection> {
     let part = |position: &usize| {
         let given = equal.iter().find(|(column, _)| column == position);
         given.map(|(_, value)| value.clone())
@@ -231,14 +235,14 @@ fn in_memory(written: &OverlayTable, key: &[usize], equal: &[(usize, Value)]) ->
     Ok(match whole.filter(|key| !key.is_empty()) {
         Some(key) => {
             let found = written.rows.get(&encode::encode_key(&key));
-            found.and_then(|row| row.row.clone()).into_iter().collect()
+            Selection::all(Vec::from_iter(found.and_then(|row| row.row.clone())))
         }
-        None => {
+        None => execution::find_written(table, equal, || {
             let live = written.rows.values().filter(|row| row.row.is_some());
             // This is the order in which SQLite returns stored rows, and many
             // clients rely on it.
             let live = sorted(live.collect(), |a, b| compare_lists(&a.key, &b.key))?;
-            live.into_iter().filter_map(|row| row.row.clone()).collect()
-        }
+            Ok(live.into_iter().filter_map(|row| row.row.clone()).collect())
+        })?,
     })
 }

@@ -107,6 +107,7 @@ struct Deparser<'a> {
     commons: HashMap<CommonTableId, (String, Vec<String>)>,
     /// All aliases in use. They are unique, so that no alias hides another.
     aliases: Vec<String>,
+    omits_queries: bool,
 }
 
 impl<'a> Deparser<'a> {
@@ -117,6 +118,7 @@ impl<'a> Deparser<'a> {
             relations: HashMap::new(),
             commons: HashMap::new(),
             aliases: Vec::new(),
+            omits_queries: false,
         }
     }
 

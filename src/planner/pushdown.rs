@@ -15,7 +15,7 @@
 
 mod joined;
 mod limit;
-mod prefix;
+pub mod prefix;
 mod subquery;
 mod table_use;
 

@@ -64,20 +64,6 @@ pub fn should_scan() -> bool {
     CURRENT.with_borrow(|it| it.as_ref().is_some_and(|it| it.should_scan))
 }
 
-/// Sets the number of bytes of scattered reads after which this thread's query should switch to a
-/// scan.
-pub fn limit_searches(bytes: Option<u64>) {
-    CURRENT.with_borrow_mut(|buffers| {
-        if let Some(buffers) = buffers {
-            (buffers.searched_max, buffers.has_searched_enough) = (bytes, false);
-        }
-    });
-}
-
-pub fn has_searched_enough() -> bool {
-    CURRENT.with_borrow(|it| it.as_ref().is_some_and(|it| it.has_searched_enough))
-}
-
 /// Identifies an open database file and its current snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct FileVersion {
@@ -118,8 +104,6 @@ struct Buffers {
     run: u32,
     scattered: u32,
     should_scan: bool,
-    searched_max: Option<u64>,
-    has_searched_enough: bool,
     window: Vec<u8>,
     window_start: sqlite3_int64,
     /// The cached blocks by offset.
@@ -172,7 +156,6 @@ impl Buffers {
             let bytes = sqlite3_int64::from(self.scattered) * length as sqlite3_int64;
             let is_large_part = |size| bytes * SEARCHED_PART >= size;
             self.should_scan = self.should_scan || below.size().is_ok_and(is_large_part);
-            self.has_searched_enough = self.searched_max.is_some_and(|it| bytes as u64 >= it);
         }
     }
 

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
-use pyql_executor::dialect::{self, Overlaid};
+use pyql_executor::dialect;
 use pyql_executor::read::{Admit, Answer, ReadFailure, ReadRequest, Reader};
 use pyql_sqlite::fetch::FileSnapshot;
 use pyql_types::id::SchemaVersion;
@@ -73,10 +73,6 @@ impl FileQueries {
 impl QuerySource for FileQueries {
     async fn run(&self, job: &mut QueryJob<'_>, admit: Admit) -> Result<(), QueryAnswer> {
         let (query, context) = job.bind(&self.schema(job.request.schema).await?)?;
-        if job.request.explains {
-            let text = dialect::render(&query, &Overlaid::new())?.sql;
-            return job.send(QueryAnswer::Text(text)).await;
-        }
         let tables = dialect::tables(&query);
         let read = ReadRequest {
             query,
@@ -89,6 +85,10 @@ impl QuerySource for FileQueries {
             },
             cancel: job.cancel.clone(),
         };
+        if job.request.explains {
+            let text = self.reader.explain(&self.runtime, read).await?;
+            return job.send(QueryAnswer::Text(text)).await;
+        }
         let losses = wal_index::losses();
         let (snapshot, answer) = self.reader.read(read, admit).await?;
         if wal_index::losses() != losses {

@@ -31,7 +31,12 @@ const BYTES_MAX: usize = 1 << 20;
 const EXPRESSION_BYTES_MIN: usize = 24;
 
 /// The settings that the executor reads by name.
-const VARIABLES: [&str; 2] = ["enable_nestloop", "max_parallel_workers_per_gather"];
+const VARIABLES: [&str; 4] = [
+    "enable_hashjoin",
+    "enable_nestloop",
+    "enable_seqscan",
+    "max_parallel_workers_per_gather",
+];
 
 const TOO_LARGE: &str = "its size";
 

@@ -4,10 +4,10 @@
 use pyql_base::error::Result;
 use pyql_expression::expression::{Aggregate, Expression};
 use pyql_expression::function::{FunctionRef, Intrinsic};
+use pyql_optimizer::native::aggregate_class;
 use pyql_types::Type;
 
 use super::compute::call;
-use super::expression::aggregate_class;
 use super::{AggregateCall, AggregateKind, AggregateSortKey, Renderer};
 
 impl Renderer<'_> {

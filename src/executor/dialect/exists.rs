@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, Distinct, From, Query, RelationId};
 use pyql_expression::visit;
+use pyql_optimizer::terms::{conjuncts, relations, sides};
 use pyql_planner::evaluation::{of_select, plain};
 use pyql_types::{Type, Value};
 
-use super::joins::{conjuncts, relations, sides};
 use super::walk;
 
 /// An IN test that is equivalent to an EXISTS.

@@ -9,6 +9,9 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::FunctionRef;
 use pyql_expression::query::RelationId;
 use pyql_expression::visit;
+use pyql_optimizer::native::{
+    NativeCast, class, comparison, is_same_integer, is_text_ordered, keeps_blanks, native_cast,
+};
 use pyql_types::{Type, Value};
 
 use super::{BoundParameter, ColumnNaming, FunctionSource, Renderer, alias, quoted, walk};
@@ -284,12 +287,22 @@ impl Renderer<'_> {
     }
 
     /// Whether SQLite compares the expression by bytes without a COLLATE
-    /// clause. This is so for stored columns, parameters and constants.
+    /// clause. This is so for stored columns, parameters and constants. SQLite searches no index for an
+    /// OR that has such a clause.
     fn has_own_collation(&self, expression: &Expression) -> bool {
         match &expression.kind {
             ExpressionKind::Constant(_) | ExpressionKind::Parameter(_) => true,
             ExpressionKind::Column { relation, .. } => {
-                matches!(self.relations.get(relation), Some(ColumnNaming::Table(_)))
+                matches!(
+                    self.relations.get(relation),
+                    Some(ColumnNaming::Table(_) | ColumnNaming::Hashed)
+                )
+            }
+            ExpressionKind::Cast { operand, .. } => {
+                matches!(
+                    native_cast(&operand.ty, &expression.ty),
+                    Some(NativeCast::Same)
+                ) && self.has_own_collation(operand)
             }
             _ => false,
         }
@@ -515,19 +528,6 @@ pub(super) fn not(negated: bool) -> &'static str {
 /// SQLite's collation that ignores trailing blanks.
 pub(super) const UNPADDED: &str = "RTRIM";
 
-/// Whether the expression is a bpchar that may end with blanks. The values of
-/// char(n) columns, parameters and most constants are stored without them.
-fn keeps_blanks(expression: &Expression) -> bool {
-    let is_kept_without = match &expression.kind {
-        ExpressionKind::Constant(Value::Text(text)) => !text.ends_with(' '),
-        kind => matches!(
-            kind,
-            ExpressionKind::Constant(_) | ExpressionKind::Parameter(_)
-        ),
-    };
-    expression.ty == Type::Char(None) && !is_kept_without
-}
-
 pub(super) fn is_column(expression: &Expression) -> bool {
     matches!(expression.kind, ExpressionKind::Column { .. })
 }
@@ -538,137 +538,4 @@ fn is_plain(expression: &Expression) -> bool {
         expression.kind,
         K::Constant(_) | K::Parameter(_) | K::Column { .. }
     ) || walk::is_fixed(expression)
-}
-
-/// Whether values of the type are stored as TEXT and ordered by bytes, so that
-/// no other collation may apply to them.
-fn is_text_ordered(ty: &Type) -> bool {
-    matches!(
-        class(ty),
-        Some(
-            StorageClass::Text
-                | StorageClass::Enum
-                | StorageClass::Uuid
-                | StorageClass::Float
-                | StorageClass::Json
-        )
-    )
-}
-
-/// A group of types that are stored alike, so that SQLite compares their values as PostgreSQL
-/// does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum StorageClass {
-    Bool,
-    Integer,
-    Float,
-    Numeric,
-    Text,
-    Bytes,
-    Date,
-    Time,
-    Timetz,
-    Timestamp,
-    Timestamptz,
-    Interval,
-    Uuid,
-    Json,
-    Jsonb,
-    Array,
-    Enum,
-    Citext,
-}
-
-fn class(ty: &Type) -> Option<StorageClass> {
-    Some(match ty {
-        Type::Bool => StorageClass::Bool,
-        Type::Int2 | Type::Int4 | Type::Int8 | Type::Oid => StorageClass::Integer,
-        Type::Regclass
-        | Type::Regtype
-        | Type::Regproc
-        | Type::Regnamespace
-        | Type::Regprocedure
-        | Type::Regrole
-        | Type::Regoperator
-        | Type::Regdictionary => StorageClass::Integer,
-        Type::Float4 | Type::Float8 => StorageClass::Float,
-        Type::Numeric(_) => StorageClass::Numeric,
-        Type::Text | Type::Varchar(_) | Type::Char(_) => StorageClass::Text,
-        Type::Name | Type::InternalChar | Type::Unknown => StorageClass::Text,
-        Type::Bytea => StorageClass::Bytes,
-        Type::Date => StorageClass::Date,
-        Type::Time(_) => StorageClass::Time,
-        Type::Timetz(_) => StorageClass::Timetz,
-        Type::Timestamp(_) => StorageClass::Timestamp,
-        Type::Timestamptz(_) => StorageClass::Timestamptz,
-        Type::Interval(_) => StorageClass::Interval,
-        Type::Uuid => StorageClass::Uuid,
-        Type::Json => StorageClass::Json,
-        Type::Jsonb => StorageClass::Jsonb,
-        Type::Array(_) | Type::Int2Vector | Type::OidVector => StorageClass::Array,
-        Type::Defined(_) if ty.is_enum() => StorageClass::Enum,
-        Type::Defined(_) if ty.is_citext() => StorageClass::Citext,
-        Type::Defined(_) if ty.is_hstore() => StorageClass::Text,
-        Type::Defined(_) => StorageClass::Array,
-        Type::Packed(kind, _) if kind.has_order() => StorageClass::Array,
-        Type::Record | Type::Row(_) | Type::Void | Type::Packed(..) => return None,
-    })
-}
-
-/// The SQLite operator that is equivalent to a comparison function for these
-/// types.
-pub(super) fn comparison(function: FunctionRef, left: &Type, right: &Type) -> Option<&'static str> {
-    let symbol = match function.operator? {
-        "=" => "=",
-        "<>" => "<>",
-        "<" => "<",
-        "<=" => "<=",
-        ">" => ">",
-        ">=" => ">=",
-        _ => return None,
-    };
-    let kind = class(left)?;
-    (Some(kind) == class(right)).then_some(symbol)
-}
-
-/// Whether SQLite can compare values of the type, with the type's collation.
-pub(super) fn aggregate_class(ty: &Type) -> bool {
-    class(ty).is_some()
-}
-
-enum NativeCast {
-    /// Both types are stored in the same way, so no conversion is needed.
-    Same,
-    Real,
-    Text,
-}
-
-/// Whether this is a cast of an integer to the same or a larger type.
-fn is_same_integer(from: &Type, to: &Type) -> bool {
-    let integer = matches!(to, Type::Int2 | Type::Int4 | Type::Int8);
-    integer && matches!(native_cast(from, to), Some(NativeCast::Same))
-}
-
-/// The equivalent of a cast in SQLite. `None` if the cast can fail or if SQLite
-/// gives another result.
-fn native_cast(from: &Type, to: &Type) -> Option<NativeCast> {
-    use Type as T;
-    Some(match (from, to) {
-        (T::Int2, T::Int2 | T::Int4 | T::Int8) => NativeCast::Same,
-        (T::Int4, T::Int4 | T::Int8) | (T::Int8, T::Int8) => NativeCast::Same,
-        (T::Oid, T::Oid | T::Int8) => NativeCast::Same,
-        (_, T::Oid | T::Int8) if from.is_reg() => NativeCast::Same,
-        (T::Float4, T::Float4 | T::Float8) | (T::Float8, T::Float8) => NativeCast::Same,
-        (T::Text | T::Varchar(_) | T::Char(Some(_)) | T::Name, T::Text | T::Varchar(None)) => {
-            NativeCast::Same
-        }
-        (T::Numeric(_), T::Numeric(None)) | (T::Interval(_), T::Interval(None)) => NativeCast::Same,
-        (T::Timestamp(_), T::Timestamp(None)) => NativeCast::Same,
-        (T::Timestamptz(_), T::Timestamptz(None)) => NativeCast::Same,
-        (T::Int2 | T::Int4 | T::Int8, T::Float8) => NativeCast::Real,
-        (T::Int2 | T::Int4 | T::Int8, T::Numeric(None) | T::Text | T::Varchar(None)) => {
-            NativeCast::Text
-        }
-        _ => return None,
-    })
 }

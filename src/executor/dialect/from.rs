@@ -79,6 +79,9 @@ impl Renderer<'_> {
                 let rows = match *lateral && !names.is_disjoint(beside) {
                     _ if self.hashed.contains(relation) => self.hashed_rows(query)?,
                     true => self.lateral(query)?,
+                    false if self.is_merged(*relation) => {
+                        self.at(Schedule::Later, |it| it.derived(query))?
+                    }
                     false => self.derived(query)?,
                 };
                 self.relations.insert(*relation, ColumnNaming::Derived);
@@ -120,6 +123,11 @@ impl Renderer<'_> {
         };
         walk::made_relations(item, beside);
         Ok(rendered)
+    }
+
+    /// Whether SQLite may move conditions into a subquery, which a hash table would prevent.
+    fn is_merged(&self, subquery: RelationId) -> bool {
+        self.plans.is_some_and(|it| it.is_merged(subquery))
     }
 
     /// Renders a subquery in FROM. SQLite merges many subqueries into the outer
@@ -183,15 +191,9 @@ impl Renderer<'_> {
     }
 
     fn table(&mut self, relation: RelationId, table: &Arc<Table>) -> Result<String> {
-        let mut sql = format!("{} AS {}", self.table_rows(table)?, alias(relation));
+        let sql = format!("{} AS {}", self.table_rows(table)?, alias(relation));
         self.relations
             .insert(relation, ColumnNaming::Table(table.clone()));
-        if self.schedule != Schedule::Repeated {
-            self.out.scanned.insert(relation, table.id);
-            if !self.overlaid.contains_key(&table.id) {
-                sql.push_str(" NOT INDEXED");
-            }
-        }
         Ok(sql)
     }
 

@@ -11,10 +11,13 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::{FunctionBody, Intrinsic};
 use pyql_expression::query::{Body, From, Query, Select, SortBy};
 use pyql_expression::visit;
+use pyql_optimizer::has_effects;
+use pyql_optimizer::native::aggregate_class;
+use pyql_optimizer::plan::{Access, JoinPlan};
 
 use super::aggregate::counted;
 use super::compute::call;
-use super::expression::{aggregate_class, is_column};
+use super::expression::is_column;
 use super::from::rows_call;
 use super::{FunctionSource, GroupedAggregate, HashGrouping, Renderer, Schedule, walk};
 
@@ -25,7 +28,7 @@ const PARTS_MAX: usize = 400;
 impl Renderer<'_> {
     /// Rewrites a query so that each hash aggregation is a subquery of its own.
     pub(super) fn with_hashed_groups<'q>(&mut self, query: &'q Query) -> Cow<'q, Query> {
-        if !has_groups(query, self.schedule) || walk::has_effects(query) {
+        if !has_groups(query, self.schedule) || has_effects(query) {
             return Cow::Borrowed(query);
         }
         let mut query = query.clone();
@@ -33,22 +36,13 @@ impl Renderer<'_> {
         Cow::Owned(query)
     }
 
-    /// Like [`Renderer::with_hashed_groups`], for a query in FROM or WITH. Only the scanning form
-    /// rewrites these.
+    /// Like [`Renderer::with_hashed_groups`], for a query in FROM or WITH. These are rewritten only
+    /// in a query with plans.
     pub(super) fn with_inner_groups<'q>(&mut self, query: &'q Query) -> Cow<'q, Query> {
         match self.schedule {
             Schedule::First => self.with_hashed_groups(query),
-            Schedule::Once | Schedule::Repeated => Cow::Borrowed(query),
+            Schedule::Later => Cow::Borrowed(query),
         }
-    }
-
-    /// Whether the query has to read all rows of its tables before it can return one.
-    pub(super) fn has_hashed_groups(&self, query: &Query) -> bool {
-        let Body::Select(select) = &query.body else {
-            return false;
-        };
-        matches!(&select.from[..], [From::Subquery { relation, query, .. }]
-            if self.hashed.contains(relation) || self.has_hashed_groups(query))
     }
 
     fn mark_groups(&mut self, query: &mut Query) {
@@ -66,7 +60,8 @@ impl Renderer<'_> {
             self.mark_groups(query);
         }
         if let Body::Select(select) = &query.body
-            && is_worth_hashing(query, select, self.schedule)
+            && may_be_hashed(select, self.schedule)
+            && is_worth_hashing(query, select, self.plan_of(select).map(|it| it.0))
         {
             let (split, groups) = self.split_groups(query, select);
             // A single group needs no hash table, unless threads have to merge theirs.
@@ -135,7 +130,11 @@ impl Renderer<'_> {
             None => format!("SELECT {grouped}{from}{filter}"),
         };
         let rows = rows_call(number, &[format!("({grouped})")], width)?;
-        Ok(format!("(SELECT {} FROM {rows})", columns.join(", ")))
+        // The groups can be read only once. OFFSET makes SQLite store them if they are joined.
+        Ok(format!(
+            "(SELECT {} FROM {rows} LIMIT -1 OFFSET 0)",
+            columns.join(", ")
+        ))
     }
 }
 
@@ -169,7 +168,7 @@ fn passes_all_rows(select: &Select) -> bool {
     select.filter.is_none() && !select.projection.iter().any(has_set_call)
 }
 
-fn is_worth_hashing(query: &Query, select: &Select, schedule: Schedule) -> bool {
+fn is_worth_hashing(query: &Query, select: &Select, plan: Option<&JoinPlan>) -> bool {
     let mut parts = 0;
     let mut is_possible = select.group_by.iter().all(|it| aggregate_class(&it.ty));
     visit::own_expressions(query, &mut |it| {
@@ -177,11 +176,13 @@ fn is_worth_hashing(query: &Query, select: &Select, schedule: Schedule) -> bool 
         is_possible &= !walk::any(it, &Expression::is_set_call);
         is_possible &= !visit::part_within(it, &mut needs_all_rows);
     });
-    let has_order = |key| is_read_in_order(key, query, select, schedule);
-    is_possible
-        && parts <= PARTS_MAX
-        && may_be_hashed(select, schedule)
-        && !select.group_by.iter().any(has_order)
+    let has_order = |key| match plan {
+        Some(plan) => {
+            plan.presorted > 0 || select.group_by.len() == 1 && leads_outer_loop(key, plan)
+        }
+        None => is_read_in_order(key, query, select),
+    };
+    is_possible && parts <= PARTS_MAX && !select.group_by.iter().any(has_order)
 }
 
 /// Whether the expression is an aggregate that sorts its rows or contains a subquery.
@@ -195,9 +196,16 @@ fn needs_all_rows(part: &Expression) -> bool {
         || walk::any(part, &|it| visit::subquery(it).is_some())
 }
 
+/// Whether a key is the first column of the B-tree that a plan reads first.
+fn leads_outer_loop(key: &Expression, plan: &JoinPlan) -> bool {
+    let first = &plan.steps[0];
+    matches!((&key.kind, &first.access), (ExpressionKind::Column { relation, column }, Access::Scan(tree) | Access::Index(tree))
+        if *relation == first.relation && tree.columns.first() == Some(column))
+}
+
 /// Whether SQLite finds the rows sorted by this key. With an index that is worth a search for each
 /// row only if LIMIT ends the query early.
-fn is_read_in_order(key: &Expression, query: &Query, select: &Select, schedule: Schedule) -> bool {
+fn is_read_in_order(key: &Expression, query: &Query, select: &Select) -> bool {
     let Some((table, column)) = walk::stored_column(key, &select.from) else {
         return false;
     };
@@ -206,9 +214,5 @@ fn is_read_in_order(key: &Expression, query: &Query, select: &Select, schedule: 
         SortBy::Expression(by) => Some(by),
     });
     let ends_early = query.limit.is_some() && sorted.all(|it| select.group_by.contains(it));
-    // A join through hash tables returns the rows in the order of its largest item.
-    let keeps_order =
-        schedule != Schedule::First || matches!(select.from[..], [From::Table { .. }]);
-    keeps_order && table.key_positions().first() == Some(&column)
-        || ends_early && walk::leads_index(table, column)
+    table.key_positions().first() == Some(&column) || ends_early && walk::leads_index(table, column)
 }

@@ -14,11 +14,12 @@ use pyql_expression::evaluate::walk::each_child;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select};
 use pyql_expression::visit;
+use pyql_optimizer::join::relation_of;
+use pyql_optimizer::terms::{conjuncts, relations, sides};
 use pyql_parser::keywords::JoinKind;
 use pyql_planner::evaluation::{of_select, plain};
 use pyql_types::{Type, Value};
 
-use super::expression::comparison;
 use super::{FromColumn, Renderer};
 
 /// A FROM item that is not a join.
@@ -260,13 +261,6 @@ pub(super) fn columns_of(query: &Query, materialized: bool) -> Vec<FromColumn> {
     columns.map(column).collect()
 }
 
-pub(super) fn conjuncts(condition: &Expression) -> Vec<&Expression> {
-    match &condition.kind {
-        ExpressionKind::And(items) => items.iter().flat_map(conjuncts).collect(),
-        _ => vec![condition],
-    }
-}
-
 /// The equalities in WHERE and ON that SQLite evaluates natively.
 fn equalities(select: &Select) -> Vec<&Expression> {
     fn of_item<'s>(item: &'s From, found: &mut Vec<&'s Expression>) {
@@ -310,26 +304,6 @@ fn each_condition(select: &mut Select, visit: &mut dyn FnMut(&mut Expression)) {
     let items = select.from.iter_mut();
     items.for_each(|item| of_item(item, visit));
     select.filter.iter_mut().for_each(|it| parts(it, visit));
-}
-
-/// The sides of `left = right`.
-pub(super) fn sides(condition: &Expression) -> Option<[&Expression; 2]> {
-    let (function, left, right) = condition.as_binary_call()?;
-    (comparison(function, &left.ty, &right.ty) == Some("=")).then_some([left, right])
-}
-
-/// The relations that an expression uses; `None` if it has a subquery or is
-/// volatile.
-pub(super) fn relations(expression: &Expression) -> Option<BTreeSet<RelationId>> {
-    let has_subquery = |part: &Expression| visit::subquery(part).is_some();
-    if visit::any(expression, &mut |part| has_subquery(part)) || visit::is_volatile(expression) {
-        return None;
-    }
-    let mut found = BTreeSet::new();
-    visit::columns(expression, &mut |relation, _| {
-        found.insert(relation);
-    });
-    Some(found)
 }
 
 fn leaf_of<'l>(side: &Expression, leaves: &'l [JoinLeaf]) -> Option<(usize, &'l JoinLeaf)> {
@@ -452,16 +426,6 @@ fn rename(expression: &mut Expression, from: RelationId, to: RelationId) {
         *relation = to;
     }
     each_child(expression, &mut |child| rename(child, from, to));
-}
-
-pub(super) fn relation_of(item: &From) -> Option<RelationId> {
-    match item {
-        From::Table { relation, .. }
-        | From::Common { relation, .. }
-        | From::Subquery { relation, .. }
-        | From::Function { relation, .. } => Some(*relation),
-        From::Join { .. } => None,
-    }
 }
 
 fn set_relation(item: &mut From, to: RelationId) {

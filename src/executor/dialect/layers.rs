@@ -19,10 +19,10 @@ use pyql_expression::evaluate::walk::each_child;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select, SortBy};
 use pyql_expression::visit;
+use pyql_optimizer::native::comparison;
 use pyql_planner::evaluation::{of_select, plain};
 use pyql_types::{Type, Value};
 
-use super::expression::comparison;
 use super::{Renderer, walk};
 
 /// The clauses that the inner SELECT evaluates. The outer one evaluates the rest.

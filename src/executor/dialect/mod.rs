@@ -28,8 +28,8 @@ mod hashed;
 mod joins;
 mod layers;
 mod parallel;
+mod planned;
 mod recursion;
-pub(super) mod scans;
 mod select;
 mod set;
 mod subquery;
@@ -39,17 +39,17 @@ mod window;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Instant;
 
-use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{scope, spend};
 use pyql_catalog::schema::Table;
-use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::function::{FunctionRef, Intrinsic};
+use pyql_expression::expression::Expression;
+use pyql_expression::function::FunctionRef;
 use pyql_expression::query::{CommonTableId, Query, RelationId, copied_queries};
 use pyql_expression::visit;
 use pyql_expression::visit::any_within;
+use pyql_optimizer::changes_setting;
+use pyql_optimizer::plan::{Optimized, Plans};
 use pyql_types::id::TableId;
 use pyql_types::{Type, Value};
 
@@ -85,27 +85,7 @@ pub struct Rendered {
     /// If the query has hash tables: a form without them, which can use the disk.
     pub sorting: Option<Arc<Rendered>>,
     pub has_joins: bool,
-    /// The scanning form of the query, if it has one, and when its tables were last measured.
-    pub scanning: Mutex<Option<(Instant, Option<Arc<Scanning>>)>>,
-    /// The tables that are scanned, if this is the scanning form.
-    pub scanned: BTreeMap<RelationId, TableId>,
-    /// In the scanning form, whether a LIMIT could end SQLite's own plan before it has read the
-    /// scanned tables.
-    pub may_end_early: bool,
 }
-
-/// The form of a query that scans its tables; see [`scans`].
-#[derive(Debug)]
-pub struct Scanning {
-    pub rendered: Arc<Rendered>,
-    /// The estimated size of the scanned tables.
-    pub bytes: u64,
-    /// Whether SQLite's own plan would also read most of the scanned tables.
-    pub is_faster: bool,
-}
-
-/// The estimated number of rows of each table.
-pub type TableRows = BTreeMap<TableId, u64>;
 
 impl Rendered {
     /// Whether SQLite runs the query without calling our functions, and the
@@ -225,79 +205,57 @@ pub enum FunctionSource {
 /// Renders a query. `overlaid` contains the tables for which the transaction
 /// has written rows.
 pub fn render(query: &Query, overlaid: &Overlaid) -> Result<Rendered> {
-    let rows = &TableRows::new();
-    let form = |hashes| RenderOptions {
-        schedule: Schedule::Repeated,
-        hashes,
-        rows,
-        hashed_columns: HashMap::new(),
-    };
-    let (rendered, _) = render_as(query, overlaid, form(true))?;
-    with_sorting(rendered, || render_as(query, overlaid, form(false)))
+    render_with(query, overlaid, None)
 }
 
-/// Renders the form that scans tables. `None` if the query calls functions with effects, whose
-/// number and order would change.
-pub fn render_scans(
-    query: &Query,
-    overlaid: &Overlaid,
-    rows: &TableRows,
-) -> Result<Option<Rendered>> {
-    if walk::has_effects(query) {
-        return Ok(None);
-    }
-    let render = |schedule, hashed_columns| {
-        let hashes = schedule == Schedule::First;
+/// Like [`render`], with the optimizer's plans.
+pub(crate) fn render_optimized(optimized: &Optimized, overlaid: &Overlaid) -> Result<Rendered> {
+    render_with(&optimized.query, overlaid, optimized.plans.as_ref())
+}
+
+fn render_with(query: &Query, overlaid: &Overlaid, plans: Option<&Plans>) -> Result<Rendered> {
+    let render = |hashes, hashed_columns| {
         render_as(
             query,
             overlaid,
             RenderOptions {
-                schedule,
                 hashes,
-                rows,
+                plans,
                 hashed_columns,
             },
         )
     };
-    // A hash table is rendered before the uses of its columns.
-    let (_, used) = render(Schedule::First, HashMap::new())?;
-    let (rendered, _) = render(Schedule::First, used)?;
-    with_sorting(rendered, || render(Schedule::Once, HashMap::new())).map(Some)
-}
-
-fn with_sorting<T>(
-    mut rendered: Rendered,
-    render: impl FnOnce() -> Result<(Rendered, T)>,
-) -> Result<Rendered> {
+    let (mut rendered, used) = render(true, HashMap::new())?;
+    if !used.is_empty() {
+        // A hash table is rendered before the uses of its columns.
+        (rendered, _) = render(true, used)?;
+    }
     let is_hashed =
         |it: &FunctionSource| matches!(it, FunctionSource::Groups(_) | FunctionSource::Keys(_));
     if rendered.sources.iter().any(is_hashed) {
-        rendered.sorting = Some(Arc::new(render()?.0));
+        rendered.sorting = Some(Arc::new(render(false, HashMap::new())?.0));
     }
     Ok(rendered)
 }
 
 /// How a query is to be rendered.
 struct RenderOptions<'a> {
-    schedule: Schedule,
-    /// Whether the outermost GROUP BY uses hash aggregation.
+    /// Whether it may have hash tables. Without plans only the outermost GROUP BY gets one.
     hashes: bool,
-    rows: &'a TableRows,
+    plans: Option<&'a Plans>,
     hashed_columns: HashedColumns,
 }
 
 /// For each item in a hash table, the columns that the query uses.
 type HashedColumns = HashMap<RelationId, Vec<usize>>;
 
-/// When a part of a query runs, which decides whether it may scan its tables.
+/// When a part of a query runs, which decides whether it may have hash tables.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Schedule {
-    /// Once, and before the first row of the result. It may also have hash tables, because the
-    /// query can start again if they grow too large.
+    /// Once, and before the first row of the result. The query can then start again if its hash
+    /// tables grow too large.
     First,
-    Once,
-    /// Possibly once per row of another part, so that it keeps SQLite's own plan.
-    Repeated,
+    Later,
 }
 
 fn render_as(
@@ -312,8 +270,12 @@ fn render_as(
         parameters: HashMap::new(),
         side_by_side: HashMap::new(),
         hashed: BTreeSet::new(),
-        schedule: form.schedule,
-        rows: form.rows,
+        schedule: if form.hashes && form.plans.is_some() {
+            Schedule::First
+        } else {
+            Schedule::Later
+        },
+        plans: form.plans,
         hashed_columns: form.hashed_columns,
         made: 0,
         // Settings must not be read before the query has changed them.
@@ -335,10 +297,6 @@ fn render_as(
     renderer.out.columns = query.columns.iter().map(|c| c.ty.clone()).collect();
     scope::check()?;
     Ok((renderer.out, renderer.hashed_columns))
-}
-
-fn changes_setting(part: &Expression) -> bool {
-    matches!(&part.kind, ExpressionKind::Call { function, .. } if function.is(Intrinsic::SetConfig))
 }
 
 /// The tables that a query reads, including those in subqueries.
@@ -366,7 +324,7 @@ struct Renderer<'a> {
     /// The subqueries whose groups are kept in a hash table.
     hashed: BTreeSet<RelationId>,
     schedule: Schedule,
-    rows: &'a TableRows,
+    plans: Option<&'a Plans>,
     hashed_columns: HashedColumns,
     /// The number of relations that the renderer has added.
     made: u32,

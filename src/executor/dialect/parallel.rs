@@ -1,4 +1,4 @@
-//! Renders an aggregation so that several threads can share the scan of its largest table; see
+//! Renders an aggregation so that several threads can share the scan of its first table; see
 //! `parallel_scan`.
 //!
 //! Only aggregations are shared whose result does not depend on the order of the rows. Sums of
@@ -12,21 +12,17 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::Intrinsic;
 use pyql_expression::query::{Body, From, Query, RelationId};
 use pyql_expression::visit;
+use pyql_optimizer::plan::Access;
 use pyql_types::Type;
 
 use super::aggregate::has_one_form;
 use super::from::rows_call;
-use super::joins::with_left_joins;
-use super::{FunctionSource, Renderer, Schedule, alias, quoted, stored_name, walk};
+use super::{FunctionSource, Renderer, Schedule, alias, quoted, stored_name};
 
-/// The minimum number of rows for a parallel scan.
-const ROWS_MIN: u64 = 10_000;
+/// The least cost that is shared, in about nanoseconds.
+const SHARED_COST_MIN: f64 = 500_000.0;
 
-/// The divisor that limits the other tables relative to the divided one, since each thread reads
-/// them in full.
-const OTHER_TABLES_PART: u64 = 2;
-
-/// A table that a parallel scan divides into ranges. Its key is SQLite's rowid.
+/// A table that a parallel scan divides into ranges. Its key begins with an integer.
 pub(super) struct Divided {
     relation: RelationId,
     table: Arc<Table>,
@@ -44,33 +40,34 @@ impl Renderer<'_> {
             && select.projection.iter().all(can_merge)
             && select.group_by.iter().all(can_merge)
             && !visit::depends_on_outside(query);
-        let select = is_possible.then(|| with_left_joins(select))?;
+        let (plan, loops) = is_possible.then(|| self.plan_of(select))??;
+        // SQLite may turn a LEFT JOIN into an inner one and run it first, but ranges are read only once.
+        let keeps_order = loops
+            .iter()
+            .all(|it| it.item.on.is_none() || it.step.is_hashed);
+        let first = loops.first().filter(|_| keeps_order)?;
         let (
             From::Table {
                 relation, table, ..
             },
-            filter,
-        ) = self.scanned_item(&select)?
+            Access::Scan(tree),
+        ) = (first.item.from, &first.step.access)
         else {
             return None;
         };
-        let [key] = table.key_positions()[..] else {
-            return None;
-        };
+        let key = *tree.columns.first()?;
         // SQLite would have to choose between such a condition and the ranges.
         let mut restricts_key = false;
-        for term in filter {
+        for term in &first.own {
             visit::columns(term, &mut |of, column| {
                 restricts_key |= (of, column) == (*relation, key)
             });
         }
-        let rows_of = |table: &Table| self.rows.get(&table.id).copied().unwrap_or(0);
-        let rows = rows_of(table);
-        let mut all_rows = 0;
-        walk::each_table(query, &mut |it| all_rows += rows_of(it));
-        let is_worth_it = rows >= ROWS_MIN && all_rows - rows <= rows / OTHER_TABLES_PART;
-        let has_ranges =
-            table.columns[key].ty.is_integer() && !self.overlaid.contains_key(&table.id);
+        // Each thread builds its own hash tables.
+        let total = plan.steps.last()?.joined;
+        let is_worth_it =
+            plan.presorted == 0 && total.cost - total.startup >= SHARED_COST_MIN.max(total.startup);
+        let has_ranges = table.columns[key].ty.is_integer();
         (is_worth_it && has_ranges && !restricts_key).then(|| Divided {
             relation: *relation,
             table: table.clone(),

@@ -14,11 +14,11 @@ use pyql_base::error::Result;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, CommonTable, CommonTableId, From, Query, Select};
 use pyql_expression::visit;
+use pyql_optimizer::terms::conjuncts;
 use pyql_parser::keywords::JoinKind;
 use pyql_planner::evaluation::{of_select, plain};
 use pyql_types::Type;
 
-use super::joins::conjuncts;
 use super::{Renderer, walk};
 
 impl Renderer<'_> {

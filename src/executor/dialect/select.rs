@@ -5,13 +5,14 @@ use pyql_expression::evaluate::is_immutable;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, CommonTable, Distinct, From, Query, Select, SortBy, SortKey};
 use pyql_expression::visit;
+use pyql_optimizer::reads_first;
 use pyql_parser::keywords::{JoinKind, SetOperator};
 use pyql_types::{Type, Value};
 
 use super::expression::UNPADDED;
 use super::from::names;
 use super::recursion::is_correlated;
-use super::{ColumnNaming, Renderer, Schedule, joins, scans, walk};
+use super::{ColumnNaming, Renderer, Schedule, joins, walk};
 use crate::values::collation;
 
 /// The maximum number of CTEs in one WITH. SQLite compares each with
@@ -24,9 +25,6 @@ impl Renderer<'_> {
     pub(super) fn query(&mut self, query: &Query) -> Result<String> {
         self.check_size(query)?;
         let query = &*self.layered(query);
-        if query.limit.is_some() && self.schedule != Schedule::Repeated {
-            self.out.may_end_early |= !self.has_hashed_groups(query);
-        }
         let with = self.with(query)?;
         let body = match &query.body {
             Body::Select(select) => match &select.distinct {
@@ -38,7 +36,7 @@ impl Renderer<'_> {
                 let values = self.values(rows, false)?;
                 values + &self.order_by(&query.order_by, query, None)?
             }
-            Body::SetOperation { .. } => self.at(Schedule::Once, |it| it.set_query(query))?,
+            Body::SetOperation { .. } => self.at(Schedule::Later, |it| it.set_query(query))?,
         };
         if query.limit.iter().chain(&query.offset).any(is_correlated) {
             return Ok(with + &self.counted_rows(query, &body)?);
@@ -88,7 +86,6 @@ impl Renderer<'_> {
                 (false, _) => ", ",
             });
             let volatile = visit::is_volatile_query(&common.query);
-            let schedule = self.schedule_of(common, outer);
             self.endless.note(common);
             let materialized = match common.materialized {
                 _ if self.is_on_demand(common, outer) => "NOT MATERIALIZED ",
@@ -97,15 +94,15 @@ impl Renderer<'_> {
                 Some(true) => "MATERIALIZED ",
                 Some(false) => "NOT MATERIALIZED ",
                 None if self.common_uses.get(&common.id).is_some_and(|n| *n > 1) => "MATERIALIZED ",
-                None if schedule == Schedule::First && scans::is_grouped(&common.query) => {
-                    "MATERIALIZED "
-                }
                 None => "",
             };
-            let schedule = if materialized == "MATERIALIZED " {
-                schedule
+            let schedule = if materialized == "MATERIALIZED "
+                && self.schedule == Schedule::First
+                && reads_first(outer, common.id)
+            {
+                Schedule::First
             } else {
-                Schedule::Repeated
+                Schedule::Later
             };
             let described = joins::columns_of(&common.query, materialized == "MATERIALIZED ");
             self.common_columns.insert(common.id, described);
@@ -221,25 +218,33 @@ impl Renderer<'_> {
 
     pub(super) fn source_rows(&mut self, select: &Select) -> Result<(String, String)> {
         let is_join = matches!(select.from[..], [_, _, ..] | [From::Join { .. }]);
-        if let Some(rendered) = self.at(Schedule::Repeated, |it| it.endless_join(select))? {
+        if let Some(rendered) = self.at(Schedule::Later, |it| it.endless_join(select))? {
             return Ok(rendered);
         }
         self.out.has_joins |= is_join;
-        if is_join && let Some(rendered) = self.hashed_join(select)? {
-            return Ok(rendered);
+        if let Some((plan, loops)) = self.plan_of(select) {
+            return self.planned_join(plan, &loops);
         }
         let select = &*self.with_stored_items(select);
+        if let [item] = &select.from[..]
+            && let Some(join) = self.hashed_full_join(item)?
+        {
+            return Ok((format!(" FROM {join}"), self.filter(select)?));
+        }
         let schedule = if is_join {
-            Schedule::Repeated
+            Schedule::Later
         } else {
             Schedule::First
         };
         let from = self.at(schedule, |it| it.items(&select.from))?;
-        let filter = match &select.filter {
+        Ok((from, self.filter(select)?))
+    }
+
+    fn filter(&mut self, select: &Select) -> Result<String> {
+        Ok(match &select.filter {
             Some(filter) => format!(" WHERE {}", self.condition(filter)?),
             None => String::new(),
-        };
-        Ok((from, filter))
+        })
     }
 
     /// Renders GROUP BY and HAVING.

@@ -18,16 +18,7 @@ use super::{
 
 impl Renderer<'_> {
     pub(super) fn subquery(&mut self, expression: &Expression) -> Result<String> {
-        // EXISTS needs only the first row.
-        let is_scanned = self.schedule != Schedule::Repeated
-            && !matches!(expression.kind, ExpressionKind::Exists { .. })
-            && !visit::subquery(expression).is_none_or(visit::depends_on_outside);
-        let schedule = if is_scanned {
-            Schedule::Once
-        } else {
-            Schedule::Repeated
-        };
-        self.at(schedule, |it| it.subquery_here(expression))
+        self.at(Schedule::Later, |it| it.subquery_here(expression))
     }
 
     fn subquery_here(&mut self, expression: &Expression) -> Result<String> {
@@ -58,7 +49,10 @@ impl Renderer<'_> {
         let Some(membership) = membership else {
             return self.search(query, negated);
         };
+        // The plan of the subquery is for the conditions that this form lacks.
+        let plans = self.plans.take();
         let found = self.membership(&membership.operands, &membership.query, false)?;
+        self.plans = plans;
         let scan = format!("({found} IS{} 1)", not(negated));
         if !membership.has_index {
             return Ok(scan);

@@ -7,7 +7,7 @@ use pyql_catalog::schema::{IndexKey, Table};
 use pyql_expression::evaluate::walk::children;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, CommonTableId, Distinct, From, Query, RelationId, SortBy};
-use pyql_expression::visit::{any_within, is_volatile, is_volatile_call};
+use pyql_expression::visit::{is_volatile, is_volatile_call};
 use pyql_types::id::TableId;
 
 /// Whether the condition is true for this expression or any expression in it.
@@ -49,13 +49,6 @@ pub(super) fn needs_engine(expression: &Expression) -> bool {
             | K::Scalar(_)
             | K::ArrayQuery(_)
     )
-}
-
-/// Whether the query calls a function that is volatile or needs the session.
-pub(super) fn has_effects(query: &Query) -> bool {
-    any_within(query, &mut |it| {
-        is_volatile_call(it) || it.is_session_call()
-    })
 }
 
 pub(super) fn is_aggregate(part: &Expression) -> bool {

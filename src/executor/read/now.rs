@@ -19,7 +19,7 @@ use super::{INLINE_BYTES, INLINE_TICKS, Reader};
 use crate::connections::{Borrowed, SnapshotPosition};
 use crate::dialect::Rendered;
 use crate::query::Failure;
-use crate::{query, strategy};
+use crate::{optimized, query};
 
 /// A query to be answered without waiting.
 pub struct ImmediateRead<'a> {
@@ -42,7 +42,7 @@ impl Reader {
         let rendered = self.plans.get(read.query, None).ok()?;
         if !rendered.is_native()
             || self.plans.is_slow(&rendered)
-            || strategy::is_forced(&rendered, read.context)
+            || rendered.has_joins && optimized::is_forced(&(read.context)())
         {
             return None;
         }

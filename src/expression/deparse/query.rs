@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use pyql_catalog::schema::Table;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_parser::keywords::{JoinKind, LockStrength, LockWait, SetOperator};
 use pyql_types::Value;
 
@@ -13,8 +13,39 @@ use crate::query::{
     Body, Distinct, From, OutputColumn, Query, RelationId, Select, SortBy, SortKey,
 };
 
+/// Prints the expressions of one query for EXPLAIN, where subqueries have lines of their own.
+pub struct QueryPrinter<'a>(Deparser<'a>);
+
+impl<'a> QueryPrinter<'a> {
+    pub fn new(query: &Query, schema: &'a Schema) -> QueryPrinter<'a> {
+        let mut deparser = Deparser::new(schema);
+        // This names all relations.
+        deparser.query(query);
+        deparser.omits_queries = true;
+        QueryPrinter(deparser)
+    }
+
+    pub fn expression(&mut self, expression: &Expression) -> String {
+        self.0.out.clear();
+        self.0.expression(expression);
+        self.0.out.clone()
+    }
+
+    /// The name by which expressions refer to a relation.
+    pub fn alias(&self, relation: RelationId) -> &str {
+        self.0
+            .relations
+            .get(&relation)
+            .and_then(|it| it.alias.as_deref())
+            .unwrap_or_default()
+    }
+}
+
 impl Deparser<'_> {
     pub(super) fn query(&mut self, query: &Query) {
+        if self.omits_queries {
+            return self.push("SubPlan");
+        }
         self.with(query);
         self.name_relations(&query.body);
         match &query.body {

@@ -1,6 +1,7 @@
 //! Converts a test for the beginning of a text into a range of texts.
 
 use pyql_expression::expression::Expression;
+use pyql_expression::function::FunctionRef;
 use pyql_expression::query::RelationId;
 use pyql_types::fetch::{Comparison, Condition};
 use pyql_types::{Type, Value};
@@ -22,15 +23,33 @@ pub(super) fn range(
     let Value::Text(pattern) = evaluate(pattern)? else {
         return None;
     };
-    let prefix = pattern.split(special).next().filter(|it| !it.is_empty())?;
-    let condition = |comparison, text: &str| Condition {
+    let (first, end) = bounds(&pattern, special)?;
+    let condition = |comparison, value| Condition {
         position,
         comparison,
-        value: Value::text(text),
+        value,
     };
-    let mut range = vec![condition(Comparison::GreaterOrEqual, prefix)];
-    range.extend(successor(prefix).map(|end| condition(Comparison::Less, &end)));
+    let mut range = vec![condition(Comparison::GreaterOrEqual, first)];
+    range.extend(end.map(|end| condition(Comparison::Less, end)));
     Some(range)
+}
+
+/// If a pattern has a prefix: that, and the least text after all that begin with it.
+pub fn bounds(pattern: &str, wildcards: &[char]) -> Option<(Value, Option<Value>)> {
+    let prefix = pattern
+        .split(wildcards)
+        .next()
+        .filter(|it| !it.is_empty())?;
+    Some((Value::text(prefix), successor(prefix).map(Value::text)))
+}
+
+/// If a function tests the beginning of a text: the characters that end the prefix of its pattern.
+pub fn wildcards(function: FunctionRef) -> Option<&'static [char]> {
+    match function.operator? {
+        "~~" => Some(&['%', '_', '\\']),
+        "^@" => Some(&[]),
+        _ => None,
+    }
 }
 
 /// Returns the column and the pattern of such a term, and the characters that end the prefix.
@@ -39,11 +58,7 @@ pub(super) fn prefix_test(
     relation: RelationId,
 ) -> Option<(usize, &Expression, &'static [char])> {
     let (function, column, pattern) = term.as_binary_call()?;
-    let special: &[char] = match function.operator? {
-        "~~" => &['%', '_', '\\'],
-        "^@" => &[],
-        _ => return None,
-    };
+    let special = wildcards(function)?;
     is_fixed(pattern).then_some((own_column(column, relation)?, pattern, special))
 }
 

@@ -50,7 +50,12 @@ pub(super) static TUNING: &[SettingDefinition] = &[
     tuning("enable_bitmapscan", "on", SettingKind::Bool),
     tuning("enable_gathermerge", "on", SettingKind::Bool),
     tuning("enable_hashagg", "on", SettingKind::Bool),
-    tuning("enable_hashjoin", "on", SettingKind::Bool),
+    definition(
+        "enable_hashjoin",
+        "on",
+        SettingKind::Bool,
+        "If off, the optimizer avoids hash joins.",
+    ),
     tuning("enable_incremental_sort", "on", SettingKind::Bool),
     tuning("enable_indexonlyscan", "on", SettingKind::Bool),
     tuning("enable_indexscan", "on", SettingKind::Bool),
@@ -68,7 +73,12 @@ pub(super) static TUNING: &[SettingDefinition] = &[
     tuning("enable_partition_pruning", "on", SettingKind::Bool),
     tuning("enable_partitionwise_aggregate", "off", SettingKind::Bool),
     tuning("enable_partitionwise_join", "off", SettingKind::Bool),
-    tuning("enable_seqscan", "on", SettingKind::Bool),
+    definition(
+        "enable_seqscan",
+        "on",
+        SettingKind::Bool,
+        "If off, the optimizer uses indexes wherever it can.",
+    ),
     tuning("enable_sort", "on", SettingKind::Bool),
     tuning("enable_tidscan", "on", SettingKind::Bool),
     tuning(

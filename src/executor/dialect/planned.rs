@@ -1,0 +1,214 @@
+//! Renders the optimizer's plan for a FROM, so that SQLite has no other choice.
+//!
+//! CROSS JOIN fixes the order of the loops, and INDEXED BY their B-trees. For a hash join,
+//! `pyql_hash` collects the rows of an item, and `_pyql_hashed` finds the matching ones.
+
+use std::collections::BTreeSet;
+
+use pyql_base::error::{Error, Result};
+use pyql_expression::expression::Expression;
+use pyql_expression::query::{From, RelationId, Select};
+use pyql_optimizer::join::{is_independent, relation_of};
+use pyql_optimizer::plan::{Access, JoinPlan, KEYS_MAX, Loop};
+use pyql_optimizer::terms::{all_of, conjuncts, hash_key};
+use pyql_parser::keywords::JoinKind;
+
+use super::compute::call;
+use super::from::{NARROW_COLUMNS, WIDE_COLUMNS};
+use super::{ColumnNaming, FunctionSource, Renderer, Schedule, alias, quoted};
+
+impl<'a> Renderer<'a> {
+    /// Renders a part of the query that runs no earlier than `schedule` says.
+    pub(super) fn at<T>(&mut self, schedule: Schedule, render: impl FnOnce(&mut Self) -> T) -> T {
+        let around = self.schedule;
+        self.schedule = around.max(schedule);
+        let rendered = render(self);
+        self.schedule = around;
+        rendered
+    }
+
+    /// The plan of a SELECT, if it has one that can be followed at this place.
+    pub(super) fn plan_of<'s>(
+        &self,
+        select: &'s Select,
+    ) -> Option<(&'a JoinPlan, Vec<Loop<'a, 's>>)> {
+        let (plan, loops) = self.plans?.of(select)?;
+        (self.schedule == Schedule::First || !plan.steps.iter().any(|it| it.is_hashed))
+            .then_some((plan, loops))
+    }
+
+    /// Renders FROM and WHERE.
+    pub(super) fn planned_join(
+        &mut self,
+        plan: &JoinPlan,
+        loops: &[Loop<'_, '_>],
+    ) -> Result<(String, String)> {
+        let mut from = String::new();
+        let mut terms = Vec::new();
+        let mut postponed = Vec::new();
+        for (position, current) in loops.iter().enumerate() {
+            let Loop {
+                step,
+                item,
+                own,
+                keys,
+                joining,
+                after,
+            } = current;
+            let mut rows = self.item(item.from, &mut BTreeSet::new())? + &hint(&step.access);
+            let mut matching = own.clone();
+            if step.is_hashed {
+                let source = format!(
+                    "{rows} WHERE {}",
+                    self.conjunction(&std::mem::take(&mut matching))?
+                );
+                let (function, table, probes) = self.hash_table(item.relation, &source, keys)?;
+                rows = format!(
+                    "{function}({table}, {}) AS {}",
+                    probes.join(", "),
+                    alias(item.relation)
+                );
+            }
+            matching.extend(joining);
+            if item.on.is_some() {
+                from += &format!(" LEFT JOIN {rows} ON {}", self.conjunction(&matching)?);
+            } else {
+                from += &format!(
+                    " {} {rows}",
+                    if position == 0 { "FROM" } else { "CROSS JOIN" }
+                );
+                terms.extend(matching);
+            }
+            for term in after {
+                if plan.steps_of(term).last().is_some_and(|it| *it < position) {
+                    // SQLite evaluates a term in the last loop that it mentions.
+                    let anchor = self.column(item.relation, 0)?;
+                    postponed.push(format!(
+                        " AND CASE WHEN {} THEN 1 WHEN 0 THEN {anchor} END",
+                        self.condition(term)?
+                    ));
+                } else {
+                    terms.push(*term);
+                }
+            }
+        }
+        if terms.is_empty() && postponed.is_empty() {
+            return Ok((from, String::new()));
+        }
+        Ok((
+            from,
+            format!(" WHERE {}{}", self.conjunction(&terms)?, postponed.concat()),
+        ))
+    }
+
+    /// Renders a FULL JOIN on an equality with a hash table, since SQLite builds no index for one.
+    pub(super) fn hashed_full_join(&mut self, item: &From) -> Result<Option<String>> {
+        let From::Join {
+            kind: JoinKind::Full,
+            left,
+            right,
+            on: Some(on),
+        } = item
+        else {
+            return Ok(None);
+        };
+        let Some(relation) = relation_of(right).filter(|_| is_independent(right)) else {
+            return Ok(None);
+        };
+        let mut others = conjuncts(on);
+        let keys = others
+            .extract_if(.., |it| hash_key(it, relation).is_some())
+            .take(KEYS_MAX);
+        let keys = Vec::from_iter(keys.filter_map(|it| hash_key(it, relation)));
+        if keys.is_empty() || self.schedule != Schedule::First {
+            return Ok(None);
+        }
+        let side = |this: &mut Self, side| {
+            this.at(Schedule::Later, |it| it.item(side, &mut BTreeSet::new()))
+        };
+        let left = self
+            .hashed_full_join(left)?
+            .map_or_else(|| side(self, left), Ok)?;
+        let source = side(self, right)?;
+        let (function, table, probes) = self.hash_table(relation, &source, &keys)?;
+        // SQLite leaves out ON when it reads the rows without a match.
+        let alias = alias(relation);
+        let probes = (1..)
+            .zip(probes)
+            .map(|(at, it)| format!("{alias}.a{at} = {it} AND "));
+        let on = String::from_iter(probes) + &self.conjunction(&others)?;
+        Ok(Some(format!(
+            "{left} FULL JOIN {function}({table}) AS {alias} ON {on}"
+        )))
+    }
+
+    /// Returns the name of the function that reads a hash table, the subquery that builds it from
+    /// `source`, and the values to look up.
+    fn hash_table(
+        &mut self,
+        relation: RelationId,
+        source: &str,
+        keys: &[[&Expression; 2]],
+    ) -> Result<(&'static str, String, Vec<String>)> {
+        let mut stored = Vec::new();
+        let mut probes = Vec::new();
+        for [key, probe] in keys {
+            stored.push(self.expression(key)?);
+            probes.push(self.expression(probe)?);
+        }
+        let columns = self
+            .hashed_columns
+            .get(&relation)
+            .cloned()
+            .unwrap_or_default();
+        for column in &columns {
+            stored.push(self.column(relation, *column)?);
+        }
+        let function = match columns.len() {
+            width if width <= NARROW_COLUMNS => "_pyql_hashed",
+            width if width <= WIDE_COLUMNS => "_pyql_hashed_wide",
+            _ => return Err(Error::unsupported("rows of so many columns")),
+        };
+        let types = keys.iter().map(|[key, _]| key.ty.clone());
+        let collect = call(
+            "pyql_hash",
+            self.source(FunctionSource::Keys(types.collect())),
+            &stored,
+        );
+        self.relations.insert(relation, ColumnNaming::Hashed);
+        Ok((
+            function,
+            format!("(SELECT {collect} FROM {source})"),
+            probes,
+        ))
+    }
+
+    /// The position of a column in the rows of a hash table, which has only those that are used.
+    pub(super) fn hashed_column(&mut self, relation: RelationId, column: usize) -> usize {
+        let columns = self.hashed_columns.entry(relation).or_default();
+        columns
+            .iter()
+            .position(|it| *it == column)
+            .unwrap_or_else(|| {
+                columns.push(column);
+                columns.len() - 1
+            })
+    }
+
+    fn conjunction(&mut self, terms: &[&Expression]) -> Result<String> {
+        if terms.is_empty() {
+            return Ok("1".to_owned());
+        }
+        self.condition(&all_of(terms.iter().copied().cloned()))
+    }
+}
+
+fn hint(access: &Access) -> String {
+    match access {
+        Access::Scan(tree) | Access::Index(tree) => match &tree.stored_name {
+            Some(name) => format!(" INDEXED BY {}", quoted(name)),
+            None => " NOT INDEXED".to_owned(),
+        },
+        Access::SeveralIndexes | Access::Derived => String::new(),
+    }
+}

@@ -1,0 +1,93 @@
+//! Has a long query optimized for its snapshot and its parameters.
+//!
+//! A short query runs as it is written, with SQLite's own plan: planning would take longer than it.
+
+use std::sync::Arc;
+
+use pyql_base::limits::scope;
+use pyql_expression::context::Context;
+use pyql_expression::query::Query;
+use pyql_optimizer::plan::{Methods, Optimized};
+use pyql_optimizer::statistics::Statistics;
+use pyql_types::id::Index;
+use rusqlite::Connection;
+
+use super::dialect;
+use super::execution::{Execution, hash_bytes};
+use super::plans;
+use super::statistics::Samples;
+
+/// The settings that turn off scans, nested loops and hash joins.
+const METHOD_SETTINGS: [&str; 3] = ["enable_seqscan", "enable_nestloop", "enable_hashjoin"];
+
+/// Whether the session has turned a method off, so that short queries are optimized too.
+pub(super) fn is_forced(context: &Context) -> bool {
+    !METHOD_SETTINGS.iter().all(|it| is_on(context, it))
+}
+
+fn is_on(context: &Context, setting: &str) -> bool {
+    context.variables.get(setting).as_deref() != Some("off")
+}
+
+/// A query that is about to run on the open snapshot of a connection.
+pub(super) struct LongQuery<'a> {
+    pub(super) query: &'a Query,
+    /// The execution of the query as it is written.
+    pub(super) written: &'a Arc<Execution>,
+    pub(super) connection: &'a Connection,
+    pub(super) applied: Index,
+    pub(super) samples: &'a Samples,
+}
+
+impl LongQuery<'_> {
+    /// The execution of the optimized query, or else of the written one.
+    pub(super) fn execution(&self) -> Arc<Execution> {
+        self.optimize()
+            .map_or_else(|| self.written.clone(), |it| Arc::new(it.1))
+    }
+
+    /// The plan as EXPLAIN shows it.
+    pub(super) fn explain(&self) -> Vec<String> {
+        let as_written = || pyql_optimizer::as_written(self.query, &self.written.parameters);
+        match self.optimize().map(|it| it.0).or_else(as_written) {
+            Some(optimized) => pyql_optimizer::explain(optimized, &self.written.context.schema),
+            None => vec!["Planned by SQLite, because of its size".to_owned()],
+        }
+    }
+
+    fn optimize(&self) -> Option<(Optimized, Execution)> {
+        let overlay = self.written.overlay.as_deref();
+        self.optimize_with(&self.samples.on(self.connection, self.applied, overlay))
+    }
+
+    fn optimize_with(&self, statistics: &dyn Statistics) -> Option<(Optimized, Execution)> {
+        let Execution {
+            parameters,
+            context,
+            ..
+        } = &**self.written;
+        let [scans, nested_loops, hash_joins] = METHOD_SETTINGS.map(|it| is_on(context, it));
+        let methods = Methods {
+            scans,
+            nested_loops,
+            hash_joins,
+            hash_bytes: hash_bytes(context, 1),
+        };
+        let optimized =
+            pyql_optimizer::optimize(self.query, parameters, context, methods, statistics)?;
+        let overlaid = plans::overlaid(self.query, self.written.overlay.as_deref());
+        // This form may exceed a limit that the written one keeps.
+        let rendered = dialect::render_optimized(&optimized, &overlaid).ok()?;
+        let prepare = || self.connection.prepare_cached(&rendered.sql);
+        scope::counting_allocations(prepare).ok()?;
+        let execution = Execution {
+            rendered: Arc::new(rendered),
+            parameters: optimized.parameters[..].into(),
+            ..Execution::clone(self.written)
+        };
+        Some((optimized, execution))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,350 @@
+//! Compares optimized queries with the written ones, and counts the steps that SQLite takes for them.
+
+use std::cell::Cell;
+
+use pyql_catalog::actor::Actor;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_expression::context::constant_context;
+use pyql_optimizer::statistics::{ColumnSample, TableStatistics};
+use pyql_parser::parse::parse;
+use pyql_planner::bind::{Binding, plan};
+use pyql_planner::statement::Statement;
+use rusqlite::StatementStatus;
+
+use super::*;
+use crate::dialect::Overlaid;
+use crate::layout::{create_index, create_table};
+use crate::query::{collect, prepare_connection};
+use crate::testing::context_of;
+
+struct Database {
+    context: Arc<Context>,
+    connection: Connection,
+    samples: Samples,
+}
+
+impl Database {
+    fn new(definitions: &str) -> Database {
+        let mut database = Database {
+            context: context_of(Arc::new(Schema::empty())),
+            connection: Connection::open_in_memory().unwrap(),
+            samples: Samples::new(),
+        };
+        prepare_connection(&database.connection).unwrap();
+        for sql in definitions.split(';') {
+            let Statement::Schema(statement) = database.bind(sql) else {
+                panic!("{sql}")
+            };
+            database.context = context_of(Arc::new(
+                database.context.schema.apply(&statement.changes).unwrap(),
+            ));
+        }
+        let schema = &database.context.schema;
+        for table in schema.visible_tables() {
+            let indexes = table
+                .indexes
+                .iter()
+                .filter_map(|it| create_index(table, it));
+            for sql in std::iter::once(create_table(table, schema, &table.storage_name(), None))
+                .chain(indexes)
+            {
+                database.connection.execute_batch(&sql).unwrap();
+            }
+        }
+        database
+    }
+
+    /// Adds the rows that SQLite computes for the numbers `g` up to `count`.
+    fn fill(&self, table: &str, count: usize, columns: &str) {
+        let sql = format!(
+            "WITH RECURSIVE s(g) AS (SELECT 1 UNION ALL SELECT g + 1 FROM s WHERE g < {count}) INSERT INTO {table} SELECT {columns} FROM s"
+        );
+        self.connection.execute_batch(&sql).unwrap();
+    }
+
+    fn bind(&self, sql: &str) -> Statement {
+        let context = &self.context;
+        let binding = Binding {
+            schema: &context.schema,
+            system: &context.system,
+            context,
+        };
+        plan(&parse(sql).expect(sql).remove(0), &binding, &[])
+            .expect(sql)
+            .statement
+    }
+
+    fn with_query<T>(&self, sql: &str, test: impl FnOnce(LongQuery<'_>) -> T) -> T {
+        let Statement::Query(query) = self.bind(sql) else {
+            panic!("{sql}")
+        };
+        let written = Arc::new(Execution {
+            rendered: Arc::new(dialect::render(&query, &Overlaid::new()).expect(sql)),
+            parameters: Arc::from([]),
+            context: self.context.clone(),
+            overlay: None,
+        });
+        test(LongQuery {
+            query: &query,
+            written: &written,
+            connection: &self.connection,
+            applied: Index(0),
+            samples: &self.samples,
+        })
+    }
+
+    /// Returns the sorted rows, and the steps of SQLite.
+    fn run(&self, execution: &Arc<Execution>) -> (Vec<String>, i32) {
+        let sql = &execution.rendered.sql;
+        let mut rows = Vec::from_iter(
+            collect(&self.connection, execution)
+                .expect(sql)
+                .iter()
+                .map(|it| format!("{it:?}")),
+        );
+        rows.sort();
+        (
+            rows,
+            self.connection
+                .prepare_cached(sql)
+                .unwrap()
+                .reset_status(StatementStatus::VmStep),
+        )
+    }
+}
+
+fn events() -> Database {
+    let database = Database::new(
+        "CREATE TABLE accounts (id int PRIMARY KEY, name varchar(20), region int);
+         CREATE TABLE tags (event bigint, tag text, weight int, PRIMARY KEY (event, tag));
+         CREATE TABLE events (id bigint PRIMARY KEY, account int NOT NULL, n bigint, at timestamptz, day date, email varchar(40),
+             kind int, state text, urgent bool, code char(8), price numeric(9, 2));
+         CREATE INDEX ON events (account); CREATE INDEX ON events (n); CREATE INDEX ON events (at); CREATE INDEX ON events (day);
+         CREATE INDEX ON events (email); CREATE INDEX ON events (state); CREATE INDEX ON events (kind);
+         CREATE INDEX ON events (urgent); CREATE INDEX ON events (code); CREATE INDEX ON events (price);
+         CREATE TABLE mails (id int PRIMARY KEY, tenant int NOT NULL, sender int NOT NULL, receiver int, body text);
+         CREATE INDEX ON mails (tenant, sender); CREATE INDEX ON mails (tenant, receiver); CREATE INDEX ON mails (tenant)",
+    );
+    database.fill("accounts", 200, "g, 'a' || g, g % 5");
+    database.fill(
+        "mails",
+        4000,
+        "g, g % 5, g % 700, g % 900, iif(g % 2, g, 'x')",
+    );
+    database.fill("tags", 4000, "g / 2, 't' || (g % 9), g");
+    database.fill("events", 10_000, "g, g % 200, g % 3000, g * 3600000000, g / 24, 'u' || g, g % 3, iif(g % 500, 'done', 'open'), g % 999 = 0, 'c' || g, g || '.50'");
+    database
+}
+
+#[test]
+fn plans_take_few_steps() {
+    let database = events();
+    let mut wrong = String::new();
+    for case in include_str!("plans.txt").trim_end().split("\n\n").skip(1) {
+        let (sql, expected) = case.split_once('\n').unwrap();
+        let (steps_max, part) = expected.split_once(' ').unwrap();
+        database.with_query(sql, |long| {
+            let (rows, steps) = database.run(&long.execution());
+            assert_eq!(rows, database.run(long.written).0, "{sql}");
+            let plan = long.explain().join("\n");
+            if steps > steps_max.parse().unwrap() || !plan.contains(part) {
+                wrong += &format!(
+                    "{case}\n{steps} steps:\n{plan}\n{}\n\n",
+                    long.execution().rendered.sql
+                );
+            }
+        });
+    }
+    assert!(wrong.is_empty(), "{wrong}");
+}
+
+#[test]
+fn statistics_follow_a_table_that_grows() {
+    let database = Database::new("CREATE TABLE t (id int PRIMARY KEY, a int)");
+    let plan = || database.with_query("SELECT * FROM t WHERE a = 0", |it| it.explain().remove(0));
+    database.fill("t", 100, "g, g % 10");
+    assert!(plan().ends_with("rows=10)"), "{}", plan());
+    database.fill("t", 800, "100 + g, 0");
+    assert!(plan().ends_with("rows=810)"), "{}", plan());
+}
+
+#[test]
+fn estimates_do_not_tell_values_that_the_user_may_not_read() {
+    let database = Database::new("CREATE TABLE t (id int PRIMARY KEY, secret int)");
+    database.fill("t", 100, "g, min(g, 50)");
+    let context = Arc::new(Context {
+        actor: Arc::new(Actor::nobody(&Actor::system().roles, "eve")),
+        ..constant_context(&database.context.schema)
+    });
+    let estimate = |term: &str| {
+        database.with_query(&format!("SELECT * FROM t WHERE secret {term}"), |long| {
+            let written = &Arc::new(Execution {
+                context: context.clone(),
+                ..Execution::clone(long.written)
+            });
+            LongQuery { written, ..long }.explain().remove(0)
+        })
+    };
+    for [one, other] in [["< 7", "< 8"], ["= 7", "= 50"], ["IN (1, 2)", "IN (1, 50)"]] {
+        assert_eq!(estimate(one), estimate(other));
+    }
+}
+
+struct Dice(Cell<u64>);
+
+impl Dice {
+    fn below(&self, end: usize) -> usize {
+        self.0
+            .update(|it| xxhash_rust::xxh3::xxh3_64(&it.to_le_bytes()));
+        self.0.get() as usize % end
+    }
+
+    /// Chooses one of the texts between the bars.
+    fn pick<'a>(&self, choices: &'a str) -> &'a str {
+        choices
+            .split('|')
+            .nth(self.below(choices.split('|').count()))
+            .unwrap()
+            .trim()
+    }
+
+    /// A condition on the items up to `last`.
+    fn condition(&self, last: usize, depth: usize) -> String {
+        if depth > 0 && self.below(2) == 0 {
+            let [left, right] = [(); 2].map(|()| self.condition(last, depth - 1));
+            return format!("({left} {} {right})", self.pick("AND|AND|OR"));
+        }
+        let form = self.pick(
+            "@ = # | @ = # | @ = # | # = # | @ = # + 1 | # ~ # | # ~ ? | # = ? | ?.5 ~ # | # ~ ?::float8 | # IN (?.0, ?.5, ?) | # IS NULL |
+             # IS NOT NULL | coalesce(#, ?) = # | NOT # ~ ? | # IS NOT DISTINCT FROM # | # = ANY (ARRAY[?, ?]) | (#, #) ~ (?, ?) |
+             (r0.a = r0.b AND # = ? OR r0.b = r0.a AND # ~ ?) | # IN (SELECT a FROM t1 WHERE b ~ ?) | # NOT IN (SELECT id FROM t2 WHERE a = #) |
+             EXISTS (SELECT FROM t0 WHERE a = # AND b ~ #) | NOT EXISTS (SELECT FROM t2 WHERE b = #) | # ~ (SELECT max(a) FROM t1 WHERE id ~ #)",
+        );
+        self.complete(form, last)
+    }
+
+    fn complete(&self, form: &str, last: usize) -> String {
+        let part = |letter| match letter {
+            '@' => format!("r{last}.{}", self.pick("id|a|b")),
+            '#' => format!("r{}.{}", self.below(last + 1), self.pick("id|a|b")),
+            '~' => self.pick("=|<|<=|>|>=|<>").to_owned(),
+            '?' => self.below(5).to_string(),
+            other => other.to_string(),
+        };
+        form.chars().map(part).collect()
+    }
+
+    fn query(&self, depth: usize) -> String {
+        let item = |number| match self.below(4) {
+            0 if depth > 0 => format!("({}) r{number}", self.query(depth - 1)),
+            _ => format!("{} r{number}", self.pick("t0|t1|t2|t0|t1|t2|c")),
+        };
+        let last = self.below(2 + 2 * depth);
+        let mut from = item(0);
+        for number in 1..=last {
+            let on = format!(
+                "{} {}",
+                self.complete(self.pick("@ = # AND|@ = r0.a AND|"), number),
+                self.condition(number, 1)
+            );
+            from += &format!(
+                " {} JOIN {} ON {on}",
+                self.pick("INNER|INNER|INNER|LEFT|LEFT|RIGHT|FULL"),
+                item(number)
+            );
+        }
+        let filter = if self.below(3) > 0 {
+            self.condition(last, 2)
+        } else {
+            "true".to_owned()
+        };
+        let form = self.pick(
+            "# id, # a, # b $ | # id, # a, # b $ | # + 1 id, coalesce(#, ?) a, ? b $ | DISTINCT # id, # a, # b $ | # id, count(*) a, max(#) b $ GROUP BY 1 |
+             min(#) id, sum(#)::int a, count(#) b $ | # id, # a, # b $ ORDER BY 1 DESC, 2, 3 LIMIT ? | # id, # a, # b $ UNION ALL TABLE t1",
+        );
+        format!(
+            "SELECT {}",
+            self.complete(form, last)
+                .replace('$', &format!("FROM {from} WHERE {filter}"))
+        )
+    }
+}
+
+/// Statistics with random sizes of the tables.
+struct Exaggerated<'a>(&'a dyn Statistics, &'a Dice);
+
+impl Statistics for Exaggerated<'_> {
+    fn table(&self, table: &Arc<Table>) -> Option<Arc<TableStatistics>> {
+        let real = self.0.table(table)?;
+        let rows = (1 << self.1.below(22)) as f64;
+        Some(Arc::new(TableStatistics {
+            rows,
+            bytes: 50.0 * rows,
+            primary: real.primary.clone(),
+            secondary: real.secondary.clone(),
+        }))
+    }
+
+    fn column(&self, table: &Table, position: usize) -> Option<Arc<ColumnSample>> {
+        self.0
+            .column(table, position)
+            .filter(|_| self.1.below(4) > 0)
+    }
+
+    fn written_rows(&self, _: &Table) -> Option<usize> {
+        None
+    }
+}
+
+fn compare_random_queries(seed: u64) {
+    let dice = Dice(seed.into());
+    let tables = (0..3).map(|it| {
+        let [key, index] = ["id|id, b|b, id", "a|b|a, b|b DESC, a"].map(|it| dice.pick(it));
+        format!("CREATE TABLE t{it} (id int, a int, b int, PRIMARY KEY ({key})); CREATE INDEX ON t{it} ({index})")
+    });
+    let database = Database::new(&Vec::from_iter(tables).join(";"));
+    for table in ["t0", "t1", "t2"] {
+        database.fill(
+            table,
+            3 + dice.below(5),
+            &dice.complete("g - 1, nullif(g * (? + 1) % 5, ?), (g * g + ?) % 4", 0),
+        );
+    }
+    for _ in 0..20 {
+        let sql = format!(
+            "WITH c AS (SELECT * FROM t1 WHERE b <> 1) {}",
+            dice.query(1)
+        );
+        database.with_query(&sql, |long| {
+            let real = database.samples.on(&database.connection, Index(0), None);
+            let (_, execution) = long.optimize_with(&Exaggerated(&real, &dice)).expect(&sql);
+            let expected = database.run(long.written).0;
+            let execution = Arc::new(execution);
+            for form in execution
+                .rendered
+                .sorting
+                .iter()
+                .chain([&execution.rendered])
+            {
+                assert_eq!(
+                    database.run(&execution.of_form(form)).0,
+                    expected,
+                    "seed {seed}: {sql}\n{}\n{}",
+                    form.sql,
+                    long.written.rendered.sql
+                );
+            }
+        });
+    }
+}
+
+#[test]
+fn random_indexes_and_statistics_change_no_answer() {
+    (0..50).for_each(compare_random_queries);
+}
+
+#[test]
+#[ignore = "long; runs with ./test all"]
+fn many_more_plans_change_no_answer() {
+    (50..1000).for_each(compare_random_queries);
+}

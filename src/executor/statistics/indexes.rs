@@ -1,0 +1,159 @@
+//! Reads from a file which B-trees a table has. A user's file may have others than the schema names,
+//! and no file has those of an open transaction.
+
+use std::sync::Arc;
+
+use pyql_catalog::schema::{PrimaryKey, Table};
+use pyql_optimizer::statistics::StoredIndex;
+use rusqlite::{Connection, Row};
+
+use crate::dialect::quoted;
+use crate::layout::index_name;
+use crate::values::collation;
+
+/// SQLite's number of the column that is the rowid.
+const ROWID: i64 = -1;
+
+pub(super) struct TableTrees {
+    pub(super) primary: Arc<StoredIndex>,
+    pub(super) secondary: Vec<Arc<StoredIndex>>,
+    /// The SQL names of the values by which `primary` is sorted.
+    pub(super) key: Vec<String>,
+}
+
+/// A row of `PRAGMA index_list`.
+struct ListedIndex {
+    name: String,
+    is_unique: bool,
+    is_primary_key: bool,
+    is_partial: bool,
+}
+
+/// A row of `PRAGMA index_xinfo`.
+struct IndexPart {
+    number: i64,
+    name: Option<String>,
+    collation: String,
+    is_key: bool,
+}
+
+pub(super) fn read(connection: &Connection, table: &Table) -> Option<TableTrees> {
+    let listed = pragma(
+        connection,
+        "index_list",
+        &table.storage_name(),
+        listed_index,
+    )?;
+    // The optimizer does not know their conditions, and its plans would forbid them.
+    if listed.iter().any(|it| it.is_partial) {
+        return None;
+    }
+    // A primary key without an index is the rowid.
+    let rowid = table
+        .key_positions()
+        .first()
+        .copied()
+        .filter(|_| !listed.iter().any(|it| it.is_primary_key));
+    let free_name = ["rowid", "_rowid_", "oid"]
+        .into_iter()
+        .find(|it| position_of(table, it).is_none());
+    let key_name = match &table.key {
+        PrimaryKey::Declared { name, .. } => name,
+        _ => &table.name,
+    };
+    let mut trees = TableTrees {
+        primary: Arc::new(StoredIndex {
+            name: key_name.clone(),
+            stored_name: None,
+            columns: Vec::from_iter(rowid),
+            unique_prefix: Some(1),
+        }),
+        secondary: Vec::new(),
+        key: Vec::from_iter(free_name.map(str::to_owned)),
+    };
+    for index in listed {
+        let parts = pragma(connection, "index_xinfo", &index.name, index_part)?;
+        let has_rows = index.is_primary_key && parts.iter().all(|it| it.number != ROWID);
+        let sorting = parts.iter().filter(|it| it.is_key || !has_rows);
+        let columns = sorting.clone().map_while(|it| {
+            if it.number == ROWID {
+                rowid
+            } else {
+                searchable(table, it)
+            }
+        });
+        let defined = table
+            .indexes
+            .iter()
+            .find(|it| index_name(it.id) == index.name);
+        let name = if index.is_primary_key {
+            key_name
+        } else {
+            defined.map_or(&index.name, |it| &it.name)
+        };
+        let tree = Arc::new(StoredIndex {
+            name: name.clone(),
+            columns: columns.collect(),
+            unique_prefix: index
+                .is_unique
+                .then(|| parts.iter().filter(|it| it.is_key).count()),
+            stored_name: Some(index.name),
+        });
+        if has_rows {
+            trees.primary = tree;
+            trees.key = sorting
+                .filter_map(|it| it.name.as_deref().map(quoted))
+                .collect();
+        } else {
+            trees.secondary.push(tree);
+        }
+    }
+    Some(trees)
+}
+
+fn listed_index(row: &Row<'_>) -> rusqlite::Result<ListedIndex> {
+    Ok(ListedIndex {
+        name: row.get(1)?,
+        is_unique: row.get(2)?,
+        is_primary_key: row.get::<_, String>(3)? == "pk",
+        is_partial: row.get(4)?,
+    })
+}
+
+fn index_part(row: &Row<'_>) -> rusqlite::Result<IndexPart> {
+    Ok(IndexPart {
+        number: row.get(1)?,
+        name: row.get(2)?,
+        collation: row.get(4)?,
+        is_key: row.get(5)?,
+    })
+}
+
+/// The position of a column that the index sorts as queries compare it.
+fn searchable(table: &Table, part: &IndexPart) -> Option<usize> {
+    let position = position_of(table, part.name.as_ref()?)?;
+    let wanted = collation(&table.columns[position].ty).unwrap_or("BINARY");
+    part.collation
+        .eq_ignore_ascii_case(wanted)
+        .then_some(position)
+}
+
+fn position_of(table: &Table, stored_name: &str) -> Option<usize> {
+    table
+        .columns
+        .iter()
+        .position(|it| it.storage_name().eq_ignore_ascii_case(stored_name))
+}
+
+fn pragma<T>(
+    connection: &Connection,
+    name: &str,
+    of: &str,
+    read: fn(&Row<'_>) -> rusqlite::Result<T>,
+) -> Option<Vec<T>> {
+    let mut rows = Vec::new();
+    connection
+        .pragma(None, name, of, |row| read(row).map(|it| rows.push(it)))
+        .ok()?;
+    Some(rows)
+}

@@ -1,0 +1,131 @@
+//! The rows of one table that a transaction has written, indexed for one query by the columns that
+//! it searches. Without that a join of such rows would compare each with each.
+
+use std::collections::HashMap;
+use std::rc::Rc;
+
+use pyql_base::error::Result;
+use pyql_base::limits;
+use pyql_types::{Row, Value};
+use rusqlite::types::{ToSqlOutput, ValueRef};
+
+use super::values;
+
+/// The work units charged for each row that is indexed.
+const ROW_UNITS: usize = 16;
+
+/// The numbers of the rows by a hash of their searched values.
+type RowIndex = HashMap<u64, Rc<Vec<usize>>>;
+
+pub(super) struct WrittenRows {
+    rows: Rc<Vec<Row>>,
+    /// By the positions of their columns.
+    indexes: HashMap<Vec<usize>, RowIndex>,
+}
+
+/// Some rows of a list, in its order.
+#[derive(Default)]
+pub(super) struct Selection {
+    rows: Rc<Vec<Row>>,
+    /// `None` for all.
+    numbers: Option<Rc<Vec<usize>>>,
+}
+
+impl WrittenRows {
+    pub(super) fn new(rows: Vec<Row>) -> WrittenRows {
+        WrittenRows {
+            rows: Rc::new(rows),
+            indexes: HashMap::new(),
+        }
+    }
+
+    /// Returns at least the rows in which SQLite finds these values at these positions.
+    pub(super) fn find(&mut self, equal: &[(usize, Value)]) -> Result<Selection> {
+        let rows = self.rows.clone();
+        if equal.is_empty() {
+            return Ok(Selection {
+                rows,
+                numbers: None,
+            });
+        }
+        let columns = Vec::from_iter(equal.iter().map(|it| it.0));
+        if !self.indexes.contains_key(&columns) {
+            let mut index = RowIndex::new();
+            for (number, row) in rows.iter().enumerate() {
+                limits::spend(ROW_UNITS)?;
+                let key = hash(columns.iter().filter_map(|it| row.get(*it)));
+                Rc::make_mut(index.entry(key).or_default()).push(number);
+            }
+            self.indexes.insert(columns.clone(), index);
+        }
+        let numbers = self.indexes[&columns].get(&hash(equal.iter().map(|it| &it.1)));
+        Ok(Selection {
+            rows,
+            numbers: Some(numbers.cloned().unwrap_or_default()),
+        })
+    }
+}
+
+impl Selection {
+    pub(super) fn all(rows: Vec<Row>) -> Selection {
+        Selection {
+            rows: Rc::new(rows),
+            numbers: None,
+        }
+    }
+
+    /// The selected row at a position, and its number in the list.
+    pub(super) fn get(&self, position: usize) -> Option<(usize, &Row)> {
+        let number = match &self.numbers {
+            Some(numbers) => *numbers.get(position)?,
+            None => position,
+        };
+        Some((number, self.rows.get(number)?))
+    }
+}
+
+/// A hash that is the same for values whose stored forms SQLite finds equal without a collation.
+fn hash<'v>(searched: impl Iterator<Item = &'v Value>) -> u64 {
+    searched.fold(0, |seed, value| {
+        let of_bytes = |bytes: &[u8]| xxhash_rust::xxh3::xxh3_64_with_seed(bytes, seed);
+        let encoded = values::encode(value);
+        let stored = match &encoded {
+            ToSqlOutput::Borrowed(stored) => *stored,
+            ToSqlOutput::Owned(stored) => stored.into(),
+            _ => ValueRef::Null,
+        };
+        match stored {
+            ValueRef::Null => seed,
+            ValueRef::Integer(number) => of_bytes(&number.to_le_bytes()),
+            ValueRef::Real(number) if number.fract() == 0.0 => {
+                of_bytes(&(number as i64).to_le_bytes())
+            }
+            ValueRef::Real(number) => of_bytes(&number.to_le_bytes()),
+            ValueRef::Text(bytes) | ValueRef::Blob(bytes) => of_bytes(bytes),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_finds_only_its_rows() {
+        let row = |it: i32| {
+            vec![
+                Value::Int((it % 3).into()),
+                Value::Float(f64::from(it / 4) / 2.0),
+            ]
+        };
+        let mut written = WrittenRows::new((0..8).map(row).collect());
+        let mut find = |equal: &[_]| {
+            let found = written.find(equal).unwrap();
+            Vec::from_iter((0..).map_while(|it| Some(found.get(it)?.0)))
+        };
+        assert_eq!(find(&[]).len(), 8);
+        assert_eq!(find(&[(0, Value::Int(1))]), [1, 4, 7]);
+        assert_eq!(find(&[(1, Value::Float(-0.0)), (0, Value::Int(0))]), [0, 3]);
+        assert!(find(&[(0, Value::Int(3))]).is_empty());
+    }
+}

@@ -1,0 +1,325 @@
+//! Describes each item of a join in numbers, so that the search for an order needs no expressions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use pyql_expression::evaluate::{is_evaluable, walk};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::{Query, RelationId};
+use pyql_expression::visit;
+
+use super::selectivity::{BOUND, Estimator};
+use crate::join::Join;
+use crate::native::{class, comparison, has_collation, is_text_ordered, keeps_blanks};
+use crate::plan::Estimate;
+use crate::statistics::TableStatistics;
+use crate::terms::{
+    ColumnRef, Comparison, as_column, conjuncts, hash_key, mentioned, repeats_subquery,
+};
+
+/// Items of a join, with a bit for each position.
+pub(crate) type ItemSet = u32;
+
+/// What the optimizer knows of one item.
+pub(crate) struct ItemModel {
+    pub(super) relation: RelationId,
+    /// `None` if its indexes cannot be chosen.
+    pub(super) table: Option<Arc<TableStatistics>>,
+    pub(super) whole: Estimate,
+    /// The number of rows that its own terms keep.
+    pub(super) selected: f64,
+    /// For the nullable side of an outer join, the items that must come before it.
+    pub(super) follows: Option<ItemSet>,
+    pub(super) links: Vec<Link>,
+    pub(super) searches: Vec<Search>,
+    /// For each OR, the searches of each arm.
+    pub(super) alternatives: Vec<Vec<Vec<Search>>>,
+    /// The columns that the query uses.
+    pub(super) used: BTreeSet<usize>,
+}
+
+/// A term that joins an item with others.
+pub(super) struct Link {
+    pub(super) needs: ItemSet,
+    pub(super) selectivity: f64,
+    pub(super) is_hash_key: bool,
+    /// The item's column, if the term equates one with a value of the others.
+    pub(super) column: Option<usize>,
+}
+
+/// A term by which an index on a column can be searched.
+pub(super) struct Search {
+    pub(super) column: usize,
+    /// The items that provide the values.
+    pub(super) needs: ItemSet,
+    /// The number of values that are looked up; `None` for a range.
+    pub(super) values: Option<f64>,
+    pub(super) selectivity: f64,
+    /// Whether the matching rows are stored together.
+    pub(super) is_clustered: bool,
+    /// Whether the values ascend when their item is scanned.
+    pub(super) ascends: bool,
+}
+
+/// Describes the items of a query's join, of which there are at most [`ItemSet::BITS`].
+pub(crate) fn describe(
+    query: &Query,
+    join: &Join<'_>,
+    estimator: &Estimator<'_>,
+) -> Vec<ItemModel> {
+    let mut analysis = JoinAnalysis {
+        join,
+        estimator,
+        constant: BTreeSet::new(),
+    };
+    let comparisons = join.filter.iter().flat_map(|it| Comparison::native(it));
+    let constant = comparisons.filter(|it| it.symbol == "=" && analysis.items_of(it.right) == 0);
+    analysis.constant = constant.filter_map(|it| as_column(it.left)).collect();
+    let filter = Vec::from_iter(join.filter.iter().map(|it| (*it, analysis.items_of(it))));
+    let mut items = Vec::from_iter((0..join.items.len()).map(|it| analysis.item(it, &filter)));
+    visit::own_expressions(query, &mut |part| {
+        visit::columns(part, &mut |relation, column| {
+            if let Some(item) = items.iter_mut().find(|it| it.relation == relation) {
+                item.used.insert(column);
+            }
+        });
+    });
+    items
+}
+
+struct JoinAnalysis<'a> {
+    join: &'a Join<'a>,
+    estimator: &'a Estimator<'a>,
+    /// The columns that WHERE equates with one value.
+    constant: BTreeSet<ColumnRef>,
+}
+
+impl JoinAnalysis<'_> {
+    fn items_of(&self, expression: &Expression) -> ItemSet {
+        let used = mentioned(expression);
+        let items = self.join.items.iter().enumerate();
+        items
+            .filter(|(_, it)| used.contains(&it.relation))
+            .map(|(at, _)| 1 << at)
+            .sum()
+    }
+
+    fn item(&self, position: usize, filter: &[(&Expression, ItemSet)]) -> ItemModel {
+        let item = &self.join.items[position];
+        let bit = 1 << position;
+        let source = &self.estimator.sources[&item.relation];
+        let on = item
+            .on
+            .as_ref()
+            .map(|on| Vec::from_iter(on.iter().map(|it| (*it, self.items_of(it)))));
+        let mut terms = Vec::new();
+        let mut own = Vec::new();
+        let mut links = Vec::new();
+        for (term, items) in on
+            .as_deref()
+            .unwrap_or(filter)
+            .iter()
+            .filter(|it| it.1 & bit != 0)
+        {
+            terms.push(*term);
+            if *items != bit {
+                links.push(self.link(term, item.relation, items & !bit));
+            } else if !repeats_subquery(term) {
+                own.push(*term);
+            }
+        }
+        let alternatives = terms.iter().filter_map(|term| match &term.kind {
+            ExpressionKind::Or(arms) if !arms.iter().flat_map(conjuncts).any(names_collation) => {
+                Some(
+                    arms.iter()
+                        .map(|it| self.searches(&conjuncts(it), position))
+                        .collect(),
+                )
+            }
+            _ => None,
+        });
+        let table = source
+            .table
+            .as_ref()
+            .filter(|it| self.estimator.statistics.written_rows(&it.0).is_none());
+        ItemModel {
+            relation: item.relation,
+            table: table.map(|it| it.1.clone()),
+            whole: source.whole,
+            selected: (source.whole.rows * self.estimator.all(&own)).max(1.0),
+            follows: on.map(|on| on.iter().fold(0, |all, it| all | it.1) & !bit),
+            links,
+            searches: self.searches(&terms, position),
+            alternatives: alternatives.collect(),
+            used: BTreeSet::new(),
+        }
+    }
+
+    fn link(&self, term: &Expression, relation: RelationId, needs: ItemSet) -> Link {
+        let key = hash_key(term, relation);
+        let is_looked_up = |(operand, is_range): &(&Expression, bool)| {
+            !is_range && as_column(operand).is_some_and(|it| it.0 == relation)
+        };
+        let distinct = |side: &Expression| match as_column(side) {
+            Some(column) if self.constant.contains(&column) => 1.0,
+            _ => self.estimator.distinct(side),
+        };
+        Link {
+            needs,
+            selectivity: match key {
+                Some([own, other]) => 1.0 / distinct(own).max(distinct(other)),
+                None if repeats_subquery(term)
+                    && !searched_operands(term).iter().any(is_looked_up) =>
+                {
+                    1.0
+                }
+                None => self.estimator.all(&[term]),
+            },
+            is_hash_key: key.is_some(),
+            column: key.and_then(|[own, _]| Some(as_column(own)?.1)),
+        }
+    }
+
+    fn searches(&self, terms: &[&Expression], position: usize) -> Vec<Search> {
+        let relation = self.join.items[position].relation;
+        let is_clustered = |column| {
+            self.estimator
+                .sample(column)
+                .is_some_and(|it| it.is_clustered)
+        };
+        let search = |column, needs, values, selectivity| Search {
+            column,
+            needs,
+            values,
+            selectivity,
+            is_clustered: is_clustered((relation, column)),
+            ascends: false,
+        };
+        let mut searches = Vec::new();
+        let mut ranges: BTreeMap<_, Vec<&Expression>> = BTreeMap::new();
+        for term in terms {
+            for (operand, is_range) in searched_operands(term) {
+                let Some((_, column)) = as_column(operand).filter(|it| it.0 == relation) else {
+                    continue;
+                };
+                let others = compared_with(term, operand);
+                let needs = others.iter().fold(0, |all, it| all | self.items_of(it));
+                if needs & 1 << position != 0 {
+                    continue;
+                }
+                if is_range {
+                    ranges.entry((column, needs)).or_default().push(term);
+                    continue;
+                }
+                let values = Some(self.estimator.list_length(term).max(1.0));
+                searches.push(Search {
+                    ascends: others
+                        .first()
+                        .and_then(|it| as_column(it))
+                        .is_some_and(is_clustered),
+                    ..search(column, needs, values, self.estimator.all(&[term]))
+                });
+            }
+        }
+        for ((column, needs), bounds) in ranges {
+            // A range whose ends are unknown is usually narrow.
+            let is_known = |it: &&Expression| {
+                Comparison::native(it).any(|it| self.estimator.values.get(it.right).is_some())
+            };
+            let has_sample = self.estimator.readable_sample((relation, column)).is_some();
+            let unknown = bounds
+                .iter()
+                .filter(|it| !(has_sample && is_known(it)))
+                .count();
+            let selectivity = self.estimator.all(&bounds) * BOUND.powi(2 * unknown.min(2) as i32);
+            searches.push(search(column, needs, None, selectivity));
+        }
+        searches
+    }
+}
+
+/// Whether a term is rendered with COLLATE. SQLite then searches no index for the OR around it.
+fn names_collation(term: &Expression) -> bool {
+    searched_operands(term).iter().any(|(operand, _)| {
+        let is_computed = as_column(operand).is_none() && walk::names_column(operand);
+        !matches!(term.kind, ExpressionKind::IsNull { .. })
+            && (has_collation(&operand.ty) || is_text_ordered(&operand.ty) && is_computed)
+    })
+}
+
+/// The expressions from which a term gets the values that it compares with one of its operands.
+fn compared_with<'e>(term: &'e Expression, operand: &Expression) -> Vec<&'e Expression> {
+    let mut others = Vec::new();
+    match visit::subquery(term) {
+        Some(query) => visit::expressions(query, &mut |it| others.push(it)),
+        None => others.extend(
+            walk::children(term)
+                .into_iter()
+                .filter(|it| !std::ptr::eq(*it, operand)),
+        ),
+    }
+    others
+}
+
+/// The operands of a term by which SQLite can search, and whether it searches for a range.
+fn searched_operands(term: &Expression) -> Vec<(&Expression, bool)> {
+    use ExpressionKind as K;
+    let equates =
+        |function, operand: &Expression, ty| comparison(function, &operand.ty, ty) == Some("=");
+    let operands: Vec<&Expression> = match &term.kind {
+        _ if walk::children(term).into_iter().any(keeps_blanks) => Vec::new(),
+        K::IsNull {
+            operand,
+            negated: false,
+        }
+        | K::IsTruth {
+            operand,
+            negated: false,
+            ..
+        } if !operand.ty.is_record() => vec![operand],
+        K::IsDistinct {
+            left,
+            right,
+            negated: true,
+        } if class(&left.ty).is_some() => vec![left, right],
+        K::InList {
+            operand,
+            list,
+            equal,
+            negated: false,
+        } if list.iter().all(|it| equates(*equal, operand, &it.ty)) => vec![operand],
+        K::AnyArray {
+            operand,
+            array,
+            operator,
+            all: false,
+        } if equates(*operator, operand, array.ty.element())
+            && is_evaluable(array)
+            && !walk::names_column(array) =>
+        {
+            vec![operand]
+        }
+        K::AnyQuery {
+            operands,
+            query,
+            operators,
+            all: false,
+        } => {
+            let mut pairs = operands.iter().zip(&query.columns).zip(operators);
+            let is_native = pairs.all(|((operand, column), it)| equates(*it, operand, &column.ty));
+            operands.iter().filter(|_| is_native).collect()
+        }
+        _ => {
+            let is_plain =
+                |it: &Expression| matches!(it.kind, K::Column { .. }) || !walk::names_column(it);
+            let is_native = |it: &Comparison<'_>| {
+                !has_collation(&it.left.ty) || is_plain(it.left) && is_plain(it.right)
+            };
+            return Comparison::native(term)
+                .filter(is_native)
+                .map(|it| (it.left, it.symbol != "="))
+                .collect();
+        }
+    };
+    operands.into_iter().map(|it| (it, false)).collect()
+}

@@ -1,0 +1,316 @@
+//! Orders the items of a join, by dynamic programming over their sets.
+//!
+//! Plans are left-deep, since SQLite runs nested loops. For large joins only the most promising
+//! sets of each size are kept.
+
+use std::collections::BTreeMap;
+
+use super::access::{self, AccessPath, NEXT_ROW, OuterLoops, penalty};
+use super::item::{ItemModel, ItemSet};
+use crate::plan::{Access, Estimate, Methods, Step};
+use crate::terms::ColumnRef;
+
+/// The number of partial plans of each size that are extended.
+const KEPT_PLANS: usize = 48;
+
+/// The costs of adding a row to a hash table, of looking a key up, and of each stored value.
+const HASH_INSERT: f64 = 200.0;
+const HASH_PROBE: f64 = 110.0;
+const HASH_VALUE: f64 = 25.0;
+
+/// The memory of a hash table for each row, and for each of its values.
+const HASH_ROW_BYTES: f64 = 32.0;
+const HASH_VALUE_BYTES: f64 = 24.0;
+
+/// The costs for each row of a sort, and of a sort that keeps few rows.
+const SORT: f64 = 400.0;
+const SORT_FEW: f64 = 60.0;
+
+/// The highest cost for which the same rows are read for each outer row, although a key could find them.
+const REPEATED_COST_MAX: f64 = 5000.0;
+
+/// How much later than expected the rows of a LIMIT are assumed to come.
+const LIMIT_CAUTION: f64 = 2.0;
+
+/// What the rest of the query wants of its join.
+#[derive(Default)]
+pub(crate) struct Demand {
+    /// The leading sort keys that are columns. With each is the part of the rows that tie in it and
+    /// in those before it, and still have to be sorted.
+    pub(crate) order: Vec<(ColumnRef, f64)>,
+    /// The number of rows after which the query ends, if they come in that order.
+    pub(crate) rows: Option<f64>,
+}
+
+/// The outer loops of a plan, or all of them.
+#[derive(Clone, Default)]
+pub(crate) struct PartialPlan {
+    pub(crate) steps: Vec<Step>,
+    /// The number of demanded sort keys in whose order the rows come.
+    pub(crate) presorted: usize,
+    /// Whether a step compares each row with each, although it has an equality. SQLite would
+    /// build an index, but cannot be made to.
+    pub(crate) is_quadratic: bool,
+    outer: OuterLoops,
+}
+
+impl PartialPlan {
+    pub(crate) fn estimate(&self) -> Estimate {
+        self.steps.last().map(|it| it.joined).unwrap_or_default()
+    }
+}
+
+/// Returns the cheapest plan; `None` if there are no items.
+pub(crate) fn cheapest(
+    items: &[ItemModel],
+    demand: &Demand,
+    methods: Methods,
+) -> Option<PartialPlan> {
+    let alone = items
+        .iter()
+        .map(|it| access::paths(it, OuterLoops::default(), methods));
+    let mut search = OrderSearch {
+        items,
+        alone: alone.collect(),
+        demand,
+        methods,
+        needed: 1.0,
+    };
+    let for_all_rows = search.run()?;
+    match demand
+        .rows
+        .map(|it| LIMIT_CAUTION * it.max(1.0) / for_all_rows.estimate().rows)
+    {
+        Some(needed) if needed < 1.0 => {
+            search.needed = needed;
+            search.run()
+        }
+        _ => Some(for_all_rows),
+    }
+}
+
+/// A way to join one more item.
+struct JoinMethod {
+    access: Access,
+    is_hashed: bool,
+    /// The cost before the first row, and that for each row of the outer loops.
+    once: f64,
+    each: f64,
+}
+
+impl JoinMethod {
+    fn nested_loop(path: &AccessPath) -> JoinMethod {
+        JoinMethod {
+            access: path.access.clone(),
+            is_hashed: false,
+            once: 0.0,
+            each: path.cost,
+        }
+    }
+}
+
+struct OrderSearch<'a> {
+    items: &'a [ItemModel],
+    /// For each item, the ways to read it without values of others.
+    alone: Vec<Vec<AccessPath>>,
+    demand: &'a Demand,
+    methods: Methods,
+    /// The part of the rows that an ordered plan has to produce.
+    needed: f64,
+}
+
+impl OrderSearch<'_> {
+    fn run(&self) -> Option<PartialPlan> {
+        let positions = 0..self.items.len();
+        let inner = positions
+            .clone()
+            .filter(|it| self.items[*it].follows.is_none());
+        let mut plans = self
+            .best(inner.flat_map(|it| self.alone[it].iter().map(move |path| self.begin(it, path))));
+        for _ in positions.skip(1) {
+            let extended = plans.iter().flat_map(|plan| {
+                self.successors(plan)
+                    .into_iter()
+                    .map(move |it| self.extend(plan, it))
+            });
+            plans = self.best(extended);
+        }
+        plans.into_iter().next()
+    }
+
+    /// Keeps the cheapest plan for each set of items and each order, the cheapest first.
+    fn best(&self, plans: impl Iterator<Item = PartialPlan>) -> Vec<PartialPlan> {
+        let price = |it: &PartialPlan| self.price(it.estimate(), it.presorted);
+        let mut by_set = BTreeMap::new();
+        for plan in plans {
+            let key = (plan.outer.items, plan.presorted);
+            if by_set.get(&key).is_none_or(|it| price(&plan) < price(it)) {
+                by_set.insert(key, plan);
+            }
+        }
+        let mut kept = Vec::from_iter(by_set.into_values());
+        kept.sort_by(|a, b| price(a).total_cmp(&price(b)));
+        kept.truncate(KEPT_PLANS);
+        kept
+    }
+
+    /// The cost of what the query needs of these rows.
+    fn price(&self, estimate: Estimate, presorted: usize) -> f64 {
+        let order = &self.demand.order;
+        let tied = order[..presorted]
+            .last()
+            .map_or(f64::from(!order.is_empty()), |it| it.1);
+        let read = (self.needed + tied).min(1.0);
+        let sort = if self.needed < 1.0 { SORT_FEW } else { SORT };
+        estimate.startup + (estimate.cost - estimate.startup) * read + estimate.rows * tied * sort
+    }
+
+    fn begin(&self, position: usize, path: &AccessPath) -> PartialPlan {
+        let item = &self.items[position];
+        let read = Estimate {
+            rows: item.selected,
+            startup: item.whole.cost,
+            cost: item.whole.cost + path.cost,
+        };
+        let items = 1 << position;
+        let scanned = if matches!(path.access, Access::Scan(_)) {
+            items
+        } else {
+            0
+        };
+        let keys = self
+            .demand
+            .order
+            .iter()
+            .map_while(|((of, column), _)| (*of == item.relation).then_some(*column));
+        PartialPlan {
+            steps: vec![Step {
+                relation: item.relation,
+                access: path.access.clone(),
+                is_hashed: false,
+                read,
+                joined: read,
+            }],
+            presorted: path.presorted(keys),
+            is_quadratic: false,
+            outer: OuterLoops { items, scanned },
+        }
+    }
+
+    /// The items that may come next. A Cartesian product is the last resort, unless it adds no rows.
+    fn successors(&self, plan: &PartialPlan) -> Vec<usize> {
+        let has = |needs: ItemSet| needs & !plan.outer.items == 0;
+        let possible = (0..self.items.len())
+            .filter(|it| !has(1 << it) && self.items[*it].follows.is_none_or(has));
+        let is_linked = |it: &usize| self.items[*it].links.iter().any(|link| has(link.needs));
+        let must_link = possible.clone().any(|it| is_linked(&it));
+        possible
+            .filter(|it| !must_link || is_linked(it) || self.items[*it].selected <= 1.0)
+            .collect()
+    }
+
+    fn extend(&self, plan: &PartialPlan, position: usize) -> PartialPlan {
+        let item = &self.items[position];
+        let before = plan.estimate();
+        let matches = self.matches(item, plan.outer.items);
+        let unmatched = f64::from(item.follows.is_some());
+        let rows = (before.rows * matches.max(unmatched)).max(1.0);
+        let step = |method: JoinMethod| {
+            let once = method.once + item.whole.cost;
+            let (is_enabled, read_rows, cost) = if method.is_hashed {
+                (self.methods.hash_joins, item.selected, once)
+            } else {
+                (self.methods.nested_loops, matches, method.each)
+            };
+            let startup = once + penalty(is_enabled);
+            Step {
+                relation: item.relation,
+                access: method.access,
+                is_hashed: method.is_hashed,
+                read: Estimate {
+                    rows: read_rows,
+                    startup: 0.0,
+                    cost,
+                },
+                joined: Estimate {
+                    rows,
+                    startup: before.startup + startup,
+                    cost: before.cost + startup + before.rows * method.each + rows * NEXT_ROW,
+                },
+            }
+        };
+        let price = |it: &Step| self.price(it.joined, plan.presorted);
+        let steps = self
+            .join_methods(position, plan.outer)
+            .into_iter()
+            .map(step);
+        let best = steps.min_by(|a, b| price(a).total_cmp(&price(b)));
+        let mut extended = plan.clone();
+        extended.outer.items |= 1 << position;
+        extended.is_quadratic |= best.is_none();
+        extended
+            .steps
+            .push(best.unwrap_or_else(|| step(JoinMethod::nested_loop(&self.alone[position][0]))));
+        extended
+    }
+
+    fn join_methods(&self, position: usize, outer: OuterLoops) -> Vec<JoinMethod> {
+        let item = &self.items[position];
+        let has_key = item
+            .links
+            .iter()
+            .any(|it| it.is_hash_key && it.needs & !outer.items == 0);
+        let scan = &self.alone[position][0];
+        let alone = self.alone[position]
+            .iter()
+            .min_by(|a, b| a.cost.total_cmp(&b.cost))
+            .unwrap_or(scan);
+        let mut paths = access::paths(item, outer, self.methods);
+        // Reading many rows again would be a disaster if there were more outer rows than expected.
+        paths.retain(|it| {
+            !has_key || it.cost < alone.cost || item.table.is_some() && it.cost < REPEATED_COST_MAX
+        });
+        let mut methods = Vec::from_iter(paths.iter().map(JoinMethod::nested_loop));
+        let values = item.used.len() as f64;
+        let bytes = item.selected * (HASH_ROW_BYTES + values * HASH_VALUE_BYTES);
+        if has_key && bytes < self.methods.hash_bytes as f64 {
+            let once = alone.cost + item.selected * (HASH_INSERT + values * HASH_VALUE);
+            methods.push(JoinMethod {
+                access: alone.access.clone(),
+                is_hashed: true,
+                once,
+                each: HASH_PROBE,
+            });
+        }
+        methods
+    }
+
+    /// The number of an item's rows that match one row of the items before it.
+    fn matches(&self, item: &ItemModel, before: ItemSet) -> f64 {
+        let mut matches = item.selected;
+        // Several equalities of one column follow from each other.
+        let mut by_column: BTreeMap<usize, (f64, ItemSet)> = BTreeMap::new();
+        for link in item.links.iter().filter(|it| it.needs & !before == 0) {
+            match link.column {
+                Some(column) => {
+                    let (weakest, partners) = by_column.entry(column).or_default();
+                    *weakest = link.selectivity.max(*weakest);
+                    *partners |= link.needs;
+                }
+                None => matches *= link.selectivity,
+            }
+        }
+        // Columns that all equal those of one item are usually a foreign key, which has no more values
+        // than the smaller of the two has rows.
+        let is_partner = |at: &usize| by_column.values().all(|it| it.1 & 1 << at != 0);
+        let partner = (0..self.items.len()).find(is_partner);
+        let least = partner.map_or(0.0, |at| {
+            1.0 / self.items[at].whole.rows.min(item.whole.rows)
+        });
+        let each = by_column.values().map(|it| it.0);
+        matches
+            * each
+                .clone()
+                .fold(each.product::<f64>().max(least), f64::min)
+    }
+}

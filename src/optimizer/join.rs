@@ -1,0 +1,117 @@
+//! FROM and WHERE as a list of items whose order is free.
+
+use pyql_expression::evaluate::is_evaluable;
+use pyql_expression::evaluate::walk::names_column;
+use pyql_expression::expression::Expression;
+use pyql_expression::query::{From, RelationId, Select};
+use pyql_parser::keywords::JoinKind;
+
+use crate::native::comparison;
+use crate::terms::{as_column, conjuncts};
+
+/// The items of a SELECT and the conditions on them.
+#[derive(Default)]
+pub struct Join<'s> {
+    pub items: Vec<JoinItem<'s>>,
+    /// The terms of WHERE, and those of inner joins, which mean the same there.
+    pub filter: Vec<&'s Expression>,
+}
+
+/// A table, a subquery or a CTE in FROM.
+pub struct JoinItem<'s> {
+    pub from: &'s From,
+    pub relation: RelationId,
+    /// The terms of ON, if it is the nullable side of an outer join. It must then follow the items
+    /// that they mention.
+    pub on: Option<Vec<&'s Expression>>,
+}
+
+impl<'s> Join<'s> {
+    /// Returns `None` for functions, LATERAL, FULL JOIN, and a join on the nullable side of another.
+    pub fn of(select: &'s Select) -> Option<Join<'s>> {
+        let mut join = Join::default();
+        join.filter.extend(select.filter.iter().flat_map(conjuncts));
+        select.from.iter().try_for_each(|it| join.add(it))?;
+        // PostgreSQL evaluates the cheapest terms first, and queries rely on them to guard the others.
+        join.filter
+            .sort_by_cached_key(|it| !is_plain_comparison(it));
+        Some(join)
+    }
+
+    fn add(&mut self, from: &'s From) -> Option<()> {
+        let From::Join {
+            kind,
+            left,
+            right,
+            on,
+        } = from
+        else {
+            return self.add_item(from, None);
+        };
+        let terms = on.iter().flat_map(conjuncts);
+        let (preserved, nullable) = match kind {
+            JoinKind::Cross | JoinKind::Inner => {
+                self.add(left)?;
+                self.add(right)?;
+                self.filter.extend(terms);
+                return Some(());
+            }
+            JoinKind::Left => (left, right),
+            JoinKind::Right => (right, left),
+            JoinKind::Full => return None,
+        };
+        self.add(preserved)?;
+        self.add_item(nullable, Some(terms.collect()))
+    }
+
+    fn add_item(&mut self, from: &'s From, on: Option<Vec<&'s Expression>>) -> Option<()> {
+        let relation = relation_of(from).filter(|_| is_independent(from))?;
+        self.items.push(JoinItem { from, relation, on });
+        Some(())
+    }
+}
+
+fn is_plain_comparison(term: &Expression) -> bool {
+    let is_plain = |it| as_column(it).is_some() || is_evaluable(it) && !names_column(it);
+    term.as_binary_call()
+        .is_some_and(|(function, left, right)| {
+            comparison(function, &left.ty, &right.ty).is_some() && is_plain(left) && is_plain(right)
+        })
+}
+
+/// Whether an item is a table, a CTE, or a subquery that cannot refer to the items beside it.
+pub fn is_independent(item: &From) -> bool {
+    matches!(
+        item,
+        From::Table { .. } | From::Common { .. } | From::Subquery { lateral: false, .. }
+    )
+}
+
+/// The items in FROM that are no joins.
+pub(crate) fn leaves<'s>(from: impl IntoIterator<Item = &'s From>) -> Vec<&'s From> {
+    let of_item = |item: &'s From| match item {
+        From::Join { left, right, .. } => leaves([&**left, right]),
+        _ => vec![item],
+    };
+    from.into_iter().flat_map(of_item).collect()
+}
+
+/// Calls `visit` with an item and with all that are joined in it.
+pub(crate) fn each_item_mut(item: &mut From, visit: &mut dyn FnMut(&mut From)) {
+    if let From::Join { left, right, .. } = item {
+        each_item_mut(left, visit);
+        each_item_mut(right, visit);
+    }
+    visit(item);
+}
+
+/// The relation of an item; `None` for a join.
+pub fn relation_of(item: &From) -> Option<RelationId> {
+    match item {
+        From::Table { relation, .. }
+        | From::Common { relation, .. }
+        | From::Subquery { relation, .. }
+        | From::Function { relation, .. } => Some(*relation),
+        From::Join { .. } => None,
+    }
+}

@@ -1,0 +1,104 @@
+//! Chooses how a bound query is run, for one execution with known parameters.
+//!
+//! `rewrite` brings the query into a form in which more indexes and join orders are possible.
+//! `planning` then visits each SELECT, and `cost` finds the cheapest order, join methods and indexes
+//! for it, from [`statistics`]. The result is a [`plan`], which the executor renders as SQL that
+//! leaves SQLite no other choice, and which [`explain`] prints.
+//!
+//! It never opens a file or writes SQLite's SQL. Statistics change how fast an answer comes, and the
+//! order of its rows where the query leaves that open.
+
+mod cost;
+mod explain;
+pub mod join;
+pub mod native;
+pub mod plan;
+mod planning;
+mod rewrite;
+pub mod statistics;
+pub mod terms;
+mod values;
+
+use pyql_expression::context::Context;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::Intrinsic;
+use pyql_expression::query::{Query, copied_queries};
+use pyql_expression::visit;
+use pyql_types::Value;
+
+pub use explain::explain;
+use plan::{Methods, Optimized};
+pub use planning::reads_first;
+use statistics::Statistics;
+use values::KnownValues;
+
+/// The maximum numbers of expression nodes, of subqueries and of items in FROM, in a query that is
+/// optimized or explained.
+const PARTS_MAX: usize = 20_000;
+const QUERIES_MAX: usize = 512;
+const RELATIONS_MAX: usize = 512;
+
+/// Optimizes a query. Returns `None` if it is too large, or changes a setting on which its values
+/// may depend.
+pub fn optimize(
+    query: &Query,
+    parameters: &[Value],
+    context: &Context,
+    methods: Methods,
+    statistics: &dyn Statistics,
+) -> Option<Optimized> {
+    let mut query =
+        copy_if_small(query).filter(|it| !visit::any_within(it, &mut changes_setting))?;
+    let mut values = KnownValues::new(parameters, context);
+    // Another plan would call functions with effects more or less often, and a recursive query
+    // must keep a form that SQLite accepts.
+    let may_reorder = !has_effects(&query) && !has_recursion(&query);
+    if may_reorder {
+        rewrite::structure(&mut query);
+    }
+    rewrite::conditions(&mut query, &mut values);
+    let plans = may_reorder.then(|| planning::plan(&query, &values, methods, statistics));
+    Some(Optimized {
+        query,
+        parameters: values.into_parameters(),
+        plans,
+    })
+}
+
+fn copy_if_small(query: &Query) -> Option<Query> {
+    let mut parts = 0;
+    visit::expressions(query, &mut |it| parts += visit::size(it));
+    let is_small = parts <= PARTS_MAX && visit::relations_within(query).len() <= RELATIONS_MAX;
+    let before = copied_queries();
+    is_small
+        .then(|| query.clone())
+        .filter(|_| copied_queries().wrapping_sub(before) <= QUERIES_MAX)
+}
+
+/// Returns a query unchanged and without plans, unless it is too large to be explained.
+pub fn as_written(query: &Query, parameters: &[Value]) -> Option<Optimized> {
+    Some(Optimized {
+        query: copy_if_small(query)?,
+        parameters: parameters.to_vec(),
+        plans: None,
+    })
+}
+
+/// Whether an expression is a call of `set_config`.
+pub fn changes_setting(part: &Expression) -> bool {
+    matches!(&part.kind, ExpressionKind::Call { function, .. } if function.is(Intrinsic::SetConfig))
+}
+
+/// Whether the query calls a function that is volatile or needs the session.
+pub fn has_effects(query: &Query) -> bool {
+    visit::any_within(query, &mut |it| {
+        visit::is_volatile_call(it) || it.is_session_call()
+    })
+}
+
+fn has_recursion(query: &Query) -> bool {
+    visit::has_recursion(query)
+        || visit::any_within(query, &mut |it| {
+            visit::subquery(it).is_some_and(visit::has_recursion)
+        })
+}

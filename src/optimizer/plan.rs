@@ -1,0 +1,204 @@
+//! The optimizer's decisions, as data.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use pyql_expression::evaluate::walk::children;
+use pyql_expression::expression::Expression;
+use pyql_expression::query::{Query, RelationId, Select};
+use pyql_types::Value;
+
+use crate::join::{Join, JoinItem};
+use crate::statistics::StoredIndex;
+use crate::terms::{as_column, hash_key, mentioned, repeats_subquery};
+
+/// The maximum number of values in the key of a hash table. Further equalities are conditions.
+pub const KEYS_MAX: usize = 8;
+
+/// The methods that a session allows. One that is turned off is still used if there is no other.
+#[derive(Clone, Copy, Debug)]
+pub struct Methods {
+    pub scans: bool,
+    pub nested_loops: bool,
+    pub hash_joins: bool,
+    /// The memory for hash tables.
+    pub hash_bytes: usize,
+}
+
+/// A query as it is to be run.
+pub struct Optimized {
+    pub query: Query,
+    /// The given parameters, followed by those that the optimizer has added.
+    pub parameters: Vec<Value>,
+    /// `None` if all choices are left to SQLite.
+    pub plans: Option<Plans>,
+}
+
+/// The plans of the SELECTs in a query. SQLite plans those that have none.
+#[derive(Default)]
+pub struct Plans {
+    /// By the first relation of the [`Join`].
+    pub(crate) joins: BTreeMap<RelationId, JoinPlan>,
+    /// The subqueries in FROM into which SQLite may move conditions or a limit.
+    pub(crate) merged: BTreeSet<RelationId>,
+}
+
+/// Nested loops, from the outermost to the innermost.
+#[derive(Debug)]
+pub struct JoinPlan {
+    pub steps: Vec<Step>,
+    /// The number of leading sort keys in whose order the rows come.
+    pub presorted: usize,
+    /// The estimated number of rows after GROUP BY and DISTINCT.
+    pub groups: f64,
+}
+
+/// One loop.
+#[derive(Clone, Debug)]
+pub struct Step {
+    pub relation: RelationId,
+    pub access: Access,
+    /// Whether the item is read once into a hash table, in which the loop finds its rows.
+    pub is_hashed: bool,
+    /// The estimate for one reading of the item.
+    pub read: Estimate,
+    /// The estimate for this loop and those around it.
+    pub joined: Estimate,
+}
+
+/// How the rows of an item are found.
+#[derive(Clone, Debug)]
+pub enum Access {
+    /// All rows of a table, which are in this B-tree.
+    Scan(Arc<StoredIndex>),
+    Index(Arc<StoredIndex>),
+    /// An index for each arm of an OR.
+    SeveralIndexes,
+    /// All rows of a subquery, of a CTE, or of a table together with those of the transaction.
+    Derived,
+}
+
+/// A number of rows and their cost, in about nanoseconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Estimate {
+    pub rows: f64,
+    /// The part of `cost` that comes before the first row.
+    pub startup: f64,
+    pub cost: f64,
+}
+
+/// A step together with its item and the terms that it evaluates.
+pub struct Loop<'p, 's> {
+    pub step: &'p Step,
+    pub item: JoinItem<'s>,
+    /// The terms that select rows of this item alone.
+    pub own: Vec<&'s Expression>,
+    /// The key of its hash table: pairs of its own value and that of the loops around it.
+    pub keys: Vec<[&'s Expression; 2]>,
+    /// The other terms that decide which of its rows match.
+    pub joining: Vec<&'s Expression>,
+    /// The terms of WHERE that follow the join, and see the NULLs of an outer one.
+    pub after: Vec<&'s Expression>,
+}
+
+impl Plans {
+    pub fn is_merged(&self, subquery: RelationId) -> bool {
+        self.merged.contains(&subquery)
+    }
+
+    /// The plan of a SELECT, with each of its terms in one loop. Copies of a SELECT share a plan, so
+    /// this relies on nothing but the order of the steps, and returns `None` if that does not fit.
+    pub fn of<'s>(&self, select: &'s Select) -> Option<(&JoinPlan, Vec<Loop<'_, 's>>)> {
+        let Join { mut items, filter } = Join::of(select)?;
+        let plan = self.joins.get(&items.first()?.relation)?;
+        let mut loops = Vec::new();
+        for (position, step) in plan.steps.iter().enumerate() {
+            let item = items.remove(items.iter().position(|it| it.relation == step.relation)?);
+            let on = item.on.clone();
+            let mut next = Loop {
+                step,
+                item,
+                own: Vec::new(),
+                keys: Vec::new(),
+                joining: Vec::new(),
+                after: Vec::new(),
+            };
+            if on.is_some() && position == 0 {
+                return None;
+            }
+            for term in on.into_iter().flatten() {
+                let needed = plan.steps_of(term);
+                if needed.last().is_some_and(|it| *it > position) {
+                    return None;
+                }
+                next.add(term, needed == [position]);
+            }
+            loops.push(next);
+        }
+        for term in filter {
+            let needed = plan.steps_of(term);
+            let first = needed.last().copied().unwrap_or(0);
+            if repeats_subquery(term) && !plan.steps[first].may_search_by(term) {
+                loops[plan.narrowest_from(first)].after.push(term);
+            } else if loops[first].item.on.is_some() {
+                loops[first].after.push(term);
+            } else {
+                loops[first].add(term, needed.len() <= 1);
+            }
+        }
+        let has_keys = loops
+            .iter()
+            .all(|it| it.step.is_hashed != it.keys.is_empty());
+        (items.is_empty() && has_keys).then_some((plan, loops))
+    }
+}
+
+impl JoinPlan {
+    /// The positions of the steps whose columns a term uses.
+    pub fn steps_of(&self, term: &Expression) -> Vec<usize> {
+        let used = mentioned(term);
+        (0..self.steps.len())
+            .filter(|it| used.contains(&self.steps[*it].relation))
+            .collect()
+    }
+
+    /// The step for a costly term: `first`, unless a later one leaves much fewer rows.
+    fn narrowest_from(&self, first: usize) -> usize {
+        let rows = |position: usize| self.steps[position].joined.rows;
+        (first..self.steps.len()).fold(first, |best, it| {
+            if 1.5 * rows(it) < rows(best) {
+                it
+            } else {
+                best
+            }
+        })
+    }
+}
+
+impl Step {
+    fn may_search_by(&self, term: &Expression) -> bool {
+        let mut operands = children(term).into_iter().filter_map(as_column);
+        match &self.access {
+            Access::Index(index) => {
+                operands.any(|it| it.0 == self.relation && index.columns.contains(&it.1))
+            }
+            Access::SeveralIndexes => true,
+            Access::Scan(_) | Access::Derived => false,
+        }
+    }
+}
+
+impl<'s> Loop<'_, 's> {
+    fn add(&mut self, term: &'s Expression, is_own: bool) {
+        if is_own {
+            self.own.push(term);
+        } else if self.step.is_hashed
+            && self.keys.len() < KEYS_MAX
+            && let Some(key) = hash_key(term, self.step.relation)
+        {
+            self.keys.push(key);
+        } else {
+            self.joining.push(term);
+        }
+    }
+}

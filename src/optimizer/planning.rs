@@ -1,0 +1,432 @@
+//! Visits the SELECTs of a query from the inside out, and decides which of them get a plan.
+//!
+//! SQLite merges some subqueries into the query around them, or moves conditions into them. A plan
+//! for such a subquery alone would forbid the indexes that these conditions need, so it gets none.
+
+use std::collections::{BTreeMap, HashMap};
+
+use pyql_base::limits;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::Intrinsic;
+use pyql_expression::query::{
+    Body, CommonTableId, Distinct, From, Query, RelationId, Select, SortBy,
+};
+use pyql_expression::visit;
+use pyql_parser::keywords::SetOperator;
+use pyql_types::Value;
+
+use crate::cost::item::{self, ItemSet};
+use crate::cost::order::{self, Demand};
+use crate::cost::selectivity::{Estimator, Source};
+use crate::join::{Join, leaves, relation_of};
+use crate::plan::{Estimate, JoinPlan, Methods, Plans};
+use crate::statistics::Statistics;
+use crate::terms::{as_column, is_correlated, mentioned, repeats_subquery};
+use crate::values::KnownValues;
+
+/// The guess for the part of the groups that HAVING keeps.
+const HAVING: f64 = 0.1;
+
+/// A correlated subquery may read an item at this cost, and this much more for each row of the item.
+/// No scan of a large table is so cheap.
+const REPEATED_COST_MAX: f64 = 10_000.0;
+const REPEATED_ROW_COST_MAX: f64 = 25.0;
+
+/// The work units charged for planning a join, for each pair of its items.
+const PAIR_UNITS: usize = 10_000;
+
+/// When a SELECT runs. The SELECTs in it never come earlier in this list.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Timing {
+    /// Before the first row of the result. Only then can it have hash tables, since the query
+    /// starts again if one grows too large.
+    First,
+    Once,
+    PerRow,
+    /// As a part of the SELECT around it.
+    Merged,
+}
+
+pub(crate) fn plan(
+    query: &Query,
+    values: &KnownValues<'_>,
+    methods: Methods,
+    statistics: &dyn Statistics,
+) -> Plans {
+    let mut planning = Planning {
+        values,
+        methods,
+        statistics,
+        common_rows: HashMap::new(),
+        plans: Plans::default(),
+    };
+    planning.query(query, Timing::First, None);
+    planning.plans
+}
+
+struct Planning<'a> {
+    values: &'a KnownValues<'a>,
+    methods: Methods,
+    statistics: &'a dyn Statistics,
+    /// The rows of the materialized CTEs.
+    common_rows: HashMap<CommonTableId, f64>,
+    plans: Plans,
+}
+
+impl Planning<'_> {
+    /// Plans a query of which at most `wanted` rows are read. Returns `None` if its size is unknown.
+    fn query(&mut self, query: &Query, timing: Timing, wanted: Option<f64>) -> Option<Estimate> {
+        for common in query.with.iter().filter(|it| it.materialized == Some(true)) {
+            let earliest = if reads_first(query, common.id) {
+                Timing::First
+            } else {
+                Timing::Once
+            };
+            let estimate = self.query(&common.query, timing.max(earliest), None);
+            self.common_rows
+                .extend(estimate.map(|it| (common.id, it.rows)));
+        }
+        let count = |clause: &Option<Expression>| match self.values.compute(clause.as_ref()?)? {
+            Value::Int(count) => Some(count.max(1) as f64),
+            _ => None,
+        };
+        let limit = wanted.or(count(&query.limit));
+        let wanted = limit.map(|it| it + count(&query.offset).unwrap_or(0.0));
+        let mut estimate = match &query.body {
+            Body::Select(select) => self.select(query, select, timing, wanted)?,
+            Body::Values(rows) => of_rows(rows.len() as f64),
+            Body::SetOperation {
+                operator,
+                left,
+                right,
+                ..
+            } => {
+                let timing = timing.max(if wanted.is_some() {
+                    Timing::Merged
+                } else {
+                    Timing::Once
+                });
+                let [left, right] = [left, right].map(|it| self.query(it, timing, None));
+                let (left, right) = left.zip(right)?;
+                let added = if *operator == SetOperator::Union {
+                    right.rows
+                } else {
+                    0.0
+                };
+                Estimate {
+                    rows: left.rows + added,
+                    cost: left.cost + right.cost,
+                    ..left
+                }
+            }
+        };
+        estimate.rows = estimate.rows.min(limit.unwrap_or(f64::MAX)).max(1.0);
+        Some(estimate)
+    }
+
+    fn select(
+        &mut self,
+        query: &Query,
+        select: &Select,
+        timing: Timing,
+        wanted: Option<f64>,
+    ) -> Option<Estimate> {
+        let join = Join::of(select).filter(|it| self.can_order(select, it));
+        let mut estimator = Estimator {
+            values: self.values,
+            statistics: self.statistics,
+            sources: BTreeMap::new(),
+            subqueries: self.subqueries(query, timing),
+        };
+        for item in leaves(&select.from) {
+            let inner = match item {
+                From::Subquery { lateral: true, .. } => Timing::Merged,
+                From::Subquery {
+                    relation, query, ..
+                } if is_merged(query, *relation, join.as_ref(), wanted) => {
+                    self.plans.merged.insert(*relation);
+                    Timing::Merged
+                }
+                _ if join.is_none() => Timing::Once,
+                _ => Timing::First,
+            };
+            estimator
+                .sources
+                .extend(relation_of(item).zip(self.source(item, timing.max(inner))));
+        }
+        let join = join.filter(|it| it.items.len() == estimator.sources.len())?;
+        let Some(first) = join.items.first() else {
+            return Some(of_rows(1.0)).filter(|_| !has_part(query, Expression::is_set_call));
+        };
+        let mut methods = self.methods;
+        if timing != Timing::First {
+            methods.hash_bytes = 0;
+        }
+        limits::spend(PAIR_UNITS * join.items.len().pow(2)).ok()?;
+        let items = item::describe(query, &join, &estimator);
+        let best = order::cheapest(&items, &demand(query, select, wanted, &estimator), methods)?;
+        let late = Vec::from_iter(
+            join.filter
+                .iter()
+                .copied()
+                .filter(|it| repeats_subquery(it)),
+        );
+        let estimate = best.estimate();
+        let groups = groups(select, estimate.rows * estimator.all(&late), &estimator);
+        // Where a correlated subquery has no index, the executor lets SQLite build one.
+        let searches = best.steps.iter().all(|it| {
+            let rows = estimator.sources[&it.relation].whole.rows;
+            it.read.cost <= REPEATED_COST_MAX + rows * REPEATED_ROW_COST_MAX
+        });
+        if !best.is_quadratic && (timing <= Timing::Once || timing == Timing::PerRow && searches) {
+            self.plans.joins.insert(
+                first.relation,
+                JoinPlan {
+                    steps: best.steps,
+                    presorted: best.presorted,
+                    groups,
+                },
+            );
+        }
+        Some(Estimate {
+            rows: groups,
+            ..estimate
+        })
+    }
+
+    /// Plans the subqueries in the expressions of a query, and returns their numbers of rows.
+    fn subqueries(&mut self, query: &Query, timing: Timing) -> HashMap<*const Query, f64> {
+        let mut rows = HashMap::new();
+        visit::own_expressions(query, &mut |expression| {
+            visit::any(expression, &mut |part| {
+                if let Some(inner) = visit::subquery(part) {
+                    let own = if is_correlated(inner) {
+                        Timing::PerRow
+                    } else {
+                        Timing::Once
+                    };
+                    let wanted = matches!(part.kind, ExpressionKind::Exists { .. }).then_some(1.0);
+                    let estimate = self.query(inner, timing.max(own), wanted);
+                    rows.extend(estimate.map(|it| (std::ptr::from_ref(inner), it.rows)));
+                }
+                false
+            });
+        });
+        rows
+    }
+
+    fn source(&mut self, item: &From, timing: Timing) -> Option<Source> {
+        let whole = match item {
+            From::Table { table, .. } => {
+                let statistics = self.statistics.table(table)?;
+                return Some(Source {
+                    whole: of_rows(
+                        statistics.rows + self.statistics.written_rows(table).unwrap_or(0) as f64,
+                    ),
+                    table: Some((table.clone(), statistics)),
+                });
+            }
+            From::Subquery { query, .. } => self.query(query, timing, None)?,
+            From::Common { common, .. } => of_rows(*self.common_rows.get(common)?),
+            From::Function { .. } | From::Join { .. } => return None,
+        };
+        Some(Source { whole, table: None })
+    }
+
+    /// Whether the cost model knows all indexes by which SQLite could join the items. SQLite also
+    /// searches the tables inside a UNION ALL, unless the SELECT is grouped.
+    fn can_order(&self, select: &Select, join: &Join<'_>) -> bool {
+        let hides_indexes = |item: &From| match item {
+            From::Table { table, .. } => {
+                !select.grouped && self.statistics.written_rows(table).is_some()
+            }
+            From::Subquery { query, .. } => {
+                is_streamed(query)
+                    && !(select.grouped && matches!(query.body, Body::SetOperation { .. }))
+            }
+            _ => false,
+        };
+        join.items.len() <= ItemSet::BITS as usize
+            && (join.items.len() == 1
+                || !self.methods.nested_loops
+                || !join.items.iter().any(|it| hides_indexes(it.from)))
+    }
+}
+
+fn of_rows(rows: f64) -> Estimate {
+    Estimate {
+        rows,
+        ..Estimate::default()
+    }
+}
+
+/// Whether a query reads a CTE before it returns its first row.
+pub fn reads_first(query: &Query, id: CommonTableId) -> bool {
+    match &query.body {
+        Body::Select(select) => leaves(&select.from).into_iter().any(|item| match item {
+            From::Common { common, .. } => *common == id,
+            From::Subquery { query, lateral, .. } => !lateral && reads_first(query, id),
+            _ => false,
+        }),
+        Body::SetOperation { left, .. } => reads_first(left, id),
+        Body::Values(_) => false,
+    }
+}
+
+/// Whether a subquery passes the rows of its tables on one by one, so that SQLite may merge it.
+fn is_streamed(query: &Query) -> bool {
+    query.limit.is_none()
+        && query.offset.is_none()
+        && match &query.body {
+            Body::Select(select) => {
+                !select.from.is_empty()
+                    && !select.grouped
+                    && select.distinct == Distinct::No
+                    && !has_part(query, is_window)
+            }
+            Body::SetOperation { operator, all, .. } => *operator == SetOperator::Union && *all,
+            Body::Values(_) => false,
+        }
+}
+
+/// Whether the SELECT around a subquery may spare it some of its work.
+fn is_merged(
+    query: &Query,
+    relation: RelationId,
+    around: Option<&Join<'_>>,
+    wanted: Option<f64>,
+) -> bool {
+    let is_alone = around.is_some_and(|it| it.items.len() == 1);
+    if query.limit.is_some() || query.offset.is_some() {
+        return query.limit.is_none() && wanted.is_some();
+    }
+    let Some(around) = around.filter(|_| !(is_streamed(query) && (wanted.is_some() || !is_alone)))
+    else {
+        return true;
+    };
+    let is_computed_last = |part: &Expression| match (&query.body, as_column(part)) {
+        (Body::Select(select), Some((of, position))) if of == relation => {
+            let column = &select.projection[position];
+            visit::contains_aggregate(column) || visit::any(column, &mut is_window)
+        }
+        _ => false,
+    };
+    let mut terms = around
+        .filter
+        .iter()
+        .chain(around.items.iter().flat_map(|it| it.on.iter().flatten()));
+    terms.any(|term| {
+        let used = mentioned(term);
+        let items = around.items.iter().map(|it| it.relation);
+        items.filter(|it| used.contains(it)).eq([relation])
+            && !visit::any(term, &mut |it| is_computed_last(it))
+    })
+}
+
+fn is_window(part: &Expression) -> bool {
+    matches!(part.kind, ExpressionKind::Window(_))
+}
+
+fn has_part(query: &Query, mut test: impl FnMut(&Expression) -> bool) -> bool {
+    let mut found = false;
+    visit::own_expressions(query, &mut |it| found = found || visit::any(it, &mut test));
+    found
+}
+
+/// The expressions of ORDER BY.
+pub(crate) fn sort_keys<'q>(
+    query: &'q Query,
+    select: &'q Select,
+) -> impl Iterator<Item = &'q Expression> {
+    query.order_by.iter().filter_map(|it| match &it.by {
+        SortBy::Column(position) => select.projection.get(*position),
+        SortBy::Expression(by) => Some(by),
+    })
+}
+
+fn demand(
+    query: &Query,
+    select: &Select,
+    wanted: Option<f64>,
+    estimator: &Estimator<'_>,
+) -> Demand {
+    let mut keys = Vec::from_iter(sort_keys(query, select));
+    let mut rows = wanted;
+    let is_group_key = |it: &&Expression| select.group_by.contains(it) && is_never_null(it, select);
+    match select.group_by.first() {
+        _ if has_part(query, is_window) || matches!(select.distinct, Distinct::On(_)) => {
+            return Demand::default();
+        }
+        _ if !select.grouped => {}
+        None => {
+            keys = Vec::from_iter(only_extreme(query));
+            rows = keys.first().map(|_| 1.0);
+        }
+        Some(first) if wanted.is_some() && keys.iter().all(is_group_key) => {
+            keys = vec![keys.first().copied().unwrap_or(first)]
+        }
+        Some(_) => return Demand::default(),
+    }
+    let mut tied = 1.0;
+    let order = Vec::from_iter(keys.iter().zip(1..).map_while(|(key, count)| {
+        let column = as_column(key)?;
+        tied = if count == keys.len() {
+            0.0
+        } else {
+            tied / estimator.distinct(key)
+        };
+        Some((column, tied))
+    }));
+    Demand {
+        rows: rows.filter(|_| keys.is_empty() || !order.is_empty()),
+        order,
+    }
+}
+
+/// SQLite sorts groups again if their key may be NULL, which its indexes have at the other end.
+fn is_never_null(key: &Expression, select: &Select) -> bool {
+    leaves(&select.from).into_iter().any(|item| {
+        matches!((item, as_column(key)), (From::Table { relation, table, .. }, Some((of, position)))
+            if of == *relation && table.columns[position].not_null)
+    })
+}
+
+/// The argument of `min` or `max`, if the query has no other aggregate.
+fn only_extreme(query: &Query) -> Option<&Expression> {
+    fn collect<'e>(part: &'e Expression, found: &mut Vec<Option<&'e Expression>>) {
+        match &part.kind {
+            ExpressionKind::Aggregate(it) => {
+                let is_extreme =
+                    matches!(it.function.intrinsic, Some(Intrinsic::Min | Intrinsic::Max));
+                found.push(
+                    it.arguments
+                        .first()
+                        .filter(|_| is_extreme && it.filter.is_none()),
+                );
+            }
+            _ => visit::children(part, &mut |it| collect(it, found)),
+        }
+    }
+    let mut found = Vec::new();
+    visit::own_expressions(query, &mut |it| collect(it, &mut found));
+    found.pop()?.filter(|_| found.is_empty())
+}
+
+/// The number of rows after GROUP BY, HAVING and DISTINCT.
+fn groups(select: &Select, rows: f64, estimator: &Estimator<'_>) -> f64 {
+    let keys = match &select.distinct {
+        _ if select.grouped => &select.group_by,
+        Distinct::No => return rows,
+        Distinct::Rows => &select.projection,
+        Distinct::On(keys) => keys,
+    };
+    // No further column is sampled once each row is a group.
+    let groups = keys.iter().fold(1.0, |all, it| {
+        if all < rows {
+            all * estimator.distinct(it)
+        } else {
+            all
+        }
+    });
+    groups.min(rows) * if select.having.is_some() { HAVING } else { 1.0 }
+}

@@ -1,0 +1,88 @@
+//! Rewrites a query to an equivalent one. No rule needs statistics.
+
+mod bounds;
+pub(crate) mod disjunctions;
+mod equalities;
+mod outer_joins;
+mod subqueries;
+
+use pyql_expression::evaluate::walk::each_child;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::{Body, From, Query};
+use pyql_expression::visit;
+use pyql_types::Type;
+
+use crate::join::each_item_mut;
+use crate::values::KnownValues;
+
+/// Makes more join orders possible, at all depths.
+pub(crate) fn structure(query: &mut Query) {
+    subqueries::inline_common_tables(query);
+    visit::subqueries_mut(query, &mut structure);
+    subqueries::pull_up(query);
+    if let Body::Select(select) = &mut query.body {
+        outer_joins::reduce(select);
+    }
+}
+
+/// Gives WHERE and ON more terms by which indexes and hash tables can be searched, at all depths.
+pub(crate) fn conditions(query: &mut Query, values: &mut KnownValues<'_>) {
+    visit::subqueries_mut(query, &mut |it| conditions(it, values));
+    let Body::Select(select) = &mut query.body else {
+        return;
+    };
+    for item in &mut select.from {
+        each_item_mut(item, &mut |item| {
+            if let From::Join { on: Some(on), .. } = item {
+                condition(on, values);
+            }
+        });
+    }
+    select
+        .filter
+        .iter_mut()
+        .for_each(|it| condition(it, values));
+    equalities::add_implied(select, values);
+}
+
+/// Rewrites an expression for which NULL means the same as false.
+fn condition(term: &mut Expression, values: &mut KnownValues<'_>) {
+    if let ExpressionKind::And(terms) = &mut term.kind {
+        return terms.iter_mut().for_each(|it| condition(it, values));
+    }
+    if visit::part_within(term, &mut |it| {
+        visit::is_volatile_call(it) || it.is_session_call()
+    }) {
+        return;
+    }
+    let rewritten = if let ExpressionKind::Or(arms) = &mut term.kind {
+        *arms = std::mem::take(arms)
+            .into_iter()
+            .flat_map(disjunctions::arms)
+            .collect();
+        arms.iter_mut().for_each(|it| condition(it, values));
+        disjunctions::rewrite(arms, values)
+    } else {
+        fold(term, values);
+        bounds::rewrite(term, values)
+    };
+    if let Some(rewritten) = rewritten {
+        *term = rewritten;
+    }
+}
+
+/// Replaces the parts that are the same for all rows by their values.
+fn fold(part: &mut Expression, values: &mut KnownValues<'_>) {
+    // A parameter of type char has no trailing blanks, and a record is tested field by field.
+    if values.get(part).is_some() || matches!(part.ty, Type::Char(_)) || part.ty.is_record() {
+        return;
+    }
+    if let Some(value) = values.compute(part) {
+        *part = values.add(value, part.ty.clone());
+    } else if !matches!(
+        part.kind,
+        ExpressionKind::Case { .. } | ExpressionKind::Coalesce(_)
+    ) {
+        each_child(part, &mut |it| fold(it, values));
+    }
+}

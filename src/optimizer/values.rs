@@ -1,0 +1,74 @@
+//! The values that are known before a query runs.
+
+use pyql_expression::context::Context;
+use pyql_expression::evaluate::{RowScope, evaluate, holds, is_evaluable, walk};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::RelationId;
+use pyql_expression::visit;
+use pyql_types::{Type, Value};
+
+/// The memory of added values beyond which no more are computed.
+const ADDED_BYTES_MAX: usize = 1 << 20;
+
+/// The parameters of an execution, followed by the values that the optimizer has computed. As
+/// parameters these leave the rendered SQL the same, so SQLite does not prepare it again.
+pub(crate) struct KnownValues<'a> {
+    parameters: Vec<Value>,
+    added_bytes: usize,
+    pub(crate) context: &'a Context,
+}
+
+impl<'a> KnownValues<'a> {
+    pub(crate) fn new(parameters: &[Value], context: &'a Context) -> KnownValues<'a> {
+        KnownValues {
+            parameters: parameters.to_vec(),
+            added_bytes: 0,
+            context,
+        }
+    }
+
+    pub(crate) fn into_parameters(self) -> Vec<Value> {
+        self.parameters
+    }
+
+    /// The value of a constant or a parameter.
+    pub(crate) fn get<'v>(&'v self, expression: &'v Expression) -> Option<&'v Value> {
+        match &expression.kind {
+            ExpressionKind::Constant(value) => Some(value),
+            ExpressionKind::Parameter(index) => self.parameters.get(*index),
+            _ => None,
+        }
+    }
+
+    /// Returns a new parameter with this value.
+    pub(crate) fn add(&mut self, value: Value, ty: Type) -> Expression {
+        let kind = ExpressionKind::Parameter(self.parameters.len());
+        self.added_bytes += value.heap_bytes();
+        self.parameters.push(value);
+        Expression { kind, ty }
+    }
+
+    /// Evaluates an expression that is the same for all rows and runs no code of a user. An error
+    /// is left to the execution, which may never reach it.
+    pub(crate) fn compute(&self, expression: &Expression) -> Option<Value> {
+        let is_known = walk::all(expression, &mut |part| match &part.kind {
+            ExpressionKind::Column { .. } | ExpressionKind::Checked { .. } => false,
+            ExpressionKind::Call { function, .. } => {
+                !(function.calls_routine() || function.has_effects || visit::is_volatile_call(part))
+            }
+            _ => true,
+        });
+        (self.added_bytes < ADDED_BYTES_MAX && is_known && is_evaluable(expression))
+            .then(|| evaluate(expression, &self.parameters[..], self.context).ok())?
+    }
+
+    /// Whether a term is true for a row. An error counts as false.
+    pub(crate) fn holds(&self, term: &Expression, relation: RelationId, row: &[Value]) -> bool {
+        let scope = RowScope {
+            relation,
+            row,
+            parameters: &self.parameters,
+        };
+        holds(term, &scope, self.context).unwrap_or(false)
+    }
+}
