@@ -102,7 +102,13 @@ impl Generator<'_> {
                     " INTERSECT ALL ",
                 ];
                 let left = self.query(wanted, outer, depth - 1);
-                let operator = *self.one_of(&OPERATORS);
+                let is_exact = wanted.iter().all(|ty| forms::is_exact(ty));
+                let operator = match *self.one_of(&OPERATORS) {
+                    // SQL leaves open which of equal values remain. Of 1.5 and 1.50, PostgreSQL
+                    // repeats one, and pyql keeps each.
+                    " EXCEPT ALL " | " INTERSECT ALL " if !is_exact => " UNION ALL ",
+                    operator => operator,
+                };
                 let right = self.query(wanted, outer, depth - 1);
                 let text = Tree::text::<&str>;
                 vec![
