@@ -195,6 +195,9 @@ async fn planned(sandbox: &Sandbox, wrong: &mut Vec<String>) {
     let slow_key = "CREATE TABLE keyed (n int);
         CREATE UNIQUE INDEX ON keyed ((repeat('a', n) ~ '(a{1,200}){1,20}[bc]'));
         INSERT INTO keyed VALUES (10000)";
+    let slow_entries = "CREATE TABLE hashed AS SELECT 1 AS n FROM generate_series(1, 2000);
+        CREATE INDEX ON hashed (md5(repeat('x', n)))";
+    let slow_conversion = "ALTER TABLE hashed ALTER n TYPE int USING 10000000";
     let variables: String = (0..15_000).map(|it| format!("v{it} int;")).collect();
     let nest = |depth, form: &str| (0..depth).fold("n".to_owned(), |it, _| form.replace('#', &it));
     let counts = nest(20, "(SELECT lag(1, #) OVER ())");
@@ -219,6 +222,8 @@ async fn planned(sandbox: &Sandbox, wrong: &mut Vec<String>) {
         ("RESET ALL", growing.to_owned(), "54001"),
         ("RESET ALL", padded.to_owned(), "54000"),
         ("RESET ALL", slow_key.to_owned(), "54000"),
+        ("RESET ALL", slow_entries.to_owned(), "success"),
+        (timed, slow_conversion.to_owned(), "57014"),
     ] {
         client.batch_execute(limit).await.expect("a limit is set");
         let found = state(&client, &sql).await;

@@ -121,6 +121,8 @@
 //! - **endpoint**: the component that owns the connection to one database, and applies entries
 //!   and runs reads on it. Not a URL or a port.
 //! - **engine**: the kind of database behind an endpoint, such as SQLite.
+//! - **entry table**: the table in which a SQLite file keeps an index over expressions, or an
+//!   *inverted index*, which lists each row under the *tokens* of its value.
 //! - **fault**: a failure of a single replica, such as a full disk. See
 //!   **outcome**.
 //! - **fencing entry**: the log entry with which a leader starts. Entries proposed under

@@ -55,8 +55,8 @@ impl IndexMethod {
         }
     }
 
-    /// Whether replicas build indexes of this method. The other methods search for parts of
-    /// values, which a B-tree cannot do; their indexes exist only in the system catalogs.
+    /// Whether indexes of this method are built as B-trees. The other methods search for parts of
+    /// values.
     pub fn is_built(self) -> bool {
         matches!(self, Self::Btree | Self::Hash | Self::Brin)
     }

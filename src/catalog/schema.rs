@@ -288,7 +288,13 @@ impl Index {
         self.options.operators.iter().map(String::as_str).zip(types)
     }
 
-    /// Whether replicas build the index. An exclusion constraint gets a B-tree if its first
+    /// Whether the index is a B-tree over columns alone, which each engine builds itself.
+    pub fn is_plain_tree(&self) -> bool {
+        let is_column = |it: &IndexColumn| matches!(it.key, IndexKey::Column(_));
+        self.is_built() && self.columns.iter().all(is_column)
+    }
+
+    /// Whether the index is a B-tree. An exclusion constraint gets a B-tree if its first
     /// operator is `=` and it has no points, which cannot be sorted.
     pub fn is_built(&self) -> bool {
         let operators = &self.options.operators;

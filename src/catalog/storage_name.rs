@@ -18,10 +18,15 @@ impl Table {
     /// The table's name in a database that has no namespaces and ignores case.
     pub fn storage_name(&self) -> Cow<'_, str> {
         if self.is_stored_by_id {
-            format!("{OWN_PREFIX}table_{}", self.id).into()
+            Table::storage_name_by_id(self.id).into()
         } else {
             self.flat_name()
         }
+    }
+
+    /// The storage name of a table that is stored by its id.
+    pub fn storage_name_by_id(id: TableId) -> String {
+        format!("{OWN_PREFIX}table_{id}")
     }
 
     /// Chooses the storage name of a column that was just added or renamed.

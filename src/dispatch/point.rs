@@ -340,7 +340,9 @@ impl PointContext<'_> {
 /// up no other rows, and have no clock, no settings and no memory limit.
 fn replicas_can_check(update: &Update, rules: &Rules) -> bool {
     let mut assigned = update.set.iter().map(|(position, _)| *position);
-    !assigned.any(|position| concerns_key(rules, position) || rules.generated.involves(position))
+    let is_computed_with =
+        |position| rules.generated.involves(position) || rules.is_in_entry_table(position);
+    !assigned.any(|position| concerns_key(rules, position) || is_computed_with(position))
         && rules.checks_cost <= COST_MAX
         && rules.checks.iter().all(|it| is_immutable(&it.expression))
 }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits;
-use pyql_catalog::schema::Schema;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_expression::monitor::Stored;
+use pyql_types::id::TableId;
 use rusqlite::Connection;
 
 use super::connections::Connections;
@@ -66,6 +67,11 @@ pub fn measure(
         Stored::Index(id) => {
             add_pages(connection, &index_name(id), &mut size)?;
             add_pages(connection, &side_table_name(id), &mut size)?;
+            add_pages(
+                connection,
+                &Table::storage_name_by_id(TableId(id.0)),
+                &mut size,
+            )?;
         }
         Stored::Table(id) => {
             if let Some(table) = schema.table(id) {

@@ -13,6 +13,7 @@ pub mod effects;
 pub mod evaluate;
 pub mod expression;
 pub mod function;
+pub mod inverted;
 pub mod invocation;
 pub mod monitor;
 pub mod procedure;

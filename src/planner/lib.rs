@@ -8,6 +8,7 @@ mod barrier;
 pub mod bind;
 pub mod constraints;
 pub mod cursor;
+pub mod entry_table;
 pub mod evaluation;
 pub mod interpreter;
 pub mod locking_subquery;

@@ -21,7 +21,7 @@ use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Value};
 use rusqlite::{Connection, Rows, Statement, ToSql};
 
-use super::apply::SideLookup;
+use super::apply::{SideLookup, StoredEntries};
 use super::{StorageError, damage, file, position, stored_row, stored_schema};
 
 /// A chunk ends when the canonical encodings of its rows have this many bytes.
@@ -190,6 +190,7 @@ impl HashSnapshot {
         let mut adder = RowHasher::new(table, limit, self.index);
         let mut lookups = self.lookups(table)?;
         let mut sides = SideLookup::all(&self.connection, table, schema)?;
+        let entry_tables = StoredEntries::all(table, schema).map_err(StorageError::of)?;
         while let Some(row) = rows.next().map_err(damage)? {
             let row = stored_row(row, table)
                 .map_err(|error| StorageError::Unreadable(error.to_string()))?;
@@ -198,6 +199,14 @@ impl HashSnapshot {
             }
             for side in &mut sides {
                 if !side.has(&row)? {
+                    return Err(lacks_a_row(table));
+                }
+            }
+            for entries in &entry_tables {
+                if !entries
+                    .has(&self.connection, &row, self.index.0 as usize)
+                    .map_err(damage)?
+                {
                     return Err(lacks_a_row(table));
                 }
             }

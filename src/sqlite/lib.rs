@@ -74,6 +74,10 @@ impl StorageError {
     pub fn failed(message: impl Into<String>) -> StorageError {
         StorageError::Failed(message.into())
     }
+
+    fn of(error: Error) -> StorageError {
+        StorageError::Failed(error.to_string())
+    }
 }
 
 impl From<rusqlite::Error> for StorageError {

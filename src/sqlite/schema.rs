@@ -1,6 +1,7 @@
 //! Applies schema changes to a SQLite file.
 
 mod change;
+mod entry_tables;
 mod small_table;
 #[cfg(test)]
 mod tests;

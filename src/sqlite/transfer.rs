@@ -13,7 +13,7 @@ use pyql_types::id::Index;
 use pyql_types::{Row, row_bytes};
 use rusqlite::{Connection, params, params_from_iter};
 
-use super::apply::{ApplyConnection, fill_side_table};
+use super::apply::{ApplyConnection, StoredEntries, fill_side_table};
 use super::hash::{TableChunk, key_of, select};
 use super::position::{self, LogPosition};
 use super::writer::PAGE_BYTES;
@@ -162,6 +162,9 @@ impl CopyBuilder {
                     let limits = self.limits.as_ref();
                     fill_side_table(&self.database, table, &self.schema, index, limits)?;
                 }
+            }
+            for entries in StoredEntries::all(table, &self.schema).map_err(StorageError::of)? {
+                entries.create(&self.database, table)?;
             }
         }
         Ok(self.database.run("COMMIT")?)

@@ -169,6 +169,9 @@ pub struct Limits {
 /// of the limits. These are 32 million units, about a tenth of a second in an optimised build.
 const KEY_CHECKS_MAX: usize = 64;
 
+/// The memory for computing the entries of a row in an index.
+const ENTRIES_MEMORY_BYTES: usize = 64 * MIB;
+
 impl Default for Limits {
     /// No limits: for computations of replicas that apply the log, and for
     /// tests.
@@ -235,6 +238,15 @@ impl Limits {
         Limits {
             checks_max: of_part.checks_max.saturating_mul(parts),
             ..of_part
+        }
+    }
+
+    /// The limits for computing the entries of a row in an index, on any replica, times `factor`.
+    pub fn for_entries(factor: usize) -> Limits {
+        Limits {
+            statement_bytes: AtomicUsize::new(factor * ENTRIES_MEMORY_BYTES),
+            checks_max: factor * KEY_CHECKS_MAX,
+            ..Limits::default()
         }
     }
 

@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use pyql_base::error::Result;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::{IndexKey, Schema};
+use pyql_catalog::schema::Schema;
 use pyql_leader::conversion::TableConversion;
 use pyql_leader::refused::Refused;
+use pyql_types::Row;
 use pyql_types::id::TableId;
 use pyql_types::value::estimated_bytes;
 
@@ -60,11 +61,20 @@ impl Evaluator<'_> {
             while let rows = found.next().await?
                 && !rows.is_empty()
             {
-                for row in rows {
-                    let before = old_rules.footprint(&row)?;
-                    let row = own.iter().try_fold(row, |row, step| step.row(&row, 0))?;
-                    self.transaction.growth += new_rules.footprint(&row)?.saturating_sub(before);
-                }
+                let convert = |row: &Row| {
+                    own.iter()
+                        .try_fold(row.clone(), |row, step| step.row(&row, 0))
+                };
+                let converted = rows.iter().map(convert).collect::<Result<Vec<_>>>()?;
+                // The statement's limits also bound what the replicas will compute for these rows.
+                self.transaction.growth += self.context.limits.run(|| {
+                    let growth = |(old, new)| {
+                        Ok(new_rules
+                            .footprint(new)?
+                            .saturating_sub(old_rules.footprint(old)?))
+                    };
+                    rows.iter().zip(&converted).map(growth).sum::<Result<u64>>()
+                })?;
                 storage.check(self.transaction.growth)?;
             }
         }
@@ -93,8 +103,7 @@ impl Evaluator<'_> {
                     bytes
                 }
                 SchemaChange::AddIndex { index, .. } => {
-                    let is_column = |key: &IndexKey| matches!(key, IndexKey::Column(_));
-                    if index.unique && !index.columns.iter().all(|part| is_column(&part.key)) {
+                    if !index.is_plain_tree() {
                         return None;
                     }
                     tables_bytes.saturating_mul(index.columns.len() as u64 + 1)
@@ -130,6 +139,7 @@ fn fills(change: &SchemaChange) -> bool {
         SchemaChange::AddColumn { fill, .. } => !fill.is_null(),
         SchemaChange::AddIndex { .. }
         | SchemaChange::AddPrimaryKey { .. }
+        | SchemaChange::DropPrimaryKey { .. }
         | SchemaChange::SetType { .. } => true,
         _ => false,
     }

@@ -97,7 +97,7 @@ mod template;
 pub(crate) mod tests;
 mod timetz;
 mod topics;
-mod trigram;
+pub(crate) mod trigram;
 pub mod type_names;
 mod unaccent;
 mod unimplemented;

@@ -10,6 +10,7 @@ use pyql_types::{Type, Value, unicode};
 use super::Call;
 use super::array::one_dimensional;
 use super::definition::{Definition, scalar};
+use crate::context::Context;
 
 #[rustfmt::skip]
 pub(super) const TABLE: &[Definition] = &[
@@ -28,7 +29,7 @@ pub(super) const TABLE: &[Definition] = &[
             .set("pg_trgm.similarity_threshold", Some(&value), false)?;
         Ok(x)
     }).acts_on_session(),
-    scalar!("show_limit", fn(Call) -> float4, |call| Ok(f64::from(Whole.threshold(call) as f32)))
+    scalar!("show_limit", fn(Call) -> float4, |call| Ok(f64::from(Whole.threshold(call.context) as f32)))
         .stable(),
     scalar!("similarity", fn(text, text) -> float4, |left, right| {
         Whole.similarity(left, right).map(f64::from)
@@ -75,11 +76,11 @@ pub(super) const TABLE: &[Definition] = &[
 /// The work that adding a trigram to a set counts as.
 const TRIGRAM_UNITS: usize = 32;
 
-type Trigram = [char; 3];
+pub(crate) type Trigram = [char; 3];
 
 /// How much of the second text is compared with the first.
 #[derive(Clone, Copy, PartialEq)]
-enum Extent {
+pub(crate) enum Extent {
     Whole,
     /// The most similar part.
     Part,
@@ -128,22 +129,22 @@ impl Extent {
 
     fn is_similar(self, call: &Call<'_>, first: &str, second: &str) -> Result<bool> {
         let similarity = f64::from(self.similarity(first, second)?);
-        Ok(similarity >= self.threshold(call))
+        Ok(similarity >= self.threshold(call.context))
     }
 
-    fn threshold(self, call: &Call<'_>) -> f64 {
+    pub(crate) fn threshold(self, context: &Context) -> f64 {
         let (name, default) = match self {
             Whole => ("pg_trgm.similarity_threshold", 0.3),
             Part => ("pg_trgm.word_similarity_threshold", 0.6),
             Words => ("pg_trgm.strict_word_similarity_threshold", 0.5),
         };
-        let value = call.context.variables.get(name);
+        let value = context.variables.get(name);
         value.and_then(|it| it.parse().ok()).unwrap_or(default)
     }
 }
 
 /// The trigrams of a text in order. Each word has two blanks before it and one after it.
-fn trigrams(text: &str) -> Result<Vec<Trigram>> {
+pub(crate) fn trigrams(text: &str) -> Result<Vec<Trigram>> {
     check_value(text.chars().count() * size_of::<Trigram>())?;
     let mut all = Vec::new();
     let mut last = [' '; 3];

@@ -18,6 +18,7 @@ use super::constraint::comparable;
 use super::define::{DdlPlanner, TABLE_RELATION};
 use super::generated::generated_from;
 use super::sequence::set_sequence_type;
+use crate::entry_table::EntryTable;
 use crate::statement::{ColumnFill, SchemaCheck};
 
 /// The temporary column for the converted values, if the leader computes them.
@@ -201,7 +202,14 @@ impl DdlPlanner<'_> {
         {
             self.check_key(&table, columns, name)?;
         }
-        self.restate(&table, column.id)
+        self.restate(&table, column.id)?;
+        let table = self.current(id)?;
+        let position = table.position(column.id);
+        let entry_tables = EntryTable::all(&table, &self.schema)?;
+        let mut changed = entry_tables
+            .iter()
+            .filter(|it| position.is_some_and(|at| it.used.contains(&at)));
+        changed.try_for_each(|it| self.check_computable(&table, it))
     }
 
     /// Checks the foreign keys from and to the columns that the statement has converted.

@@ -13,8 +13,8 @@ use pyql_expression::stored;
 use pyql_expression::visit;
 use pyql_parser::parse;
 use pyql_parser::syntax::{CreateIndex, Expr, Name, Node, Path, SortItem};
-use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::{Type, Value};
 
 use super::Binder;
 use super::define::{DdlPlanner, TABLE_RELATION};
@@ -24,6 +24,7 @@ use super::properties::collation;
 use super::scope::Clause;
 use super::typed_value::uses_label;
 use super::volatility::{is_declared_immutable, is_same_everywhere};
+use crate::entry_table::{EntryTable, INDEXED_ROW};
 use crate::statement::SchemaCheck;
 
 /// The maximum number of columns in an index, as in PostgreSQL, whose replicas must build it too.
@@ -55,7 +56,11 @@ impl DdlPlanner<'_> {
         }
         let names = key_names(&table, &index, &self.schema);
         index.name = self.index_name(create.name.as_ref(), &table, &names, "idx")?;
-        self.explain_method(&index);
+        let entries = EntryTable::of(&index, &table, &self.schema)?;
+        self.explain_method(&index, entries.is_some());
+        if let Some(entries) = entries.filter(|_| !index.unique) {
+            self.check_computable(&table, &entries)?;
+        }
         if index.unique {
             self.checks.push(SchemaCheck::Unique {
                 table: table.id,
@@ -71,6 +76,45 @@ impl DdlPlanner<'_> {
             index,
         })?;
         Ok(TAG)
+    }
+
+    /// Requires that the expressions of an index fail for no existing row.
+    pub(super) fn check_computable(&mut self, table: &Table, entries: &EntryTable) -> Result<()> {
+        debug_assert_eq!(INDEXED_ROW, TABLE_RELATION);
+        let boolean = |kind| Expression {
+            kind,
+            ty: Type::Bool,
+        };
+        let truth = || Expression::constant(Value::Bool(true), Type::Bool);
+        let case = |branches| {
+            boolean(ExpressionKind::Case {
+                operand: None,
+                branches,
+                otherwise: None,
+            })
+        };
+        let computed = entries
+            .keys
+            .iter()
+            .filter(|it| !matches!(it.kind, ExpressionKind::Column { .. }));
+        // These conditions are never false.
+        let mut tests = Vec::from_iter(computed.map(|key| {
+            let is_null = boolean(ExpressionKind::IsNull {
+                operand: Box::new(key.clone()),
+                negated: false,
+            });
+            case(vec![(is_null, truth())])
+        }));
+        if let Some(filter) = &entries.predicate {
+            tests.push(truth());
+            tests = vec![case(vec![(
+                filter.clone(),
+                boolean(ExpressionKind::And(tests)),
+            )])];
+        }
+        tests
+            .iter()
+            .try_for_each(|it| self.check_holds(table, it, &entries.table.name))
     }
 
     /// Handles CONCURRENTLY for an index of a table. Readers never wait for a schema change, so
@@ -184,8 +228,8 @@ impl DdlPlanner<'_> {
         }
     }
 
-    /// Binds a key of an index. Replicas compute only the keys of unique indexes and of
-    /// partitions.
+    /// Binds a key of an index. `is_computed` says that replicas must be able to compute it, as for
+    /// unique indexes and partitions.
     pub(super) fn index_column(
         &self,
         item: &SortItem,

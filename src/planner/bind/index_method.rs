@@ -131,13 +131,16 @@ impl DdlPlanner<'_> {
         ))
     }
 
-    /// Adds a notice on how an index with a method other than B-tree is implemented.
-    pub(super) fn explain_method(&mut self, index: &Index) {
+    /// Adds a notice if an index is not built, or by another method than it names.
+    pub(super) fn explain_method(&mut self, index: &Index, has_entry_table: bool) {
         let method = index.options.method;
         let what = match method {
-            IndexMethod::Btree => return,
-            _ if method.is_built() => "is built as a B-tree",
-            _ => "is recorded but not built: it makes no query faster",
+            _ if !has_entry_table && !index.is_plain_tree() => {
+                "is recorded but not built: it makes no query faster"
+            }
+            IndexMethod::Btree | IndexMethod::Gin => return,
+            IndexMethod::Gist => "is built as an inverted index",
+            _ => "is built as a B-tree",
         };
         self.notices.push(StatementNotice::Info(format!(
             "{} index \"{}\" {what}",

@@ -14,8 +14,7 @@ impl Rules {
         estimated_bytes(values) as u64 * self.copies[position]
     }
 
-    /// The bytes that a row takes in the table and its indexes. Of the expressions in indexes, only
-    /// those of unique ones are stored.
+    /// The bytes that a row takes in the table and its indexes.
     pub fn footprint(&self, row: &Row) -> Result<u64> {
         let values = row.iter().map(slice::from_ref).enumerate();
         let mut bytes = values.map(|(at, value)| self.footprint_at(at, value)).sum();
@@ -26,6 +25,19 @@ impl Rules {
             {
                 bytes += estimated_bytes(&values) as u64;
             }
+        }
+        for table in &self.entry_tables {
+            // Beyond the limits, replicas store only a marker.
+            let entries = self
+                .context
+                .limits
+                .run(|| table.entries(row, &self.context));
+            let stored = entries
+                .iter()
+                .flatten()
+                .map(|it| estimated_bytes(it) as u64)
+                .sum::<u64>();
+            bytes += stored * (1 + table.table.indexes.len() as u64);
         }
         Ok(bytes)
     }

@@ -32,6 +32,7 @@ use pyql_types::{Row, Type, Value, compare};
 
 use crate::bind;
 use crate::bind::Binding;
+use crate::entry_table::EntryTable;
 use crate::partition::tree::{Leaf, PartitionConstraint, Partitions};
 use crate::routine_effects::RoutineEffects;
 
@@ -64,6 +65,7 @@ pub struct Rules {
     pub partition_constraint: PartitionConstraint,
     /// `None` unless the table is partitioned.
     pub partitions: Option<Arc<Partitions>>,
+    entry_tables: Vec<EntryTable>,
     sizes: EntrySizes,
     /// For each column, how often the table and its indexes store its value.
     copies: Vec<u64>,
@@ -220,6 +222,7 @@ impl Rules {
             checks,
             parents: Reference::all_from(table, schema)?,
             children: Reference::all_to(table, schema)?,
+            entry_tables: EntryTable::all(table, schema)?,
             sizes: EntrySizes::new(table, has_entry_limit.clone()),
             copies: copies(table),
             context: for_keys,
@@ -234,7 +237,8 @@ impl Rules {
             .collect()
     }
 
-    /// Checks NOT NULL, CHECK and the bounds of a partition, and the sizes of index entries.
+    /// Checks NOT NULL, CHECK and the bounds of a partition, the expressions of indexes, and the sizes of
+    /// their entries.
     pub fn check(&self, row: &Row, context: &Context) -> Result<()> {
         for (position, guard) in &self.guards {
             guard.check(&row[*position], context)?;
@@ -261,6 +265,9 @@ impl Rules {
             }
         }
         self.check_bounds(row, context)?;
+        for entries in &self.entry_tables {
+            entries.values(row, context)?;
+        }
         self.sizes.check(row)
     }
 
@@ -309,6 +316,13 @@ impl Rules {
                     KeyPart::Expression(..) => true,
                 })
         })
+    }
+
+    /// Whether the entries of an index over expressions or of an inverted one depend on the column.
+    pub fn is_in_entry_table(&self, position: usize) -> bool {
+        self.entry_tables
+            .iter()
+            .any(|it| it.used.contains(&position))
     }
 
     /// Returns the values of a row in a unique key. Returns `None` if the key

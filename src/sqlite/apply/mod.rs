@@ -13,6 +13,7 @@
 
 mod database;
 mod deferred;
+mod entries;
 mod expression;
 mod foreign;
 mod partial;
@@ -46,6 +47,7 @@ use super::{StorageError, schema};
 pub(super) use database::ApplyConnection;
 #[cfg(test)]
 pub(super) use database::{Injection, InjectionMode};
+pub(super) use entries::StoredEntries;
 pub use expression::TypeConversion;
 use foreign::{CheckTime, WrittenRow};
 pub use partial::{EntryChanges, PartialReplica, TableChanges};

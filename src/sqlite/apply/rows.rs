@@ -90,7 +90,8 @@ impl TransactionApplier<'_> {
     pub(super) fn delete(&mut self, id: TableId, key: &[Value]) -> StepResult<u64> {
         let table = self.table(id)?;
         let has_all_rows = self.tables.searches().is_none();
-        if has_all_rows && !table.has_side_tables() && table.children.is_empty() {
+        let has_entries = table.has_side_tables() || !table.entry_tables.is_empty();
+        if has_all_rows && !has_entries && table.children.is_empty() {
             let parameters = params_from_iter(key.iter().map(values::encode));
             return Ok(self.database.execute(&table.delete, parameters)? as u64);
         }
@@ -151,6 +152,10 @@ impl TransactionApplier<'_> {
                 let side = pyql_types::name::quote(side);
                 self.database.execute(&format!("DELETE FROM {side}"), [])?;
             }
+            table
+                .entry_tables
+                .iter()
+                .try_for_each(|it| it.truncate(self.database))?;
         }
         Ok(rows)
     }
@@ -230,8 +235,7 @@ impl TransactionApplier<'_> {
         }
         self.enter(table, row)?;
         self.note_late(table, row)?;
-        self.touch(table, None, Some(row));
-        Ok(())
+        self.note_written(table, None, Some(row))
     }
 
     fn change_row(&mut self, table: &Arc<StoredTable>, before: Row, after: &Row) -> StepResult<()> {
@@ -266,8 +270,7 @@ impl TransactionApplier<'_> {
         }
         self.enter(table, after)?;
         self.note_late(table, after)?;
-        self.touch(table, Some(before), Some(after));
-        Ok(())
+        self.note_written(table, Some(before), Some(after))
     }
 
     fn remove_row(&mut self, table: &Arc<StoredTable>, before: Row) -> StepResult<()> {
@@ -286,8 +289,7 @@ impl TransactionApplier<'_> {
             1 => {}
             rows => return Err(WriteError::Storage(format!("a delete met {rows} rows"))),
         }
-        self.touch(table, Some(before), None);
-        Ok(())
+        self.note_written(table, Some(before), None)
     }
 
     fn note_late(&mut self, table: &Arc<StoredTable>, row: &Row) -> StepResult<()> {
@@ -330,7 +332,16 @@ impl TransactionApplier<'_> {
         }
     }
 
-    fn touch(&mut self, table: &Arc<StoredTable>, before: Option<Row>, after: Option<&Row>) {
+    /// Updates the entry tables for a written row, and keeps it for the check of foreign keys.
+    fn note_written(
+        &mut self,
+        table: &Arc<StoredTable>,
+        before: Option<Row>,
+        after: Option<&Row>,
+    ) -> StepResult<()> {
+        for entries in &table.entry_tables {
+            entries.change(self.database, before.as_ref(), after)?;
+        }
         if table.has_references() {
             self.touched.push(WrittenRow {
                 table: Arc::clone(table),
@@ -338,6 +349,7 @@ impl TransactionApplier<'_> {
                 after: after.cloned(),
             });
         }
+        Ok(())
     }
 }
 

@@ -11,6 +11,7 @@ use pyql_expression::stored;
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::name::quote;
 
+use super::entries::StoredEntries;
 use super::expression::TableExpression;
 use super::searches::Searches;
 
@@ -39,6 +40,7 @@ pub(super) struct StoredTable {
     /// The primary key and the unique indexes, in the order in which PostgreSQL
     /// checks them.
     pub(super) uniques: Vec<StoredUniqueKey>,
+    pub(super) entry_tables: Vec<StoredEntries>,
     pub(super) checks: Vec<(Check, TableExpression)>,
     /// The tables whose valid foreign keys refer to this table, with these keys. The
     /// table itself may be among them.
@@ -107,7 +109,11 @@ impl StoredTables {
         let Some(table) = self.schema.table(id) else {
             return Ok(None);
         };
-        let stored = Arc::new(StoredTable::new(table, &self.schema)?);
+        let mut stored = StoredTable::new(table, &self.schema)?;
+        if self.searches.is_none() {
+            stored.entry_tables = StoredEntries::all(table, &self.schema)?;
+        }
+        let stored = Arc::new(stored);
         self.tables.insert(id, Arc::clone(&stored));
         Ok(Some(stored))
     }
@@ -147,6 +153,7 @@ impl StoredTable {
             ),
             delete: format!("DELETE FROM {name} WHERE {by_key}"),
             uniques: uniques(table, schema)?,
+            entry_tables: Vec::new(),
             checks,
             children: children.map(|(t, k)| (Arc::clone(t), k.clone())).collect(),
             updates: Mutex::default(),

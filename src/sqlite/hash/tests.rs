@@ -2,6 +2,7 @@
 //! it.
 
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::index_method::IndexMethod;
 use pyql_catalog::schema::{Index as TableIndex, IndexColumn, IndexKey, Table};
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_types::id::{ColumnId, Index, ObjectId, TableId, Term};
@@ -46,6 +47,26 @@ fn table() -> Table {
         predicate: Some(StoredSql::verbatim("n IS NOT NULL")),
         options: Default::default(),
     });
+    // These have entry tables.
+    for (id, sql, ty, method) in [
+        (20002, "upper(word)", Type::Text, IndexMethod::Btree),
+        (
+            20003,
+            "ARRAY[10 / n]",
+            Type::Array(Box::new(Type::Int4)),
+            IndexMethod::Gin,
+        ),
+    ] {
+        let mut index = table.indexes[0].clone();
+        index.id = ObjectId(id);
+        index.name = format!("t_{id}");
+        index.columns = vec![IndexColumn {
+            key: IndexKey::Expression(StoredSql::verbatim(sql), ty),
+            ..column(2)
+        }];
+        index.options.method = method;
+        table.indexes.push(index);
+    }
     table
 }
 
@@ -165,6 +186,9 @@ fn what_stands_beside_the_rows_is_seen() {
         ),
         (vec!["DELETE FROM _pyql_unique_20001 WHERE entry = (SELECT min(entry) FROM _pyql_unique_20001)".to_owned()], "unreadable"),
         (vec!["INSERT INTO _pyql_unique_20001 VALUES (x'00', x'00')".to_owned()], "another sum"),
+        (vec!["UPDATE _pyql_table_20002 SET _pyql_column_1 = 'x' WHERE rowid = 8".to_owned()], "unreadable"),
+        (vec!["DELETE FROM _pyql_table_20003 WHERE _pyql_column_65 = 8".to_owned()], "unreadable"),
+        (vec!["DELETE FROM _pyql_table_20003 WHERE _pyql_column_0 = x''".to_owned()], "unreadable"),
         (vec!["DELETE FROM _pyql_outcomes WHERE log_index = 2".to_owned()], "other outcomes"),
         (vec!["UPDATE _pyql_outcomes SET outcomes = x'c0'".to_owned()], "outcomes unreadable"),
     ];

@@ -23,6 +23,7 @@ use rusqlite::config::DbConfig::{SQLITE_DBCONFIG_DEFENSIVE, SQLITE_DBCONFIG_WRIT
 use rusqlite::params_from_iter;
 use rusqlite::types::{ToSqlOutput, Value as SqlValue, ValueRef};
 
+use super::entry_tables;
 use super::small_table::Replacement;
 use crate::apply::{ApplyConnection, TypeConversion, fill_side_table};
 use crate::{StorageError, stored_row};
@@ -49,6 +50,7 @@ pub(crate) fn apply(
         .run(change)?;
         schema = after;
     }
+    entry_tables::follow(database, [before, &schema], changes)?;
     if changes.len() == 1 {
         return Ok(schema);
     }
@@ -398,7 +400,7 @@ impl FileSchemaChange<'_> {
         if index.is_some_and(has_side_table) {
             self.sql(&format!("DROP TABLE {}", quote(&side_table_name(id))))?;
         }
-        // For an index over expressions, SQLite has no index.
+        // Not every index has a B-tree.
         let name = quote(&index_name(id));
         self.sql(&format!("DROP INDEX IF EXISTS {name}"))
     }

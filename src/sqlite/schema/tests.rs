@@ -1,6 +1,7 @@
 //! Tests of schema changes in files that contain rows.
 
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::index_method::IndexMethod;
 use pyql_catalog::schema::{
     Action, Check, Column, ForeignKey, Index as TableIndex, IndexColumn, IndexKey, Namespace,
     PrimaryKey, Sequence, Table,
@@ -500,6 +501,57 @@ fn unique_indexes_of_every_kind_refuse() {
             index: ObjectId(201),
         }]);
         assert_eq!(file.insert(row(7, "ann", "9")), "ok");
+    }
+}
+
+#[test]
+fn entries_follow_their_rows_and_leave_nothing_behind() {
+    for mut file in File::among_few_and_many() {
+        assert_eq!(file.insert(row(1, "ab", "1")), "ok");
+        let add = |id, sql, ty, method| {
+            let mut index = index(id, IndexKey::Expression(StoredSql::verbatim(sql), ty));
+            index.unique = false;
+            index.options.method = method;
+            SchemaChange::AddIndex {
+                table: TABLE,
+                index,
+            }
+        };
+        let letters = "string_to_array(repeat(name, amount::int), NULL)";
+        file.change(vec![
+            add(201, "6 / amount::int", Type::Int4, IndexMethod::Btree),
+            add(
+                202,
+                letters,
+                Type::Array(Box::new(Type::Text)),
+                IndexMethod::Gin,
+            ),
+        ]);
+        let entries = |file: &File| {
+            file.query(
+                "SELECT (SELECT group_concat(ifnull(_pyql_column_1, 'marker')) FROM _pyql_table_201), \
+                 (SELECT count(*) FROM _pyql_table_202), (SELECT count(*) FROM _pyql_table_202 WHERE _pyql_column_0 = x'')",
+            )
+        };
+        assert_eq!(entries(&file), ["6|2|0"]);
+        // Neither an error nor too much work changes the outcome.
+        assert_eq!(file.insert(row(2, "c", "0")), "ok");
+        assert_eq!(file.insert(row(3, "d", "900000000")), "ok");
+        assert_eq!(entries(&file), ["6,marker,0|4|1"]);
+        let amount = |it: &str| Assigned::Constant(Value::Numeric(it.parse().unwrap()));
+        assert_eq!(file.set(3, 2, amount("3")), "ok");
+        assert_eq!(file.set(1, 1, Assigned::Constant(Value::text("bcd"))), "ok");
+        assert_eq!(file.delete(2), "ok");
+        assert_eq!(entries(&file), ["6,2|4|0"]);
+        file.change(vec![SchemaChange::DropIndex {
+            table: TABLE,
+            index: ObjectId(201),
+        }]);
+        file.change(vec![SchemaChange::DropTable(TABLE)]);
+        assert_eq!(
+            file.query("SELECT count(*) FROM sqlite_schema WHERE name GLOB '_pyql_*_20[12]'"),
+            ["0"]
+        );
     }
 }
 
