@@ -57,7 +57,12 @@ impl LongQuery<'_> {
 
     fn optimize(&self) -> Option<(Optimized, Execution)> {
         let overlay = self.written.overlay.as_deref();
-        self.optimize_with(&self.samples.on(self.connection, self.applied, overlay))
+        let schema = &self.written.context.schema;
+        self.optimize_with(
+            &self
+                .samples
+                .on(self.connection, self.applied, schema, overlay),
+        )
     }
 
     fn optimize_with(&self, statistics: &dyn Statistics) -> Option<(Optimized, Execution)> {

@@ -1,10 +1,12 @@
 //! Prints a plan as a tree, in the layout and the words of PostgreSQL's EXPLAIN.
 
+use std::collections::BTreeSet;
+
 use pyql_catalog::schema::Schema;
 use pyql_expression::deparse::identifier;
 use pyql_expression::deparse::query::QueryPrinter;
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::{Body, Distinct, From, Query, Select};
+use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select};
 use pyql_expression::visit;
 use pyql_parser::keywords::{JoinKind, SetOperator};
 use pyql_types::{Type, Value};
@@ -21,6 +23,7 @@ pub fn explain(optimized: Optimized, schema: &Schema) -> Vec<String> {
     let Optimized {
         mut query,
         parameters,
+        written_only,
         plans,
     } = optimized;
     visit::each_expression_mut(&mut query, &mut |part| {
@@ -35,6 +38,8 @@ pub fn explain(optimized: Optimized, schema: &Schema) -> Vec<String> {
     });
     let mut tree = PlanTree {
         printer: QueryPrinter::new(&query, schema),
+        schema,
+        written_only: &written_only,
         plans: &plans.unwrap_or_default(),
     };
     let mut lines = Vec::new();
@@ -83,6 +88,8 @@ impl PlanNode {
 
 struct PlanTree<'a> {
     printer: QueryPrinter<'a>,
+    schema: &'a Schema,
+    written_only: &'a BTreeSet<RelationId>,
     plans: &'a Plans,
 }
 
@@ -277,7 +284,13 @@ impl PlanTree<'_> {
             }
             _ => identifier(alias),
         };
+        let is_index = matches!(item, From::Table { table, .. }
+            if table.is_stored_by_id && self.schema.table(table.id).is_none());
         let title = match access {
+            _ if self.written_only.contains(relation) => {
+                format!("Scan of the transaction's rows in {name}")
+            }
+            _ if is_index => format!("Index Only Scan using {name}"),
             Some(Access::Scan(_)) => format!("Seq Scan on {name}"),
             Some(Access::Index(index)) => {
                 format!("Index Scan using {} on {name}", identifier(&index.name))

@@ -1,14 +1,16 @@
 //! Chooses how a bound query is run, for one execution with known parameters.
 //!
-//! `rewrite` brings the query into a form in which more indexes and join orders are possible.
+//! `rewrite` brings the query into a form in which more indexes and join orders are possible, and
+//! `entries` adds searches in the indexes that SQLite does not know.
 //! `planning` then visits each SELECT, and `cost` finds the cheapest order, join methods and indexes
 //! for it, from [`statistics`]. The result is a [`plan`], which the executor renders as SQL that
-//! leaves SQLite no other choice, and which [`explain`] prints.
+//! leaves SQLite no other choice, and which [`explain()`] prints.
 //!
 //! It never opens a file or writes SQLite's SQL. Statistics change how fast an answer comes, and the
 //! order of its rows where the query leaves that open.
 
 mod cost;
+mod entries;
 mod explain;
 pub mod join;
 pub mod native;
@@ -18,6 +20,8 @@ mod rewrite;
 pub mod statistics;
 pub mod terms;
 mod values;
+
+use std::collections::BTreeSet;
 
 use pyql_expression::context::Context;
 use pyql_expression::expression::{Expression, ExpressionKind};
@@ -57,10 +61,12 @@ pub fn optimize(
         rewrite::structure(&mut query);
     }
     rewrite::conditions(&mut query, &mut values);
+    let written_only = entries::add_searches(&mut query, &mut values, statistics);
     let plans = may_reorder.then(|| planning::plan(&query, &values, methods, statistics));
     Some(Optimized {
         query,
         parameters: values.into_parameters(),
+        written_only,
         plans,
     })
 }
@@ -80,6 +86,7 @@ pub fn as_written(query: &Query, parameters: &[Value]) -> Option<Optimized> {
     Some(Optimized {
         query: copy_if_small(query)?,
         parameters: parameters.to_vec(),
+        written_only: BTreeSet::new(),
         plans: None,
     })
 }

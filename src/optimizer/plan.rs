@@ -30,6 +30,8 @@ pub struct Optimized {
     pub query: Query,
     /// The given parameters, followed by those that the optimizer has added.
     pub parameters: Vec<Value>,
+    /// The tables in FROM that stand for only the rows which the transaction has written.
+    pub written_only: BTreeSet<RelationId>,
     /// `None` if all choices are left to SQLite.
     pub plans: Option<Plans>,
 }

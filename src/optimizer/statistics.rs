@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use pyql_catalog::schema::Table;
+use pyql_planner::entry_table::EntryTable;
 use pyql_types::Value;
 use pyql_types::compare::compare;
+use pyql_types::id::TableId;
 
 /// A column follows the order of its table if its values are on average at most this part of the
 /// table away from their sorted places.
@@ -18,6 +20,12 @@ pub trait Statistics {
     /// The sample of a column of a table for which [`Statistics::table`] has answered.
     fn column(&self, table: &Table, position: usize) -> Option<Arc<ColumnSample>>;
 
+    /// The indexes of a table that the file has as tables of their own. These have statistics too.
+    fn entry_tables(&self, table: &Arc<Table>) -> Vec<Arc<EntryTable>>;
+
+    /// Counts the entries whose first column is within the bounds, but no further than `limit`.
+    fn count(&self, entries: &Table, bounds: [&Value; 2], limit: usize) -> Option<usize>;
+
     /// The number of rows of the table that the query's transaction has written, if it has.
     fn written_rows(&self, table: &Table) -> Option<usize>;
 }
@@ -25,6 +33,9 @@ pub trait Statistics {
 /// The size and the B-trees of a table.
 #[derive(Debug)]
 pub struct TableStatistics {
+    /// The table that a user must be allowed to read in order to know these values. For an entry
+    /// table, that is the indexed one.
+    pub source: TableId,
     pub rows: f64,
     pub bytes: f64,
     /// The B-tree with the rows.

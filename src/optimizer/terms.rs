@@ -141,6 +141,23 @@ pub(crate) fn compare(left: &Expression, symbol: &str, right: Expression) -> Opt
     }))
 }
 
+/// Builds `(operands) IN (query)` of values that need no cast.
+pub(crate) fn is_among(operands: Vec<Expression>, query: Query) -> Option<Expression> {
+    let equal = |it: &Expression| {
+        Some(
+            resolve::operator("=", &[it.ty.clone(), it.ty.clone()])
+                .ok()?
+                .function,
+        )
+    };
+    Some(boolean(ExpressionKind::AnyQuery {
+        operators: operands.iter().map(equal).collect::<Option<_>>()?,
+        operands,
+        query: Box::new(query),
+        all: false,
+    }))
+}
+
 /// Builds the AND of terms.
 pub fn all_of(terms: impl IntoIterator<Item = Expression>) -> Expression {
     match <[Expression; 1]>::try_from(Vec::from_iter(terms)) {

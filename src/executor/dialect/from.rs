@@ -191,14 +191,18 @@ impl Renderer<'_> {
     }
 
     fn table(&mut self, relation: RelationId, table: &Arc<Table>) -> Result<String> {
-        let sql = format!("{} AS {}", self.table_rows(table)?, alias(relation));
+        let sql = format!(
+            "{} AS {}",
+            self.table_rows(relation, table)?,
+            alias(relation)
+        );
         self.relations
             .insert(relation, ColumnNaming::Table(table.clone()));
         Ok(sql)
     }
 
     /// A stored table, combined with the rows that the transaction has written.
-    fn table_rows(&mut self, table: &Arc<Table>) -> Result<String> {
+    fn table_rows(&mut self, relation: RelationId, table: &Arc<Table>) -> Result<String> {
         let Some(truncated) = self.overlaid.get(&table.id).copied() else {
             return Ok(stored_name(table));
         };
@@ -227,7 +231,7 @@ impl Renderer<'_> {
             .map(|(position, name)| format!("c{position} AS {name}"))
             .collect();
         let written = format!("SELECT {} FROM {rows}", renamed.join(", "));
-        if truncated {
+        if truncated || self.written_only.contains(&relation) {
             return Ok(format!("({written})"));
         }
         let keys: Vec<String> = key_positions

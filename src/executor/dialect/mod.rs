@@ -205,15 +205,25 @@ pub enum FunctionSource {
 /// Renders a query. `overlaid` contains the tables for which the transaction
 /// has written rows.
 pub fn render(query: &Query, overlaid: &Overlaid) -> Result<Rendered> {
-    render_with(query, overlaid, None)
+    render_with(query, overlaid, None, &BTreeSet::new())
 }
 
 /// Like [`render`], with the optimizer's plans.
 pub(crate) fn render_optimized(optimized: &Optimized, overlaid: &Overlaid) -> Result<Rendered> {
-    render_with(&optimized.query, overlaid, optimized.plans.as_ref())
+    render_with(
+        &optimized.query,
+        overlaid,
+        optimized.plans.as_ref(),
+        &optimized.written_only,
+    )
 }
 
-fn render_with(query: &Query, overlaid: &Overlaid, plans: Option<&Plans>) -> Result<Rendered> {
+fn render_with(
+    query: &Query,
+    overlaid: &Overlaid,
+    plans: Option<&Plans>,
+    written_only: &BTreeSet<RelationId>,
+) -> Result<Rendered> {
     let render = |hashes, hashed_columns| {
         render_as(
             query,
@@ -221,6 +231,7 @@ fn render_with(query: &Query, overlaid: &Overlaid, plans: Option<&Plans>) -> Res
             RenderOptions {
                 hashes,
                 plans,
+                written_only,
                 hashed_columns,
             },
         )
@@ -243,6 +254,8 @@ struct RenderOptions<'a> {
     /// Whether it may have hash tables. Without plans only the outermost GROUP BY gets one.
     hashes: bool,
     plans: Option<&'a Plans>,
+    /// See [`Optimized::written_only`].
+    written_only: &'a BTreeSet<RelationId>,
     hashed_columns: HashedColumns,
 }
 
@@ -276,6 +289,7 @@ fn render_as(
             Schedule::Later
         },
         plans: form.plans,
+        written_only: form.written_only,
         hashed_columns: form.hashed_columns,
         made: 0,
         // Settings must not be read before the query has changed them.
@@ -325,6 +339,8 @@ struct Renderer<'a> {
     hashed: BTreeSet<RelationId>,
     schedule: Schedule,
     plans: Option<&'a Plans>,
+    /// See [`Optimized::written_only`].
+    written_only: &'a BTreeSet<RelationId>,
     hashed_columns: HashedColumns,
     /// The number of relations that the renderer has added.
     made: u32,

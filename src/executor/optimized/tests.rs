@@ -8,14 +8,17 @@ use pyql_expression::context::constant_context;
 use pyql_optimizer::statistics::{ColumnSample, TableStatistics};
 use pyql_parser::parse::parse;
 use pyql_planner::bind::{Binding, plan};
+use pyql_planner::entry_table::EntryTable;
 use pyql_planner::statement::Statement;
-use rusqlite::StatementStatus;
+use pyql_types::Value;
+use rusqlite::{StatementStatus, params_from_iter};
 
 use super::*;
 use crate::dialect::Overlaid;
 use crate::layout::{create_index, create_table};
 use crate::query::{collect, prepare_connection};
 use crate::testing::context_of;
+use crate::values;
 
 struct Database {
     context: Arc<Context>,
@@ -40,7 +43,15 @@ impl Database {
             ));
         }
         let schema = &database.context.schema;
-        for table in schema.visible_tables() {
+        let entry_tables = schema
+            .visible_tables()
+            .flat_map(|it| EntryTable::all(it, schema).unwrap());
+        for table in &Vec::from_iter(
+            schema
+                .visible_tables()
+                .cloned()
+                .chain(entry_tables.map(|it| it.table)),
+        ) {
             let indexes = table
                 .indexes
                 .iter()
@@ -60,6 +71,37 @@ impl Database {
             "WITH RECURSIVE s(g) AS (SELECT 1 UNION ALL SELECT g + 1 FROM s WHERE g < {count}) INSERT INTO {table} SELECT {columns} FROM s"
         );
         self.connection.execute_batch(&sql).unwrap();
+    }
+
+    /// Adds the rows of a query, and their entries. The row with the id `marked` gets markers.
+    fn insert(&self, table: &str, query: &str, marked: i64) {
+        let schema = &self.context.schema;
+        let table = schema.visible_tables().find(|it| it.name == table).unwrap();
+        let add = |table: &Table, row: &[Value]| {
+            let sql = format!(
+                "INSERT INTO {} VALUES ({})",
+                table.storage_name(),
+                vec!["?"; row.len()].join(", ")
+            );
+            let mut insert = self.connection.prepare_cached(&sql).unwrap();
+            insert
+                .execute(params_from_iter(row.iter().map(values::encode)))
+                .unwrap();
+        };
+        let entry_tables = EntryTable::all(table, schema).unwrap();
+        for row in self.with_query(query, |it| {
+            collect(&self.connection, it.written).expect(query)
+        }) {
+            add(table, &row);
+            for entries in &entry_tables {
+                if row[0] == Value::Int(marked) {
+                    add(&entries.table, &entries.marker_entry(&row));
+                } else {
+                    let all = entries.entries(&row, &self.context).unwrap();
+                    all.iter().for_each(|it| add(&entries.table, it));
+                }
+            }
+        }
     }
 
     fn bind(&self, sql: &str) -> Statement {
@@ -138,9 +180,39 @@ fn events() -> Database {
 
 #[test]
 fn plans_take_few_steps() {
-    let database = events();
+    check_plans(&events(), include_str!("plans.txt"));
+}
+
+#[test]
+fn indexes_over_expressions_and_inverted_ones_take_few_steps() {
+    let database = Database::new(
+        "CREATE EXTENSION pg_trgm; CREATE EXTENSION citext; CREATE EXTENSION btree_gin;
+         CREATE TABLE names (id int PRIMARY KEY, name text);
+         CREATE TABLE users (id int PRIMARY KEY, tenant int, email varchar(40), gone date, doc jsonb, tags text[], bio text);
+         CREATE INDEX by_email ON users (lower(email)); CREATE INDEX by_rank ON users (tenant, ((doc->>'rank')::int) DESC) WHERE gone IS NULL;
+         CREATE INDEX by_doc ON users USING gin (doc); CREATE INDEX by_tags ON users USING gin (tags, tenant);
+         CREATE INDEX by_words ON users USING gin (to_tsvector('simple', bio)); CREATE INDEX by_part ON users USING gist (email gist_trgm_ops);
+         CREATE TABLE notes (id int, part int, body citext, PRIMARY KEY (id, part));
+         CREATE INDEX by_body ON notes (upper(body)); CREATE INDEX by_third ON notes ((-id)) WHERE part IN (0, 1)",
+    );
+    database.fill("names", 5, "g, 'u' || g || '@x.org'");
+    database.insert(
+        "users",
+        "SELECT g, g % 50, 'U' || g || '@x.org', CASE WHEN g % 7 = 0 THEN date '2020-01-01' END, jsonb_build_object('rank', g, 'k' || g, ARRAY[1.0]),
+             ARRAY['all', 't' || g / 2], 'the w' || g FROM generate_series(1, 2000) g",
+        0,
+    );
+    database.insert(
+        "notes",
+        "SELECT g, g % 3, 'n' || g FROM generate_series(1, 2000) g",
+        7,
+    );
+    check_plans(&database, include_str!("entry_plans.txt"));
+}
+
+fn check_plans(database: &Database, cases: &str) {
     let mut wrong = String::new();
-    for case in include_str!("plans.txt").trim_end().split("\n\n").skip(1) {
+    for case in cases.trim_end().split("\n\n").skip(1) {
         let (sql, expected) = case.split_once('\n').unwrap();
         let (steps_max, part) = expected.split_once(' ').unwrap();
         database.with_query(sql, |long| {
@@ -216,6 +288,7 @@ impl Dice {
         }
         let form = self.pick(
             "@ = # | @ = # | @ = # | # = # | @ = # + 1 | # ~ # | # ~ ? | # = ? | ?.5 ~ # | # ~ ?::float8 | # IN (?.0, ?.5, ?) | # IS NULL |
+             # + 1 ~ ? | @ + 1 = # | coalesce(#, 1) ~ ? | ARRAY[?] { ARRAY[r0.a, r0.b] | ARRAY[r0.a, r0.b] { ARRAY[?, ?] |
              # IS NOT NULL | coalesce(#, ?) = # | NOT # ~ ? | # IS NOT DISTINCT FROM # | # = ANY (ARRAY[?, ?]) | (#, #) ~ (?, ?) |
              (r0.a = r0.b AND # = ? OR r0.b = r0.a AND # ~ ?) | # IN (SELECT a FROM t1 WHERE b ~ ?) | # NOT IN (SELECT id FROM t2 WHERE a = #) |
              EXISTS (SELECT FROM t0 WHERE a = # AND b ~ #) | NOT EXISTS (SELECT FROM t2 WHERE b = #) | # ~ (SELECT max(a) FROM t1 WHERE id ~ #)",
@@ -228,6 +301,7 @@ impl Dice {
             '@' => format!("r{last}.{}", self.pick("id|a|b")),
             '#' => format!("r{}.{}", self.below(last + 1), self.pick("id|a|b")),
             '~' => self.pick("=|<|<=|>|>=|<>").to_owned(),
+            '{' => self.pick("@>|<@|&&").to_owned(),
             '?' => self.below(5).to_string(),
             other => other.to_string(),
         };
@@ -259,8 +333,8 @@ impl Dice {
             "true".to_owned()
         };
         let form = self.pick(
-            "# id, # a, # b $ | # id, # a, # b $ | # + 1 id, coalesce(#, ?) a, ? b $ | DISTINCT # id, # a, # b $ | # id, count(*) a, max(#) b $ GROUP BY 1 |
-             min(#) id, sum(#)::int a, count(#) b $ | # id, # a, # b $ ORDER BY 1 DESC, 2, 3 LIMIT ? | # id, # a, # b $ UNION ALL TABLE t1",
+            "# id, # a, # b $ | # id, # a, # b $ | # + 1 id, coalesce(#, ?) a, ? b $ | DISTINCT # id, # a, # b $ | # id, count(*)::int a, max(#) b $ GROUP BY 1 |
+             min(#) id, sum(#)::int a, count(#)::int b $ | # id, # a, # b $ ORDER BY 1 DESC, 2, 3 LIMIT ? | # + 1 id, # a, # b $ ORDER BY 1, 2, 3 LIMIT ? | # id, # a, # b $ UNION ALL TABLE t1",
         );
         format!(
             "SELECT {}",
@@ -278,6 +352,7 @@ impl Statistics for Exaggerated<'_> {
         let real = self.0.table(table)?;
         let rows = (1 << self.1.below(22)) as f64;
         Some(Arc::new(TableStatistics {
+            source: real.source,
             rows,
             bytes: 50.0 * rows,
             primary: real.primary.clone(),
@@ -291,6 +366,16 @@ impl Statistics for Exaggerated<'_> {
             .filter(|_| self.1.below(4) > 0)
     }
 
+    fn entry_tables(&self, table: &Arc<Table>) -> Vec<Arc<EntryTable>> {
+        self.0.entry_tables(table)
+    }
+
+    fn count(&self, entries: &Table, bounds: [&Value; 2], limit: usize) -> Option<usize> {
+        // Only a count of none decides an answer.
+        let real = self.0.count(entries, bounds, limit)?;
+        Some(real * (1 + self.1.below(200)))
+    }
+
     fn written_rows(&self, _: &Table) -> Option<usize> {
         None
     }
@@ -300,15 +385,19 @@ fn compare_random_queries(seed: u64) {
     let dice = Dice(seed.into());
     let tables = (0..3).map(|it| {
         let [key, index] = ["id|id, b|b, id", "a|b|a, b|b DESC, a"].map(|it| dice.pick(it));
-        format!("CREATE TABLE t{it} (id int, a int, b int, PRIMARY KEY ({key})); CREATE INDEX ON t{it} ({index})")
+        let computed = dice.pick("((a + 1))|(b, (id + 1) DESC)|(coalesce(a, 1), b)|((b + 1), a)| USING gin ((ARRAY[a, b]))| USING gin ((ARRAY[a, b]), id)");
+        let predicate = dice.complete(dice.pick("||WHERE a ~ ?|WHERE b IS NOT NULL|WHERE a = ? OR b ~ ?"), 0);
+        format!(
+            "CREATE TABLE t{it} (id int, a int, b int, PRIMARY KEY ({key})); CREATE INDEX ON t{it} ({index}); CREATE INDEX ON t{it} {computed} {predicate}"
+        )
     });
-    let database = Database::new(&Vec::from_iter(tables).join(";"));
+    let database = Database::new(&format!(
+        "CREATE EXTENSION btree_gin; {}",
+        Vec::from_iter(tables).join(";")
+    ));
     for table in ["t0", "t1", "t2"] {
-        database.fill(
-            table,
-            3 + dice.below(5),
-            &dice.complete("g - 1, nullif(g * (? + 1) % 5, ?), (g * g + ?) % 4", 0),
-        );
+        let rows = "SELECT g - 1, nullif(g * (? + 1) % 5, ?), (g * g + ?) % 4 FROM generate_series(1, 3 + ?) g";
+        database.insert(table, &dice.complete(rows, 0), dice.below(20) as i64);
     }
     for _ in 0..20 {
         let sql = format!(
@@ -316,7 +405,12 @@ fn compare_random_queries(seed: u64) {
             dice.query(1)
         );
         database.with_query(&sql, |long| {
-            let real = database.samples.on(&database.connection, Index(0), None);
+            let real = database.samples.on(
+                &database.connection,
+                Index(0),
+                &database.context.schema,
+                None,
+            );
             let (_, execution) = long.optimize_with(&Exaggerated(&real, &dice)).expect(&sql);
             let expected = database.run(long.written).0;
             let execution = Arc::new(execution);

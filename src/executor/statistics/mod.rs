@@ -12,17 +12,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use pyql_catalog::schema::Table;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_optimizer::statistics::{ColumnSample, Statistics, TableStatistics};
+use pyql_planner::entry_table::EntryTable;
 use pyql_types::id::{Index, TableId};
 use pyql_types::overlay::Overlay;
-use pyql_types::row_bytes;
+use pyql_types::{Value, row_bytes};
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 use rusqlite::types::Value as SqlValue;
 use rusqlite::{Connection, params_from_iter};
 
 use crate::dialect::{quoted, stored_name};
+use crate::layout::create_table;
 use crate::values;
 
 /// The number of sampled rows of a table.
@@ -68,6 +70,7 @@ struct SampledTable {
 struct SampledRows {
     table: Arc<Table>,
     statistics: Arc<TableStatistics>,
+    entry_tables: Vec<Arc<EntryTable>>,
     keys: Vec<Vec<SqlValue>>,
     /// The SQL condition that finds the row of a key.
     search: String,
@@ -106,12 +109,14 @@ impl Samples {
         &'a self,
         connection: &'a Connection,
         applied: Index,
+        schema: &'a Arc<Schema>,
         overlay: Option<&'a Overlay>,
     ) -> impl Statistics {
         Sampler {
             samples: self,
             connection,
             applied,
+            schema,
             overlay,
             used: RefCell::default(),
             new_columns: 0.into(),
@@ -123,6 +128,7 @@ struct Sampler<'a> {
     samples: &'a Samples,
     connection: &'a Connection,
     applied: Index,
+    schema: &'a Arc<Schema>,
     overlay: Option<&'a Overlay>,
     used: RefCell<BTreeMap<TableId, SampledTable>>,
     new_columns: Cell<usize>,
@@ -142,7 +148,17 @@ impl Statistics for Sampler<'_> {
         if !used.contains_key(&table.id) && used.len() < TABLES_MAX {
             let known = self.samples.0.lock().get(&table.id).cloned();
             let fresh = known.filter(|it| it.rows.table == *table && self.is_fresh(&it.rows));
-            used.insert(table.id, fresh.or_else(|| self.sample_table(table))?);
+            let indexed = used.values().find(|it| {
+                it.rows
+                    .entry_tables
+                    .iter()
+                    .any(|it| it.table.id == table.id)
+            });
+            let source = indexed.map_or(table.id, |it| it.rows.table.id);
+            used.insert(
+                table.id,
+                fresh.or_else(|| self.sample_table(table, source))?,
+            );
         }
         let rows = &used.get(&table.id)?.rows;
         (rows.table == *table).then(|| rows.statistics.clone())
@@ -159,6 +175,31 @@ impl Statistics for Sampler<'_> {
             self.samples.0.lock().insert(table.id, sampled.clone());
         }
         sampled.columns.get(&position)?.clone()
+    }
+
+    fn entry_tables(&self, table: &Arc<Table>) -> Vec<Arc<EntryTable>> {
+        let sampled = self
+            .table(table)
+            .map(|_| self.used.borrow()[&table.id].rows.clone());
+        sampled
+            .map(|it| it.entry_tables.clone())
+            .unwrap_or_default()
+    }
+
+    fn count(&self, entries: &Table, bounds: [&Value; 2], limit: usize) -> Option<usize> {
+        let (table, first) = (
+            stored_name(entries),
+            quoted(&entries.columns[0].storage_name()),
+        );
+        let sql = format!(
+            "SELECT count(*) FROM (SELECT 1 FROM {table} WHERE {first} BETWEEN ? AND ? LIMIT +?)"
+        );
+        let [lower, upper] = bounds.map(values::encode);
+        let mut count = self.connection.prepare_cached(&sql).ok()?;
+        let counted: i64 = count
+            .query_row((lower, upper, limit as i64), |row| row.get(0))
+            .ok()?;
+        counted.try_into().ok()
     }
 
     fn written_rows(&self, table: &Table) -> Option<usize> {
@@ -192,7 +233,28 @@ impl Sampler<'_> {
         )
     }
 
-    fn sample_table(&self, table: &Arc<Table>) -> Option<SampledTable> {
+    /// The entry tables that the file has as the schema defines them. It lacks those of an open
+    /// transaction, and all if it holds only fetched rows.
+    fn stored_entry_tables(&self, table: &Arc<Table>) -> Vec<Arc<EntryTable>> {
+        let is_stored = |entries: &EntryTable| {
+            let definition = create_table(
+                &entries.table,
+                self.schema,
+                &entries.table.storage_name(),
+                None,
+            );
+            let found = self
+                .connection
+                .prepare_cached("SELECT 1 FROM sqlite_schema WHERE sql = ?");
+            found
+                .and_then(|mut it| it.exists([definition]))
+                .unwrap_or(false)
+        };
+        let all = EntryTable::all(table, self.schema).unwrap_or_default();
+        all.into_iter().filter(is_stored).map(Arc::new).collect()
+    }
+
+    fn sample_table(&self, table: &Arc<Table>, source: TableId) -> Option<SampledTable> {
         let sql =
             "SELECT rootpage FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE";
         let root = self
@@ -211,11 +273,13 @@ impl Sampler<'_> {
             rows: Arc::new(SampledRows {
                 table: table.clone(),
                 statistics: Arc::new(TableStatistics {
+                    source,
                     rows: tree.rows.max(1.0),
                     bytes: tree.bytes,
                     primary,
                     secondary,
                 }),
+                entry_tables: self.stored_entry_tables(table),
                 keys: tree.keys,
                 search: Vec::from_iter(key.iter().map(|it| format!("{it} = ?"))).join(" AND "),
                 root,

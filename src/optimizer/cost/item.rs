@@ -239,7 +239,7 @@ impl JoinAnalysis<'_> {
 }
 
 /// Whether a term is rendered with COLLATE. SQLite then searches no index for the OR around it.
-fn names_collation(term: &Expression) -> bool {
+pub(crate) fn names_collation(term: &Expression) -> bool {
     searched_operands(term).iter().any(|(operand, _)| {
         let is_computed = as_column(operand).is_none() && walk::names_column(operand);
         !matches!(term.kind, ExpressionKind::IsNull { .. })
@@ -248,7 +248,7 @@ fn names_collation(term: &Expression) -> bool {
 }
 
 /// The expressions from which a term gets the values that it compares with one of its operands.
-fn compared_with<'e>(term: &'e Expression, operand: &Expression) -> Vec<&'e Expression> {
+pub(crate) fn compared_with<'e>(term: &'e Expression, operand: &Expression) -> Vec<&'e Expression> {
     let mut others = Vec::new();
     match visit::subquery(term) {
         Some(query) => visit::expressions(query, &mut |it| others.push(it)),
@@ -262,7 +262,7 @@ fn compared_with<'e>(term: &'e Expression, operand: &Expression) -> Vec<&'e Expr
 }
 
 /// The operands of a term by which SQLite can search, and whether it searches for a range.
-fn searched_operands(term: &Expression) -> Vec<(&Expression, bool)> {
+pub(crate) fn searched_operands(term: &Expression) -> Vec<(&Expression, bool)> {
     use ExpressionKind as K;
     let equates =
         |function, operand: &Expression, ty| comparison(function, &operand.ty, ty) == Some("=");

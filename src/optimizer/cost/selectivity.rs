@@ -101,11 +101,11 @@ impl Estimator<'_> {
     /// The sample of a column, if the user may read its whole table. Otherwise estimates would tell the
     /// values that a policy or a view hides.
     pub(super) fn readable_sample(&self, column: ColumnRef) -> Option<Arc<ColumnSample>> {
-        let (table, _) = self.sources.get(&column.0)?.table.as_ref()?;
+        let (_, statistics) = self.sources.get(&column.0)?.table.as_ref()?;
         let context = self.values.context;
         context
             .actor
-            .sees_all_of(&context.schema, table.id)
+            .sees_all_of(&context.schema, statistics.source)
             .then(|| self.sample(column))?
     }
 

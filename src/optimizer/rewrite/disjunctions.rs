@@ -58,7 +58,7 @@ pub(crate) fn restrictions(arms: &[Vec<&Expression>], values: &KnownValues<'_>) 
 }
 
 /// The relation whose column a term compares with known values. Such a term cannot fail.
-fn tested_relation(term: &Expression, values: &KnownValues<'_>) -> Option<RelationId> {
+pub(crate) fn tested_relation(term: &Expression, values: &KnownValues<'_>) -> Option<RelationId> {
     let is_known = |it: &Expression| values.get(it).is_some();
     let operand = match &term.kind {
         ExpressionKind::InList { operand, list, .. } if list.iter().all(is_known) => operand,

@@ -10,9 +10,10 @@ use pyql_expression::evaluate::walk::each_child;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, From, Query};
 use pyql_expression::visit;
-use pyql_types::Type;
+use pyql_types::{Type, Value};
 
 use crate::join::each_item_mut;
+use crate::terms::sides;
 use crate::values::KnownValues;
 
 /// Makes more join orders possible, at all depths.
@@ -46,7 +47,10 @@ pub(crate) fn conditions(query: &mut Query, values: &mut KnownValues<'_>) {
 }
 
 /// Rewrites an expression for which NULL means the same as false.
-fn condition(term: &mut Expression, values: &mut KnownValues<'_>) {
+pub(crate) fn condition(term: &mut Expression, values: &mut KnownValues<'_>) {
+    if let Some(operand) = compared_with_true(term, values) {
+        *term = operand.clone();
+    }
     if let ExpressionKind::And(terms) = &mut term.kind {
         return terms.iter_mut().for_each(|it| condition(it, values));
     }
@@ -69,6 +73,16 @@ fn condition(term: &mut Expression, values: &mut KnownValues<'_>) {
     if let Some(rewritten) = rewritten {
         *term = rewritten;
     }
+}
+
+/// The condition in `(a @@ b) = true`, which some ORMs write.
+fn compared_with_true<'e>(
+    term: &'e Expression,
+    values: &KnownValues<'_>,
+) -> Option<&'e Expression> {
+    let [left, right] = sides(term)?;
+    let is_true = values.get(right) == Some(&Value::Bool(true));
+    (is_true && matches!(left.kind, ExpressionKind::Call { .. })).then_some(left)
 }
 
 /// Replaces the parts that are the same for all rows by their values.

@@ -1,0 +1,249 @@
+//! Searches the indexes over expressions, whose entries have the values of their keys.
+
+use std::collections::BTreeSet;
+
+use pyql_catalog::schema::IndexKey;
+use pyql_expression::evaluate::walk::each_child;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select, SortBy};
+use pyql_expression::visit;
+use pyql_parser::keywords::JoinKind;
+use pyql_planner::evaluation::from_table;
+use pyql_types::{Type, Value};
+
+use super::matching::IndexUse;
+use super::{EntrySearches, TableItem, has_entry_tables};
+use crate::cost::item::{ItemSet, compared_with, searched_operands};
+use crate::join::{Join, each_item_mut, leaves, relation_of};
+use crate::planning::sort_keys;
+use crate::rewrite;
+use crate::terms::{all_of, as_column, compare, conjuncts, mentioned};
+
+impl EntrySearches<'_, '_> {
+    /// Joins the tables of a SELECT with those indexes that it can search or follow, and that have
+    /// the entries of all rows.
+    pub(super) fn join_sorted(&mut self, query: &mut Query) {
+        let Body::Select(select) = &query.body else {
+            return;
+        };
+        let Some(join) = Join::of(select) else {
+            return;
+        };
+        let inner = join.items.iter().filter(|it| it.on.is_none());
+        let tables = inner.filter_map(|it| match it.from {
+            From::Table { table, .. }
+                if has_entry_tables(table) && self.statistics.written_rows(table).is_none() =>
+            {
+                Some((it.relation, table.clone()))
+            }
+            _ => None,
+        });
+        let tables: Vec<TableItem> = tables.collect();
+        let mut indexes =
+            Vec::from_iter(tables.iter().flat_map(|it| self.usable(it, &join.filter)));
+        indexes.retain(|it| it.definition().classes.is_none());
+        // The first index gets the terms on a key that several have.
+        indexes.sort_by_key(|it| {
+            (
+                it.definition().predicate.is_none(),
+                std::cmp::Reverse(it.keys.len()),
+            )
+        });
+        for index in indexes {
+            self.join_index(query, &index);
+        }
+    }
+
+    fn join_index(&mut self, query: &mut Query, index: &IndexUse) -> Option<()> {
+        let entries = self.new_relation();
+        let order = self.sorted_by(query, index);
+        let Body::Select(select) = &mut query.body else {
+            return None;
+        };
+        let terms = Join::of(select)?.filter;
+        let searches = Vec::from_iter(
+            terms
+                .iter()
+                .filter_map(|it| self.search(it, index, entries)),
+        );
+        let has_room = leaves(&select.from).len() < ItemSet::BITS as usize;
+        let keys = searches
+            .iter()
+            .map(|it| it.key)
+            .chain(order.first().copied());
+        if !has_room || !is_useful(index, keys.collect()) || self.has_markers(index) {
+            return None;
+        }
+        let mut on = vec![is_computed(index, entries)?];
+        for (own, other) in index
+            .entry_key_columns(entries)
+            .iter()
+            .zip(index.key_columns(index.relation))
+        {
+            on.push(compare(own, "=", other)?);
+        }
+        each_inner_term(select, &mut |term| {
+            if let Some(search) = self.search(term, index, entries) {
+                *term = if is_in_other_index(index, search.key) {
+                    all_of([term.clone(), search.term])
+                } else {
+                    search.term
+                };
+            }
+        });
+        for item in &mut select.from {
+            each_item_mut(item, &mut |item| {
+                if relation_of(item) == Some(index.relation) {
+                    *item = From::Join {
+                        kind: JoinKind::Inner,
+                        left: Box::new(item.clone()),
+                        right: Box::new(from_table(&index.definition().table, entries)),
+                        on: Some(all_of(std::mem::take(&mut on))),
+                    };
+                }
+            });
+        }
+        for (sort_key, key) in query.order_by.iter_mut().zip(order) {
+            sort_key.by = SortBy::Expression(index.entry_column(entries, key + 1));
+        }
+        self.joined
+            .insert((index.relation, index.definition().table.id));
+        Some(())
+    }
+
+    /// The keys of the index by which a query with LIMIT sorts its rows first.
+    fn sorted_by(&self, query: &Query, index: &IndexUse) -> Vec<usize> {
+        let Body::Select(select) = &query.body else {
+            return Vec::new();
+        };
+        let mut changes_rows =
+            |it: &Expression| it.is_set_call() || matches!(it.kind, ExpressionKind::Window(_));
+        if query.limit.is_none()
+            || select.grouped
+            || select.distinct != Distinct::No
+            || select
+                .projection
+                .iter()
+                .any(|it| visit::any(it, &mut changes_rows))
+        {
+            return Vec::new();
+        }
+        sort_keys(query, select)
+            .map_while(|it| index.key_of(it, self.values))
+            .collect()
+    }
+
+    /// The query for the keys of the rows that satisfy those terms which the index can decide.
+    pub(super) fn by_values(&mut self, index: &IndexUse, terms: &[&Expression]) -> Option<Query> {
+        let entries = self.new_relation();
+        // Otherwise the transaction's rows would be listed again for each row of another table.
+        let may_join = self.statistics.written_rows(&index.table).is_none();
+        let terms = terms
+            .iter()
+            .filter(|it| may_join || mentioned(it).len() == 1);
+        let searches = Vec::from_iter(terms.filter_map(|it| self.search(it, index, entries)));
+        if !is_useful(index, searches.iter().map(|it| it.key).collect()) {
+            return None;
+        }
+        let filter = is_computed(index, entries)
+            .into_iter()
+            .chain(searches.into_iter().map(|it| it.term));
+        Some(index.row_keys(entries, all_of(filter)))
+    }
+
+    /// Restates a term over a relation of the entry table, if it can then search the B-tree.
+    fn search(
+        &mut self,
+        term: &Expression,
+        index: &IndexUse,
+        entries: RelationId,
+    ) -> Option<KeySearch> {
+        let mut may_not_be_copied = |it: &Expression| {
+            visit::subquery(it).is_some() || visit::is_volatile_call(it) || it.is_session_call()
+        };
+        if !mentioned(term).contains(&index.relation) || visit::any(term, &mut may_not_be_copied) {
+            return None;
+        }
+        let mut term = term.clone();
+        self.replace_keys(&mut term, index, entries);
+        if mentioned(&term).contains(&index.relation) {
+            return None;
+        }
+        rewrite::condition(&mut term, self.values);
+        let position = conjuncts(&term).into_iter().find_map(|part| {
+            searched_operands(part)
+                .into_iter()
+                .find_map(|(operand, _)| {
+                    let (relation, position) = as_column(operand)?;
+                    let is_given = |it: &Expression| !mentioned(it).contains(&entries);
+                    (relation == entries && compared_with(part, operand).into_iter().all(is_given))
+                        .then_some(position)
+                })
+        })?;
+        Some(KeySearch {
+            key: position - 1,
+            term,
+        })
+    }
+
+    fn replace_keys(&self, part: &mut Expression, index: &IndexUse, entries: RelationId) {
+        match index.key_of(part, self.values) {
+            // The column may have a narrower type, whose values are stored alike.
+            Some(key) => part.kind = index.entry_column(entries, key + 1).kind,
+            None => each_child(part, &mut |it| self.replace_keys(it, index, entries)),
+        }
+    }
+}
+
+/// A term over the entries, and the number of the key that it searches.
+struct KeySearch {
+    key: usize,
+    term: Expression,
+}
+
+/// Whether a search or an order by these keys can use the index, and no other does as well.
+fn is_useful(index: &IndexUse, keys: BTreeSet<usize>) -> bool {
+    keys.contains(&0) && keys.iter().any(|it| !is_in_other_index(index, *it))
+}
+
+/// Whether a key is a column of the primary key or of a B-tree over columns.
+fn is_in_other_index(index: &IndexUse, key: usize) -> bool {
+    as_column(&index.keys[key]).is_some_and(|(_, position)| {
+        let column = IndexKey::Column(index.table.columns[position].id);
+        let mut trees = index.table.indexes.iter().filter(|it| it.is_plain_tree());
+        index.definition().row_key.contains(&position)
+            || trees.any(|it| it.columns.iter().any(|part| part.key == column))
+    })
+}
+
+/// The term that excludes markers, and so fixes the first column of the B-tree.
+fn is_computed(index: &IndexUse, entries: RelationId) -> Option<Expression> {
+    index.first_column_is(
+        entries,
+        "=",
+        Expression::constant(Value::Bool(true), Type::Bool),
+    )
+}
+
+/// Calls `visit` with each term of WHERE and of the inner joins.
+fn each_inner_term(select: &mut Select, visit: &mut dyn FnMut(&mut Expression)) {
+    fn each_term(condition: &mut Expression, visit: &mut dyn FnMut(&mut Expression)) {
+        match &mut condition.kind {
+            ExpressionKind::And(terms) => terms.iter_mut().for_each(|it| each_term(it, visit)),
+            _ => visit(condition),
+        }
+    }
+    for item in &mut select.from {
+        each_item_mut(item, &mut |item| {
+            if let From::Join {
+                kind: JoinKind::Inner,
+                on: Some(on),
+                ..
+            } = item
+            {
+                each_term(on, visit);
+            }
+        });
+    }
+    select.filter.iter_mut().for_each(|it| each_term(it, visit));
+}
