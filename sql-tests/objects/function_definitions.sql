@@ -6,9 +6,9 @@ CREATE FUNCTION tidy(t text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN
 CREATE FUNCTION longest(text[]) RETURNS int LANGUAGE sql IMMUTABLE AS $$ SELECT max(length(t)) FROM unnest($1) AS t $$;
 CREATE FUNCTION changing(text) RETURNS text LANGUAGE sql STABLE AS $$ SELECT $1 || current_user $$;
 CREATE TABLE post (id int PRIMARY KEY, title text, tags text[]);
+SET client_min_messages = warning;
 CREATE INDEX ON post (tidy(title));
 CREATE INDEX ON post (id) WHERE longest(tags) > 2;
-SET client_min_messages = warning;
 CREATE INDEX ON post USING gin (to_tsvector('english', plain(title) || joined(tags)));
 RESET client_min_messages;
 CREATE INDEX ON post (changing(title));
