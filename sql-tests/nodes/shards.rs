@@ -204,6 +204,31 @@ async fn any_node_serves_data_clusters_that_live_elsewhere() {
     writers.end().await;
 }
 
+/// A statement waits for a lock at the leader when that is killed. Only the client's node, which
+/// has no member, still knows the statement.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_node_of_the_client_keeps_its_journal() {
+    let mut nodes = Nodes::start(3, &["a"]).await;
+    nodes.admin("CALL pyql.pause_balancer()").await;
+    nodes.add();
+    nodes.admin("CALL pyql.move_leader(1, 'a')").await;
+    let members = "1:leader 2:follower 3:follower";
+    nodes.has_members("a", members).await;
+    let (holder, client) = (nodes.client(1, "a").await, nodes.client(4, "a").await);
+    assert_eq!(values(&holder, "INSERT INTO t VALUES (0, 0)").await, "");
+    assert_eq!(values(&holder, "BEGIN; DELETE FROM t").await, "");
+    let update = "UPDATE t SET number = number + 1 RETURNING number";
+    let update = client.prepare(update).await.expect("it is valid");
+    let (first, ()) = tokio::join!(client.query_one(&update, &[]), async {
+        let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+        shows(&nodes.all[1], waiting, "1").await;
+        nodes.all[0].kill();
+    });
+    let second = client.query_one(&update, &[]).await;
+    let numbers = [first, second].map(|it| it.expect("the session goes on").get::<_, i32>(0));
+    assert_eq!(numbers, [1, 2]);
+}
+
 /// Node 4 has no member of `a`, and node 1 none of `b`.
 async fn sessions_are_seen_across_groups(nodes: &Nodes) {
     assert_eq!(

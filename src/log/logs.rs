@@ -165,6 +165,10 @@ impl Logs {
             }
             let store = Store::open(file, number).await.map_err(fatal)?;
             let machine = StateMachine::load(runtime, &store).await.map_err(fatal)?;
+            #[cfg(any(test, feature = "testing"))]
+            if pyql_base::runtime::Rule::EntrySuffices.is_off() {
+                machine.check_roles_in(&self.node.system);
+            }
             let ids = (Some(cluster), member);
             let log = Log::start(&self.network, ids, machine.clone(), is_new).await?;
             self.node.clusters.write().insert(cluster, machine);

@@ -35,6 +35,9 @@ struct Inner {
     /// Set when openraft has started. Before that it needs only the metadata of
     /// the snapshot.
     running: AtomicBool,
+    /// See [`StateMachine::check_roles_in`].
+    #[cfg(any(test, feature = "testing"))]
+    system: std::sync::OnceLock<StateMachine>,
 }
 
 /// The state machine with the position and membership that openraft needs,
@@ -63,6 +66,8 @@ impl StateMachine {
             applied,
             deletable: watch::Sender::new(()),
             running: AtomicBool::new(false),
+            #[cfg(any(test, feature = "testing"))]
+            system: std::sync::OnceLock::new(),
         })))
     }
 
@@ -146,6 +151,8 @@ impl StateMachine {
             let mut contents = self.0.contents.lock();
             let apply = |entry: Entry| {
                 self.assert_next(contents.applied, entry.log_id);
+                #[cfg(any(test, feature = "testing"))]
+                let entry = self.with_checked_roles(&contents, entry);
                 contents.apply(&entry)
             };
             entries.into_iter().map(apply).collect()
@@ -179,6 +186,30 @@ impl StateMachine {
         if truncation_index > Index(0) && self.0.store.first() <= truncation_index.0 {
             self.0.deletable.send_replace(());
         }
+    }
+}
+
+/// The flaw that `Rule::EntrySuffices` rules out.
+#[cfg(any(test, feature = "testing"))]
+impl StateMachine {
+    /// Makes this state machine ignore schema changes that name a role which `system` lacks.
+    pub(super) fn check_roles_in(&self, system: &StateMachine) {
+        self.0.system.get_or_init(|| system.clone());
+    }
+
+    fn with_checked_roles(&self, contents: &MachineContents, mut entry: Entry) -> Entry {
+        if let Some(system) = self.0.system.get()
+            && let Some(super::command::Command::Schema(change)) = command(&entry).map(Arc::as_ref)
+            && let Some(cluster) = contents.machine.state().cluster
+            && let Ok(schema) = cluster.schema.apply(&change.all_changes())
+            && schema.named_roles().any(|role| {
+                let users = &system.state().catalog.users;
+                matches!(role, pyql_catalog::privilege::Role::User(id) if !users.contains_key(&id))
+            })
+        {
+            entry.payload = EntryPayload::Blank;
+        }
+        entry
     }
 }
 

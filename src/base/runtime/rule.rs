@@ -58,6 +58,8 @@ pub enum Rule {
     BarredChanges,
     /// A recovery of the system group keeps the nodes that answer, with their data clusters.
     RecoveryKeepsNodes,
+    /// Applying an entry of a data cluster reads nothing of the catalog.
+    EntrySuffices,
 }
 
 thread_local! {

@@ -10,6 +10,7 @@ use pyql_types::idempotency::Relayed;
 
 use super::{needs, require, write};
 use crate::Verdict;
+use crate::client::{session, sql};
 use crate::world::{CLUSTER, HEIR, USER, World};
 
 /// Gives the data cluster to another user, so that the clients' user loses its access.
@@ -132,4 +133,32 @@ fn a_change_that_was_not_found_never_takes_effect() {
             )
         },
     );
+}
+
+/// Node 3 restarts, and applies a GRANT again after its catalog has lost the grantee.
+#[test]
+fn an_entry_has_the_same_effect_under_a_later_catalog() {
+    needs(Rule::EntrySuffices, "schemas differ", |world| async move {
+        world.found(3).await?;
+        let dispatch = world.dispatch(1).unwrap();
+        let process = world.process(1);
+        let granted = process.run(async move {
+            let session = &mut session(&dispatch);
+            sql(session, "GRANT SELECT ON lists TO heir").await?;
+            sql(session, "REVOKE SELECT ON lists FROM heir").await
+        });
+        granted.await.unwrap().unwrap();
+        let dropped = world.change(1, CatalogCommand::DropUser { id: HEIR });
+        dropped.await.unwrap().unwrap();
+        world.sleep(500).await;
+        world.crash(3);
+        world.start(3).await;
+        write(&world, 1).await?;
+        world.sleep(500).await;
+        require(
+            world.definition(3).schema == world.definition(1).schema,
+            "schemas differ",
+        )?;
+        world.judge().await
+    });
 }
