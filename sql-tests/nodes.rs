@@ -8,6 +8,7 @@ pub(crate) mod failover;
 mod fences;
 pub(crate) mod members;
 mod monitoring;
+mod online;
 pub(crate) mod reads;
 mod recovery;
 pub(crate) mod repeats;

@@ -27,4 +27,4 @@ check
   SELECT * FROM item
 differs
   repeatable read b5 = rows [1|77]: one-row-per-key
-  serializable b4 = ok 1, then b3 = error 40001: serializable-by-table
+  serializable b4 = ok 1, then b3 = error 40001: serializable-at-commit

@@ -39,4 +39,4 @@ check
   SELECT * FROM parent ORDER BY id
   SELECT * FROM child ORDER BY id
 differs
-  serializable a6 = error 40001: serializable-by-table
+  serializable a6 = error 40001: serializable-at-commit

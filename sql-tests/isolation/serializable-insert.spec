@@ -20,4 +20,4 @@ orders
 check
   SELECT * FROM tally ORDER BY id
 differs
-  serializable b3 = ok 1, then b4 = error 40001: serializable-by-table
+  serializable b3 = ok 1, then b4 = error 40001: serializable-at-commit

@@ -20,7 +20,7 @@ session a
   unless INSERT INTO one VALUES (1, 0) ON CONFLICT (id) DO UPDATE SET n = 5 WHERE EXISTS (SELECT FROM two)
   with WITH counted AS (SELECT count(*) AS c FROM two) INSERT INTO one VALUES (10, (SELECT c FROM counted))
   writing WITH made AS (INSERT INTO one VALUES (10, 0) RETURNING id) SELECT id, (SELECT count(*) FROM two) FROM made
-  locked INSERT INTO one VALUES (10, (SELECT n FROM two WHERE id = 2 FOR KEY SHARE))
+  locked INSERT INTO one VALUES (10, (SELECT n FROM two WHERE id > 1 FOR KEY SHARE))
   prepare PREPARE counting AS INSERT INTO one VALUES ($1, (SELECT count(*) FROM two))
   execute EXECUTE counting (10)
   declare DECLARE reader CURSOR FOR SELECT count(*) FROM two

@@ -32,5 +32,5 @@ check
   SELECT * FROM checking ORDER BY id
   SELECT * FROM saving ORDER BY id
 differs
-  serializable b5 = error 40001: serializable-by-table
-  serializable b4 = ok 1, then b5 = error 40001: serializable-by-table
+  serializable b5 = error 40001: serializable-at-commit
+  serializable b4 = ok 1, then b5 = error 40001: serializable-at-commit

@@ -37,4 +37,4 @@ orders
 check
   SELECT * FROM item ORDER BY id
 differs
-  serializable a9 = error 40001: serializable-by-table
+  serializable a9 = error 40001: serializable-at-commit

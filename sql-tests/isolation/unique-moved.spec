@@ -35,4 +35,4 @@ orders
 check
   SELECT * FROM seat ORDER BY id
 differs
-  serializable b5 = error 40001: serializable-by-table
+  serializable b5 = error 40001: serializable-at-commit

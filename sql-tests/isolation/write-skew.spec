@@ -21,4 +21,4 @@ orders
 check
   SELECT * FROM doctor ORDER BY name
 differs
-  serializable b3 = ok 1, then b4 = error 40001: serializable-by-table
+  serializable b3 = ok 1, then b4 = error 40001: serializable-at-commit

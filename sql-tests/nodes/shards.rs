@@ -14,15 +14,15 @@ use super::{PASSWORD, REACH_MAX, cancelled, values};
 use crate::cluster::{Sandbox, http};
 
 /// Nodes whose ids are their positions plus one, and which have the label `id`.
-struct Nodes {
-    all: Vec<Sandbox>,
+pub(super) struct Nodes {
+    pub(super) all: Vec<Sandbox>,
     /// Further flags for every node.
     flags: &'static str,
     directory: tempfile::TempDir,
 }
 
 impl Nodes {
-    async fn start(count: usize, databases: &[&str]) -> Nodes {
+    pub(super) async fn start(count: usize, databases: &[&str]) -> Nodes {
         Nodes::start_with(count, databases, "").await
     }
 
@@ -68,7 +68,7 @@ impl Nodes {
         self.directory.path().join(id.to_string())
     }
 
-    async fn client(&self, id: usize, database: &str) -> Client {
+    pub(super) async fn client(&self, id: usize, database: &str) -> Client {
         let login = self.all[id - 1].client_as("admin", PASSWORD, database);
         login.await.expect("every node takes every client")
     }

@@ -1,6 +1,7 @@
 //! Schema changes: the steps from one schema version to the next.
 
 use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::name::quote;
 use pyql_types::write::Write;
 use pyql_types::{Type, Value};
 use serde::{Deserialize, Serialize};
@@ -11,8 +12,8 @@ use super::partition::Partitioning;
 use super::properties::Properties;
 use super::routine::Routine;
 use super::schema::{
-    Check, Column, CommentTarget, ForeignKey, Identity, ImportState, Index, Namespace, Sequence,
-    Table, View,
+    Check, Column, CommentTarget, ForeignKey, Identity, ImportState, Index, Namespace, Schema,
+    Sequence, Table, View,
 };
 use super::stored_sql::StoredSql;
 use super::trigger::Trigger;
@@ -213,6 +214,45 @@ pub enum Remark {
 }
 
 impl SchemaChange {
+    /// The step that gives a column a [wider](Type::widens_to) type. `None` if rows or the entries
+    /// of an index may change with it.
+    pub fn widening(table: &Table, column: ColumnId, ty: &Type) -> Option<SchemaChange> {
+        let old = table.column(column)?;
+        let mut expressions = table.indexes.iter().flat_map(Index::expressions);
+        let keeps_all = old.ty.widens_to(ty) && !expressions.any(|it| it.uses_column(column));
+        keeps_all.then(|| SchemaChange::SetType {
+            table: table.id,
+            column,
+            ty: ty.clone(),
+            using: quote(&old.name),
+        })
+    }
+
+    /// Whether this step is a [widening](SchemaChange::widening) of a column in `before`.
+    pub fn only_widens(&self, before: &Schema) -> bool {
+        let SchemaChange::SetType {
+            table, column, ty, ..
+        } = self
+        else {
+            return false;
+        };
+        let widening = |table| SchemaChange::widening(table, *column, ty);
+        before.table(*table).and_then(|it| widening(it)).as_ref() == Some(self)
+    }
+
+    /// The table whose rows get other values or keys with this step, or are dropped.
+    pub fn rewritten_table(&self, before: &Schema) -> Option<TableId> {
+        match self {
+            SchemaChange::DropTable(table)
+            | SchemaChange::SetType { table, .. }
+            | SchemaChange::AddPrimaryKey { table, .. }
+            | SchemaChange::DropPrimaryKey { table, .. } => {
+                (!self.only_widens(before)).then_some(*table)
+            }
+            _ => None,
+        }
+    }
+
     /// Returns the existing table for which queries may return other rows after this change.
     pub fn table_of_rows(&self) -> Option<TableId> {
         match self {

@@ -205,8 +205,6 @@ pub trait WriteConnection: Send {
     /// Returns the rows, or entries with their owners, of each search.
     async fn search(&mut self, all: &[TableSearch<'_>]) -> Result<Vec<Vec<Row>>>;
 
-    async fn count(&mut self, table: &Arc<Table>) -> Result<u64>;
-
     async fn write(&mut self, changes: &TableChanges) -> Result<()>;
 
     /// Called before the steps of a schema entry, which is alone in its transaction.

@@ -534,8 +534,7 @@ impl Writer {
     }
 
     /// Prepares for writes that will be decided: adds what they search for,
-    /// counts the rows that they truncate, and notes their tables. Rows are
-    /// loaded in between if there are many.
+    /// and notes their tables. Rows are loaded in between if there are many.
     async fn expect(
         &mut self,
         all: Writes<'_>,
@@ -558,16 +557,7 @@ impl Writer {
         tables: &mut BTreeSet<TableId>,
     ) -> Result<(), StorageError> {
         self.partial.expect(writes)?;
-        for write in writes {
-            tables.extend(write.tables());
-            let Write::Truncate { tables } = write else {
-                continue;
-            };
-            for table in tables.iter().filter_map(|id| schema.table(*id)) {
-                let rows = self.session.count(table).await?;
-                self.partial.set_count(table.id, rows);
-            }
-        }
+        tables.extend(writes.iter().flat_map(Write::tables));
         if changes(writes) >= CHANGES_TOGETHER {
             self.load_missing(schema, true).await?;
         }

@@ -23,7 +23,11 @@ pub fn runs_on_follower(plan: &Plan) -> bool {
     match &plan.statement {
         Statement::Query(query) if plan.system => {
             let has_effects = plan.locking || plan.needs_session || is_volatile_query(query);
-            !has_effects && !plan.tables_read().iter().copied().any(System::needs_leader)
+            !has_effects
+                && !plan
+                    .scans()
+                    .iter()
+                    .any(|it| System::needs_leader(it.table.id))
         }
         _ => plan.is_stable_query(),
     }

@@ -248,7 +248,9 @@ pub(super) async fn query_rows(
         let mut evaluator = evaluator(call, transaction);
         Box::pin(evaluator.load_converted_tables(&call.plan.tables)).await?;
     }
-    transaction.note_reads(call.plan.tables_read());
+    if transaction.isolation == Isolation::Serializable {
+        evaluator(call, transaction).note_reads(call.plan);
+    }
     let snapshot = snapshots::snapshot_of(transaction, &call.schema).await?;
     let mut request = read_request(cluster, call, shared).await?;
     request.schema = transaction.read_version(&call.schema, &call.plan.tables)?;
@@ -358,10 +360,10 @@ fn write<'a>(
             );
             return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message).into());
         }
-        transaction.note_reads(call.plan.tables_read());
         transaction.has_evaluated |= call.plan.tables.iter().any(|it| !it.is_temporary());
         let mut evaluator = evaluator(call, transaction);
         evaluator.caller = caller;
+        evaluator.note_reads(call.plan);
         evaluator.load_converted_tables(&call.plan.tables).await?;
         if call.plan.needs_session && call.plan.needs_frozen_rows() {
             Box::pin(evaluator.freeze()).await?;
@@ -444,6 +446,14 @@ pub async fn commit(
     wait_limits: &WaitLimits,
 ) -> Result<Option<Index>, Refused> {
     complete(&mut transaction, context, schema, wait_limits).await?;
+    if transaction.isolation == Isolation::Serializable
+        && transaction.changes.is_empty()
+        && transaction.has_written_rows()
+    {
+        let (schema, context) = (schema.clone(), context.clone());
+        let mut evaluator = Evaluator::new(&mut transaction, schema, context, wait_limits.clone());
+        Box::pin(evaluator.find_range_members()).await;
+    }
     let temporary = transaction.temporary.take();
     let sequence_values = transaction.sequences.take_temporary();
     // The snapshots of the other levels are strong reads.

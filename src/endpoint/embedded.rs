@@ -14,6 +14,7 @@ mod config;
 pub mod found;
 mod idle;
 mod job;
+mod pace;
 mod query;
 mod source;
 mod writer_thread;
@@ -37,6 +38,7 @@ use pyql_executor::sizes::SizeEstimate;
 use pyql_executor::{dialect, sizes};
 use pyql_expression::monitor::Stored;
 use pyql_sqlite::background::{Background, Throttle};
+use pyql_sqlite::build::{BuildRequest, BuildState};
 use pyql_sqlite::checkpoint::Checkpointer;
 use pyql_sqlite::file::beside;
 use pyql_sqlite::hash::{HashConnection, outcomes};
@@ -144,11 +146,8 @@ impl Embedded {
             let [checks, syncs] = [idle.clone(), idle.clone()];
             let writer =
                 SharedWorker::start(runtime, "replica-writer", writer, move |writer, jobs| {
-                    if jobs.is_empty() {
-                        writer.check_while_idle();
-                    }
-                    jobs.into_iter().for_each(|job| writer.serve(job));
-                    Next::JobOrTimeout(checks.pause(CHECK_PERIOD))
+                    let pause = writer.serve_all(jobs);
+                    Next::JobOrTimeout(pause.unwrap_or_else(|| checks.pause(CHECK_PERIOD)))
                 });
             let checkpoint = checkpoint_job(runtime, &path, &gate, &checkpointer);
             let fetched = Arc::clone(&reads);
@@ -627,6 +626,14 @@ impl Endpoint for Embedded {
             hash: sum.hash,
             last: sum.last,
         })
+    }
+
+    async fn build_index(&self, request: BuildRequest) -> Result<BuildState, Fault> {
+        if self.idle.end() {
+            let _ = self.checkpoints.send(());
+        }
+        self.ask(|reply| WriterJob::BuildIndex(request, reply))
+            .await
     }
 
     async fn check(&self) -> Result<(), Fault> {

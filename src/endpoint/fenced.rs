@@ -11,6 +11,7 @@ use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_executor::sizes::SizeEstimate;
 use pyql_expression::monitor::Stored;
+use pyql_sqlite::build::{BuildRequest, BuildState};
 use pyql_types::Row;
 use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{Incarnation, Index, SchemaVersion, Term, UserId};
@@ -178,6 +179,10 @@ impl Endpoint for Fenced {
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault> {
         let hash = self.admitted()?.table_hash(request).await?;
         self.admitted().map(|_| hash)
+    }
+
+    async fn build_index(&self, request: BuildRequest) -> Result<BuildState, Fault> {
+        self.admitted()?.build_index(request).await
     }
 
     async fn check(&self) -> Result<(), Fault> {

@@ -43,6 +43,7 @@ use pyql_expression::context::Context;
 use pyql_expression::monitor::Stored;
 use pyql_expression::query::Query;
 use pyql_log::command::{Batch, SchemaEntry};
+use pyql_sqlite::build::{BuildRequest, BuildState};
 use pyql_types::chunk::ChunkReader;
 use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{
@@ -244,6 +245,11 @@ pub trait Endpoint: Send + Sync {
     /// every engine. Fails with [`Fault::WrongPosition`] when the replica has passed
     /// the index, and with [`Fault::Tampered`] when its rows cannot be read.
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault>;
+
+    /// Builds an index while writes go on, before its schema change is logged.
+    async fn build_index(&self, _: BuildRequest) -> Result<BuildState, Fault> {
+        Ok(BuildState::Declined)
+    }
 
     /// Checks whether other programs have changed the database since the last
     /// batch. This is also done before each batch.

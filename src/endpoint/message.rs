@@ -14,6 +14,7 @@ use pyql_catalog::group::{Format, Version};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_log::command::{Batch, SchemaEntry};
+use pyql_sqlite::build::{BuildRequest, BuildState};
 use pyql_types::Row;
 use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::digest::Digest;
@@ -91,6 +92,7 @@ pub enum EndpointRequest {
     Revoke,
     Check,
     Hash(HashRequest),
+    BuildIndex(BuildRequest),
     /// Reads rows of a new snapshot.
     Fetch(Fetch),
     /// Reads the next rows of a snapshot from which not all were returned.
@@ -401,6 +403,7 @@ pub enum EndpointAnswer {
     Applied(ApplyResult),
     Stamp(Stamp),
     Hash(TableHash),
+    BuildIndex(BuildState),
     Fetched(Fetched),
     FetchedMore(FetchedMore),
     /// The applied index of a pinned snapshot, and the schema of an adopted one.

@@ -19,6 +19,7 @@ use pyql_base::runtime::{Runtime, Scaled};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Agent, EngineKind, SequenceValues};
 use pyql_executor::read::cancelled;
+use pyql_sqlite::build::{BuildRequest, BuildState};
 use pyql_sqlite::transfer::CopyBounds;
 use pyql_sqlite::{copy, untrusted};
 use pyql_types::chunk;
@@ -628,6 +629,18 @@ impl Endpoint for Remote {
         }
         if let Err(fault) = self.ask(EndpointRequest::Release(sequence_values)).await {
             tracing::warn!(%fault, "a removed replica was not told");
+        }
+    }
+
+    /// Only the replicas of nodes build indexes in advance.
+    async fn build_index(&self, request: BuildRequest) -> Result<BuildState, Fault> {
+        if !self.calls.transport.has_log() {
+            return Ok(BuildState::Declined);
+        }
+        let request = EndpointRequest::BuildIndex(request);
+        match self.ask_within(SHORT_MAX.get(), request).await? {
+            EndpointAnswer::BuildIndex(state) => Ok(state),
+            _ => unexpected(),
         }
     }
 

@@ -124,25 +124,30 @@ fn check_foreign_types(table: &Table, key: &ForeignKey, schema: &Schema) -> Resu
 /// the table from which rows will be copied: columns that it lacks are filled
 /// later and must allow NULL until then.
 pub fn create_table(table: &Table, schema: &Schema, name: &str, filled: Option<&Table>) -> String {
+    let columns = table.columns.iter();
+    let columns = columns.map(|it| column_definition(table, it, filled));
+    create_table_with(table, schema, name, &Vec::from_iter(columns))
+}
+
+/// The definition of a column in [`create_table`].
+pub fn column_definition(table: &Table, column: &Column, filled: Option<&Table>) -> String {
+    let is_required = column.not_null && is_filled(filled, column);
+    let constraint = if rowid_column(table) == Some(column.id) {
+        " PRIMARY KEY"
+    } else if is_required || key_columns(table).contains(&column.id) {
+        " NOT NULL"
+    } else {
+        ""
+    };
+    let name = quote(&column.storage_name());
+    format!("{name} {}{constraint}", storage_type(&column.ty))
+}
+
+/// Like [`create_table`], with these definitions of columns.
+pub fn create_table_with(table: &Table, schema: &Schema, name: &str, columns: &[String]) -> String {
     let key = key_columns(table);
     let rowid = rowid_column(table);
-    let mut text = format!("CREATE TABLE {} (", quote(name));
-    for (position, column) in table.columns.iter().enumerate() {
-        if position > 0 {
-            text.push_str(", ");
-        }
-        let _ = write!(
-            text,
-            "{} {}",
-            quote(&column.storage_name()),
-            storage_type(&column.ty)
-        );
-        if rowid == Some(column.id) {
-            text.push_str(" PRIMARY KEY");
-        } else if key.contains(&column.id) || (column.not_null && is_filled(filled, column)) {
-            text.push_str(" NOT NULL");
-        }
-    }
+    let mut text = format!("CREATE TABLE {} ({}", quote(name), columns.join(", "));
     if rowid.is_none() && !key.is_empty() {
         let _ = write!(text, ", PRIMARY KEY ({})", names(table, &key));
     }
@@ -160,7 +165,7 @@ fn is_filled(filled: Option<&Table>, column: &Column) -> bool {
     filled.is_none_or(|rows| rows.column(column.id).is_some())
 }
 
-pub fn foreign_key(table: &Table, key: &ForeignKey, schema: &Schema) -> String {
+fn foreign_key(table: &Table, key: &ForeignKey, schema: &Schema) -> String {
     let parent = match schema.table(key.parent) {
         Some(parent) => parent,
         None => table,
@@ -238,7 +243,7 @@ pub fn key_columns(table: &Table) -> Vec<ColumnId> {
 }
 
 /// The column that is SQLite's rowid, if there is one.
-fn rowid_column(table: &Table) -> Option<ColumnId> {
+pub fn rowid_column(table: &Table) -> Option<ColumnId> {
     match key_columns(table).as_slice() {
         [id] if table.column(*id).is_some_and(is_integer) => Some(*id),
         _ => None,

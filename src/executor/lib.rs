@@ -23,6 +23,7 @@ pub mod layout;
 pub mod memory;
 mod optimized;
 pub mod options;
+pub mod page;
 mod parallel_scan;
 mod plans;
 pub mod query;

@@ -27,6 +27,7 @@ use super::lock::LockManager;
 use super::prepared::PreparedOwners;
 use super::read_times::ReadTimes;
 use super::refused::{Refused, dropped};
+use super::schema_job::SchemaJob;
 use super::sequence::SequenceAllocator;
 use super::sequencer::Sequencer;
 use super::statistics::Statistics;
@@ -58,6 +59,7 @@ pub struct DataCluster {
     pub channels: Channels,
     pub prepared: PreparedOwners,
     pub statistics: Statistics,
+    pub schema_job: SchemaJob,
     pub read_times: Arc<ReadTimes>,
     /// The next value of `txid_current()`.
     transaction_number: AtomicU64,
@@ -139,6 +141,7 @@ impl DataCluster {
         let cluster = DataCluster {
             id,
             statistics: Statistics::new(runtime.unix_micros() + UNIX_EPOCH),
+            schema_job: SchemaJob::default(),
             read_times: Arc::default(),
             runtime,
             log,
@@ -197,6 +200,7 @@ impl DataCluster {
             let is_stored_here = replicas.any(|replica| replica.location == here);
             match self.runtime.blocking(sizes).await {
                 [Ok(Some(file)), Ok(Some(free))] => {
+                    measured.is_changing = measured.at != at || measured.free_bytes != free.bytes;
                     measured.at = at;
                     measured.file_bytes = file.bytes;
                     measured.free_bytes = free.bytes;

@@ -5,9 +5,10 @@
 //! - [`logged_locks`] carries advisory locks from one leader to the next;
 //! - [`transaction`] is an open transaction, [`write_set`] the rows that it has
 //!   written, and [`submit`] passes them to the sequencer;
+//! - [`index_build`] has the replicas build a transaction's new index in advance;
 //! - [`cluster`] is the state of one data cluster;
 //! - [`advisory`] has the advisory locks of its sessions, [`channels`] their notifications;
-//! - [`sequencer`] puts its writes into the log;
+//! - [`sequencer`] puts its writes into the log, if they do not change a [`read_set`];
 //! - [`successor`] asks the next leader about writes whose outcome is unknown;
 //! - [`replica`] delivers log entries, compares results and repairs replicas;
 //! - [`order`], [`chunks`], [`deferral`], [`conversion`], [`lock`], [`sequence`],
@@ -26,14 +27,18 @@ pub mod cluster;
 pub mod conversion;
 pub mod deferral;
 mod group_commit;
+pub mod index_build;
 pub mod lock;
 pub mod logged_locks;
 pub mod order;
 mod prepared;
+pub mod read_set;
 pub mod read_times;
+mod recent_writes;
 pub mod recurring;
 pub mod refused;
 pub mod replica;
+pub mod schema_job;
 pub mod sequence;
 mod sequencer;
 pub mod statistics;

@@ -11,6 +11,8 @@ use pyql_types::idempotency::IdempotencyRecord;
 use pyql_types::two_phase::TwoPhaseStep;
 use pyql_types::write::Write;
 
+use super::read_set::ReadSet;
+
 /// A request to the sequencer to log a transaction.
 pub struct CommitRequest {
     pub id: TransactionId,
@@ -21,8 +23,8 @@ pub struct CommitRequest {
     pub user: Option<UserId>,
     /// The schema that the transaction was planned against.
     pub schema: Arc<Schema>,
-    /// The tables that a serializable transaction has read, and its snapshot.
-    pub read: Option<ReadSet>,
+    /// The snapshot of a serializable transaction, and the rows that must not have changed since.
+    pub read: Option<(Index, ReadSet)>,
     /// The new positions of sequences that the transaction has created or
     /// restarted.
     pub sequence_values: Vec<(ObjectId, SequenceValue)>,
@@ -63,14 +65,6 @@ impl CommitContent {
             CommitContent::Schema { entry, .. } => entry.chunks.as_ref().map(|chunked| chunked.of),
         }
     }
-}
-
-/// Tables that must not have changed since a snapshot when the transaction is
-/// logged.
-#[derive(Clone, Debug)]
-pub struct ReadSet {
-    pub snapshot: Index,
-    pub tables: Vec<TableId>,
 }
 
 /// The content of the last entry of a large transaction.

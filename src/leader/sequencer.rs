@@ -3,9 +3,9 @@
 //! It collects waiting transactions into one log entry, proposes it, and
 //! prepares the next while replicas apply it. It adds changed sequence values
 //! to the entry. It also makes the checks that depend on the order: of the
-//! schema version and of the tables that a serializable transaction has read.
+//! schema version and of the rows that a serializable transaction has read.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::chunks::{self, ENTRY_BYTES_MAX, abandon, log_chunk};
 use super::group_commit::GroupCommitDelay;
 use super::order::{CommitContent, CommitRequest};
+use super::recent_writes::{RecentWrites, Watchers};
 use super::refused::{Refused, cancelled, dropped, no_access};
 use super::sequence::SequenceAllocator;
 use super::storage::Storage;
@@ -56,6 +57,7 @@ pub struct Sequencer {
     queue: mpsc::Sender<Submission>,
     replicas: Arc<Replicas>,
     pub storage: Arc<Storage>,
+    pub(super) watchers: Watchers,
 }
 
 impl Sequencer {
@@ -69,6 +71,7 @@ impl Sequencer {
         let (sender, receiver) = mpsc::channel(QUEUE_MAX);
         let stop = tasks.token().clone();
         let storage = Arc::<Storage>::default();
+        let watchers = Watchers::default();
         let worker = SequencerTask {
             storage: storage.clone(),
             log,
@@ -77,12 +80,13 @@ impl Sequencer {
             cluster,
             last_entry: Index(0),
             dropped: Vec::new(),
-            table_changes: HashMap::new(),
+            recent: RecentWrites::new(watchers.clone()),
         };
         tasks.spawn("sequence", worker.run(receiver, stop));
         Sequencer {
             queue: sender,
             storage,
+            watchers,
             replicas,
         }
     }
@@ -170,8 +174,7 @@ struct SequencerTask {
     last_entry: Index,
     /// The transactions of the last entry that had no effect.
     dropped: Vec<TransactionId>,
-    /// The last entry that changed each table since this sequencer started.
-    table_changes: HashMap<TableId, Index>,
+    recent: RecentWrites,
 }
 
 impl SequencerTask {
@@ -358,20 +361,11 @@ impl SequencerTask {
         if !order.finishes_prepared() {
             self.storage.take(order.growth)?;
         }
-        let Some(read) = &order.read else {
+        let Some((snapshot, reads)) = &order.read else {
             return Ok(());
         };
-        let changed = |table: &TableId| {
-            self.table_changes
-                .get(table)
-                .is_some_and(|index| *index > read.snapshot)
-                || before
-                    .iter()
-                    .flat_map(|a| &a.transaction.writes)
-                    .flat_map(Write::tables)
-                    .any(|t| t == table)
-        };
-        if read.tables.iter().any(changed) {
+        let admitted = before.iter().flat_map(|it| &it.transaction.writes);
+        if self.recent.conflict(reads, *snapshot, admitted) {
             Err(Error::new(
                 SqlState::SERIALIZATION_FAILURE,
                 "could not serialize access due to read/write dependencies among transactions",
@@ -397,17 +391,15 @@ impl SequencerTask {
             .map(|admitted| (admitted.transaction, admitted.refused))
             .unzip();
         self.replicas.metrics.logged(transactions.len());
-        let batch = Batch {
+        let batch = Arc::new(Batch {
             idempotency_records,
             ..self.batch(transactions)
-        };
-        let tables: Vec<TableId> = tables_written(&batch);
+        });
         let sequence_values = batch.sequence_values.clone();
         let ids: Vec<_> = batch.transactions.iter().map(|it| it.id).collect();
-        match self.propose(Command::Batch(Arc::new(batch))).await {
+        match self.propose(Command::Batch(batch.clone())).await {
             Ok(index) => {
-                let changed = tables.into_iter().map(|table| (table, index));
-                self.table_changes.extend(changed);
+                self.recent.add(index, batch);
                 for (id, refused) in ids.into_iter().zip(refused) {
                     if self.dropped.contains(&id) {
                         let _ = refused.send(too_old().into());
@@ -484,8 +476,7 @@ impl SequencerTask {
         match self.propose(Command::Batch(Arc::new(batch))).await {
             Ok(_) if self.dropped.contains(&id) => drop(admitted.refused.send(too_old().into())),
             Ok(index) => {
-                self.table_changes
-                    .extend(tables.into_iter().map(|table| (table, index)));
+                self.recent.add_tables(index, tables);
                 return;
             }
             Err(error) => {
@@ -510,12 +501,16 @@ impl SequencerTask {
         let mut tables = tables_in_chunks;
         tables.extend(schema.all_writes().flat_map(Write::tables));
         let changes = schema.all_changes();
-        tables.extend(changes.iter().filter_map(SchemaChange::table_of_rows));
+        tables.extend(changes.iter().filter_map(|change| match change {
+            // Read sets cannot judge later writes by their keys.
+            SchemaChange::AddPrimaryKey { table, .. }
+            | SchemaChange::DropPrimaryKey { table, .. } => Some(*table),
+            other => other.table_of_rows(),
+        }));
         match self.propose(Command::Schema(Arc::from(schema))).await {
             Ok(_) if self.dropped.contains(&id) => drop(refused.send(too_old().into())),
             Ok(index) => {
-                let changed = tables.into_iter().map(|table| (table, index));
-                self.table_changes.extend(changed);
+                self.recent.add_tables(index, tables);
                 // If no replica can apply the change, it is reverted. No later
                 // entry may depend on it before that is decided.
                 self.wait_until_applied(index).await;
@@ -564,17 +559,4 @@ struct Admitted {
     idempotency_record: Option<Arc<IdempotencyRecord>>,
     transaction: Transaction,
     refused: oneshot::Sender<Refused>,
-}
-
-fn tables_written(batch: &Batch) -> Vec<TableId> {
-    let mut tables: Vec<TableId> = batch
-        .transactions
-        .iter()
-        .flat_map(|t| &t.writes)
-        .flat_map(Write::tables)
-        .copied()
-        .collect();
-    tables.sort_unstable();
-    tables.dedup();
-    tables
 }

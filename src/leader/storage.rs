@@ -43,6 +43,9 @@ pub struct Measurement {
     pub prepared_bytes: u64,
     /// The part of the write-ahead log that open snapshots keep from being reused.
     pub retained_bytes: u64,
+    /// Whether this differs from the measurement before. The pages of a large table are freed
+    /// for a while after it was dropped.
+    pub is_changing: bool,
 }
 
 impl Measurement {
@@ -54,7 +57,8 @@ impl Measurement {
         last_write: Index,
         mut replicas: impl Iterator<Item = &'a Replica>,
     ) -> bool {
-        last_write > self.at
+        self.is_changing
+            || last_write > self.at
             || replicas.any(|it| it.state == ReplicaState::InSync && it.since > self.at)
     }
 }

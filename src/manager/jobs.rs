@@ -25,6 +25,7 @@ impl ClusterManager {
             .comparison
             .view("compare", "tables", now);
         jobs.extend([compaction, comparison].map(of_cluster));
+        jobs.extend(self.cluster.schema_job.view(now).map(of_cluster));
         if entry.group.is_moving() {
             let (members, assigned) = (self.group.log.members(), &entry.group.assignment.members);
             let added = assigned

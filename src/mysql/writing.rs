@@ -250,10 +250,6 @@ impl WriteConnection for MysqlWriter {
         Ok(found)
     }
 
-    async fn count(&mut self, table: &Arc<Table>) -> Result<u64> {
-        self.rows_of(table).await?.count(&mut self.session).await
-    }
-
     async fn write(&mut self, changes: &TableChanges) -> Result<()> {
         let layout = self.rows_of(&changes.table).await?;
         let session = &mut self.session;

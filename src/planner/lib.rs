@@ -19,11 +19,12 @@ pub mod pushdown;
 pub mod pyql;
 mod reads;
 mod routine_effects;
+pub mod scan;
 pub mod statement;
 #[cfg(test)]
 mod testing;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
@@ -31,7 +32,7 @@ use pyql_catalog::actor::Actor;
 use pyql_catalog::authors::Authors;
 use pyql_expression::query::{OutputColumn, Query};
 use pyql_expression::visit;
-use pyql_types::id::{SchemaVersion, TableId};
+use pyql_types::id::SchemaVersion;
 
 use evaluation::Evaluation;
 use statement::Statement;
@@ -165,14 +166,10 @@ impl Plan {
         self.checks_in_session || writes && reads::calls(&self.statement).has_stable
     }
 
-    /// Returns the tables whose rows the statement reads.
-    pub fn tables_read(&self) -> &BTreeSet<TableId> {
-        let tables = &self.derived.tables_read;
-        tables.get_or_init(|| {
-            let named = reads::tables_read(&self.statement);
-            let below = named.iter().filter_map(|it| self.partitions.get(it));
-            named.iter().chain(below.flatten()).copied().collect()
-        })
+    /// Returns a scan for each occurrence of a table whose rows the statement reads.
+    pub fn scans(&self) -> &[scan::Scan] {
+        let scans = &self.derived.scans;
+        scans.get_or_init(|| reads::scans(&self.statement))
     }
 
     /// Returns how the statement is evaluated. Calls `make` if that is not

@@ -33,10 +33,12 @@ use pyql_types::id::TableId;
 use pyql_types::{Row, Type, Value};
 
 use super::point::{self, comparison, equality, is_fixed, own_column};
+use super::scan::Scan;
 
 pub use joined::IndexedJoin;
 use limit::Limit;
 pub use limit::LimitedScan;
+pub(crate) use subquery::passed_terms;
 use table_use::{TableUse, indexes, is_unique, may_order, may_search};
 pub use table_use::{VALUES_MAX, is_ordered_alike};
 
@@ -93,6 +95,28 @@ pub fn by_key<'a>(query: &'a Query, parameters: &[Value], context: &Context) -> 
         key: key.collect::<Option<_>>()?,
         columns,
     })
+}
+
+/// Returns lists of conditions. Each row that a scan reads satisfies all conditions of some list.
+pub fn ranges(scan: &Scan, parameters: &[Value], context: &Context) -> Vec<Vec<Condition>> {
+    let analyzer = Analyzer {
+        parameters,
+        context,
+        found: Pushdown::default(),
+    };
+    let conditions = analyzer.conditions(&TableUse {
+        relation: scan.relation,
+        table: &scan.table,
+        terms: Vec::from_iter(&scan.terms),
+    });
+    let mut terms = scan.terms.iter();
+    match terms.find_map(|it| analyzer.list(&scan.table, scan.relation, it)) {
+        Some((position, values)) => {
+            let range = |it: &Row| [Condition::all_equal(&[position], it), conditions.clone()];
+            Vec::from_iter(values.iter().map(|it| range(it).concat()))
+        }
+        None => vec![conditions],
+    }
 }
 
 struct Analyzer<'a> {
@@ -222,11 +246,7 @@ impl Analyzer<'_> {
             From::Common { .. } | From::Function { .. } => {}
             From::Subquery {
                 relation, query, ..
-            } => self.query(
-                query,
-                &subquery::passed_terms(query, *relation, terms),
-                limit,
-            ),
+            } => self.query(query, &passed_terms(query, *relation, terms), limit),
             From::Join {
                 kind,
                 left,
@@ -408,7 +428,7 @@ fn terms_of_common(query: &Query, table: &CommonTable) -> Vec<Expression> {
     {
         let mut terms = Vec::new();
         add_terms(filter, &mut terms);
-        return subquery::passed_terms(&table.query, *relation, &terms);
+        return passed_terms(&table.query, *relation, &terms);
     }
     Vec::new()
 }

@@ -1,28 +1,35 @@
-//! Finds the tables whose rows a statement reads, at any depth.
+//! Finds the scans of a statement, at any depth: the tables that it reads, with their conditions.
 //!
-//! A serializable transaction must not commit if such a table has changed.
+//! A serializable transaction must not commit if a row of such a scan has changed.
 //!
 //! Not included: rows that constraints look up (unique and foreign keys), since
 //! their keys stay locked, and sequences, which PostgreSQL excludes as well.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use pyql_catalog::schema::Table;
 use pyql_expression::evaluate::walk;
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::{Body, CommonTable, Distinct, From, Query, Select, SortBy};
+use pyql_expression::query::{
+    Body, CommonTable, Distinct, From, Query, RelationId, Select, SortBy,
+};
 use pyql_expression::replay::Repetition;
 use pyql_expression::visit;
-use pyql_types::id::TableId;
 
+use super::pushdown::{add_terms, passed_terms, terms_of_sides};
+use super::scan::Scan;
 use super::statement::{
     CopyDirection, Insert, InsertColumn, InsertSource, Returning, SchemaCheck, Statement,
 };
 
-/// Returns the tables whose rows a statement reads.
-pub(crate) fn tables_read(statement: &Statement) -> BTreeSet<TableId> {
-    let mut reads = ReadCollector::default();
+/// Returns one scan for each occurrence of a table whose rows a statement reads.
+pub(crate) fn scans(statement: &Statement) -> Vec<Scan> {
+    let mut reads = ReadCollector {
+        scans: Some(Vec::new()),
+        calls: CallProperties::default(),
+    };
     reads.statement(statement);
-    reads.tables
+    reads.scans.unwrap_or_default()
 }
 
 /// What kinds of functions a statement calls.
@@ -46,7 +53,8 @@ pub(crate) fn calls(statement: &Statement) -> CallProperties {
 
 #[derive(Default)]
 struct ReadCollector {
-    tables: BTreeSet<TableId>,
+    /// `None` if only the calls are wanted.
+    scans: Option<Vec<Scan>>,
     calls: CallProperties,
 }
 
@@ -56,20 +64,28 @@ impl ReadCollector {
             Statement::Query(query) => self.query(query),
             Statement::Insert(insert) => self.insert(insert),
             Statement::Update(update) => {
-                self.tables.insert(update.table.id);
                 self.common_tables(&update.with);
                 self.expressions(update.checks.iter().map(|it| &it.condition));
                 self.expressions(update.set.iter().map(|(_, value)| value));
-                self.from(update.visible.as_slice());
-                self.from(&update.from);
+                let terms = self.terms(update.filter.as_ref());
+                self.target(
+                    (&update.table, update.relation),
+                    update.visible.as_ref(),
+                    &terms,
+                );
+                self.from(&update.from, &terms);
                 self.expressions(&update.filter);
                 self.returning(update.returning.as_ref());
             }
             Statement::Delete(delete) => {
-                self.tables.insert(delete.table.id);
                 self.common_tables(&delete.with);
-                self.from(delete.visible.as_slice());
-                self.from(&delete.using);
+                let terms = self.terms(delete.filter.as_ref());
+                self.target(
+                    (&delete.table, delete.relation),
+                    delete.visible.as_ref(),
+                    &terms,
+                );
+                self.from(&delete.using, &terms);
                 self.expressions(&delete.filter);
                 self.returning(delete.returning.as_ref());
             }
@@ -149,9 +165,14 @@ impl ReadCollector {
     }
 
     fn query(&mut self, query: &Query) {
+        self.filtered_query(query, &[]);
+    }
+
+    /// Visits a query of whose rows only those are needed that satisfy `passed`.
+    fn filtered_query(&mut self, query: &Query, passed: &[Expression]) {
         self.common_tables(&query.with);
         match &query.body {
-            Body::Select(select) => self.select(select),
+            Body::Select(select) => self.select(select, passed),
             Body::Values(rows) => self.expressions(rows.iter().flatten()),
             Body::SetOperation { left, right, .. } => {
                 self.query(left);
@@ -165,38 +186,70 @@ impl ReadCollector {
         self.expressions(query.limit.iter().chain(&query.offset));
     }
 
-    fn select(&mut self, select: &Select) {
+    fn select(&mut self, select: &Select, passed: &[Expression]) {
         if let Distinct::On(keys) = &select.distinct {
             self.expressions(keys);
         }
         self.expressions(&select.projection);
-        self.from(&select.from);
+        let mut terms = self.terms(select.filter.as_ref());
+        terms.extend(passed);
+        self.from(&select.from, &terms);
         self.expressions(select.filter.iter().chain(&select.group_by));
         self.expressions(&select.having);
     }
 
-    fn from(&mut self, items: &[From]) {
-        for item in items {
-            self.relation(item);
+    fn terms<'a>(&self, filter: Option<&'a Expression>) -> Vec<&'a Expression> {
+        let mut terms = Vec::new();
+        if let Some(filter) = filter.filter(|_| self.scans.is_some()) {
+            add_terms(filter, &mut terms);
+        }
+        terms
+    }
+
+    /// Visits the table of an UPDATE or DELETE, or the query for its visible rows.
+    fn target(
+        &mut self,
+        (table, relation): (&Arc<Table>, RelationId),
+        visible: Option<&From>,
+        terms: &[&Expression],
+    ) {
+        match (visible, &mut self.scans) {
+            (Some(visible), _) => self.relation(visible, terms),
+            (None, Some(scans)) => scans.push(Scan::new(table, relation, terms)),
+            (None, None) => {}
         }
     }
 
-    fn relation(&mut self, item: &From) {
+    fn from(&mut self, items: &[From], terms: &[&Expression]) {
+        for item in items {
+            self.relation(item, terms);
+        }
+    }
+
+    /// Visits an item of FROM, of which only rows are needed that satisfy the terms.
+    fn relation(&mut self, item: &From, terms: &[&Expression]) {
         match item {
-            From::Table { table, .. } => {
-                self.tables.insert(table.id);
-            }
+            From::Table {
+                relation, table, ..
+            } => self.target((table, *relation), None, terms),
             From::Common { .. } => {}
-            From::Subquery { query, .. } => self.query(query),
+            From::Subquery {
+                relation, query, ..
+            } => self.filtered_query(query, &passed_terms(query, *relation, terms)),
             From::Function { call, more, .. } => {
                 self.expression(call);
                 self.expressions(more);
             }
             From::Join {
-                left, right, on, ..
+                kind,
+                left,
+                right,
+                on,
             } => {
-                self.relation(left);
-                self.relation(right);
+                let condition = on.as_ref().filter(|_| self.scans.is_some());
+                let [of_left, of_right] = terms_of_sides(*kind, condition, terms);
+                self.relation(left, &of_left);
+                self.relation(right, &of_right);
                 self.expressions(on);
             }
         }

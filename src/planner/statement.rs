@@ -24,6 +24,7 @@ use pyql_types::encoding::Encoding;
 use pyql_types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
 
 use super::evaluation::Evaluation;
+use super::scan::Scan;
 
 pub use write::{
     CheckedRow, ConflictUpdate, Delete, Insert, InsertColumn, InsertSource, MemoryQuery,
@@ -84,7 +85,7 @@ pub struct Plan {
 pub struct Derived {
     pub(super) query: OnceLock<Arc<Query>>,
     pub(super) evaluation: OnceLock<Arc<Evaluation>>,
-    pub(super) tables_read: OnceLock<BTreeSet<TableId>>,
+    pub(super) scans: OnceLock<Vec<Scan>>,
     pub(super) is_stable: OnceLock<bool>,
     pub(super) has_effects: OnceLock<bool>,
 }

@@ -20,8 +20,8 @@ use pyql_types::name::quote;
 use super::room::{has_dependents, make_room};
 use super::rows::{insert, next_page};
 use super::schema::{
-    add_primary_key, create_index, create_namespace, create_side_table, create_table, definition,
-    drop_folded_key, drop_namespace, key_name, literal, names, side_table,
+    add_primary_key, column_type, create_index, create_namespace, create_side_table, create_table,
+    definition, drop_folded_key, drop_namespace, key_name, literal, names, side_table,
 };
 use super::session::Session;
 use super::write::insert_entries;
@@ -235,7 +235,12 @@ impl ServerSchemaChange<'_> {
                 column,
                 using,
                 ..
-            } => self.set_type(*table, *column, using).await,
+            } => {
+                if change.only_widens(self.before) && self.widen(*table, *column).await? {
+                    return Ok(());
+                }
+                self.set_type(*table, *column, using).await
+            }
             SchemaChange::SetNotNull { table, column, .. } => {
                 self.set_not_null(*table, &[*column]).await
             }
@@ -340,6 +345,20 @@ impl ServerSchemaChange<'_> {
             .run(&format!("ALTER TABLE {rebuilt} RENAME TO {name}"))
             .await?;
         finish(self.session, self.after, &new).await
+    }
+
+    /// Gives a column a wider type, for which the server rewrites only integers. Does nothing and
+    /// returns `false` if objects of other programs may be in the way.
+    async fn widen(&mut self, id: TableId, column: ColumnId) -> Result<bool, StorageError> {
+        let table = self.table_after(id)?;
+        if has_dependents(self.session, table.namespace, &table.name).await? {
+            return Ok(false);
+        }
+        let column = table.column(column);
+        let column = column.ok_or_else(|| StorageError::failed("no such column"))?;
+        let (name, ty) = (quote(&column.name), column_type(&column.ty));
+        let change = format!("ALTER COLUMN {name} TYPE {ty}");
+        self.alter(id, &change).await.map(|()| true)
     }
 
     /// Whether the column of all existing rows was filled before this entry.

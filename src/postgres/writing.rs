@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::{Commit, Result, Schemas, TableSearch, WriteConnection};
 use pyql_sqlite::StorageError;
 use pyql_sqlite::apply::{DdlBatch, TableChanges};
@@ -89,10 +89,6 @@ impl WriteConnection for Session {
 
     async fn search(&mut self, all: &[TableSearch<'_>]) -> Result<Vec<Vec<Row>>> {
         fetch::search(self, all).await
-    }
-
-    async fn count(&mut self, table: &Arc<Table>) -> Result<u64> {
-        fetch::count(self, &table.qualified()).await
     }
 
     async fn write(&mut self, changes: &TableChanges) -> Result<()> {

@@ -10,9 +10,11 @@
 
 pub mod apply;
 pub mod background;
+pub mod build;
 pub mod checkpoint;
 pub mod copy;
 pub mod database;
+mod definitions;
 pub mod difference;
 pub mod existing;
 #[cfg(test)]
@@ -20,8 +22,10 @@ mod fault_tests;
 pub mod fetch;
 pub mod file;
 pub mod hash;
+mod loose;
 pub mod position;
 pub mod row_cache;
+mod row_log;
 mod schema;
 pub mod scratch;
 mod stored_schema;

@@ -2,6 +2,7 @@
 
 mod change;
 mod entry_tables;
+mod in_place;
 mod small_table;
 #[cfg(test)]
 mod tests;

@@ -6,6 +6,7 @@
 //! back and the position is read from the file again.
 
 mod speculative;
+mod upkeep;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,8 +23,10 @@ use rusqlite::hooks::Wal;
 use rusqlite::{Connection, OpenFlags};
 
 use super::apply::{
-    self, ApplyConnection, ApplyContent, ApplyEntry, ApplyError, SchemaWork, StoredTables,
+    self, ApplyConnection, ApplyContent, ApplyEntry, ApplyError, DatabaseKind, SchemaWork,
+    StoredTables,
 };
+use super::build::IndexBuilds;
 use super::checkpoint::{CUT_WAIT, threshold};
 use super::position::{self, LogPosition};
 use super::watch::FileWatch;
@@ -62,6 +65,7 @@ pub struct Writer {
     log_position: LogPosition,
     schema: Arc<Schema>,
     tables: StoredTables,
+    builds: IndexBuilds,
     /// Whether foreign keys are enforced; `None` if that is not known.
     checks_foreign_keys: Option<bool>,
     /// Speculatively applied entries, whose database transaction is still open.
@@ -123,7 +127,7 @@ impl Writer {
     /// index.
     pub fn open(path: &Path, born: Index) -> Result<Writer, StorageError> {
         copy::clear_broken_replacement(path)?;
-        Writer::start(path, connect(path)?, born, false)
+        Writer::start(path, connect(path)?, born, DatabaseKind::Embedded)
     }
 
     /// Opens the file of a user, and makes it a replica if it is none.
@@ -133,15 +137,16 @@ impl Writer {
         // See `check_foreign_keys`.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false)?;
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
-        Writer::start(path, connection, born, true)
+        Writer::start(path, connection, born, DatabaseKind::Users)
     }
 
     fn start(
         path: &Path,
         mut connection: Connection,
         born: Index,
-        is_users: bool,
+        kind: DatabaseKind,
     ) -> Result<Writer, StorageError> {
+        let is_users = kind == DatabaseKind::Users;
         position::prepare(&connection, born, is_users)?;
         let log_position = position::load(&connection)?;
         let schema = stored_schema::load(&connection)?;
@@ -159,10 +164,11 @@ impl Writer {
         }))?;
         Ok(Writer {
             path: path.to_owned(),
-            database: ApplyConnection::of_file(connection, is_users),
+            database: ApplyConnection::of_kind(connection, kind),
             watch,
             log_position,
             tables: StoredTables::new(Arc::clone(&schema)),
+            builds: IndexBuilds::default(),
             schema,
             checks_foreign_keys: None,
             speculative: None,
@@ -375,27 +381,18 @@ impl Writer {
         run: UncommittedEntries,
         announce: Announce<'_>,
     ) -> Result<Vec<Outcome>, StorageError> {
-        if wal_index::losses() != run.losses {
-            let lost = "the index of its write-ahead log was truncated";
-            return Err(StorageError::failed(lost));
-        }
         debug_assert!(
             self.log_position.applied <= run.after.applied
                 && self.log_position.term <= run.after.term,
             "a commit never moves the position back"
         );
         let alters = run.schema.is_some();
-        announce(&PendingChange {
-            tables: &run.changed,
-            schema: alters.then_some(run.after.applied),
-        });
-        {
-            let _paused = self.watch.pause_snapshots();
-            self.database.execute("COMMIT", [])?;
-        }
-        if wal_index::losses() != run.losses {
-            wal_index::rebuild();
-        }
+        self.commit_transaction(run.losses, || {
+            announce(&PendingChange {
+                tables: &run.changed,
+                schema: alters.then_some(run.after.applied),
+            });
+        })?;
         self.log_position = run.after;
         if let Some(schema) = run.schema {
             self.take_schema(schema);
@@ -405,6 +402,23 @@ impl Writer {
             "the position names the schema in use"
         );
         Ok(run.outcomes)
+    }
+
+    /// Commits the open transaction, which began at this value of [`wal_index::losses`].
+    fn commit_transaction(&self, losses: u64, announce: impl FnOnce()) -> Result<(), StorageError> {
+        if wal_index::losses() != losses {
+            let lost = "the index of its write-ahead log was truncated";
+            return Err(StorageError::failed(lost));
+        }
+        announce();
+        {
+            let _paused = self.watch.pause_snapshots();
+            self.database.execute("COMMIT", [])?;
+        }
+        if wal_index::losses() != losses {
+            wal_index::rebuild();
+        }
+        Ok(())
     }
 
     /// Sets whether SQLite enforces foreign keys; see `schema::change`. This is
@@ -486,7 +500,8 @@ impl Writer {
                     let connection = self.database.connection();
                     user_file::make_room_for(connection, &work, schema).map_err(failed)?;
                 }
-                let applied = work.apply(&self.database, schema);
+                let applied = work.apply(&self.database, schema, &mut self.builds);
+                self.builds.end_all(&self.database);
                 let (after, applied) = applied.map_err(failed)?;
                 if self.database.is_users() {
                     user_file::guard::install(self.database.connection(), &after)

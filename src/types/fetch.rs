@@ -254,7 +254,12 @@ impl Condition {
 
     /// Whether a row satisfies the condition.
     pub fn holds(&self, row: &Row) -> bool {
-        self.comparison.holds(&row[self.position], &self.value)
+        self.holds_for(&row[self.position])
+    }
+
+    /// Whether a value of the column satisfies the condition.
+    pub fn holds_for(&self, value: &Value) -> bool {
+        self.comparison.holds(value, &self.value)
     }
 
     /// Whether every row that satisfies the condition satisfies the other one, too.

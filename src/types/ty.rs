@@ -372,6 +372,21 @@ impl Type {
         }
     }
 
+    /// Whether each value of this type is also one of `wider`, with the same digits or characters.
+    pub fn widens_to(&self, wider: &Type) -> bool {
+        use Type::{Int2, Int4, Int8, Numeric, Text, Time, Timestamp, Timestamptz, Varchar};
+        match (self, wider) {
+            (Int2, Int2 | Int4 | Int8) | (Int4, Int4 | Int8) | (Int8, Int8) => true,
+            (Text | Varchar(_), Text | Varchar(None)) | (Numeric(_), Numeric(None)) => true,
+            (Varchar(Some(old)), Varchar(Some(new))) => old <= new,
+            (Numeric(Some(old)), Numeric(Some(new))) => old.0 <= new.0 && old.1 == new.1,
+            (Time(old), Time(new))
+            | (Timestamp(old), Timestamp(new))
+            | (Timestamptz(old), Timestamptz(new)) => old.unwrap_or(6) <= new.unwrap_or(6),
+            _ => false,
+        }
+    }
+
     /// Whether the types are equal apart from their modifiers.
     pub fn same_base(&self, other: &Type) -> bool {
         self.oid() == other.oid()

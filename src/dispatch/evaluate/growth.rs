@@ -36,7 +36,7 @@ impl Evaluator<'_> {
                 && self.schema.table(*id).is_some()
                 && !self.schema.is_partitioned(*id)
         };
-        let filling = changes.iter().filter(|change| fills(change));
+        let filling = changes.iter().filter(|change| fills(change, &self.schema));
         let tables: BTreeSet<TableId> = filling
             .filter_map(SchemaChange::table)
             .filter(has_rows)
@@ -95,7 +95,7 @@ impl Evaluator<'_> {
         let earlier = self.transaction.changes.len();
         for (at, change) in self.transaction.changes.iter().chain(changes).enumerate() {
             let bytes = match change {
-                _ if !fills(change) => 0,
+                _ if !fills(change, &self.schema) => 0,
                 SchemaChange::AddColumn { fill, .. } => {
                     let value_bytes = estimated_bytes(slice::from_ref(fill)) as u64;
                     let bytes = (file_bytes / ROW_BYTES_MIN).saturating_mul(value_bytes);
@@ -134,13 +134,13 @@ impl Evaluator<'_> {
 }
 
 /// Whether a change may make the existing rows of its table take more space.
-fn fills(change: &SchemaChange) -> bool {
+fn fills(change: &SchemaChange, schema: &Schema) -> bool {
     match change {
         SchemaChange::AddColumn { fill, .. } => !fill.is_null(),
         SchemaChange::AddIndex { .. }
         | SchemaChange::AddPrimaryKey { .. }
         | SchemaChange::DropPrimaryKey { .. }
-        | SchemaChange::SetType { .. } => true,
+        | SchemaChange::SetType { .. } => !change.only_widens(schema),
         _ => false,
     }
 }

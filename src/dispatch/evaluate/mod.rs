@@ -7,7 +7,7 @@
 //!   has changed. It uses `insert`, `change` or, for a data-modifying WITH,
 //!   `compound`, or `merge`;
 //! - `schema` and `step` change the schema, after `existing` has checked the
-//!   existing rows and `format` the versions of the nodes; `copy` inserts rows in bulk;
+//!   existing rows and `online` has had new indexes built; `copy` inserts rows in bulk;
 //! - `locking` locks the rows of a query; `batches` and `memory` limit the use
 //!   of memory;
 //! - `constraint` writes rows, with `upsert` for ON CONFLICT, `reference` for
@@ -15,6 +15,7 @@
 //! - `target` finds the partition of a row, and `change_partitions` changes rows there;
 //! - `triggers` fires triggers, and `calls` runs the routines that need the session;
 //! - `lookup` finds rows by their keys; `returning` computes RETURNING;
+//! - `serializable` records what a statement reads;
 //! - `evaluator` locks keys and queries replicas, with queries from `queries`;
 //!   `snapshot`, `found`, `scope` and `writing` are data types that all of these
 //!   use.
@@ -41,11 +42,13 @@ mod locking;
 mod lookup;
 mod memory;
 mod merge;
+mod online;
 mod queries;
 mod reference;
 mod returning;
 mod schema;
 mod scope;
+mod serializable;
 mod snapshot;
 mod statement;
 mod step;

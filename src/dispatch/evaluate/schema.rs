@@ -21,21 +21,33 @@ use pyql_leader::transaction::ReadState;
 use pyql_planner::evaluation::{from_table, of_select, plain};
 use pyql_planner::statement::{SchemaCheck, SchemaStatement};
 use pyql_types::Value;
-use pyql_types::id::{Index, TableId};
+use pyql_types::id::{Index, ObjectId, TableId};
 
 use super::evaluator::{Evaluator, Interrupted};
 use super::found::RowBatches;
+use super::online::PassedChecks;
 use super::queries::{CHILD, count_of_rows};
 use crate::read;
 
 impl Evaluator<'_> {
     /// Applies a schema statement in the transaction.
     pub async fn change_schema(&mut self, statement: &SchemaStatement) -> Result<u64, Refused> {
+        let is_online = self.is_online(statement);
         if !statement.is_temporary() {
-            self.lock_schema(statement).await?;
+            self.lock_schema().await?;
+        }
+        let tables = tables_to_lock(statement, &self.schema);
+        let mut passed = PassedChecks::default();
+        if is_online {
+            passed = Box::pin(self.prepare_online(statement, &tables)).await?;
+        }
+        if !statement.is_temporary() {
+            for table in tables {
+                self.lock_table(table, Mode::Update).await?;
+            }
         }
         self.refuse_dropping_pending(&statement.changes)?;
-        for check in &statement.checks {
+        for check in passed.others(&statement.checks) {
             self.check_rows(check).await?;
         }
         for change in &statement.changes {
@@ -43,16 +55,14 @@ impl Evaluator<'_> {
         }
         let changed = statement.changes.iter().filter_map(SchemaChange::table);
         check_storable(&self.schema.apply(&statement.changes)?, changed)?;
-        Box::pin(self.count_growth(&statement.changes)).await?;
-        let sequences = &self.transaction.sequences;
-        for (sequence, next) in &statement.restarts {
-            let sequence_value = SequenceValue {
-                last_value: *next,
-                is_called: false,
-            };
-            sequences.own(*sequence, sequence_value);
+        if !is_online {
+            Box::pin(self.count_growth(&statement.changes)).await?;
         }
+        self.restart(&statement.restarts);
         for change in &statement.changes {
+            if !is_online && let SchemaChange::AddIndex { table, index } = change {
+                Box::pin(self.build_index(*table, index)).await?;
+            }
             self.take_change(change, &statement.column_fills).await?;
         }
         if let Some((table, action)) = statement.on_commit
@@ -60,7 +70,7 @@ impl Evaluator<'_> {
         {
             temporary.set_on_commit(table, action);
         }
-        for check in &statement.later_checks {
+        for check in passed.others(&statement.later_checks) {
             if let SchemaCheck::ForeignKey { table, parent, .. } = check {
                 self.lock_table(*table, Mode::Update).await?;
                 for parent in self.schema.partition_tree(*parent) {
@@ -80,8 +90,19 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Locks the schema and the tables that a statement changes.
-    async fn lock_schema(&mut self, statement: &SchemaStatement) -> Result<(), Refused> {
+    /// Sets the next values of sequences.
+    fn restart(&self, restarts: &[(ObjectId, i64)]) {
+        for (sequence, next) in restarts {
+            let sequence_value = SequenceValue {
+                last_value: *next,
+                is_called: false,
+            };
+            self.transaction.sequences.own(*sequence, sequence_value);
+        }
+    }
+
+    /// Waits for other transactions that change the schema.
+    async fn lock_schema(&mut self) -> Result<(), Refused> {
         let wait_limits = self.wait_limits.clone();
         let lock = self.transaction.lock(
             LockKey::schema(),
@@ -91,14 +112,6 @@ impl Evaluator<'_> {
             &wait_limits,
         );
         lock.await?;
-        for table in repartitioned(&statement.changes, &self.schema)
-            .into_iter()
-            .chain(tables_changed(&statement.changes, &self.schema))
-            .chain(statement.checks.iter().filter_map(referencing_table))
-            .chain(statement.emptied)
-        {
-            self.lock_table(table, Mode::Update).await?;
-        }
         let current = self.transaction.cluster.definition()?.schema.clone();
         if self.transaction.changes.is_empty() && current.version != self.schema.version {
             return Err(Refused::Replan);
@@ -180,6 +193,15 @@ fn created(changes: &[SchemaChange]) -> impl Iterator<Item = &Table> {
         SchemaChange::CreateTable(table) => Some(table),
         _ => None,
     })
+}
+
+/// The tables whose writers must wait from a statement to the end of its transaction.
+fn tables_to_lock(statement: &SchemaStatement, schema: &Schema) -> Vec<TableId> {
+    let mut tables = repartitioned(&statement.changes, schema);
+    tables.extend(tables_changed(&statement.changes, schema));
+    tables.extend(statement.checks.iter().filter_map(referencing_table));
+    tables.extend(statement.emptied);
+    tables
 }
 
 /// Returns the tables whose rows change because partitions are attached, detached or dropped.

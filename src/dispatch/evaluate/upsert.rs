@@ -67,10 +67,10 @@ impl Evaluator<'_> {
                 return Err(concurrent_update().into());
             }
             let Some(update) = &conflict.update else {
-                // DO NOTHING does not lock the existing row. The table
+                // DO NOTHING does not lock the existing row. It
                 // therefore counts as read: a serializable transaction fails at
                 // COMMIT if it has changed.
-                self.transaction.note_reads([&rules.table.id]);
+                self.note_row_read(&rules.table, &rules.key_of(&existing));
                 return Ok(None);
             };
             let upsert = Upsert {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use pyql_sqlite::build::{BuildRequest, BuildState};
 use pyql_sqlite::hash::{HashConnection, HashSnapshot};
 use pyql_types::id::{Incarnation, Index};
 use pyql_types::write::Write;
@@ -19,6 +20,7 @@ pub(super) enum WriterJob {
     Apply(Box<Apply>, JobReply<ApplyResult>),
     Speculate(Box<Apply>),
     Check(JobReply<()>),
+    BuildIndex(BuildRequest, JobReply<BuildState>),
     Pin(Box<SnapshotRequest>, JobReply<HashSnapshot>),
     CopyIn(
         Box<CopySource>,

@@ -7,11 +7,13 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
 use pyql_db_server::recent::ChangeHistory;
 use pyql_executor::read::Reader;
+use pyql_sqlite::build::{BuildRequest, BuildState};
 use pyql_sqlite::checkpoint::Checkpointer;
 use pyql_sqlite::hash::HashSnapshot;
 use pyql_sqlite::position::LogPosition;
@@ -22,6 +24,7 @@ use pyql_types::write::Outcome;
 
 use super::config::EmbeddedConfig;
 use super::job::{JobReply, SnapshotRequest, WriterJob};
+use super::pace::UpkeepPace;
 use crate::apply_batch::{Suspect, batch_of};
 use crate::gate::Gate;
 use crate::{Apply, ApplyResult, CopyProgress, CopySource, Fault, ReplicaPosition};
@@ -62,6 +65,7 @@ pub(super) struct WriterThread {
     pins: Vec<(SnapshotRequest, JobReply<HashSnapshot>)>,
     /// Whether the file belongs to its owner again and must not be opened.
     released: bool,
+    pace: UpkeepPace,
 }
 
 impl WriterThread {
@@ -71,6 +75,7 @@ impl WriterThread {
     ) -> Result<WriterThread, Fault> {
         let mut writer = WriterThread {
             config,
+            pace: UpkeepPace::new(shared.runtime.now()),
             runtime: shared.runtime,
             gate: shared.gate,
             reader: shared.reader,
@@ -92,7 +97,41 @@ impl WriterThread {
         Ok(writer)
     }
 
-    pub(super) fn serve(&mut self, job: WriterJob) {
+    /// Serves jobs, and takes a step of upkeep if one is due. Returns the time until the next one,
+    /// if one is needed.
+    pub(super) fn serve_all(&mut self, jobs: Vec<WriterJob>) -> Option<Duration> {
+        let is_idle = jobs.is_empty();
+        jobs.into_iter().for_each(|job| self.serve(job));
+        let pause = self.upkeep();
+        if is_idle && pause.is_none() {
+            self.check_while_idle();
+        }
+        pause
+    }
+
+    fn upkeep(&mut self) -> Option<Duration> {
+        let writer = self.writer.as_mut().filter(|it| it.needs_upkeep())?;
+        let began = self.runtime.now();
+        if let Some(pause) = self.pace.pause(began, writer.has_speculative()) {
+            return Some(pause);
+        }
+        let applied = writer.log_position().applied;
+        let worked = writer.upkeep().map_err(|error| self.fault(error));
+        let worked = worked.inspect_err(
+            |fault| tracing::warn!(%fault, "a replica could not build an index or free pages"),
+        );
+        self.bound_log();
+        let times = [began, self.runtime.now()];
+        Some(self.pace.note_step(times, applied, worked.ok()))
+    }
+
+    fn build_index(&mut self, request: &BuildRequest) -> Result<BuildState, Fault> {
+        let runtime = self.runtime.clone();
+        let state = self.writer()?.build_index(request, &runtime);
+        state.map_err(|error| self.fault(error))
+    }
+
+    fn serve(&mut self, job: WriterJob) {
         // If the receiver no longer exists, the request is carried out anyway.
         match job {
             WriterJob::Position(reply) => {
@@ -106,6 +145,9 @@ impl WriterThread {
             WriterJob::Speculate(request) => drop(self.speculate(request, Writer::speculate)),
             WriterJob::Check(reply) => {
                 let _ = reply.send(self.check());
+            }
+            WriterJob::BuildIndex(request, reply) => {
+                let _ = reply.send(self.build_index(&request));
             }
             WriterJob::Pin(pin, reply) => self.pin(*pin, reply),
             WriterJob::CopyIn(source, copy_progress, reply) => {
@@ -147,7 +189,7 @@ impl WriterThread {
     }
 
     /// Checks the file; called when there was no request for a while.
-    pub(super) fn check_while_idle(&mut self) {
+    fn check_while_idle(&mut self) {
         if !self.released
             && let Err(fault) = self.check()
         {

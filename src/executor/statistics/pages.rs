@@ -1,19 +1,11 @@
 //! Samples a B-tree by reading a bounded number of its pages, however large it is.
 //!
-//! The tree is descended level by level, and of each level an even choice of pages is kept. Source
-//! of the layout: "Database File Format" of SQLite, sections 1.6 and 2.1.
+//! The tree is descended level by level, and of each level an even choice of pages is kept.
 
 use rusqlite::Connection;
 use rusqlite::types::Value as SqlValue;
 
-/// SQLite's own limit for the depth of a B-tree.
-const DEPTH_MAX: usize = 20;
-
-/// The first byte of each kind of page. A table without a rowid has those of an index.
-const INDEX_INTERIOR: u8 = 2;
-const TABLE_INTERIOR: u8 = 5;
-const INDEX_LEAF: u8 = 10;
-const TABLE_LEAF: u8 = 13;
+use crate::page::{DEPTH_MAX, INDEX_INTERIOR, INDEX_LEAF, Page, TABLE_INTERIOR, TABLE_LEAF};
 
 /// The estimated size of a table, and the keys of some rows in their order.
 #[derive(Default)]
@@ -31,13 +23,7 @@ pub(super) fn sample(
     width: usize,
     count: usize,
 ) -> Option<TreeSample> {
-    let sql = "SELECT data FROM sqlite_dbpage WHERE pgno = ?";
-    let mut statement = connection.prepare_cached(sql).ok()?;
-    let mut read = |number: u32| {
-        statement
-            .query_row([number], |row| row.get(0).map(Page))
-            .ok()
-    };
+    let read = |number| Page::read(connection, number).ok();
     let mut found = TreeSample::default();
     let mut level = vec![root];
     // The number of pages for which each one of this level stands.
@@ -48,7 +34,7 @@ pub(super) fn sample(
         for number in level {
             let page = read(number)?;
             let (kind, cells) = (page.kind()?, page.cells()?);
-            found.bytes += weight * page.0.len() as f64;
+            found.bytes += weight * page.size() as f64;
             if kind != TABLE_INTERIOR {
                 found.rows += weight * f64::from(cells);
             }
@@ -80,91 +66,6 @@ fn spread<T: Copy>(items: &[T], count: usize) -> Vec<T> {
         items[start + random as usize % (end - start)]
     };
     (0..count).map(choose).collect()
-}
-
-struct Page(Vec<u8>);
-
-impl Page {
-    fn bytes<const N: usize>(&self, offset: usize) -> Option<[u8; N]> {
-        self.0.get(offset..)?.first_chunk().copied()
-    }
-
-    fn kind(&self) -> Option<u8> {
-        self.0.first().copied()
-    }
-
-    fn cells(&self) -> Option<u16> {
-        self.bytes(3).map(u16::from_be_bytes)
-    }
-
-    /// The offset of a cell, from the list after a header of this length.
-    fn offset(&self, header: usize, cell: u16) -> Option<usize> {
-        Some(u16::from_be_bytes(self.bytes(header + 2 * usize::from(cell))?).into())
-    }
-
-    fn children(&self) -> Option<Vec<u32>> {
-        // The header has the rightmost one.
-        let offsets = (0..self.cells()?)
-            .map(|it| self.offset(12, it))
-            .chain([Some(8)]);
-        offsets
-            .map(|it| self.bytes(it?).map(u32::from_be_bytes))
-            .collect()
-    }
-
-    /// The key in a cell of a leaf; `None` if it continues on an overflow page.
-    fn key(&self, cell: u16, width: usize) -> Option<Vec<SqlValue>> {
-        let mut rest = self.0.get(self.offset(8, cell)?..)?;
-        let length = varint(&mut rest)? as usize;
-        if self.kind()? == TABLE_LEAF {
-            return Some(vec![SqlValue::Integer(varint(&mut rest)? as i64)]);
-        }
-        let size = self.0.len();
-        let [least, most] = [32, 64].map(|part| (size - 12) * part / 255 - 23);
-        let spilled = least + length.saturating_sub(least) % (size - 4);
-        let local = [length, spilled, least]
-            .into_iter()
-            .find(|it| *it <= most)?;
-        let record = rest.get(..local)?;
-        let mut header = record;
-        let mut body = record.get(varint(&mut header)? as usize..)?;
-        (0..width)
-            .map(|_| field(varint(&mut header)?, &mut body))
-            .collect()
-    }
-}
-
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for _ in 0..8 {
-        let byte = *bytes.split_off_first()?;
-        number = number << 7 | u64::from(byte & 0x7f);
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    Some(number << 8 | u64::from(*bytes.split_off_first()?))
-}
-
-/// Takes the value of a serial type from the body of a record.
-fn field(serial: u64, body: &mut &[u8]) -> Option<SqlValue> {
-    let length = match serial {
-        1..=4 => serial,
-        5 => 6,
-        6 | 7 => 8,
-        8 | 9 => return Some(SqlValue::Integer(serial as i64 - 8)),
-        _ => serial.checked_sub(12)? / 2,
-    };
-    let bytes = body.split_off(..length as usize)?;
-    Some(match serial {
-        ..=6 => {
-            let sign = -i64::from(bytes[0] >> 7);
-            SqlValue::Integer(bytes.iter().fold(sign, |all, it| all << 8 | i64::from(*it)))
-        }
-        7 => SqlValue::Real(f64::from_be_bytes(*bytes.first_chunk()?)),
-        _ if serial.is_multiple_of(2) => SqlValue::Blob(bytes.to_vec()),
-        _ => SqlValue::Text(String::from_utf8(bytes.to_vec()).ok()?),
-    })
 }
 
 #[cfg(test)]
@@ -200,17 +101,6 @@ mod tests {
             assert_eq!(numbers.len(), 400);
             assert!((85..115).contains(&numbers.iter().filter(|it| **it > 15_000).count()));
             assert!((75..125).contains(&numbers.iter().filter(|it| *it % 4 == 0).count()));
-        }
-    }
-
-    #[test]
-    fn damaged_pages_cause_no_panic() {
-        for seed in 0..2000_u64 {
-            let byte =
-                |at: u64| xxhash_rust::xxh3::xxh3_64_with_seed(&at.to_le_bytes(), seed) as u8;
-            let mut page = Page((0..512).map(byte).collect());
-            page.0[8] %= 2;
-            let _ = (page.children(), page.key(0, 3));
         }
     }
 }

@@ -162,6 +162,13 @@ impl LockManager {
         !self.state.lock().is_free(owner, key, mode)
     }
 
+    /// The transactions that have locked a key.
+    pub fn holders(&self, key: LockKey) -> Vec<Owner> {
+        let state = self.state.lock();
+        let holders = state.slots.get(&key).into_iter().flat_map(|it| &it.holders);
+        Vec::from_iter(holders.map(|it| it.0))
+    }
+
     /// Locks a key if that needs no waiting.
     pub fn try_acquire(&self, owner: Owner, key: LockKey, mode: Mode) -> bool {
         matches!(

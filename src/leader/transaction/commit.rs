@@ -11,7 +11,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::OpenTransaction;
 use crate::lock::{HeldLocks, LockKey, Mode};
-use crate::order::{ChunkedCommit, CommitContent, CommitRequest, ReadSet};
+use crate::order::{ChunkedCommit, CommitContent, CommitRequest};
+use crate::read_set::ReadSet;
 use crate::refused::Refused;
 use crate::submit::submit;
 
@@ -44,7 +45,7 @@ impl OpenTransaction {
             return Ok(None);
         }
         let read = if logged { self.read_set()? } else { None };
-        self.mark_reads(read.as_ref());
+        self.mark_reads(read.as_ref().map(|it| &it.1));
         let schema = match self.base.take().or(self.schema.take()) {
             Some(schema) => schema,
             None => self.cluster.definition()?.schema.clone(),
@@ -176,26 +177,27 @@ impl OpenTransaction {
     /// [`OpenTransaction::duplicate`].
     fn mark_reads(&self, read: Option<&ReadSet>) {
         let locks = &self.cluster.locks;
-        for table in read.iter().flat_map(|read| &read.tables) {
+        for table in read.iter().flat_map(|read| read.tables()) {
             // These keys are only locked in this mode, so that never fails.
-            locks.try_acquire(self.owner, LockKey::readers(*table), Mode::Point);
+            locks.try_acquire(self.owner, LockKey::readers(table), Mode::Point);
         }
     }
 
-    /// Returns the tables that must not have changed since they were read, if
+    /// Takes the rows that must not have changed since they were read, if
     /// the transaction is SERIALIZABLE. Fails with 40001 if the changes since its snapshot were not
     /// recorded.
-    fn read_set(&self) -> Result<Option<ReadSet>> {
+    fn read_set(&mut self) -> Result<Option<(Index, ReadSet)>> {
         let snapshot = match &self.snapshot {
             None => return Ok(None),
             Some(it) if it.watch.is_none() => return Err(super::concurrent_update()),
             Some(it) => it.held.index,
         };
+        // The ranges may be those of other columns than the log's rows have.
+        if !self.changes.is_empty() {
+            self.reads.widen();
+        }
         let serializable = self.isolation == Isolation::Serializable;
-        Ok(serializable.then(|| ReadSet {
-            snapshot,
-            tables: self.tables_read.iter().copied().collect(),
-        }))
+        Ok(serializable.then(|| (snapshot, std::mem::take(&mut self.reads))))
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod commit;
 mod rows;
+mod yielding;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +27,10 @@ use super::chosen::ChosenReplica;
 use super::cluster::DataCluster;
 use super::conversion::{SchemaChangeEffects, TableConversion};
 use super::deferral::{Deferral, DeferredCheck};
+use super::index_build::IndexBuild;
 use super::lock::{Acquired, ChangeWatch, Contended, HeldLocks, LockKey, Mode, Owner};
+use super::read_set::ReadSet;
+use super::recent_writes::WriteWatch;
 use super::refused::{Refused, cancelled};
 use super::replica::Member;
 use super::sequence::OwnSequences;
@@ -53,6 +57,8 @@ pub struct OpenTransaction {
     pub base: Option<Arc<Schema>>,
     /// The conversions of rows that the transaction's schema changes need, in order.
     pub conversions: Vec<Arc<TableConversion>>,
+    /// The builds of the indexes that the transaction adds.
+    pub index_builds: Vec<IndexBuild>,
     /// The estimated bytes that the schema changes and written rows add to a replica.
     pub growth: u64,
     /// What queries see instead of the written rows while a STABLE routine runs.
@@ -74,8 +80,9 @@ pub struct OpenTransaction {
     pub deferred: Vec<DeferredCheck>,
     /// The effect of SET CONSTRAINTS.
     pub deferral: Deferral,
-    /// The tables that a serializable transaction has read.
-    tables_read: BTreeSet<TableId>,
+    /// What a serializable transaction has read.
+    reads: ReadSet,
+    write_watch: Option<WriteWatch>,
     /// The tables in which a serializable transaction has looked up keys. The
     /// results stay valid while the keys are locked.
     tables_searched: BTreeSet<TableId>,
@@ -164,6 +171,7 @@ pub struct UndoPoint {
     deferred: usize,
     changes: usize,
     conversions: usize,
+    index_builds: usize,
     growth: u64,
     sequences: usize,
     schema: Option<Arc<Schema>>,
@@ -239,6 +247,7 @@ impl OpenTransaction {
             changes: Vec::new(),
             base: None,
             conversions: Vec::new(),
+            index_builds: Vec::new(),
             growth: 0,
             frozen: None,
             write_set: WriteSet::default(),
@@ -249,7 +258,8 @@ impl OpenTransaction {
             steps: 0,
             deferred: Vec::new(),
             deferral: Deferral::default(),
-            tables_read: BTreeSet::new(),
+            reads: ReadSet::default(),
+            write_watch: None,
             tables_searched: BTreeSet::new(),
             used_sequence: false,
             has_evaluated: false,
@@ -324,14 +334,14 @@ impl OpenTransaction {
         Some((offered, closer.clone()))
     }
 
-    /// Records the tables that a statement reads. If one of them has changed
-    /// since the snapshot, a serializable transaction that writes fails at
-    /// COMMIT.
-    pub fn note_reads<'a>(&mut self, tables: impl IntoIterator<Item = &'a TableId>) {
-        if self.isolation == Isolation::Serializable {
-            self.tables_read
-                .extend(tables.into_iter().filter(|it| !it.is_temporary()));
-        }
+    /// What a serializable transaction has read; `None` at other levels. If any of it has changed
+    /// since the snapshot, and the transaction writes, it fails at COMMIT.
+    pub fn reads(&mut self) -> Option<&mut ReadSet> {
+        (self.isolation == Isolation::Serializable).then(|| {
+            let watchers = &self.cluster.sequencer.watchers;
+            self.write_watch.get_or_insert_with(|| watchers.watch());
+            &mut self.reads
+        })
     }
 
     /// Records that keys of a table were looked up while they were locked.
@@ -433,7 +443,7 @@ impl OpenTransaction {
     /// would see the row. `mode` tells which changes of the key count.
     pub fn violation(&self, table: TableId, key: LockKey, mode: Mode, error: Error) -> Error {
         let snapshot = self.snapshot_index();
-        let snapshot = snapshot.filter(|_| self.tables_read.contains(&table));
+        let snapshot = snapshot.filter(|_| self.reads.has(table));
         if snapshot.is_some_and(|index| self.cluster.locks.changed_since(key, mode, index)) {
             let message =
                 "could not serialize access due to read/write dependencies among transactions";
@@ -507,6 +517,7 @@ impl OpenTransaction {
             deferred: self.deferred.len(),
             changes: self.changes.len(),
             conversions: self.conversions.len(),
+            index_builds: self.index_builds.len(),
             growth: self.growth,
             sequences: self.sequences.mark(),
             schema: self.schema.clone(),
@@ -528,6 +539,7 @@ impl OpenTransaction {
         self.deferred.truncate(undo_point.deferred);
         self.changes.truncate(undo_point.changes);
         self.conversions.truncate(undo_point.conversions);
+        self.index_builds.truncate(undo_point.index_builds);
         self.growth = undo_point.growth;
         self.sequences.undo_to(undo_point.sequences);
         self.schema = undo_point.schema.clone();
@@ -570,7 +582,9 @@ impl OpenTransaction {
         // An error may have told the client the result of a lookup, which the
         // released locks no longer protect. The tables therefore count as
         // read.
-        self.tables_read.append(&mut self.tables_searched);
+        for table in std::mem::take(&mut self.tables_searched) {
+            self.reads.add_table(table);
+        }
         self.savepoints.push(savepoint);
         true
     }

@@ -498,8 +498,9 @@ impl DdlPlanner<'_> {
         let value = self.converted_value(table, (name, &column), &ty, using)?;
         let default = self.converted_default(&column, &ty)?;
         let original = self.in_original(&value, table)?;
+        let widens = super::alter_type::widening(table, &column, &ty, &value).is_some();
         // A volatile value is computed only once, when the column is filled.
-        if !pyql_expression::visit::is_volatile(&original) {
+        if !widens && !pyql_expression::visit::is_volatile(&original) {
             // This condition is always true, but checking it converts the value of every row. It
             // fails if a value cannot be converted.
             let is_null = |operand, negated| Expression {
@@ -533,7 +534,11 @@ impl DdlPlanner<'_> {
                 default: Some(default),
             })?;
         }
-        self.recheck(table.id, &column)
+        self.recheck_conditions(table.id, &column)?;
+        if !widens {
+            self.recheck_values(table.id, &column)?;
+        }
+        self.restate_expressions(table.id, &column)
     }
 
     /// Binds the value that a column gets with a new type.

@@ -80,6 +80,9 @@ impl DdlPlanner<'_> {
             self.set_options(&mut sequence, &[], false)?;
             self.change(SchemaChange::AlterSequence(sequence))?;
         }
+        if let Some(change) = widening(of, old, &ty, &value) {
+            return self.change(change);
+        }
         if self.is_same_everywhere(&value) {
             let using = self.deparse(&super::typed_value::unchecked(&value), Some(of));
             return self.change(SchemaChange::SetType {
@@ -179,17 +182,23 @@ impl DdlPlanner<'_> {
             .try_for_each(|change| self.change(change))
     }
 
-    /// Checks the constraints of a table again after the values of a column have changed.
-    pub(super) fn recheck(&mut self, id: TableId, column: &Column) -> Result<()> {
+    /// Checks the CHECK constraints on a column again after its type has changed.
+    pub(super) fn recheck_conditions(&mut self, id: TableId, column: &Column) -> Result<()> {
         let table = self.current(id)?;
-        if column.not_null {
-            self.check_not_null(&table, column);
-        }
         for check in table.checks.iter().filter(|it| !it.not_valid) {
             if check.expression.uses_column(column.id) {
                 let condition = self.stored(&check.expression, &table)?;
                 self.check_holds(&table, &condition, &check.name)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Checks the other constraints of a table again after the values of a column have changed.
+    pub(super) fn recheck_values(&mut self, id: TableId, column: &Column) -> Result<()> {
+        let table = self.current(id)?;
+        if column.not_null {
+            self.check_not_null(&table, column);
         }
         for index in table.indexes.iter().filter(|index| index.unique) {
             self.check_unique(&table, index)?;
@@ -202,7 +211,12 @@ impl DdlPlanner<'_> {
         {
             self.check_key(&table, columns, name)?;
         }
-        self.restate(&table, column.id)?;
+        Ok(())
+    }
+
+    /// Adapts the expressions over a column to its new type, and checks those of indexes.
+    pub(super) fn restate_expressions(&mut self, id: TableId, column: &Column) -> Result<()> {
+        self.restate(&self.current(id)?, column.id)?;
         let table = self.current(id)?;
         let position = table.position(column.id);
         let entry_tables = EntryTable::all(&table, &self.schema)?;
@@ -283,6 +297,17 @@ pub(super) fn parents_check(
     }
 }
 
+/// The step that changes no row, if `value` is the column itself in a wider type.
+pub(super) fn widening(
+    table: &Table,
+    column: &Column,
+    ty: &Type,
+    value: &Expression,
+) -> Option<SchemaChange> {
+    let is_itself = source(value, Type::widens_to) == table.position(column.id);
+    SchemaChange::widening(table, column.id, ty).filter(|_| is_itself)
+}
+
 /// The position of the column that an expression consists of, apart from allowed casts.
 fn source(value: &Expression, allows: fn(&Type, &Type) -> bool) -> Option<usize> {
     match &value.kind {
@@ -296,7 +321,5 @@ fn source(value: &Expression, allows: fn(&Type, &Type) -> bool) -> Option<usize>
 
 /// Whether a cast returns an equal value or fails.
 fn keeps_value(from: &Type, to: &Type) -> bool {
-    let is_longer =
-        matches!((from, to), (Type::Varchar(Some(old)), Type::Varchar(Some(new))) if new >= old);
-    is_longer || coerce::is_relabel(from, to) || (from.is_integer() && to.is_integer())
+    from.widens_to(to) || coerce::is_relabel(from, to) || (from.is_integer() && to.is_integer())
 }

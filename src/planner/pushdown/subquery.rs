@@ -13,7 +13,7 @@ use super::prefix::prefix_test;
 use crate::point::{comparison, is_fixed, own_column};
 
 /// Rewrites terms on the result of the subquery `relation` as terms of its own WHERE.
-pub(super) fn passed_terms(
+pub(crate) fn passed_terms(
     query: &Query,
     relation: RelationId,
     terms: &[&Expression],

@@ -3,16 +3,33 @@
 //! All statements of an apply go through it. No other connection writes to the
 //! file, and nothing may interrupt this one.
 
+use std::cell::{Cell, RefCell, RefMut};
+
 use pyql_vfs::work;
 use rusqlite::{CachedStatement, Connection, Params, Row, Statement, ffi};
+
+use crate::row_log::RowLogs;
 
 /// The connection on which log entries are applied. Tests can make its
 /// statements fail.
 pub(crate) struct ApplyConnection {
     connection: Connection,
-    is_users: bool,
+    kind: DatabaseKind,
+    row_logs: RefCell<RowLogs>,
+    /// Whether the file may have [loose trees](crate::loose) that nothing uses.
+    pub(crate) has_garbage: Cell<bool>,
     #[cfg(test)]
-    pub(crate) injection: std::cell::RefCell<Option<Injection>>,
+    pub(crate) injection: RefCell<Option<Injection>>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum DatabaseKind {
+    /// The file of an embedded replica.
+    Embedded,
+    /// The file of a user, who may have added objects to it.
+    Users,
+    /// A copy of some or all rows, which has no writer.
+    Copy,
 }
 
 /// An injected failure for tests: after `after` statements, the next one fails with `code`.
@@ -36,21 +53,30 @@ pub(crate) enum InjectionMode {
 
 impl ApplyConnection {
     pub(crate) fn new(connection: Connection) -> ApplyConnection {
-        ApplyConnection::of_file(connection, false)
+        ApplyConnection::of_kind(connection, DatabaseKind::Copy)
     }
 
-    pub(crate) fn of_file(connection: Connection, is_users: bool) -> ApplyConnection {
+    pub(crate) fn of_kind(connection: Connection, kind: DatabaseKind) -> ApplyConnection {
         ApplyConnection {
             connection,
-            is_users,
+            kind,
+            row_logs: RefCell::default(),
+            has_garbage: Cell::new(kind == DatabaseKind::Embedded),
             #[cfg(test)]
-            injection: std::cell::RefCell::new(None),
+            injection: RefCell::new(None),
         }
     }
 
-    /// Whether the file belongs to a user, who may have added objects to it.
     pub(crate) fn is_users(&self) -> bool {
-        self.is_users
+        self.kind == DatabaseKind::Users
+    }
+
+    pub(crate) fn is_embedded(&self) -> bool {
+        self.kind == DatabaseKind::Embedded
+    }
+
+    pub(crate) fn row_logs(&self) -> RefMut<'_, RowLogs> {
+        self.row_logs.borrow_mut()
     }
 
     pub(crate) fn connection(&self) -> &Connection {

@@ -54,7 +54,7 @@ impl StoredEntries {
             .collect())
     }
 
-    fn new(definition: EntryTable, schema: &Arc<Schema>) -> StoredEntries {
+    pub(crate) fn new(definition: EntryTable, schema: &Arc<Schema>) -> StoredEntries {
         let table = &definition.table;
         let name = quote(&table.storage_name());
         let key = table.key_positions();
@@ -208,13 +208,13 @@ impl StoredEntries {
     }
 
     /// The entries to store for a row.
-    fn of(&self, row: &[Value]) -> Vec<Row> {
+    pub(crate) fn of(&self, row: &[Value]) -> Vec<Row> {
         let computed = self.within(&self.limits, row);
         computed.unwrap_or_else(|| vec![self.definition.marker_entry(row)])
     }
 
     /// The entries of a stored row that has no marker. `None` if it should have one.
-    fn computed_before(&self, row: &[Value]) -> Option<Vec<Row>> {
+    pub(crate) fn computed_before(&self, row: &[Value]) -> Option<Vec<Row>> {
         self.within(&self.repeated_limits, row)
     }
 

@@ -42,9 +42,10 @@ use pyql_types::write::{Applied, Failure, Outcome, RowHash, Transaction, Write};
 use pyql_types::{Row, Value};
 use xxhash_rust::xxh3::Xxh3;
 
+use super::build::IndexBuilds;
 use super::{StorageError, schema};
 
-pub(super) use database::ApplyConnection;
+pub(super) use database::{ApplyConnection, DatabaseKind};
 #[cfg(test)]
 pub(super) use database::{Injection, InjectionMode};
 pub(super) use entries::StoredEntries;
@@ -302,11 +303,12 @@ impl<'a> SchemaWork<'a> {
         &self,
         database: &ApplyConnection,
         before: &Arc<Schema>,
+        builds: &mut IndexBuilds,
     ) -> Result<(Arc<Schema>, Applied), StorageError> {
         let mut schema = Arc::clone(before);
         let mut written = StepRows::default();
         for step in self.steps() {
-            schema = schema::apply(database, &schema, step.changes)?;
+            schema = schema::apply(database, &schema, step.changes, builds)?;
             let mut tables = StoredTables::new(Arc::clone(&schema));
             written.add(database, &mut tables, &step)?;
         }

@@ -53,8 +53,6 @@ pub struct PartialReplica {
     loaded: HashMap<TableId, HashMap<Vec<u8>, RowHash>>,
     /// The loaded entries of side tables, with their owners.
     entries: HashMap<ObjectId, HashMap<Vec<u8>, Vec<u8>>>,
-    /// The number of rows that the other database has in a table.
-    counts: BTreeMap<TableId, u64>,
     /// Whether each client transaction needs a savepoint.
     savepoints: bool,
     enforces_keys: Option<bool>,
@@ -117,7 +115,6 @@ impl PartialReplica {
             tables: StoredTables::partial(schema),
             loaded: HashMap::new(),
             entries: HashMap::new(),
-            counts: BTreeMap::new(),
             savepoints: false,
             enforces_keys: None,
         })
@@ -152,12 +149,6 @@ impl PartialReplica {
             _ => 0,
         };
         Ok(written as u64 + 1)
-    }
-
-    /// Sets the number of rows that the other database has in a table that will
-    /// be truncated.
-    pub fn set_count(&mut self, table: TableId, rows: u64) {
-        self.counts.insert(table, rows);
     }
 
     /// Loads the results of a search: rows, or entries with their owners.
@@ -347,7 +338,6 @@ impl PartialReplica {
         }
         self.loaded.clear();
         self.entries.clear();
-        self.counts.clear();
         self.savepoints = false;
         self.tables.forget_searches();
         Ok(())
@@ -364,12 +354,7 @@ impl PartialReplica {
         self.begin()?;
         self.enforce_keys(enforces_keys)?;
         self.database.execute("SAVEPOINT attempt", [])?;
-        let loaded = |table: &TableId| self.loaded.get(table).map_or(0, HashMap::len) as u64;
-        let absent = self.counts.iter();
-        let absent = absent.map(|(table, rows)| (*table, rows.saturating_sub(loaded(table))));
-        let absent = absent.collect();
         if let Some((searches, _)) = self.tables.searches() {
-            searches.absent = absent;
             searches.emptied.clear();
         }
         Ok(())

@@ -20,7 +20,7 @@ use super::stop::{StepResult, WriteError};
 use super::table::StoredTable;
 use super::violation::{check_conditions, check_match, check_not_null, failure, find_duplicate};
 use super::{TransactionApplier, read_set};
-use crate::stored_row;
+use crate::{loose, stored_row};
 
 /// A point write cannot make a row larger than this. Other writes log the whole row, so the size
 /// of a log entry bounds them in the same way.
@@ -90,7 +90,9 @@ impl TransactionApplier<'_> {
     pub(super) fn delete(&mut self, id: TableId, key: &[Value]) -> StepResult<u64> {
         let table = self.table(id)?;
         let has_all_rows = self.tables.searches().is_none();
-        let has_entries = table.has_side_tables() || !table.entry_tables.is_empty();
+        let has_entries = table.has_side_tables()
+            || !table.entry_tables.is_empty()
+            || self.database.row_logs().has(id);
         if has_all_rows && !has_entries && table.children.is_empty() {
             let parameters = params_from_iter(key.iter().map(values::encode));
             return Ok(self.database.execute(&table.delete, parameters)? as u64);
@@ -139,14 +141,22 @@ impl TransactionApplier<'_> {
         Ok(changes.len() as u64)
     }
 
-    pub(super) fn truncate(&mut self, tables: &[TableId]) -> StepResult<u64> {
-        let mut rows = 0_u64;
-        for id in tables {
-            let table = self.table(*id)?;
+    /// Deletes all rows of these tables. They are not counted, which would mean reading them.
+    pub(super) fn truncate(&mut self, ids: &[TableId]) -> StepResult<u64> {
+        let tables = ids.iter().map(|id| self.table(*id));
+        let tables = tables.collect::<StepResult<Vec<_>>>()?;
+        // SQLite counts the violations of foreign keys only for rows that it deletes itself.
+        let mut children = tables.iter().flat_map(|it| &it.children);
+        if !self.database.has_unresolved_keys() && children.all(|(it, _)| ids.contains(&it.id)) {
+            let all = Vec::from_iter(tables.iter().map(|it| &*it.table));
+            loose::empty_tables(self.database, &all)?;
+        }
+        for table in &tables {
+            self.database.row_logs().end(table.table.id);
             let name = pyql_types::name::quote(&table.table.storage_name());
-            rows += self.database.execute(&format!("DELETE FROM {name}"), [])? as u64;
+            self.database.execute(&format!("DELETE FROM {name}"), [])?;
             if let Some((searches, _)) = self.tables.searches() {
-                rows += searches.empty(*id);
+                searches.emptied.insert(table.table.id);
             }
             for side in table.uniques.iter().filter_map(|u| u.side_table.as_ref()) {
                 let side = pyql_types::name::quote(side);
@@ -157,7 +167,7 @@ impl TransactionApplier<'_> {
                 .iter()
                 .try_for_each(|it| it.truncate(self.database))?;
         }
-        Ok(rows)
+        Ok(0)
     }
 
     /// Records which other rows a change depends on, if the database has only a subset of the
@@ -332,7 +342,7 @@ impl TransactionApplier<'_> {
         }
     }
 
-    /// Updates the entry tables for a written row, and keeps it for the check of foreign keys.
+    /// Updates the entry tables and row logs for a written row, and keeps it for the check of foreign keys.
     fn note_written(
         &mut self,
         table: &Arc<StoredTable>,
@@ -342,6 +352,8 @@ impl TransactionApplier<'_> {
         for entries in &table.entry_tables {
             entries.change(self.database, before.as_ref(), after)?;
         }
+        let connection = self.database.connection();
+        (self.database.row_logs()).append(connection, &table.table, [before.as_ref(), after])?;
         if table.has_references() {
             self.touched.push(WrittenRow {
                 table: Arc::clone(table),

@@ -26,8 +26,6 @@ pub enum Search {
 pub(super) struct Searches {
     known: BTreeMap<Search, HashSet<Vec<u8>>>,
     open: BTreeMap<Search, Vec<Vec<Value>>>,
-    /// The number of rows of a table that are not loaded.
-    pub(super) absent: BTreeMap<TableId, u64>,
     /// The tables that were truncated.
     pub(super) emptied: BTreeSet<TableId>,
 }
@@ -58,12 +56,5 @@ impl Searches {
     /// The number of different values of a search.
     pub(super) fn count(&self, search: &Search) -> usize {
         self.known.get(search).map_or(0, HashSet::len)
-    }
-
-    /// Records that a table is truncated. Returns the number of its rows that
-    /// were not loaded.
-    pub(super) fn empty(&mut self, table: TableId) -> u64 {
-        self.emptied.insert(table);
-        self.absent.remove(&table).unwrap_or(0)
     }
 }

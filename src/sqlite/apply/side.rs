@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result};
+use pyql_base::error::Result;
 use pyql_base::limits::Limits;
 use pyql_catalog::schema::{Index, Schema, Table};
 use pyql_executor::layout::{all_names, has_side_table, side_table_name};
@@ -115,7 +115,7 @@ pub(crate) fn fill(
     index: &Index,
     limits: Option<&Limits>,
 ) -> Result<(), StorageError> {
-    let failed = |error: Error| StorageError::failed(error.to_string());
+    let failed = StorageError::of;
     let entries = SideEntries::new(index, table, schema).map_err(failed)?;
     // The condition of a partial index counts as one more part.
     let parts = entries.unique.parts.len() + 1;

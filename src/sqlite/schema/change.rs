@@ -1,10 +1,10 @@
 //! Applies schema changes to a file, one step after another.
 //!
-//! If SQLite cannot make a change with ALTER, the table is created again under
-//! another name, its rows are copied, and it is renamed. This requires that
-//! `foreign_keys` is off, so each schema entry has its own database
-//! transaction. Whether existing rows satisfy a new constraint was checked
-//! before the entry was logged.
+//! A change that needs no other rows only replaces the stored definition of the table. For one
+//! that does, the table is created again under another name, its rows are copied, and it is
+//! renamed. This requires that `foreign_keys` is off, so each schema entry has its own database
+//! transaction. Whether existing rows satisfy a new constraint was checked before the entry was
+//! logged.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,21 +12,22 @@ use std::sync::Arc;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, Index, PrimaryKey, Schema, Table};
 use pyql_executor::layout::{
-    all_names, create_index, create_side_table, create_table, foreign_key, has_side_table,
-    index_name, names, side_table_name, storage_type,
+    all_names, create_index, create_side_table, create_table, has_side_table, index_name, names,
+    side_table_name, storage_type,
 };
 use pyql_executor::values;
 use pyql_types::Value;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::name::quote;
-use rusqlite::config::DbConfig::{SQLITE_DBCONFIG_DEFENSIVE, SQLITE_DBCONFIG_WRITABLE_SCHEMA};
 use rusqlite::params_from_iter;
 use rusqlite::types::{ToSqlOutput, Value as SqlValue, ValueRef};
 
-use super::entry_tables;
+use super::entry_tables::{self, EntryChanges};
+use super::in_place::redefine;
 use super::small_table::Replacement;
 use crate::apply::{ApplyConnection, TypeConversion, fill_side_table};
-use crate::{StorageError, stored_row};
+use crate::build::IndexBuilds;
+use crate::{StorageError, loose, stored_row};
 
 /// The temporary name of a table that is being created again.
 const REBUILT: &str = "_pyql_rebuilt";
@@ -36,21 +37,35 @@ pub(crate) fn apply(
     database: &ApplyConnection,
     before: &Arc<Schema>,
     changes: &[SchemaChange],
+    builds: &mut IndexBuilds,
 ) -> Result<Arc<Schema>, StorageError> {
     let mut schema = Arc::clone(before);
+    let mut entries = EntryChanges::default();
     for change in changes {
         let step = std::slice::from_ref(change);
         let after = Arc::new(schema.apply(step).map_err(broken)?);
-        FileSchemaChange {
+        entries.note(database, change, &schema)?;
+        if let Some(table) = change.rewritten_table(&schema) {
+            database.row_logs().end(table);
+        }
+        let step = FileSchemaChange {
             database,
             entry: before,
             before: &schema,
             after: &after,
+        };
+        match change {
+            SchemaChange::AddIndex { table, index }
+                if !entries.replaces(*table, index.id)
+                    && builds.adopt(database, step.table_after(*table)?, index)? =>
+            {
+                entries.note_built(*table, index.id);
+            }
+            _ => step.run(change)?,
         }
-        .run(change)?;
         schema = after;
     }
-    entry_tables::follow(database, [before, &schema], changes)?;
+    entry_tables::follow(database, [before, &schema], changes, &entries)?;
     if changes.len() == 1 {
         return Ok(schema);
     }
@@ -85,23 +100,20 @@ impl FileSchemaChange<'_> {
                 column,
                 fill,
             } => self.add_column(*table, column.id, fill),
+            SchemaChange::SetType { .. } if change.only_widens(self.before) => Ok(()),
             SchemaChange::SetType {
                 table,
                 column,
                 using,
                 ..
             } => self.set_type(*table, *column, using),
-            SchemaChange::DropColumn { table, .. }
-            | SchemaChange::SetNotNull { table, .. }
-            | SchemaChange::AddPrimaryKey { table, .. }
+            SchemaChange::DropColumn { table, .. } => self.drop_column(*table),
+            SchemaChange::SetNotNull { table, .. } => self.redefine(*table),
+            SchemaChange::AddPrimaryKey { table, .. }
             | SchemaChange::DropPrimaryKey { table, .. } => self.rebuild(*table),
-            SchemaChange::AddForeignKey { table, key } => self.add_foreign_key(*table, key.id),
-            SchemaChange::Validate { table, constraint } => {
-                self.add_foreign_key(*table, *constraint)
-            }
-            SchemaChange::DropConstraint { table, constraint } => {
-                self.drop_constraint(*table, *constraint)
-            }
+            SchemaChange::AddForeignKey { table, .. }
+            | SchemaChange::Validate { table, .. }
+            | SchemaChange::DropConstraint { table, .. } => self.follow_foreign_keys(*table),
             SchemaChange::AddIndex { table, index } => {
                 self.create_index(self.table_after(*table)?, index)
             }
@@ -209,6 +221,7 @@ impl FileSchemaChange<'_> {
 
     fn drop_table(&self, id: TableId) -> Result<(), StorageError> {
         let table = self.table_before(id)?;
+        loose::empty_tables(self.database, &[table])?;
         self.drop_side_tables(table)?;
         self.sql(&format!("DROP TABLE {}", quote(&table.storage_name())))
     }
@@ -217,6 +230,7 @@ impl FileSchemaChange<'_> {
     /// table are not rewritten.
     fn add_column(&self, id: TableId, column: ColumnId, fill: &Value) -> Result<(), StorageError> {
         let table = self.table_after(id)?;
+        self.database.row_logs().end_unless_filled(id, column, fill);
         let column = self.column_after(id, column)?;
         let sources = self.sources(id, fill)?;
         if self.replace_if_small(&table.storage_name(), &sources, id)? {
@@ -240,51 +254,36 @@ impl FileSchemaChange<'_> {
         ))
     }
 
-    fn drop_constraint(&self, id: TableId, constraint: ObjectId) -> Result<(), StorageError> {
-        let keys = &self.table_before(id)?.foreign_keys;
-        if keys.iter().any(|key| key.id == constraint) {
-            self.rebuild(id)?;
+    /// A user's file keeps no dropped column, since people read it.
+    fn drop_column(&self, id: TableId) -> Result<(), StorageError> {
+        if self.database.is_users() {
+            self.rebuild(id)
+        } else {
+            self.redefine(id)
         }
-        Ok(())
     }
 
-    /// Adds a foreign key to the stored definition of a table, which takes no longer for
-    /// many rows than for few. Source: SQLite's documentation of ALTER TABLE, "Making Other
-    /// Kinds Of Table Schema Changes". Does nothing unless the constraint is a valid foreign key.
-    fn add_foreign_key(&self, id: TableId, constraint: ObjectId) -> Result<(), StorageError> {
-        let table = self.table_after(id)?;
-        let connection = self.database.connection();
-        let Some(key) = table.valid_foreign_keys().find(|it| it.id == constraint) else {
+    /// Declares the table's valid foreign keys, if they have changed.
+    fn follow_foreign_keys(&self, id: TableId) -> Result<(), StorageError> {
+        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        if old.valid_foreign_keys().eq(new.valid_foreign_keys()) {
             return Ok(());
-        };
-        let own = "type = 'table' AND name = ?1";
-        let select = format!("SELECT sql FROM sqlite_schema WHERE {own}");
-        let mut sql: String =
-            connection.query_row(&select, [&table.storage_name()], |row| row.get(0))?;
-        let end = sql
-            .rfind(')')
-            .ok_or_else(|| StorageError::failed("a table without columns"))?;
-        sql.insert_str(end, &foreign_key(table, key, self.after));
-        let version: i64 = connection.query_row("PRAGMA schema_version", [], |row| row.get(0))?;
-        let was_defensive = connection.db_config(SQLITE_DBCONFIG_DEFENSIVE)?;
-        let was_writable = connection.db_config(SQLITE_DBCONFIG_WRITABLE_SCHEMA)?;
-        let edit = || {
-            connection.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, false)?;
-            connection.set_db_config(SQLITE_DBCONFIG_WRITABLE_SCHEMA, true)?;
-            let update = format!("UPDATE sqlite_schema SET sql = ?2 WHERE {own}");
-            self.database
-                .execute(&update, [&*table.storage_name(), &sql])?;
-            // With another version, all connections read the definitions again, and this one
-            // once more after a rollback.
-            self.sql(&format!(
-                "PRAGMA schema_version = {}; PRAGMA writable_schema = RESET",
-                version + 1
-            ))
-        };
-        let edited = edit();
-        connection.set_db_config(SQLITE_DBCONFIG_WRITABLE_SCHEMA, was_writable)?;
-        connection.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, was_defensive)?;
-        edited
+        }
+        self.redefine(id)
+    }
+
+    /// Changes the constraints of a table or drops a column, in a time that does not grow with
+    /// its rows.
+    fn redefine(&self, id: TableId) -> Result<(), StorageError> {
+        let (old, new) = (self.table_before(id)?, self.table_after(id)?);
+        let filled = self.entry.table(id).map(Arc::as_ref);
+        let sources = self.sources(id, &Value::Null)?;
+        if self.replace_if_small(&old.storage_name(), &sources, id)?
+            || redefine(self.database, [old, new], self.after, filled)?
+        {
+            return Ok(());
+        }
+        self.rebuild(id)
     }
 
     /// Changes the type of a column by evaluating the expression for each row.
@@ -294,7 +293,7 @@ impl FileSchemaChange<'_> {
         let position = new.position(column);
         let position = position.ok_or_else(|| StorageError::failed("no such column"))?;
         self.create_rebuilt(new)?;
-        let failed = |error: pyql_base::error::Error| StorageError::failed(error.to_string());
+        let failed = StorageError::of;
         let ty = &new.columns[position].ty;
         let conversion = TypeConversion::parse(using, old, self.before, ty).map_err(failed)?;
         let placeholders: Vec<String> = (1..=new.columns.len()).map(|n| format!("?{n}")).collect();
@@ -396,6 +395,7 @@ impl FileSchemaChange<'_> {
 
     fn drop_index(&self, table: TableId, id: ObjectId) -> Result<(), StorageError> {
         let table = self.table_before(table)?;
+        loose::empty_index(self.database, table, id)?;
         let index = table.indexes.iter().find(|index| index.id == id);
         if index.is_some_and(has_side_table) {
             self.sql(&format!("DROP TABLE {}", quote(&side_table_name(id))))?;

@@ -1,5 +1,7 @@
 //! Tests of schema changes in files that contain rows.
 
+mod large;
+
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::index_method::IndexMethod;
 use pyql_catalog::schema::{
@@ -163,9 +165,13 @@ impl File {
 
     /// Returns `ok`, or the SQLSTATE, constraint and detail of the error.
     fn write(&mut self, write: Write) -> String {
+        self.write_all(vec![write])
+    }
+
+    fn write_all(&mut self, writes: Vec<Write>) -> String {
         let transactions = [Transaction {
             id: self.id(),
-            writes: vec![write],
+            writes,
         }];
         let schema = self.writer.log_position().schema;
         let outcomes = self.deliver(ApplyContent::Transactions {
@@ -204,6 +210,13 @@ impl File {
             key: vec![Value::Int(key)],
             set: vec![Assignment { column, value }],
         })
+    }
+
+    /// The rows of the first table, without its dropped columns.
+    fn live_rows(&self) -> Vec<String> {
+        let table = self.writer.schema().table(TABLE).unwrap();
+        let (columns, name) = (pyql_executor::layout::all_names(table), &table.name);
+        self.query(&format!("SELECT {columns} FROM \"{name}\" ORDER BY id"))
     }
 
     /// The rows of a query, with their columns separated by `|`.
@@ -277,10 +290,7 @@ fn columns_come_change_and_go() {
                 not_null: true,
             },
         ]);
-        assert_eq!(
-            file.query("SELECT * FROM \"Items\" ORDER BY id"),
-            ["1|one|3|-0.5", "2|it's|4|-0.5"]
-        );
+        assert_eq!(file.live_rows(), ["1|one|3|-0.5", "2|it's|4|-0.5"]);
         let mut short = vec![Value::Int(3), Value::text("x"), Value::Null];
         short.push(Value::Float(0.0));
         assert_eq!(

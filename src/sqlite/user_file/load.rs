@@ -148,7 +148,8 @@ fn copy_tables(connection: &Connection, on_progress: &dyn Fn(u64)) -> Result<(),
         let mut statement = connection.prepare(&sql)?;
         let found = statement.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?;
         let found: Vec<(String, String)> = found.collect::<rusqlite::Result<_>>()?;
-        for (name, create) in found.iter().filter(|(name, _)| !stays(name)) {
+        let is_copied = |name: &str| !stays(name) && !name.starts_with(crate::loose::PREFIX);
+        for (name, create) in found.iter().filter(|(name, _)| is_copied(name)) {
             if !name.starts_with(OWN) {
                 make_room(connection, name)?;
             }

@@ -1,0 +1,129 @@
+//! Has the replicas [build an index](pyql_sqlite::build) before its schema change is logged.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use pyql_base::error::Result;
+pub use pyql_sqlite::build::PlannedIndex;
+use pyql_sqlite::build::{BUILD_UNWANTED, BuildId, BuildRequest, BuildState};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::cluster::DataCluster;
+use super::refused::cancelled;
+
+/// The interval at which replicas are asked how far they are.
+const POLL_PERIOD: Duration = Duration::from_millis(25);
+
+/// The number of calls in a row that a replica in sync may fail before nobody waits for its build.
+const FAILURES_MAX: u32 = 40;
+
+/// The builds of one index. They end when this is dropped.
+pub struct IndexBuild {
+    calls: BuildCalls,
+    _end: DropGuard,
+}
+
+#[derive(Clone)]
+struct BuildCalls {
+    cluster: Arc<DataCluster>,
+    id: BuildId,
+    planned: Arc<PlannedIndex>,
+}
+
+impl IndexBuild {
+    /// Begins the builds. Returns `None` if all replicas decline, as they do for a small table.
+    pub async fn begin(cluster: &Arc<DataCluster>, planned: PlannedIndex) -> Option<IndexBuild> {
+        let calls = BuildCalls {
+            cluster: cluster.clone(),
+            id: BuildId(cluster.runtime.random_u64()),
+            planned: Arc::new(planned),
+        };
+        let has_declined = |it: &Option<BuildState>| *it == Some(BuildState::Declined);
+        if calls.poll().await.iter().all(has_declined) {
+            return None;
+        }
+        let end = cluster.tasks.token().child_token();
+        (cluster.tasks).spawn("index build", calls.clone().keep_until(end.clone()));
+        Some(IndexBuild {
+            calls,
+            _end: end.drop_guard(),
+        })
+    }
+
+    /// The name of the index.
+    pub fn name(&self) -> &str {
+        &self.calls.planned.index.name
+    }
+
+    /// Waits until the replicas in sync are ready or have declined. Returns whether one has found
+    /// the index valid for all rows that were committed before the call.
+    pub async fn wait(&self, cancel: &CancellationToken) -> Result<bool> {
+        let cluster = &self.calls.cluster;
+        let _job = cluster.schema_job.begin("create_index", self.name());
+        tokio::select! {
+            biased;
+            () = cancel.cancelled() => Err(cancelled()),
+            is_valid = self.calls.until_ready() => Ok(is_valid),
+        }
+    }
+}
+
+impl BuildCalls {
+    /// The states of the replicas in sync; `None` for those whose call has failed.
+    async fn poll(&self) -> Vec<Option<BuildState>> {
+        let replicas = &self.cluster.replicas;
+        let definition = replicas.definition();
+        let members = definition.iter().flat_map(|it| it.in_sync());
+        let members = Vec::from_iter(members.filter_map(|it| replicas.member(it.id)));
+        let request = BuildRequest::Continue(self.id, self.planned.clone());
+        let calls = members.iter();
+        let states = join_all(calls.map(|it| it.endpoint.build_index(request.clone()))).await;
+        Vec::from_iter(states.into_iter().map(Result::ok))
+    }
+
+    async fn until_ready(&self) -> bool {
+        let cluster = &self.cluster;
+        let committed = cluster.replicas.evaluation_index();
+        let mut failures = 0;
+        loop {
+            let states = self.poll().await;
+            failures = if states.contains(&None) {
+                failures + 1
+            } else {
+                0
+            };
+            let steps = states.iter().flatten().filter_map(|state| match *state {
+                BuildState::Scanning(done, total) => Some((0, done, total, "rows")),
+                BuildState::Loading(done, total) => Some((1, done, total, "entries")),
+                BuildState::Declined | BuildState::Ready { .. } => None,
+            });
+            match steps.min() {
+                Some((_, done, total, unit)) => cluster.schema_job.advance(done, total, unit),
+                None if (1..FAILURES_MAX).contains(&failures) => {}
+                None => {
+                    return states.iter().any(|state| {
+                        matches!(state, Some(BuildState::Ready { applied, is_valid: true })
+                            if *applied >= committed)
+                    });
+                }
+            }
+            cluster.runtime.sleep(POLL_PERIOD).await;
+        }
+    }
+
+    /// Tells the replicas that the builds are wanted, and at last that they are not.
+    async fn keep_until(self, end: CancellationToken) {
+        let keep = async {
+            loop {
+                self.cluster.runtime.sleep(BUILD_UNWANTED / 6).await;
+                self.poll().await;
+            }
+        };
+        end.run_until_cancelled(keep).await;
+        let members = self.cluster.replicas.members();
+        let calls = members.iter();
+        // A replica that does not hear of it ends its build a little later.
+        join_all(calls.map(|it| it.endpoint.build_index(BuildRequest::End(self.id)))).await;
+    }
+}

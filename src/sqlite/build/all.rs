@@ -1,0 +1,131 @@
+//! The builds of one replica.
+
+use std::time::Duration;
+
+use pyql_base::runtime::Instant;
+use pyql_catalog::schema::{Index, Table};
+
+use super::index::IndexBuild;
+use super::request::BuildId;
+use crate::StorageError;
+use crate::apply::ApplyConnection;
+
+/// The maximum number of builds. A transaction's further indexes are built when it is applied.
+const BUILDS_MAX: usize = 1024;
+
+/// The time after which a build ends if no leader has asked for it.
+pub const BUILD_UNWANTED: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(crate) struct IndexBuilds {
+    all: Vec<KnownBuild>,
+    /// The number of trees that builds have created.
+    pub(crate) serials: u64,
+}
+
+struct KnownBuild {
+    id: BuildId,
+    wanted_at: Instant,
+    /// `None` after a failure, so that the build does not begin again.
+    build: Option<IndexBuild>,
+}
+
+impl IndexBuilds {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Notes that a build is still wanted. Returns whether it is new and may begin.
+    pub(crate) fn want(&mut self, id: BuildId) -> bool {
+        let wanted_at = Instant::current();
+        if let Some(known) = self.all.iter_mut().find(|it| it.id == id) {
+            known.wanted_at = wanted_at;
+            return false;
+        }
+        let has_room = self.all.len() < BUILDS_MAX;
+        let build = None;
+        self.all.extend(has_room.then_some(KnownBuild {
+            id,
+            wanted_at,
+            build,
+        }));
+        has_room
+    }
+
+    /// The place of a build that is wanted.
+    pub(crate) fn slot(&mut self, id: BuildId) -> Option<&mut Option<IndexBuild>> {
+        let known = self.all.iter_mut().find(|it| it.id == id);
+        known.map(|it| &mut it.build)
+    }
+
+    /// A build that has work to do, if there is one.
+    pub(crate) fn next(&mut self, database: &ApplyConnection) -> rusqlite::Result<Option<BuildId>> {
+        let now = Instant::current();
+        self.end_if(database, |it| now.since(it.wanted_at) > BUILD_UNWANTED);
+        for known in &mut self.all {
+            let has_gap = |it: &mut IndexBuild| !database.row_logs().is_complete(&it.row_log);
+            if known.build.take_if(has_gap).is_some() {
+                database.has_garbage.set(true);
+            }
+            if let Some(build) = &mut known.build
+                && build.has_work(database)?
+            {
+                return Ok(Some(known.id));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(crate) fn uses(&self, loose_tree: &str) -> bool {
+        let mut builds = self.all.iter().filter_map(|it| it.build.as_ref());
+        builds.any(|it| it.uses(loose_tree))
+    }
+
+    /// Gives a table the index that was built for it, if there is one.
+    pub(crate) fn adopt(
+        &mut self,
+        database: &ApplyConnection,
+        table: &Table,
+        index: &Index,
+    ) -> Result<bool, StorageError> {
+        let is_ready = |it: &mut IndexBuild| {
+            it.is_for(table, index)
+                && it.is_loaded()
+                && database.row_logs().is_complete(&it.row_log)
+        };
+        let mut known = self.all.iter_mut();
+        let Some(mut build) = known.find_map(|it| it.build.take_if(is_ready)) else {
+            return Ok(false);
+        };
+        release(database, &build);
+        build.finish(database)
+    }
+
+    /// Stops a build, and remembers that it has failed.
+    pub(crate) fn fail(&mut self, database: &ApplyConnection, id: BuildId) {
+        if let Some(build) = self.slot(id).and_then(Option::take) {
+            release(database, &build);
+        }
+    }
+
+    pub(crate) fn end(&mut self, database: &ApplyConnection, id: BuildId) {
+        self.end_if(database, |it| it.id == id);
+    }
+
+    pub(crate) fn end_all(&mut self, database: &ApplyConnection) {
+        self.end_if(database, |_| true);
+    }
+
+    fn end_if(&mut self, database: &ApplyConnection, ends: impl Fn(&KnownBuild) -> bool) {
+        let ended = self.all.extract_if(.., |it| ends(it));
+        ended
+            .filter_map(|it| it.build)
+            .for_each(|it| release(database, &it));
+    }
+}
+
+/// Leaves the loose trees of a build to the sweeps.
+fn release(database: &ApplyConnection, build: &IndexBuild) {
+    database.row_logs().end_named(&build.row_log);
+    database.has_garbage.set(true);
+}

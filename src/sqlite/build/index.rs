@@ -1,0 +1,302 @@
+//! The build of one index.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
+
+use pyql_base::runtime::{Next, Runtime, Worker};
+use pyql_catalog::schema::{Index, Schema, Table};
+use pyql_executor::{sizes, values};
+use pyql_types::id::Index as LogIndex;
+use pyql_types::{Row, Value};
+use rusqlite::types::ToSqlOutput;
+
+use super::growing::GrowingTree;
+use super::parts::IndexPart;
+use super::request::{BuildState, PlannedIndex};
+use super::sort::{Sort, SortOutput, SortProgress};
+use super::tree::Tree;
+use crate::apply::ApplyConnection;
+use crate::row_log::Projection;
+use crate::{StorageError, definitions, loose, stored_row};
+
+/// The number of batches that a sort may be ahead of the writer.
+const BATCHES_AHEAD: usize = 4;
+
+/// The number of records that one step changes from the row log, at random places of the trees.
+const REPLAYED_RECORDS: usize = 512;
+
+pub(crate) struct IndexBuild {
+    planned: Arc<PlannedIndex>,
+    parts: Arc<[IndexPart]>,
+    /// The trees of all parts, in their order.
+    trees: Vec<GrowingTree>,
+    pub(super) row_log: String,
+    /// The sort, until its records are loaded.
+    sort: Option<RunningSort>,
+    progress: Arc<SortProgress>,
+    estimated_rows: u64,
+    loaded_records: u64,
+}
+
+struct RunningSort {
+    output: Receiver<Result<SortOutput, StorageError>>,
+    /// An output that was received and is not loaded yet.
+    next: Option<Result<SortOutput, StorageError>>,
+    thread: Option<Worker<Sort>>,
+    /// The sort, until the transaction that creates the row log is committed.
+    waiting: Option<Sort>,
+}
+
+impl Drop for IndexBuild {
+    fn drop(&mut self) {
+        self.progress.is_cancelled.store(true, Ordering::Relaxed);
+    }
+}
+
+impl IndexBuild {
+    /// Creates the empty trees and the row log in the open transaction. `serials` counts the trees
+    /// of the connection. Returns `None` if a file stores nothing for the index.
+    pub(crate) fn create(
+        database: &ApplyConnection,
+        (path, schema): (&Path, &Arc<Schema>),
+        planned: &Arc<PlannedIndex>,
+        serials: &mut u64,
+    ) -> Result<Option<IndexBuild>, StorageError> {
+        let table = &planned.table;
+        let parts = IndexPart::all(table, &planned.index, schema).map_err(StorageError::of)?;
+        let Some(stored) = schema.table(table.id).filter(|_| !parts.is_empty()) else {
+            return Ok(None);
+        };
+        let projection = Arc::new(projection(planned, &parts));
+        let mut trees = Vec::new();
+        for tree in parts.iter().flat_map(|it| &it.trees) {
+            *serials += 1;
+            trees.push(GrowingTree::create(database, tree, *serials)?);
+        }
+        let row_log = loose::create(database, &projection.log_columns())?;
+        let (output, received) = sync_channel(BATCHES_AHEAD);
+        let sort = Sort {
+            path: path.to_owned(),
+            stored: (stored.clone(), schema.version),
+            projection,
+            parts: parts.into(),
+            row_log: row_log.clone(),
+            progress: Arc::default(),
+            output,
+        };
+        let size = sizes::estimate_named(database.connection(), &stored.storage_name());
+        Ok(Some(IndexBuild {
+            planned: planned.clone(),
+            parts: sort.parts.clone(),
+            trees,
+            row_log,
+            progress: sort.progress.clone(),
+            sort: Some(RunningSort {
+                output: received,
+                next: None,
+                thread: None,
+                waiting: Some(sort),
+            }),
+            estimated_rows: size.map_or(0, |it| it.rows),
+            loaded_records: 0,
+        }))
+    }
+
+    /// Begins the row log and the sort, once the transaction of [`IndexBuild::create`] is committed.
+    pub(crate) fn start(
+        &mut self,
+        database: &ApplyConnection,
+        runtime: &Runtime,
+    ) -> Result<(), StorageError> {
+        if let Some(running) = &mut self.sort
+            && let Some(sort) = running.waiting.take()
+        {
+            let thread = runtime.evaluating_worker("index-sort", |sorts: Vec<Sort>| {
+                sorts.into_iter().for_each(Sort::run);
+                Next::Job
+            });
+            let thread = thread.map_err(|error| StorageError::failed(error.to_string()))?;
+            database.row_logs().begin(&self.row_log, &sort.projection);
+            let _ = running.thread.insert(thread).send(sort);
+        }
+        Ok(())
+    }
+
+    pub(super) fn uses(&self, loose_tree: &str) -> bool {
+        self.row_log == loose_tree || self.trees.iter().any(|it| it.name == loose_tree)
+    }
+
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.sort.is_none()
+    }
+
+    /// Whether a [step](IndexBuild::step) has something to do.
+    pub(super) fn has_work(&mut self, database: &ApplyConnection) -> rusqlite::Result<bool> {
+        let Some(sort) = &mut self.sort else {
+            let sql = format!("SELECT 1 FROM {}", self.row_log);
+            return Ok(database.first(&sql, [], |_| Ok(()))?.is_some());
+        };
+        if sort.next.is_none() {
+            sort.next = match sort.output.try_recv() {
+                Ok(output) => Some(output),
+                Err(TryRecvError::Empty) => None,
+                Err(_) => Some(Err(StorageError::failed("the sort broke off"))),
+            };
+        }
+        Ok(sort.next.is_some())
+    }
+
+    /// Works for a few milliseconds in the open transaction. After a failure or a rollback, the
+    /// build must be dropped.
+    pub(crate) fn step(&mut self, database: &ApplyConnection) -> Result<(), StorageError> {
+        let Some(sort) = &mut self.sort else {
+            return self.replay(database);
+        };
+        match sort.next.take().transpose()? {
+            Some(SortOutput::Batch(number, values)) => {
+                let growing = &mut self.trees[number];
+                growing.open(database)?;
+                growing.insert(database, &values)?;
+                self.loaded_records += (values.len() / growing.tree.positions.len()) as u64;
+            }
+            Some(SortOutput::End(logged)) => {
+                self.forget_log(database, logged)?;
+                self.sort = None;
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    fn forget_log(&self, database: &ApplyConnection, upto: i64) -> rusqlite::Result<()> {
+        let sql = format!("DELETE FROM {} WHERE rowid <= ?", self.row_log);
+        database.execute(&sql, [upto]).map(drop)
+    }
+
+    /// Moves the oldest changes from the row log into the trees.
+    fn replay(&mut self, database: &ApplyConnection) -> Result<(), StorageError> {
+        self.trees.iter().try_for_each(|it| it.open(database))?;
+        let table = self.planned.table.clone();
+        let sql = format!("SELECT *, rowid FROM {} ORDER BY rowid", self.row_log);
+        let mut select = database.prepare(&sql)?;
+        let mut changes = select.query([])?;
+        let (mut records, mut last) = (0, 0);
+        while records < REPLAYED_RECORDS
+            && let Some(change) = changes.next()?
+        {
+            let row = stored_row(change, &table).map_err(StorageError::of)?;
+            let is_added = change.get(row.len())?;
+            records += self.change(database, &row, is_added)?.max(1);
+            last = change.get(row.len() + 1)?;
+        }
+        drop(changes);
+        Ok(self.forget_log(database, last)?)
+    }
+
+    /// Adds or removes the records of a row, and returns their number.
+    fn change(
+        &mut self,
+        database: &ApplyConnection,
+        row: &Row,
+        is_added: bool,
+    ) -> Result<usize, StorageError> {
+        let mut trees = self.trees.iter_mut();
+        let mut count = 0;
+        for part in &*self.parts {
+            let mut trees = Vec::from_iter(trees.by_ref().take(part.trees.len()));
+            let mut change = |record: &Row| {
+                trees.iter_mut().try_fold(false, |_, it| {
+                    count += 1;
+                    let values = encoded(&it.tree, record);
+                    if is_added {
+                        it.insert(database, &values).map(|()| true)
+                    } else {
+                        it.delete(database, &values)
+                    }
+                })
+            };
+            let records = match part.marker(row) {
+                _ if is_added => part.records(row),
+                Some(marker) if change(&marker)? => continue,
+                _ => part.stored_records(row),
+            };
+            for record in records.map_err(StorageError::of)? {
+                if part.is_marker(&record) {
+                    self.progress.has_markers.store(true, Ordering::Relaxed);
+                }
+                if !change(&record)? {
+                    return Err(StorageError::failed("a new index lacks a record"));
+                }
+            }
+        }
+        Ok(count)
+    }
+
+    /// The state of the build after the entry `applied`.
+    pub(crate) fn state(
+        &mut self,
+        database: &ApplyConnection,
+        applied: LogIndex,
+    ) -> rusqlite::Result<BuildState> {
+        if !database.row_logs().is_complete(&self.row_log) {
+            return Ok(BuildState::Declined);
+        }
+        let rows = self.progress.rows.load(Ordering::Relaxed);
+        let records = self.progress.records.load(Ordering::Relaxed);
+        if !self.is_loaded() && self.loaded_records == 0 {
+            return Ok(BuildState::Scanning(rows, self.estimated_rows.max(rows)));
+        }
+        if !self.is_loaded() || self.has_work(database)? {
+            return Ok(BuildState::Loading(self.loaded_records, records));
+        }
+        let counts_duplicates = self.trees.iter().any(|it| it.tree.unique_columns > 0);
+        let is_valid = (counts_duplicates || !self.planned.index.unique)
+            && !self.has_duplicates()
+            && !self.progress.has_markers.load(Ordering::Relaxed);
+        Ok(BuildState::Ready { applied, is_valid })
+    }
+
+    fn has_duplicates(&self) -> bool {
+        self.trees.iter().any(|it| it.duplicates > 0)
+    }
+
+    /// Whether this is the index that a schema change adds to a table.
+    pub(super) fn is_for(&self, table: &Table, index: &Index) -> bool {
+        let planned = &self.planned.table;
+        self.planned.index == *index
+            && (planned.id, &planned.key) == (table.id, &table.key)
+            && planned.columns == table.columns
+            && planned.storage_name() == table.storage_name()
+    }
+
+    /// Makes the loaded trees those of the index. Returns `false` if they have duplicates.
+    pub(super) fn finish(&mut self, database: &ApplyConnection) -> Result<bool, StorageError> {
+        while self.has_work(database)? {
+            self.replay(database)?;
+        }
+        if self.has_duplicates() {
+            return Ok(false);
+        }
+        let define = || self.trees.iter().try_for_each(|it| it.define(database));
+        definitions::edit(database, define)?;
+        Ok(true)
+    }
+}
+
+fn projection(planned: &PlannedIndex, parts: &[IndexPart]) -> Projection {
+    let fill = |id| {
+        let found = planned.fills.iter().find(|it| it.0 == id);
+        (id, found.map_or(Value::Null, |it| it.1.clone()))
+    };
+    let used = parts.iter().flat_map(|it| it.used_columns(&planned.table));
+    Projection {
+        table: planned.table.clone(),
+        needed: used.map(fill).collect(),
+    }
+}
+
+fn encoded<'a>(tree: &Tree, record: &'a Row) -> Vec<ToSqlOutput<'a>> {
+    Vec::from_iter(tree.positions.iter().map(|at| values::encode(&record[*at])))
+}

@@ -1,0 +1,26 @@
+//! Builds the indexes of large tables while writes go on, before their schema change is logged.
+//!
+//! 1. The writer creates the index's B-trees as [loose trees](crate::loose), and from then on
+//!    appends the rows that change to a [row log](crate::row_log).
+//! 2. Another thread computes the records from a snapshot, and sorts them.
+//! 3. Between deliveries the writer loads the records, and then replays the row log.
+//! 4. The schema change replays what is left, and gives the trees their definitions.
+//!
+//! A build only saves time. It has no effect on any outcome, and a replica without one builds the
+//! index when it applies the change. So none is resumed after a restart or a failure.
+//!
+//! Source: the side-file algorithm of Mohan and Narang, "Algorithms for Creating Indexes for Very
+//! Large Tables Without Quiescing Updates", 1992.
+
+mod all;
+mod growing;
+mod index;
+mod parts;
+mod request;
+mod sort;
+mod tree;
+
+pub use all::BUILD_UNWANTED;
+pub(crate) use all::IndexBuilds;
+pub(crate) use index::IndexBuild;
+pub use request::{BuildId, BuildRequest, BuildState, PlannedIndex};

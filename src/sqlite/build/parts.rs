@@ -1,0 +1,101 @@
+//! The trees of an index, and the records that a row has in each.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result};
+use pyql_base::limits::Limits;
+use pyql_catalog::schema::{Index, Schema, Table};
+use pyql_executor::layout::has_side_table;
+use pyql_planner::entry_table::EntryTable;
+use pyql_types::id::ColumnId;
+use pyql_types::{Row, Value};
+
+use super::tree::Tree;
+use crate::apply::{SideEntries, StoredEntries};
+
+/// What computes the records of some of an index's trees.
+pub(super) enum RecordSource {
+    /// The row itself.
+    Row,
+    Side(Box<SideEntries>, Arc<Limits>),
+    Entries(Box<StoredEntries>),
+}
+
+/// Trees that are made from the same records.
+pub(super) struct IndexPart {
+    pub(super) source: RecordSource,
+    pub(super) trees: Vec<Tree>,
+}
+
+impl IndexPart {
+    /// Everything that a file stores for an index. A table comes before its own index.
+    pub(super) fn all(
+        table: &Arc<Table>,
+        index: &Index,
+        schema: &Arc<Schema>,
+    ) -> Result<Vec<IndexPart>> {
+        let mut parts = Vec::new();
+        let mut add = |source, trees| parts.push(IndexPart { source, trees });
+        if let Some(tree) = Tree::of_index(table, index) {
+            add(RecordSource::Row, vec![tree]);
+        }
+        if has_side_table(index) {
+            let entries = Box::new(SideEntries::new(index, table, schema)?);
+            let source = RecordSource::Side(entries, Arc::new(Limits::for_entries(1)));
+            add(source, vec![Tree::of_side_table(index)]);
+        }
+        if let Some(entries) = EntryTable::of(index, table, schema)? {
+            let stored = &entries.table;
+            let mut trees = vec![Tree::of_table(stored, schema)];
+            let sorted = stored.indexes.iter();
+            trees.extend(sorted.filter_map(|it| Tree::of_index(stored, it)));
+            let entries = Box::new(StoredEntries::new(entries, schema));
+            add(RecordSource::Entries(entries), trees);
+        }
+        Ok(parts)
+    }
+
+    /// The columns of `table` on which the records depend.
+    pub(super) fn used_columns(&self, table: &Table) -> Vec<ColumnId> {
+        let mut positions = table.key_positions();
+        match &self.source {
+            RecordSource::Row => positions.extend(self.trees.iter().flat_map(|it| &it.positions)),
+            // An expression may use the whole row.
+            RecordSource::Side(..) => positions.extend(0..table.columns.len()),
+            RecordSource::Entries(entries) => positions.extend(&entries.definition.used),
+        }
+        Vec::from_iter(positions.into_iter().map(|at| table.columns[at].id))
+    }
+
+    /// The records to store for a row.
+    pub(super) fn records(&self, row: &Row) -> Result<Vec<Row>> {
+        match &self.source {
+            RecordSource::Row => Ok(vec![row.clone()]),
+            RecordSource::Side(entries, limits) => {
+                limits.run(|| entries.of_all(std::slice::from_ref(row)))
+            }
+            RecordSource::Entries(entries) => Ok(entries.of(row)),
+        }
+    }
+
+    /// The record that a row has if its entries could not be computed.
+    pub(super) fn marker(&self, row: &Row) -> Option<Row> {
+        match &self.source {
+            RecordSource::Entries(entries) => Some(entries.definition.marker_entry(row)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_marker(&self, record: &[Value]) -> bool {
+        matches!(&self.source, RecordSource::Entries(it) if record[0] == it.definition.marker())
+    }
+
+    /// The records that were stored for a row without a marker.
+    pub(super) fn stored_records(&self, row: &Row) -> Result<Vec<Row>> {
+        match &self.source {
+            RecordSource::Entries(entries) => (entries.computed_before(row))
+                .ok_or_else(|| Error::internal("the entries of a row cannot be computed again")),
+            _ => self.records(row),
+        }
+    }
+}

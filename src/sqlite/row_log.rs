@@ -1,0 +1,125 @@
+//! Records the rows of a table that change while one of its indexes is [built](crate::build).
+//!
+//! A row log is a table in the replica's file, so it follows commits and rollbacks. It has the
+//! columns of the indexed table, and one that tells whether the row was added or removed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use pyql_catalog::schema::Table;
+use pyql_executor::values;
+use pyql_types::id::{ColumnId, TableId};
+use pyql_types::name::quote;
+use pyql_types::{Row, Value};
+use rusqlite::{Connection, params_from_iter};
+
+/// The values that a new index needs of each row.
+pub(crate) struct Projection {
+    /// The table as it will be when the index is added. The stored one may lack columns.
+    pub(crate) table: Arc<Table>,
+    /// The needed columns, each with the value that it has while the stored table lacks it.
+    pub(crate) needed: BTreeMap<ColumnId, Value>,
+}
+
+impl Projection {
+    /// Converts a row of `stored`. The columns that are not needed are NULL.
+    pub(crate) fn of(&self, stored: &Table, row: &[Value]) -> Row {
+        let value = |id| {
+            let fill = self.needed.get(&id)?;
+            Some(stored.position(id).map_or(fill, |at| &row[at]).clone())
+        };
+        let columns = self.table.columns.iter();
+        Vec::from_iter(columns.map(|it| value(it.id).unwrap_or(Value::Null)))
+    }
+
+    /// The query for all rows of `stored`, with NULL in the columns that are not needed.
+    pub(crate) fn select(&self, stored: &Table) -> String {
+        let columns = stored.columns.iter().map(|column| {
+            if self.needed.contains_key(&column.id) {
+                quote(&column.storage_name())
+            } else {
+                "NULL".to_owned()
+            }
+        });
+        let columns = Vec::from_iter(columns).join(", ");
+        format!("SELECT {columns} FROM {}", quote(&stored.storage_name()))
+    }
+
+    /// The part of CREATE TABLE after the name of a row log.
+    pub(crate) fn log_columns(&self) -> String {
+        let columns = (0..self.table.columns.len()).map(|at| format!("c{at}, "));
+        format!("({}is_added)", String::from_iter(columns))
+    }
+}
+
+/// The row logs to which the writer appends.
+#[derive(Default)]
+pub(crate) struct RowLogs(Vec<RowLog>);
+
+struct RowLog {
+    name: String,
+    insert: String,
+    projection: Arc<Projection>,
+}
+
+impl RowLogs {
+    /// Begins to append to the existing table with this name.
+    pub(crate) fn begin(&mut self, name: &str, projection: &Arc<Projection>) {
+        let placeholders = "?, ".repeat(projection.table.columns.len());
+        self.0.push(RowLog {
+            name: name.to_owned(),
+            insert: format!("INSERT INTO {name} VALUES ({placeholders}?)"),
+            projection: projection.clone(),
+        });
+    }
+
+    /// Ends the logs of a table whose rows change by other means than single writes.
+    pub(crate) fn end(&mut self, table: TableId) {
+        self.0.retain(|it| it.projection.table.id != table);
+    }
+
+    /// Ends the logs that expect another value in a column that is being added.
+    pub(crate) fn end_unless_filled(&mut self, table: TableId, column: ColumnId, fill: &Value) {
+        self.0.retain(|it| {
+            let expected = it.projection.needed.get(&column);
+            it.projection.table.id != table || expected.is_none_or(|it| it == fill)
+        });
+    }
+
+    pub(crate) fn end_named(&mut self, name: &str) {
+        self.0.retain(|it| it.name != name);
+    }
+
+    pub(crate) fn has(&self, table: TableId) -> bool {
+        self.0.iter().any(|it| it.projection.table.id == table)
+    }
+
+    /// Whether the log with this name has all changes since it began.
+    pub(crate) fn is_complete(&self, name: &str) -> bool {
+        self.0.iter().any(|it| it.name == name)
+    }
+
+    /// Records the old and the new version of a row of `stored`.
+    pub(crate) fn append(
+        &self,
+        connection: &Connection,
+        stored: &Table,
+        versions: [Option<&Row>; 2],
+    ) -> rusqlite::Result<()> {
+        let logs = self.0.iter();
+        for log in logs.filter(|it| it.projection.table.id == stored.id) {
+            let [old, new] = versions.map(|row| Some(log.projection.of(stored, row?)));
+            if old == new {
+                continue;
+            }
+            let mut insert = connection.prepare_cached(&log.insert)?;
+            for (row, is_added) in [(old, false), (new, true)] {
+                if let Some(mut row) = row {
+                    row.push(Value::Bool(is_added));
+                    insert.execute(params_from_iter(row.iter().map(values::encode)))?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

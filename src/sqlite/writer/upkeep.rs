@@ -1,0 +1,110 @@
+//! The work that the writer does between deliveries, in short transactions that change no rows of
+//! a table: it [builds indexes](crate::build) and sweeps [loose trees](crate::loose).
+
+use std::sync::Arc;
+
+use pyql_base::runtime::Runtime;
+use pyql_vfs::wal_index;
+
+use super::Writer;
+use crate::build::{BuildId, BuildRequest, BuildState, IndexBuild, PlannedIndex};
+use crate::{StorageError, loose};
+
+impl Writer {
+    /// Whether [`Writer::upkeep`] may find work, now or soon.
+    pub fn needs_upkeep(&self) -> bool {
+        self.database.has_garbage.get() || !self.builds.is_empty()
+    }
+
+    /// Works for a few milliseconds. Returns `false` if there was nothing to do.
+    pub fn upkeep(&mut self) -> Result<bool, StorageError> {
+        self.discard()?;
+        if let Some(id) = self.builds.next(&self.database)? {
+            return self.step_build(id).map(|()| true);
+        }
+        if !self.database.has_garbage.get() {
+            return Ok(false);
+        }
+        let garbage = loose::find_garbage(&self.database, |it| self.builds.uses(it))?;
+        let Some(name) = garbage else {
+            self.database.has_garbage.set(false);
+            return Ok(false);
+        };
+        self.in_own_transaction(|writer| loose::sweep(&writer.database, &name))?;
+        Ok(true)
+    }
+
+    /// Begins, continues or ends the build of an index, and returns its state.
+    pub fn build_index(
+        &mut self,
+        request: &BuildRequest,
+        runtime: &Runtime,
+    ) -> Result<BuildState, StorageError> {
+        let (id, planned) = match request {
+            BuildRequest::Continue(id, planned) => (*id, planned),
+            BuildRequest::End(id) => {
+                self.builds.end(&self.database, *id);
+                return Ok(BuildState::Declined);
+            }
+        };
+        self.discard()?;
+        let stored = self.schema.table(planned.table.id);
+        let Some(stored) = stored.filter(|_| planned.schema == self.schema.version) else {
+            return Ok(BuildState::Declined);
+        };
+        if self.builds.slot(id).is_none() && !loose::is_large(&self.database, stored)? {
+            return Ok(BuildState::Declined);
+        }
+        if self.builds.want(id) {
+            self.begin_build(id, planned, runtime)?;
+        } else if matches!(self.builds.slot(id), Some(Some(it)) if it.is_loaded()) {
+            // This takes the changes since the last step.
+            self.step_build(id)?;
+        }
+        match self.builds.slot(id) {
+            Some(Some(build)) => Ok(build.state(&self.database, self.log_position.applied)?),
+            _ => Ok(BuildState::Declined),
+        }
+    }
+
+    fn begin_build(
+        &mut self,
+        id: BuildId,
+        planned: &Arc<PlannedIndex>,
+        runtime: &Runtime,
+    ) -> Result<(), StorageError> {
+        let build = self.in_own_transaction(|it| {
+            let file = (&*it.path, &it.schema);
+            IndexBuild::create(&it.database, file, planned, &mut it.builds.serials)
+        })?;
+        if let Some((slot, build)) = self.builds.slot(id).zip(build) {
+            slot.insert(build).start(&self.database, runtime)?;
+        }
+        Ok(())
+    }
+
+    fn step_build(&mut self, id: BuildId) -> Result<(), StorageError> {
+        let stepped = self.in_own_transaction(|writer| match writer.builds.slot(id) {
+            Some(Some(build)) => build.step(&writer.database),
+            _ => Ok(()),
+        });
+        stepped.inspect_err(|_| self.builds.fail(&self.database, id))
+    }
+
+    fn in_own_transaction<T>(
+        &mut self,
+        work: impl FnOnce(&mut Writer) -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        self.count();
+        let run = || {
+            self.watch.check(self.database.connection())?;
+            let losses = wal_index::losses();
+            self.database.execute("BEGIN IMMEDIATE", [])?;
+            let done = work(self)?;
+            self.commit_transaction(losses, || {})?;
+            Ok(done)
+        };
+        let done = run().or_else(|error| self.settle_after_failure().and(Err(error)));
+        self.noting_failure(done)
+    }
+}
