@@ -1,11 +1,13 @@
 //! EXPLAIN: describes how a plan would be executed.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result};
 use pyql_endpoint::ReadLevel;
+use pyql_expression::measured::MeasuredPlan;
 use pyql_expression::query::Query;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::Refused;
@@ -19,6 +21,51 @@ use super::route::{Attempt, Route, Routing};
 use super::run::{PlanCall, RunResult, query_rows, read_request};
 use super::{Dispatch, point};
 use crate::snapshots;
+
+/// The result of EXPLAIN so far.
+#[derive(Default)]
+struct ExplainText {
+    lines: Vec<String>,
+    /// The first query that was described, and the lines of its plan.
+    plan: Option<(Arc<Query>, Range<usize>)>,
+}
+
+impl ExplainText {
+    fn add_plan(&mut self, query: Arc<Query>, plan: &str) {
+        let start = self.lines.len();
+        self.lines.extend(plan.lines().map(indented));
+        self.plan.get_or_insert((query, start..self.lines.len()));
+    }
+
+    /// Returns a call like this one, whose run measures the plan.
+    fn measuring<'a>(&self, call: &PlanCall<'a>) -> PlanCall<'a> {
+        let mut context = call.context.over(&call.context.schema);
+        context.calling.measured = self.plan.as_ref().map(|(query, _)| {
+            Arc::new(MeasuredPlan {
+                query: query.clone(),
+                lines: Default::default(),
+            })
+        });
+        PlanCall {
+            context: Arc::new(context),
+            ..call.clone()
+        }
+    }
+
+    /// Replaces the plan by the one that a run has measured, if any.
+    fn take_measured(&mut self, call: &PlanCall<'_>) {
+        let measured = call.context.calling.measured.as_ref();
+        let measured = measured.and_then(|it| it.lines.lock().take());
+        if let Some(((_, place), lines)) = self.plan.take().zip(measured) {
+            self.lines
+                .splice(place, lines.iter().map(|it| indented(it)));
+        }
+    }
+}
+
+fn indented(line: &str) -> String {
+    format!("  {line}")
+}
 
 impl Dispatch {
     /// Describes how a plan would be executed: as which kind of statement, on
@@ -37,13 +84,13 @@ impl Dispatch {
                 plan,
                 ..call.clone()
             };
-            let mut lines = Vec::new();
+            let mut text = ExplainText::default();
             match &plan.statement {
                 Statement::Query(_) if cluster.is_read_in_memory(plan) => {
-                    lines.push("System relations, in memory".to_owned())
+                    text.lines.push("System relations, in memory".to_owned())
                 }
                 Statement::Query(query) if query.locks.is_empty() => {
-                    lines.push("Read on one replica".to_owned());
+                    text.lines.push("Read on one replica".to_owned());
                     let mut request =
                         read_request(cluster, &inner, plan.shared_query(query)).await?;
                     if let Some(transaction) = transaction.as_deref_mut() {
@@ -55,23 +102,23 @@ impl Dispatch {
                     if plan.uses_temporary() {
                         request.overlay.get_or_insert_default();
                     }
-                    explain_read(cluster, &request, &mut lines).await?;
+                    explain_read(cluster, &request, &mut text).await?;
                 }
                 Statement::Query(query) => {
-                    lines.push("Evaluate and lock rows".to_owned());
-                    explain_evaluation(cluster, &inner, plan.shared_query(query), &mut lines)
+                    text.lines.push("Evaluate and lock rows".to_owned());
+                    explain_evaluation(cluster, &inner, plan.shared_query(query), &mut text)
                         .await?;
                 }
-                _ if plan.writes_only_temporary() => {
-                    lines.push("Write to temporary tables, not logged".to_owned())
-                }
-                statement => explain_write(cluster, &inner, statement, &mut lines).await?,
+                _ if plan.writes_only_temporary() => text
+                    .lines
+                    .push("Write to temporary tables, not logged".to_owned()),
+                statement => explain_write(cluster, &inner, statement, &mut text).await?,
             }
             if analyze {
-                self.analyze(cluster, &inner, transaction, &mut lines)
+                self.analyze(cluster, &inner, transaction, &mut text)
                     .await?;
             }
-            Ok(RunResult::Lines(lines))
+            Ok(RunResult::Lines(text.lines))
         })
     }
 
@@ -80,8 +127,9 @@ impl Dispatch {
         cluster: &Arc<DataCluster>,
         call: &PlanCall<'_>,
         transaction: Option<&mut OpenTransaction>,
-        lines: &mut Vec<String>,
+        text: &mut ExplainText,
     ) -> Result<(), Refused> {
+        let call = &text.measuring(call);
         let began = cluster.runtime.now();
         let plan = call.plan;
         let ran = match &plan.statement {
@@ -95,7 +143,8 @@ impl Dispatch {
                     .any(|it| it.location.is_remote())
                 {
                     let how = if rows.is_fetched { "fetched" } else { "whole" };
-                    lines.push(format!("Answered by: replica {replica}, {how}"));
+                    text.lines
+                        .push(format!("Answered by: replica {replica}, {how}"));
                 }
                 RunResult::Rows(rows.stream)
             }
@@ -107,8 +156,10 @@ impl Dispatch {
             RunResult::Lines(_) => 0,
         };
         let took = cluster.runtime.now().since(began);
-        lines.push(format!("Rows: {rows}"));
-        lines.push(format!("Execution Time: {}", milliseconds(took)));
+        text.take_measured(call);
+        text.lines.push(format!("Rows: {rows}"));
+        text.lines
+            .push(format!("Execution Time: {}", milliseconds(took)));
         Ok(())
     }
 }
@@ -118,21 +169,21 @@ async fn explain_evaluation(
     cluster: &DataCluster,
     call: &PlanCall<'_>,
     query: Arc<Query>,
-    lines: &mut Vec<String>,
+    text: &mut ExplainText,
 ) -> Result<()> {
     let call = PlanCall {
         level: ReadLevel::Evaluate(cluster.replicas.evaluation_index()),
         replica: None,
         ..call.clone()
     };
-    explain_read(cluster, &read_request(cluster, &call, query).await?, lines).await
+    explain_read(cluster, &read_request(cluster, &call, query).await?, text).await
 }
 
 /// Describes the replica that would most likely answer, and the others that compete with it.
 async fn explain_read(
     cluster: &DataCluster,
     request: &ClusterReadRequest,
-    lines: &mut Vec<String>,
+    text: &mut ExplainText,
 ) -> Result<()> {
     let routing = Routing {
         is_drawn: false,
@@ -146,6 +197,7 @@ async fn explain_read(
     for attempt in &route.attempts {
         let incarnation = attempt.incarnation.unwrap_or(Incarnation(0));
         let read = request.for_replica(cluster, incarnation, false)?;
+        let query = read.query.clone();
         let explained = attempt.member.endpoint.explain(read).await;
         let cause = match &explained {
             Ok(explained) => explained.not_sent.clone(),
@@ -159,21 +211,22 @@ async fn explain_read(
             continue;
         }
         let explained = explained?;
-        lines.push(format!("  Replica: {}", name(attempt)));
+        text.lines.push(format!("  Replica: {}", name(attempt)));
         if passed_over.is_empty() {
-            lines.extend(route.reason.map(|reason| format!("  Reason: {reason}")));
+            text.lines
+                .extend(route.reason.map(|reason| format!("  Reason: {reason}")));
         }
-        lines.append(&mut passed_over);
+        text.lines.append(&mut passed_over);
         let competing = route.attempts.iter();
         let competing = competing.filter(|it| it.only_whole || it.expected.is_some());
-        lines.extend(competing.map(describe_candidate));
+        text.lines.extend(competing.map(describe_candidate));
         if !attempt.is_own() {
-            lines.push(match explained.not_sent {
+            text.lines.push(match explained.not_sent {
                 None => "  Sent: whole".to_owned(),
                 Some(cause) => format!("  Sent: no, because of {cause}"),
             });
         }
-        lines.extend(explained.text.lines().map(|line| format!("  {line}")));
+        text.add_plan(query, &explained.text);
         return Ok(());
     }
     Err(Error::unavailable("no replica is in sync"))
@@ -204,7 +257,7 @@ async fn explain_write(
     cluster: &Arc<DataCluster>,
     call: &PlanCall<'_>,
     statement: &Statement,
-    lines: &mut Vec<String>,
+    text: &mut ExplainText,
 ) -> Result<()> {
     let caller = point::PointContext {
         cluster,
@@ -215,10 +268,10 @@ async fn explain_write(
     };
     let in_sync = cluster.definition()?.in_sync().count();
     if let Some(point) = caller.recognise(statement)? {
-        lines.push(format!(
+        text.lines.push(format!(
             "Point write, ordered by the log, applied by {in_sync} replicas"
         ));
-        lines.extend(
+        text.lines.extend(
             point
                 .describe()
                 .into_iter()
@@ -227,7 +280,7 @@ async fn explain_write(
         return Ok(());
     }
     if let Statement::Compound(compound) = statement {
-        return explain_steps(cluster, call, compound, lines).await;
+        return explain_steps(cluster, call, compound, text).await;
     }
     let evaluation = match statement {
         Statement::Update(update) => Some(evaluation::of_update(update)?),
@@ -235,11 +288,11 @@ async fn explain_write(
         Statement::Insert(_) | Statement::Truncate { .. } | Statement::Schema(_) => None,
         _ => return Err(Error::unsupported("EXPLAIN of this statement")),
     };
-    lines.push(format!(
+    text.lines.push(format!(
         "Evaluated once, logged as rows, applied by {in_sync} replicas"
     ));
     if let Some(evaluation) = evaluation {
-        explain_evaluation(cluster, call, evaluation.query, lines).await?;
+        explain_evaluation(cluster, call, evaluation.query, text).await?;
     }
     Ok(())
 }
@@ -248,10 +301,10 @@ async fn explain_steps(
     cluster: &Arc<DataCluster>,
     call: &PlanCall<'_>,
     compound: &Compound,
-    lines: &mut Vec<String>,
+    text: &mut ExplainText,
 ) -> Result<()> {
     let in_sync = cluster.definition()?.in_sync().count();
-    lines.push(format!(
+    text.lines.push(format!(
         "Evaluated on one snapshot in {} steps, logged as rows, applied by {in_sync} replicas",
         compound.steps.len()
     ));
@@ -259,7 +312,7 @@ async fn explain_steps(
         let is_action = compound.merge.is_some();
         let (name, query) = match &step.plan.statement {
             Statement::Compound(merge) => {
-                Box::pin(explain_steps(cluster, call, merge, lines)).await?;
+                Box::pin(explain_steps(cluster, call, merge, text)).await?;
                 continue;
             }
             Statement::Update(_) if is_action => ("Update", None),
@@ -269,9 +322,9 @@ async fn explain_steps(
             Statement::Query(query) => ("Query", Some(step.plan.shared_query(query))),
             _ => ("Insert", None),
         };
-        lines.push(format!("{name} Step"));
+        text.lines.push(format!("{name} Step"));
         if let Some(query) = query {
-            explain_evaluation(cluster, call, query, lines).await?;
+            explain_evaluation(cluster, call, query, text).await?;
         }
     }
     Ok(())

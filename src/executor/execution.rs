@@ -44,6 +44,7 @@ pub struct Execution {
 impl Execution {
     /// Returns a copy of this execution for another rendered form of the query.
     pub(super) fn of_form(&self, rendered: &Arc<Rendered>) -> Arc<Execution> {
+        self.rendered.measuring.iter().for_each(|it| it.abandon());
         Arc::new(Execution {
             rendered: rendered.clone(),
             ..self.clone()

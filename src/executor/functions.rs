@@ -7,6 +7,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits;
 use pyql_expression::evaluate::{RowScope, evaluate};
+use pyql_expression::query::RelationId;
 use pyql_types::numeric::{PRINTED_BYTES, ShortDecimal};
 use pyql_types::{Type, Value, encode};
 use pyql_vfs::read_ahead;
@@ -69,6 +70,14 @@ pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
                 .limits
                 .check_recursion(rows)
                 .map(|()| true)
+        })
+    })?;
+    connection.create_scalar_function("pyql_measure", 2, VOLATILE, |call| {
+        let (step, is_hashed) = (RelationId(call.get(0)?), call.get(1)?);
+        execution::with(|execution| {
+            let measuring = execution.rendered.measuring.iter();
+            measuring.for_each(|it| it.add_row(step, is_hashed));
+            Ok(true)
         })
     })?;
     connection.create_aggregate_function("pyql_single", 1, DETERMINISTIC, Single)

@@ -20,6 +20,7 @@ mod hash_join;
 mod helpers;
 mod join_table;
 pub mod layout;
+mod measuring;
 pub mod memory;
 mod optimized;
 pub mod options;

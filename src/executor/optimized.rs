@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use pyql_base::limits::scope;
 use pyql_expression::context::Context;
+use pyql_expression::measured::MeasuredPlan;
 use pyql_expression::query::Query;
 use pyql_optimizer::plan::{Methods, Optimized};
 use pyql_optimizer::statistics::Statistics;
@@ -14,6 +15,7 @@ use rusqlite::Connection;
 
 use super::dialect;
 use super::execution::{Execution, hash_bytes};
+use super::measuring::Measuring;
 use super::plans;
 use super::statistics::Samples;
 
@@ -23,6 +25,12 @@ const METHOD_SETTINGS: [&str; 3] = ["enable_seqscan", "enable_nestloop", "enable
 /// Whether the session has turned a method off, so that short queries are optimized too.
 pub(super) fn is_forced(context: &Context) -> bool {
     !METHOD_SETTINGS.iter().all(|it| is_on(context, it))
+}
+
+/// The request for the measured plan of a query, under EXPLAIN ANALYZE.
+pub(super) fn measured<'a>(query: &Query, context: &'a Context) -> Option<&'a MeasuredPlan> {
+    let wanted = context.calling.measured.as_deref();
+    wanted.filter(|it| it.query.downcast_ref() == Some(query))
 }
 
 fn is_on(context: &Context, setting: &str) -> bool {
@@ -40,17 +48,40 @@ pub(super) struct LongQuery<'a> {
 }
 
 impl LongQuery<'_> {
-    /// The execution of the optimized query, or else of the written one.
-    pub(super) fn execution(&self) -> Arc<Execution> {
-        self.optimize()
-            .map_or_else(|| self.written.clone(), |it| Arc::new(it.1))
+    /// Calls `run` with the execution of the optimized query, or else of the written one.
+    pub(super) fn run<T, E>(
+        &self,
+        run: impl FnOnce(&Arc<Execution>) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let Some((optimized, execution)) = self.optimize() else {
+            return run(self.written);
+        };
+        let (execution, context) = (Arc::new(execution), &self.written.context);
+        let Some(wanted) = measured(self.query, context) else {
+            drop(optimized);
+            return run(&execution);
+        };
+        let result = run(&execution)?;
+        let measures = execution
+            .rendered
+            .measuring
+            .as_ref()
+            .and_then(Measuring::take);
+        let mut lines = pyql_optimizer::explain(optimized, &context.schema, measures.as_ref());
+        if measures.is_none() {
+            lines.push("Started again without hash tables, which grew too large".to_owned());
+        }
+        *wanted.lines.lock() = Some(lines);
+        Ok(result)
     }
 
     /// The plan as EXPLAIN shows it.
     pub(super) fn explain(&self) -> Vec<String> {
         let as_written = || pyql_optimizer::as_written(self.query, &self.written.parameters);
         match self.optimize().map(|it| it.0).or_else(as_written) {
-            Some(optimized) => pyql_optimizer::explain(optimized, &self.written.context.schema),
+            Some(optimized) => {
+                pyql_optimizer::explain(optimized, &self.written.context.schema, None)
+            }
             None => vec!["Planned by SQLite, because of its size".to_owned()],
         }
     }
@@ -78,11 +109,14 @@ impl LongQuery<'_> {
             hash_joins,
             hash_bytes: hash_bytes(context, 1),
         };
-        let optimized =
+        let mut optimized =
             pyql_optimizer::optimize(self.query, parameters, context, methods, statistics)?;
+        let is_measured = measured(self.query, context).is_some();
+        (optimized.plans.iter_mut()).for_each(|it| it.is_measured = is_measured);
         let overlaid = plans::overlaid(self.query, self.written.overlay.as_deref());
         // This form may exceed a limit that the written one keeps.
-        let rendered = dialect::render_optimized(&optimized, &overlaid).ok()?;
+        let mut rendered = dialect::render_optimized(&optimized, &overlaid).ok()?;
+        rendered.measuring = is_measured.then(Measuring::new);
         let prepare = || self.connection.prepare_cached(&rendered.sql);
         scope::counting_allocations(prepare).ok()?;
         let execution = Execution {

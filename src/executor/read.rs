@@ -214,7 +214,8 @@ impl Reader {
         };
         let may_be_short = rendered.sql.len() <= INLINE_SQL_BYTES
             && !self.plans.is_slow(&rendered)
-            && !optimized::is_forced(&request.context);
+            && !optimized::is_forced(&request.context)
+            && optimized::measured(&request.query, &request.context).is_none();
         if may_be_short {
             let budget = Some(INLINE_TICKS);
             let restart = request.context.restart_point();
@@ -352,6 +353,7 @@ impl Reader {
         let mut rows = Vec::new();
         let mut bytes = 0;
         let mut take = |row: Row| {
+            (execution.rendered.measuring.iter()).for_each(|it| it.add_result_row());
             bytes += row_bytes(&row);
             if ticks.is_some() && bytes > INLINE_BYTES {
                 return Err(Failure::Interrupted);
@@ -499,9 +501,10 @@ impl StreamingQuery {
                 applied: snapshot.applied,
                 samples: &self.samples,
             };
-            let execution = long.execution();
-            let _ahead = ReadAhead::begin(limits.statement_bytes());
-            self.gathered = self.stream(connection, &execution, source, turn)?;
+            self.gathered = long.run(|execution| {
+                let _ahead = ReadAhead::begin(limits.statement_bytes());
+                self.stream(connection, execution, source, turn)
+            })?;
             Ok(())
         });
         match outcome {

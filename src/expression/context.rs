@@ -80,6 +80,8 @@ pub struct Calling {
     pub authors: Authors,
     /// The innermost routine or DO block that is running.
     pub frame: Option<Arc<Frame>>,
+    /// Set under EXPLAIN ANALYZE.
+    pub measured: Option<Arc<crate::measured::MeasuredPlan>>,
 }
 
 /// Runs routines that need no session.

@@ -15,6 +15,7 @@ pub mod expression;
 pub mod function;
 pub mod inverted;
 pub mod invocation;
+pub mod measured;
 pub mod monitor;
 pub mod procedure;
 pub mod query;

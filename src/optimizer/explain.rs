@@ -1,6 +1,6 @@
 //! Prints a plan as a tree, in the layout and the words of PostgreSQL's EXPLAIN.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pyql_catalog::schema::Schema;
 use pyql_expression::deparse::identifier;
@@ -11,7 +11,7 @@ use pyql_expression::visit;
 use pyql_parser::keywords::{JoinKind, SetOperator};
 use pyql_types::{Type, Value};
 
-use crate::plan::{Access, Estimate, Loop, Optimized, Plans};
+use crate::plan::{Access, Estimate, Loop, Measure, Measures, Optimized, Plans};
 use crate::planning::sort_keys;
 use crate::terms::{all_of, compare, is_correlated};
 
@@ -19,7 +19,7 @@ use crate::terms::{all_of, compare, is_correlated};
 const SHOWN_BYTES_MAX: usize = 1024;
 
 /// Returns the lines of a plan. Costs are in about microseconds.
-pub fn explain(optimized: Optimized, schema: &Schema) -> Vec<String> {
+pub fn explain(optimized: Optimized, schema: &Schema, measures: Option<&Measures>) -> Vec<String> {
     let Optimized {
         mut query,
         parameters,
@@ -41,15 +41,20 @@ pub fn explain(optimized: Optimized, schema: &Schema) -> Vec<String> {
         schema,
         written_only: &written_only,
         plans: &plans.unwrap_or_default(),
+        measures,
     };
     let mut lines = Vec::new();
-    tree.query(&query).print("", &mut lines);
+    let mut root = tree.query(&query);
+    root.actual = measures.map(|it| (it.result, 1));
+    root.print("", &mut lines);
     lines
 }
 
 struct PlanNode {
     title: String,
     estimate: Option<Estimate>,
+    /// The rows of all its runs, and the number of these.
+    actual: Option<(Measure, u64)>,
     details: Vec<String>,
     children: Vec<PlanNode>,
 }
@@ -59,6 +64,7 @@ impl PlanNode {
         PlanNode {
             title: title.into(),
             estimate: None,
+            actual: None,
             details: Vec::new(),
             children,
         }
@@ -74,9 +80,10 @@ impl PlanNode {
             )
         });
         lines.push(format!(
-            "{prefix}{}{}",
+            "{prefix}{}{}{}",
             self.title,
-            estimate.unwrap_or_default()
+            estimate.unwrap_or_default(),
+            self.actual.map(actual).unwrap_or_default()
         ));
         let indent = " ".repeat(prefix.len() + 2);
         lines.extend(self.details.iter().map(|it| format!("{indent}{it}")));
@@ -86,11 +93,24 @@ impl PlanNode {
     }
 }
 
+fn actual((measure, loops): (Measure, u64)) -> String {
+    let [first, last] = [measure.first, measure.last].map(|it| it.as_secs_f64() * 1e3);
+    match (measure.rows, loops) {
+        (_, 0) => " (never executed)".to_owned(),
+        (0, _) => format!(" (actual rows=0 loops={loops})"),
+        (rows, _) => {
+            let rows = (rows + loops / 2) / loops;
+            format!(" (actual time={first:.3}..{last:.3} rows={rows} loops={loops})")
+        }
+    }
+}
+
 struct PlanTree<'a> {
     printer: QueryPrinter<'a>,
     schema: &'a Schema,
     written_only: &'a BTreeSet<RelationId>,
     plans: &'a Plans,
+    measures: Option<&'a Measures>,
 }
 
 impl PlanTree<'_> {
@@ -214,6 +234,15 @@ impl PlanTree<'_> {
         let step = inner.step;
         let mut read = self.item(inner.item.from, Some(&step.access));
         read.estimate = Some(step.read);
+        let of_step = |all: &BTreeMap<_, Measure>| all.get(&step.relation).copied();
+        let joined = (self.measures).map(|it| of_step(&it.joined).unwrap_or_default());
+        let loops = outer.as_ref().and_then(|it| it.actual).map(|it| it.0.rows);
+        read.actual = if step.is_hashed {
+            let hashed = (self.measures).map(|it| of_step(&it.hashed).unwrap_or_default());
+            hashed.map(|it| (it, u64::from(it.rows > 0 || loops != Some(0))))
+        } else {
+            joined.map(|it| (it, loops.unwrap_or(1)))
+        };
         let after = inner.after.iter().filter(|_| outer.is_none());
         let joining = inner.joining.iter().filter(|_| !step.is_hashed);
         let label = match step.access {
@@ -233,6 +262,7 @@ impl PlanTree<'_> {
         };
         let mut node = PlanNode::new(title, vec![outer]);
         node.estimate = Some(step.joined);
+        node.actual = joined.map(|it| (it, 1));
         if step.is_hashed {
             let keys = Vec::from_iter(
                 inner

@@ -61,12 +61,13 @@ pub fn optimize(
         rewrite::structure(&mut query);
     }
     rewrite::conditions(&mut query, &mut values);
-    let written_only = entries::add_searches(&mut query, &mut values, statistics);
-    let plans = may_reorder.then(|| planning::plan(&query, &values, methods, statistics));
+    let added = entries::add_searches(&mut query, &mut values, statistics);
+    let plans =
+        may_reorder.then(|| planning::plan(&query, &values, methods, statistics, &added.counted));
     Some(Optimized {
         query,
         parameters: values.into_parameters(),
-        written_only,
+        written_only: added.written_only,
         plans,
     })
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use pyql_expression::evaluate::walk::children;
 use pyql_expression::expression::Expression;
@@ -43,6 +44,35 @@ pub struct Plans {
     pub(crate) joins: BTreeMap<RelationId, JoinPlan>,
     /// The subqueries in FROM into which SQLite may move conditions or a limit.
     pub(crate) merged: BTreeSet<RelationId>,
+    /// Whether the rows of each step are to be counted.
+    pub is_measured: bool,
+}
+
+/// What a run of a query has done.
+#[derive(Default)]
+pub struct Measures {
+    pub result: Measure,
+    /// The rows that have passed each step. Those without rows are missing.
+    pub joined: BTreeMap<RelationId, Measure>,
+    /// The same for the rows that went into the hash table of a step.
+    pub hashed: BTreeMap<RelationId, Measure>,
+}
+
+/// A number of rows, and the times of the first and the last since the query began.
+#[derive(Clone, Copy, Default)]
+pub struct Measure {
+    pub rows: u64,
+    pub first: Duration,
+    pub last: Duration,
+}
+
+impl Measure {
+    pub fn add_row(&mut self, time: Duration) {
+        if self.rows == 0 {
+            self.first = time;
+        }
+        (self.rows, self.last) = (self.rows + 1, time);
+    }
 }
 
 /// Nested loops, from the outermost to the innermost.

@@ -52,11 +52,13 @@ pub(crate) fn plan(
     values: &KnownValues<'_>,
     methods: Methods,
     statistics: &dyn Statistics,
+    counted: &BTreeMap<RelationId, f64>,
 ) -> Plans {
     let mut planning = Planning {
         values,
         methods,
         statistics,
+        counted,
         common_rows: HashMap::new(),
         plans: Plans::default(),
     };
@@ -68,6 +70,8 @@ struct Planning<'a> {
     values: &'a KnownValues<'a>,
     methods: Methods,
     statistics: &'a dyn Statistics,
+    /// The tables that are alone in their SELECT, and whose matching rows were counted.
+    counted: &'a BTreeMap<RelationId, f64>,
     /// The rows of the materialized CTEs.
     common_rows: HashMap<CommonTableId, f64>,
     plans: Plans,
@@ -163,7 +167,10 @@ impl Planning<'_> {
             methods.hash_bytes = 0;
         }
         limits::spend(PAIR_UNITS * join.items.len().pow(2)).ok()?;
-        let items = item::describe(query, &join, &estimator);
+        let mut items = item::describe(query, &join, &estimator);
+        if let Some(rows) = self.counted.get(&first.relation) {
+            items[0].set_selected(*rows);
+        }
         let best = order::cheapest(&items, &demand(query, select, wanted, &estimator), methods)?;
         let late = Vec::from_iter(
             join.filter

@@ -57,6 +57,7 @@ impl CallStack {
         now: impl FnOnce() -> i64,
     ) -> Calling {
         Calling {
+            measured: None,
             routines: Some(self.routine_cache.clone()),
             replay: None,
             is_replica,

@@ -85,6 +85,8 @@ pub struct Rendered {
     /// If the query has hash tables: a form without them, which can use the disk.
     pub sorting: Option<Arc<Rendered>>,
     pub has_joins: bool,
+    /// The counters of its only run, under EXPLAIN ANALYZE.
+    pub(crate) measuring: Option<crate::measuring::Measuring>,
 }
 
 impl Rendered {

@@ -59,8 +59,9 @@ impl<'a> Renderer<'a> {
             let mut matching = own.clone();
             if step.is_hashed {
                 let source = format!(
-                    "{rows} WHERE {}",
-                    self.conjunction(&std::mem::take(&mut matching))?
+                    "{rows} WHERE {}{}",
+                    self.conjunction(&std::mem::take(&mut matching))?,
+                    self.measuring_term(item.relation, true)?
                 );
                 let (function, table, probes) = self.hash_table(item.relation, &source, keys)?;
                 rows = format!(
@@ -91,13 +92,27 @@ impl<'a> Renderer<'a> {
                     terms.push(*term);
                 }
             }
+            postponed.push(self.measuring_term(item.relation, false)?);
         }
-        if terms.is_empty() && postponed.is_empty() {
+        if terms.is_empty() && postponed.iter().all(String::is_empty) {
             return Ok((from, String::new()));
         }
         Ok((
             from,
             format!(" WHERE {}{}", self.conjunction(&terms)?, postponed.concat()),
+        ))
+    }
+
+    /// Under EXPLAIN ANALYZE, a further term that counts the rows of an item. SQLite evaluates a
+    /// correlated subquery after all terms before it.
+    fn measuring_term(&mut self, relation: RelationId, is_hashed: bool) -> Result<String> {
+        if !self.plans.is_some_and(|it| it.is_measured) {
+            return Ok(String::new());
+        }
+        let count = format!("pyql_measure({}, {})", relation.0, u8::from(is_hashed));
+        let anchor = self.column(relation, 0)?;
+        Ok(format!(
+            " AND (SELECT CASE WHEN {count} THEN 1 ELSE {anchor} END)"
         ))
     }
 

@@ -216,13 +216,14 @@ fn check_plans(database: &Database, cases: &str) {
         let (sql, expected) = case.split_once('\n').unwrap();
         let (steps_max, part) = expected.split_once(' ').unwrap();
         database.with_query(sql, |long| {
-            let (rows, steps) = database.run(&long.execution());
+            let execution = long.run(|it| Ok::<_, ()>(it.clone())).unwrap();
+            let (rows, steps) = database.run(&execution);
             assert_eq!(rows, database.run(long.written).0, "{sql}");
             let plan = long.explain().join("\n");
             if steps > steps_max.parse().unwrap() || !plan.contains(part) {
                 wrong += &format!(
                     "{case}\n{steps} steps:\n{plan}\n{}\n\n",
-                    long.execution().rendered.sql
+                    execution.rendered.sql
                 );
             }
         });

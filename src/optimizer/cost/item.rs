@@ -38,6 +38,17 @@ pub(crate) struct ItemModel {
     pub(super) used: BTreeSet<usize>,
 }
 
+impl ItemModel {
+    /// Replaces the estimates for its own terms by the true number of rows.
+    pub(crate) fn set_selected(&mut self, rows: f64) {
+        self.selected = rows.max(1.0);
+        let arms = self.alternatives.iter_mut().flatten().flatten();
+        for search in self.searches.iter_mut().chain(arms) {
+            search.selectivity = self.selected / self.whole.rows.max(self.selected);
+        }
+    }
+}
+
 /// A term that joins an item with others.
 pub(super) struct Link {
     pub(super) needs: ItemSet,

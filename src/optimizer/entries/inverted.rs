@@ -11,7 +11,7 @@ use pyql_types::{Type, Value};
 use super::matching::IndexUse;
 use super::{EntrySearches, set_operation};
 use crate::native::class;
-use crate::terms::{all_of, boolean};
+use crate::terms::{all_of, as_column, boolean};
 
 /// Entries are counted up to this number first, and then up to numbers that grow by this factor.
 const FIRST_COUNT_MAX: usize = 256;
@@ -44,7 +44,8 @@ struct Counting<'a> {
 impl EntrySearches<'_, '_> {
     /// The query for the keys of the rows that have the tokens which the terms demand.
     pub(super) fn by_tokens(&mut self, index: &IndexUse, terms: &[&Expression]) -> Option<Query> {
-        let tests = Vec::from_iter(terms.iter().filter_map(|it| self.token_test(it, index)));
+        let open = terms.iter().filter(|it| !self.has_tree_for(it, index));
+        let tests = Vec::from_iter(open.filter_map(|it| self.token_test(it, index)));
         let rows = self
             .statistics
             .table(&index.table)
@@ -74,6 +75,28 @@ impl EntrySearches<'_, '_> {
         queries?
             .into_iter()
             .reduce(|left, right| set_operation(SetOperator::Intersect, left, right))
+    }
+
+    /// Whether a B-tree finds exactly the rows of a term: an equality, or LIKE with only a prefix.
+    fn has_tree_for(&self, term: &Expression, index: &IndexUse) -> bool {
+        let Some((function, left, right)) = term.as_binary_call() else {
+            return false;
+        };
+        let is_range = match (function.operator, self.values.get(right)) {
+            (Some("="), _) => true,
+            (Some("~~"), Some(Value::Text(pattern))) => {
+                !pattern.trim_end_matches('%').contains(['%', '_'])
+            }
+            _ => false,
+        };
+        let column = as_column(left).filter(|it| is_range && it.0 == index.relation);
+        let statistics = column.and_then(|_| self.statistics.table(&index.table));
+        statistics
+            .zip(column)
+            .is_some_and(|(table, (_, position))| {
+                let mut trees = table.indexes();
+                trees.any(|it| it.columns.first() == Some(&position))
+            })
     }
 
     /// The number of the key that a term tests with a known value, and what that demands of its tokens.
@@ -126,6 +149,7 @@ impl EntrySearches<'_, '_> {
 
     fn rows_with(&mut self, index: &IndexUse, rows: TokenRows) -> Option<Query> {
         let entries = self.new_relation();
+        self.added.counted.insert(entries, rows.entries as f64);
         let (single, ranges): (Vec<_>, Vec<_>) = rows
             .ranges
             .into_iter()

@@ -34,13 +34,21 @@ const FIRST_RELATION: u32 = u32::MAX / 8;
 /// The maximum number of indexes that are tried for the conditions of a query.
 const ATTEMPTS_MAX: usize = 256;
 
-/// Rewrites a query at all depths. Returns the added relations that stand for only those rows of
-/// their table that the transaction has written.
+/// What is known of the relations that were added to a query.
+#[derive(Default)]
+pub(crate) struct AddedRelations {
+    /// Those that stand for only the rows of their table that the transaction has written.
+    pub(crate) written_only: BTreeSet<RelationId>,
+    /// The searches for tokens, with the number of entries that they find.
+    pub(crate) counted: BTreeMap<RelationId, f64>,
+}
+
+/// Rewrites a query at all depths.
 pub(crate) fn add_searches(
     query: &mut Query,
     values: &mut KnownValues<'_>,
     statistics: &dyn Statistics,
-) -> BTreeSet<RelationId> {
+) -> AddedRelations {
     let mut rewrite = EntrySearches {
         values,
         statistics,
@@ -48,10 +56,10 @@ pub(crate) fn add_searches(
         attempts: 0,
         joined: BTreeSet::new(),
         function_values: BTreeMap::new(),
-        written_only: BTreeSet::new(),
+        added: AddedRelations::default(),
     };
     rewrite.query(query);
-    rewrite.written_only
+    rewrite.added
 }
 
 struct EntrySearches<'a, 'v> {
@@ -63,7 +71,7 @@ struct EntrySearches<'a, 'v> {
     joined: BTreeSet<(RelationId, TableId)>,
     /// The results of the functions in its FROM that have one known value.
     function_values: BTreeMap<RelationId, Value>,
-    written_only: BTreeSet<RelationId>,
+    added: AddedRelations,
 }
 
 /// A table in FROM.
@@ -218,7 +226,7 @@ impl EntrySearches<'_, '_> {
         }
         if self.statistics.written_rows(&index.table).is_some() {
             let written = self.new_relation();
-            self.written_only.insert(written);
+            self.added.written_only.insert(written);
             let keys = plain(
                 index.key_columns(written),
                 vec![from_table(&index.table, written)],
