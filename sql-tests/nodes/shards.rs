@@ -111,10 +111,14 @@ impl Nodes {
         }
     }
 
-    /// Runs `pyql recover` through a node, and returns all that it prints.
     fn recover(&self, id: usize, flags: &str) -> String {
+        self.run(id, &format!("recover {flags}"))
+    }
+
+    /// Runs a command of `pyql` through a node, and returns all that it prints.
+    fn run(&self, id: usize, command: &str) -> String {
         let url = self.all[id - 1].url();
-        let arguments = format!("recover {flags} --user=admin --password={PASSWORD} --url={url}");
+        let arguments = format!("{command} --user=admin --password={PASSWORD} --url={url}");
         let ran = Command::new(crate::program())
             .args(arguments.split_whitespace())
             .output();
@@ -227,6 +231,22 @@ async fn the_node_of_the_client_keeps_its_journal() {
     let second = client.query_one(&update, &[]).await;
     let numbers = [first, second].map(|it| it.expect("the session goes on").get::<_, i32>(0));
     assert_eq!(numbers, [1, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_keeps_its_labels_and_missing_voters_are_reported() {
+    let mut nodes = Nodes::start(3, &["a"]).await;
+    nodes.all[2].kill();
+    let flags = ["--peer=127.0.0.1:0", "--label=disk=ssd"].map(str::to_owned);
+    nodes.all[2] = Sandbox::node(&nodes.data(3), &flags);
+    let place = "CALL pyql.set_placement(labels => '{id=3,disk=ssd}', database => 'a')";
+    shows(&nodes.all[0], place, "").await;
+    nodes.has_members("a", "3:leader").await;
+    nodes.admin("CALL pyql.pause_balancer()").await;
+    let report = nodes.run(1, "doctor");
+    for finding in ["a has 1 of 3 voters", "the balancer is paused"] {
+        assert!(report.contains(finding), "{report}");
+    }
 }
 
 /// Node 4 has no member of `a`, and node 1 none of `b`.

@@ -89,7 +89,9 @@ impl Recover {
             .map_err(|error| Error::internal(format!("another answer than expected: {error}")))?;
         let survivor = recovery.survivor;
         for id in recovery.removed {
-            print(&format!("The member on node {id} is given up.\n"));
+            print(&format!(
+                "The member on node {id} is given up; if that node runs, it may get a new one.\n"
+            ));
         }
         let source = explained(recovery.source);
         print(&format!("On node {survivor}, database {name} {source}.\n"));

@@ -54,7 +54,11 @@ impl Dispatch {
         let complete = left
             .iter()
             .filter(|it| it.source != RecoverySource::Nothing);
-        let best = complete.max_by_key(|it| (it.end, it.source == RecoverySource::InSync));
+        let voters = cluster.group.assignment.voters();
+        let best = complete.max_by_key(|it| {
+            let is_voter = voters.contains(&it.member.node);
+            (it.end, it.source == RecoverySource::InSync, is_voter)
+        });
         let best = best.ok_or_else(|| no_source("the nodes that answer lack rows"))?;
         if !is_dry_run {
             let command = CatalogCommand::RecoverCluster {

@@ -176,7 +176,11 @@ impl Serving {
                 && !stopped.is_cancelled()
             {
                 let cluster = log.cluster_id().map(tracing::field::display);
-                tracing::warn!(node = %dispatch.node(), cluster, "this node no longer leads");
+                if dispatch.group.leaving(false).is_cancelled() {
+                    tracing::info!(node = %dispatch.node(), cluster, "this node no longer leads");
+                } else {
+                    tracing::warn!(node = %dispatch.node(), cluster, "this node no longer leads");
+                }
                 // New clients need not wait until everything of the term has ended.
                 self.set(following(log.leadership()));
                 dispatch.end().await;

@@ -12,7 +12,7 @@ use http_body_util::{BodyExt, Limited};
 use pyql_base::error::Error;
 use pyql_base::runtime::Scaled;
 use pyql_catalog::group::Version;
-use pyql_catalog::{Agent, Node, ReplicaLocation};
+use pyql_catalog::{Agent, Catalog, Node, ReplicaLocation};
 use pyql_dispatch::report::ClusterScope;
 use pyql_endpoint::message::AgentInfo;
 use pyql_peer as peer;
@@ -34,6 +34,9 @@ const ANSWER_MAX: Scaled = Scaled::from_secs(3);
 /// The maximum length of its answer.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
+/// The maximum number of [shortfalls](Checkup::shortfalls).
+const SHORTFALLS_MAX: usize = 20;
+
 /// The headers that other nodes need to authenticate the user.
 const CREDENTIALS: [&str; 2] = ["authorization", "authentication"];
 
@@ -45,6 +48,17 @@ pub struct Checkup {
     pub nodes: Vec<ExaminedNode>,
     /// The agents of the joined databases.
     pub agents: Vec<ExaminedAgent>,
+    /// Some of the data clusters that have fewer voters than their placement asks for, although
+    /// there are further nodes.
+    pub shortfalls: Vec<Shortfall>,
+    pub is_balancer_paused: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Shortfall {
+    pub cluster: String,
+    pub voters: usize,
+    pub wanted: usize,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -138,7 +152,25 @@ async fn group(http: Http, _: AdminWithoutQuorum, headers: HeaderMap) -> Result<
         time: dispatch.runtime().unix_micros(),
         nodes,
         agents,
+        shortfalls: shortfalls(&catalog),
+        is_balancer_paused: catalog.is_balancer_paused,
     })))
+}
+
+fn shortfalls(catalog: &Catalog) -> Vec<Shortfall> {
+    let staying = catalog.nodes.values().filter(|it| !it.is_leaving).count();
+    let all = catalog.clusters.values().filter_map(|cluster| {
+        let voters = cluster.group.assignment.voters().len();
+        let wanted = cluster.placement.voters as usize;
+        (1..wanted.min(staying))
+            .contains(&voters)
+            .then(|| Shortfall {
+                cluster: cluster.name.clone(),
+                voters,
+                wanted,
+            })
+    });
+    all.take(SHORTFALLS_MAX).collect()
 }
 
 async fn examine_agent(http: &Http, cluster: ClusterId, agent: &Agent) -> ExaminedAgent {

@@ -13,6 +13,8 @@ pub struct Isolation {
     pub count: u64,
     /// Why this node cannot serve clients; `None` if it is not cut off.
     pub(super) reason: Option<String>,
+    /// Whether it is the member of a data cluster, whose node may serve others.
+    pub(super) is_of_cluster: bool,
 }
 
 impl Isolation {
@@ -21,7 +23,15 @@ impl Isolation {
         let Some(reason) = &self.reason else {
             return Ok(());
         };
-        Err(Error::unavailable(reason.clone()).hint("Try another node."))
+        let error = Error::unavailable(reason.clone());
+        Err(if self.is_of_cluster {
+            let hint = "Try another node. If most voters of the database are lost, start them again, \
+                        or see pyql recover --cluster.";
+            let detail = "This concerns the members of this database, which pyql.members lists.";
+            error.detail(detail).hint(hint)
+        } else {
+            error.hint("Try another node.")
+        })
     }
 }
 

@@ -320,6 +320,7 @@ impl Watcher {
                 (None, Some(reason)) => {
                     tracing::warn!(cluster, "{reason}");
                     isolation.count += 1;
+                    isolation.is_of_cluster = log.cluster_id.is_some();
                     log.node.note_resignation();
                 }
                 (Some(_), None) => tracing::warn!(cluster, "node {own} reaches the others again"),

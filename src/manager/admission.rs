@@ -58,7 +58,15 @@ impl NodeRecord {
             && self.replicas == node.replicas
             && self.memory == node.memory
             && self.version == node.version
-            && (&self.zone, &self.labels) == (&node.zone, &node.labels)
+            && self.zone_and_labels(Some(node)) == (node.zone.clone(), node.labels.clone())
+    }
+
+    /// A node keeps the zone and the labels that it does not name again. Without a label it would
+    /// lose its data clusters.
+    fn zone_and_labels(&self, known: Option<&Node>) -> (Option<String>, Labels) {
+        let mut labels = known.map(|it| it.labels.clone()).unwrap_or_default();
+        labels.extend(self.labels.clone());
+        (self.zone.clone().or_else(|| known?.zone.clone()), labels)
     }
 }
 
@@ -70,14 +78,17 @@ impl NodeManager {
         if known.is_some_and(|known| record.is_current(known)) {
             return Ok(());
         }
-        check_labels(&record.labels)?;
+        let (zone, labels) = record.zone_and_labels(known);
+        check_labels(&labels)?;
         check_labels(
-            &record
-                .zone
+            &zone
                 .iter()
                 .map(|it| ("zone".to_owned(), it.clone()))
                 .collect(),
         )?;
+        if known.is_some_and(|it| (&it.zone, &it.labels) != (&zone, &labels)) {
+            tracing::warn!(node = %id, ?zone, ?labels, "a node has another zone or other labels");
+        }
         let name = known.map_or_else(|| record.name.clone(), |known| known.name.clone());
         self.group
             .agree(CatalogCommand::AddNode {
@@ -88,8 +99,8 @@ impl NodeManager {
                 replicas: record.replicas,
                 memory: record.memory,
                 version: record.version.clone(),
-                zone: record.zone.clone(),
-                labels: record.labels.clone(),
+                zone,
+                labels,
             })
             .await
     }

@@ -39,6 +39,7 @@ pub(super) async fn examine(
     if !checkup.agents.is_empty() {
         checks.insert(1, ("endpoints", machines::endpoints(&checkup)));
     }
+    checks.push(("placement", replicas::placement(&checkup)));
     // The rest may take a while.
     print(&report(&checks));
     let printed = checks.len();

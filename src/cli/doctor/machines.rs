@@ -265,6 +265,8 @@ mod tests {
         last.vitals = last.answers.then_some(vitals);
         let nodes = vec![node(1), node(2), last];
         Checkup {
+            shortfalls: Vec::new(),
+            is_balancer_paused: false,
             time: 0,
             nodes,
             agents: Vec::new(),

@@ -1,6 +1,6 @@
 //! The checks of what the leader knows: the replicas and the open transactions.
 
-use pyql_frontend_http::checkup::ExaminedAgent;
+use pyql_frontend_http::checkup::{Checkup, ExaminedAgent};
 use serde::Deserialize;
 
 use super::findings::{Finding, or_ok};
@@ -41,6 +41,24 @@ pub(super) fn replicas(status: &StatusReport, agents: &[ExaminedAgent]) -> Vec<F
     let count = status.replicas.len();
     let findings = status.replicas.iter().filter_map(|it| replica(it, agents));
     or_ok(findings.collect(), format!("{count} of {count} in sync"))
+}
+
+/// Finds nothing while every data cluster has its voters and the balancer runs.
+pub(super) fn placement(checkup: &Checkup) -> Vec<Finding> {
+    let shortfalls = checkup.shortfalls.iter().map(|it| {
+        let (cluster, voters, wanted) = (&it.cluster, it.voters, it.wanted);
+        Finding::warning(
+            format!("{cluster} has {voters} of {wanted} voters"),
+            "Give more nodes its labels, or change its placement; see docs/placement.md.",
+        )
+    });
+    let paused = checkup.is_balancer_paused.then(|| {
+        Finding::warning(
+            "the balancer is paused".to_owned(),
+            "CALL pyql.pause_balancer(false) lets it even out the nodes again.",
+        )
+    });
+    shortfalls.chain(paused).collect()
 }
 
 fn replica(replica: &ReplicaReport, agents: &[ExaminedAgent]) -> Option<Finding> {

@@ -161,7 +161,7 @@ impl Replicas {
             .replica(id)
             .is_some_and(|it| it.state == ReplicaState::InSync)
         {
-            self.start_taking_out(id, "the data cluster leaves its node", false);
+            self.start_taking_out(id, super::MOVES_AWAY, false);
             return false;
         }
         let is_out = self

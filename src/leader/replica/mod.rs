@@ -516,6 +516,8 @@ impl Replicas {
         };
         if quarantined {
             tracing::error!(cluster = %self.cluster, replica = %member.id, reason, "a replica diverged for the third time within an hour, and is quarantined until an operator has it repaired");
+        } else if reason == MOVES_AWAY {
+            tracing::info!(cluster = %self.cluster, replica = %member.id, "a replica moves away");
         } else {
             self.warn(member, "out of sync", &reason);
         }
@@ -598,6 +600,9 @@ const STALLED_ANSWER_MAX: std::time::Duration = std::time::Duration::from_secs(1
 /// The number of divergences within an hour after which a replica is quarantined until an operator
 /// starts a repair.
 const DIVERGENCES_MAX: usize = 3;
+
+/// The reason for taking out a replica that is not at fault.
+const MOVES_AWAY: &str = "the data cluster leaves its node";
 
 #[cfg(test)]
 mod tests;
