@@ -32,5 +32,7 @@ ALTER TABLE large ALTER amount SET NOT NULL;
 ALTER TABLE large ALTER amount TYPE numeric(14, 2), ALTER email TYPE text;
 -- other: DROP CONSTRAINT
 ALTER TABLE large DROP CONSTRAINT referred;
+-- other: another type
+ALTER TABLE large ALTER other TYPE text;
 -- other: TRUNCATE
 TRUNCATE large;

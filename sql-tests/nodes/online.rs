@@ -53,7 +53,18 @@ async fn writers_pass_a_schema_change_that_waits_for_an_open_transaction() {
     let migration = "BEGIN; ALTER TABLE t DROP note, ADD kind int DEFAULT 5; \
         UPDATE t SET kind = 6 WHERE number < 3; CREATE INDEX ON t (kind); \
         UPDATE t SET kind = 6 WHERE number = 3; COMMIT";
-    assert_eq!(values(ddl, migration).await, "");
+    let rekey = "ALTER TABLE t DROP CONSTRAINT t_pkey";
+    let key = "ALTER TABLE t ADD PRIMARY KEY (number)";
+    let convert = "ALTER TABLE t ALTER kind TYPE numeric, ADD note text DEFAULT repeat('y', 100)";
+    for sql in [
+        migration,
+        convert,
+        rekey,
+        key,
+        "ALTER TABLE t ALTER note TYPE bytea USING note::bytea",
+    ] {
+        assert_eq!(values(ddl, sql).await, "");
+    }
     for client in clients {
         let found = "SELECT count(*) FROM t WHERE number > 0 \
             UNION ALL SELECT count(*) FROM t WHERE kind = 5 \

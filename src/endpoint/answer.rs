@@ -44,9 +44,9 @@ impl CallHandler<'_> {
             EndpointRequest::Hash(request) => {
                 replica.table_hash(request).await.map(EndpointAnswer::Hash)
             }
-            EndpointRequest::BuildIndex(request) => {
-                let state = replica.build_index(request).await;
-                state.map(EndpointAnswer::BuildIndex)
+            EndpointRequest::Build(request) => {
+                let state = replica.build_ahead(request).await;
+                state.map(EndpointAnswer::Build)
             }
             EndpointRequest::SavedRows => Ok(self.saved_rows(0)),
             EndpointRequest::RestoreDeleted => replica

@@ -628,12 +628,11 @@ impl Endpoint for Embedded {
         })
     }
 
-    async fn build_index(&self, request: BuildRequest) -> Result<BuildState, Fault> {
+    async fn build_ahead(&self, request: BuildRequest) -> Result<BuildState, Fault> {
         if self.idle.end() {
             let _ = self.checkpoints.send(());
         }
-        self.ask(|reply| WriterJob::BuildIndex(request, reply))
-            .await
+        self.ask(|reply| WriterJob::Build(request, reply)).await
     }
 
     async fn check(&self) -> Result<(), Fault> {

@@ -181,8 +181,8 @@ impl Endpoint for Fenced {
         self.admitted().map(|_| hash)
     }
 
-    async fn build_index(&self, request: BuildRequest) -> Result<BuildState, Fault> {
-        self.admitted()?.build_index(request).await
+    async fn build_ahead(&self, request: BuildRequest) -> Result<BuildState, Fault> {
+        self.admitted()?.build_ahead(request).await
     }
 
     async fn check(&self) -> Result<(), Fault> {

@@ -246,8 +246,8 @@ pub trait Endpoint: Send + Sync {
     /// the index, and with [`Fault::Tampered`] when its rows cannot be read.
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault>;
 
-    /// Builds an index while writes go on, before its schema change is logged.
-    async fn build_index(&self, _: BuildRequest) -> Result<BuildState, Fault> {
+    /// Builds an index or a table while writes go on, before its schema change is logged.
+    async fn build_ahead(&self, _: BuildRequest) -> Result<BuildState, Fault> {
         Ok(BuildState::Declined)
     }
 

@@ -92,7 +92,7 @@ pub enum EndpointRequest {
     Revoke,
     Check,
     Hash(HashRequest),
-    BuildIndex(BuildRequest),
+    Build(BuildRequest),
     /// Reads rows of a new snapshot.
     Fetch(Fetch),
     /// Reads the next rows of a snapshot from which not all were returned.
@@ -403,7 +403,7 @@ pub enum EndpointAnswer {
     Applied(ApplyResult),
     Stamp(Stamp),
     Hash(TableHash),
-    BuildIndex(BuildState),
+    Build(BuildState),
     Fetched(Fetched),
     FetchedMore(FetchedMore),
     /// The applied index of a pinned snapshot, and the schema of an adopted one.

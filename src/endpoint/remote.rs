@@ -632,14 +632,14 @@ impl Endpoint for Remote {
         }
     }
 
-    /// Only the replicas of nodes build indexes in advance.
-    async fn build_index(&self, request: BuildRequest) -> Result<BuildState, Fault> {
+    /// Only the replicas of nodes build in advance.
+    async fn build_ahead(&self, request: BuildRequest) -> Result<BuildState, Fault> {
         if !self.calls.transport.has_log() {
             return Ok(BuildState::Declined);
         }
-        let request = EndpointRequest::BuildIndex(request);
+        let request = EndpointRequest::Build(request);
         match self.ask_within(SHORT_MAX.get(), request).await? {
-            EndpointAnswer::BuildIndex(state) => Ok(state),
+            EndpointAnswer::Build(state) => Ok(state),
             _ => unexpected(),
         }
     }

@@ -441,7 +441,7 @@ impl PoolState {
 /// Lowers the priority of this thread, and asks for short time slices: a thread that yields may
 /// lose the rest of its slice. Only on Linux does a thread have its own priority; elsewhere nothing
 /// changes.
-fn lower_priority() {
+pub fn lower_priority() {
     #[cfg(target_os = "linux")]
     // SAFETY: the attributes are plain numbers, of the size that they state, and are only read.
     // If a call fails, nothing changes.

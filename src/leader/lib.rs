@@ -5,7 +5,7 @@
 //! - [`logged_locks`] carries advisory locks from one leader to the next;
 //! - [`transaction`] is an open transaction, [`write_set`] the rows that it has
 //!   written, and [`submit`] passes them to the sequencer;
-//! - [`index_build`] has the replicas build a transaction's new index in advance;
+//! - [`builds`] has the replicas do the long work of a schema change in advance;
 //! - [`cluster`] is the state of one data cluster;
 //! - [`advisory`] has the advisory locks of its sessions, [`channels`] their notifications;
 //! - [`sequencer`] puts its writes into the log, if they do not change a [`read_set`];
@@ -20,6 +20,7 @@
 //! Nothing here runs a client's statement.
 
 mod advisory;
+pub mod builds;
 pub mod channels;
 pub mod chosen;
 pub mod chunks;
@@ -27,7 +28,6 @@ pub mod cluster;
 pub mod conversion;
 pub mod deferral;
 mod group_commit;
-pub mod index_build;
 pub mod lock;
 pub mod logged_locks;
 pub mod order;

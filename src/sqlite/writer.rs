@@ -26,7 +26,7 @@ use super::apply::{
     self, ApplyConnection, ApplyContent, ApplyEntry, ApplyError, DatabaseKind, SchemaWork,
     StoredTables,
 };
-use super::build::IndexBuilds;
+use super::build::Builds;
 use super::checkpoint::{CUT_WAIT, threshold};
 use super::position::{self, LogPosition};
 use super::watch::FileWatch;
@@ -65,7 +65,7 @@ pub struct Writer {
     log_position: LogPosition,
     schema: Arc<Schema>,
     tables: StoredTables,
-    builds: IndexBuilds,
+    builds: Builds,
     /// Whether foreign keys are enforced; `None` if that is not known.
     checks_foreign_keys: Option<bool>,
     /// Speculatively applied entries, whose database transaction is still open.
@@ -168,7 +168,7 @@ impl Writer {
             watch,
             log_position,
             tables: StoredTables::new(Arc::clone(&schema)),
-            builds: IndexBuilds::default(),
+            builds: Builds::default(),
             schema,
             checks_foreign_keys: None,
             speculative: None,

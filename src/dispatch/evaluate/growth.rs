@@ -1,7 +1,7 @@
 //! Estimates the disk space that schema changes add to existing rows, so that they obey the
 //! owner's [limit on storage](pyql_leader::storage).
 //!
-//! A bound from the size of the whole file is enough while much room is left. Otherwise the rows
+//! A bound from the size of the whole file, or of the tables, is enough while much room is left. Otherwise the rows
 //! are read and converted as the replicas will do.
 
 use std::collections::BTreeSet;
@@ -11,6 +11,9 @@ use std::sync::Arc;
 use pyql_base::error::Result;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
+use pyql_executor::sizes::SizeEstimate;
+use pyql_expression::monitor::Stored;
+use pyql_leader::cluster::DataCluster;
 use pyql_leader::conversion::TableConversion;
 use pyql_leader::refused::Refused;
 use pyql_types::Row;
@@ -44,10 +47,17 @@ impl Evaluator<'_> {
         let Some(room) = storage.room().filter(|_| !tables.is_empty()) else {
             return Ok(());
         };
-        if storage.is_measured()
-            && let Some(bound) = self.bound(changes, storage.used())
-            && self.transaction.growth.saturating_add(bound) <= room / BOUNDED_PART
-        {
+        let file = SizeEstimate {
+            bytes: storage.used(),
+            rows: storage.used() / ROW_BYTES_MIN,
+        };
+        let left = (room / BOUNDED_PART).saturating_sub(self.transaction.growth);
+        let mut bound = self.bound(changes, file);
+        if bound.is_some_and(|it| it > left || !storage.is_measured()) {
+            let measured = measure(self.transaction.cluster.clone(), tables.clone()).await;
+            bound = measured.and_then(|it| self.bound(changes, it));
+        }
+        if let Some(bound) = bound.filter(|it| *it <= left) {
             self.transaction.growth += bound;
             return Ok(());
         }
@@ -81,16 +91,16 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// Returns an upper bound on the bytes that changes add to a file of this size, if there is
-    /// one.
-    fn bound(&self, changes: &[SchemaChange], file_bytes: u64) -> Option<u64> {
+    /// Returns an upper bound on the bytes that changes add to tables of at most this size, if
+    /// there is one.
+    fn bound(&self, changes: &[SchemaChange], size: SizeEstimate) -> Option<u64> {
         // The file does not have what the transaction has written or converted.
         let converts = |change: &SchemaChange| matches!(change, SchemaChange::SetType { .. });
         if self.transaction.has_written_rows() || self.transaction.changes.iter().any(converts) {
             return None;
         }
         // An index may have a column that an earlier change has filled.
-        let mut tables_bytes = file_bytes;
+        let mut tables_bytes = size.bytes;
         let mut added = 0_u64;
         let earlier = self.transaction.changes.len();
         for (at, change) in self.transaction.changes.iter().chain(changes).enumerate() {
@@ -98,7 +108,7 @@ impl Evaluator<'_> {
                 _ if !fills(change, &self.schema) => 0,
                 SchemaChange::AddColumn { fill, .. } => {
                     let value_bytes = estimated_bytes(slice::from_ref(fill)) as u64;
-                    let bytes = (file_bytes / ROW_BYTES_MIN).saturating_mul(value_bytes);
+                    let bytes = size.rows.saturating_mul(value_bytes);
                     tables_bytes = tables_bytes.saturating_add(bytes);
                     bytes
                 }
@@ -131,6 +141,20 @@ impl Evaluator<'_> {
         }
         Ok((schema, conversions))
     }
+}
+
+/// The size of tables together, from their pages. `None` if this node has no replica in sync.
+async fn measure(cluster: Arc<DataCluster>, tables: BTreeSet<TableId>) -> Option<SizeEstimate> {
+    let runtime = cluster.runtime.clone();
+    let add = move |all: SizeEstimate, table| {
+        let size = cluster.replicas.measure(Stored::Table(table)).ok()??;
+        Some(SizeEstimate {
+            bytes: all.bytes + size.bytes,
+            rows: all.rows + size.rows,
+        })
+    };
+    let sum = move || tables.into_iter().try_fold(SizeEstimate::default(), add);
+    runtime.blocking(sum).await
 }
 
 /// Whether a change may make the existing rows of its table take more space.

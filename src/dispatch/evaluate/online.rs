@@ -1,14 +1,14 @@
 //! Does the long work of a schema change while writes go on.
 //!
-//! Replicas build each new index before it is logged, so the writers of other tables never wait
-//! for one. A statement that only adds indexes or validates constraints locks its own tables
+//! Replicas build a new index or a converted table before the change is logged, so the writers of
+//! other tables do not wait for that. A statement that only adds indexes or validates constraints locks its own tables
 //! after that work, so their writers do not wait either.
 
 use std::collections::BTreeSet;
+use std::slice;
 
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::Index;
-use pyql_leader::index_build::{IndexBuild, PlannedIndex};
+use pyql_leader::builds::{Build, PlannedChange};
 use pyql_leader::refused::Refused;
 use pyql_planner::statement::{SchemaCheck, SchemaStatement};
 use pyql_types::id::TableId;
@@ -66,10 +66,10 @@ impl Evaluator<'_> {
             let SchemaChange::AddIndex { table, index } = change else {
                 continue;
             };
-            let Some(is_valid) = self.build_index(*table, index).await? else {
+            let Some(is_valid) = self.build_ahead(change).await? else {
                 continue;
             };
-            built.push((*table, self.transaction.index_builds.len() - 1));
+            built.push((*table, self.transaction.builds.len() - 1));
             // These will probably fail, and can do so without the lock.
             let is_due = |it: &&_| !is_valid && subject(it) == Some((*table, &*index.name));
             for check in Vec::from_iter(checks().filter(is_due)) {
@@ -91,7 +91,7 @@ impl Evaluator<'_> {
         let limits = &self.wait_limits;
         self.transaction.lock_yielding(tables, limits).await?;
         for (table, position) in built {
-            let build = &self.transaction.index_builds[position];
+            let build = &self.transaction.builds[position];
             if build.wait(&limits.cancel).await? {
                 passed.0.insert((table, build.name().to_owned()));
             }
@@ -99,28 +99,46 @@ impl Evaluator<'_> {
         Ok(passed)
     }
 
-    /// Has the replicas build an index that is about to be added. Returns `None` if they do not,
-    /// and else whether it is known to be valid for the committed rows.
-    pub(super) async fn build_index(
+    /// Has the replicas build the index or the table that a change is about to make. Returns `None`
+    /// if they do not, and else whether an index is known to be valid for the committed rows.
+    pub(super) async fn build_ahead(
         &mut self,
-        table: TableId,
-        index: &Index,
+        change: &SchemaChange,
     ) -> Result<Option<bool>, Refused> {
-        let Some(planned) = self.planned_index(table, index) else {
+        let Some(planned) = self.planned(change) else {
             return Ok(None);
         };
-        let Some(build) = IndexBuild::begin(&self.transaction.cluster, planned).await else {
+        let Some(build) = Build::begin(&self.transaction.cluster, planned).await else {
             return Ok(None);
         };
         let is_valid = build.wait(&self.wait_limits.cancel).await?;
-        self.transaction.index_builds.push(build);
+        self.transaction.builds.push(build);
         Ok(Some(is_valid))
     }
 
-    /// Returns `None` if the index cannot be made from the rows that the replicas have.
-    fn planned_index(&self, id: TableId, index: &Index) -> Option<PlannedIndex> {
+    /// Returns `None` if the change builds nothing, or not from the rows that the replicas have.
+    fn planned(&self, change: &SchemaChange) -> Option<PlannedChange> {
         let stored = self.transaction.stored_schema(&self.schema);
+        let id = change.table()?;
         stored.table(id).filter(|_| !stored.is_partitioned(id))?;
+        let is_unwritten = !self.transaction.write_set.holds(id);
+        // Replicas resolve the names in a conversion with the schema that they have.
+        let keeps_names = |it: &SchemaChange| match it {
+            SchemaChange::RenameTable { .. } | SchemaChange::SetNamespace { .. } => false,
+            SchemaChange::AlterSequence(_) | SchemaChange::DropConstraint { .. } => true,
+            _ => it.table() == Some(id),
+        };
+        let builds = match change {
+            SchemaChange::AddIndex { .. } => true,
+            SchemaChange::AddPrimaryKey { .. } => is_unwritten,
+            SchemaChange::SetType { .. } => {
+                is_unwritten
+                    && !change.only_widens(&self.schema)
+                    && self.transaction.changes.iter().all(keeps_names)
+            }
+            _ => false,
+        };
+        let after = builds.then(|| self.schema.stored().apply(slice::from_ref(change)))?;
         let mut fills = Vec::new();
         let changes = self.transaction.changes.iter();
         for change in changes.filter(|it| it.table() == Some(id)) {
@@ -132,11 +150,12 @@ impl Evaluator<'_> {
                 _ => {}
             }
         }
-        Some(PlannedIndex {
+        Some(PlannedChange {
             schema: stored.version,
             table: self.schema.table(id)?.clone(),
             fills,
-            index: index.clone(),
+            change: change.clone(),
+            changed_table: after.ok()?.table(id)?.clone(),
         })
     }
 }

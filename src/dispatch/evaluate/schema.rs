@@ -60,8 +60,8 @@ impl Evaluator<'_> {
         }
         self.restart(&statement.restarts);
         for change in &statement.changes {
-            if !is_online && let SchemaChange::AddIndex { table, index } = change {
-                Box::pin(self.build_index(*table, index)).await?;
+            if !is_online {
+                Box::pin(self.build_ahead(change)).await?;
             }
             self.take_change(change, &statement.column_fills).await?;
         }

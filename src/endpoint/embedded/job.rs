@@ -20,7 +20,7 @@ pub(super) enum WriterJob {
     Apply(Box<Apply>, JobReply<ApplyResult>),
     Speculate(Box<Apply>),
     Check(JobReply<()>),
-    BuildIndex(BuildRequest, JobReply<BuildState>),
+    Build(BuildRequest, JobReply<BuildState>),
     Pin(Box<SnapshotRequest>, JobReply<HashSnapshot>),
     CopyIn(
         Box<CopySource>,

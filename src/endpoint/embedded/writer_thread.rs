@@ -125,9 +125,9 @@ impl WriterThread {
         Some(self.pace.note_step(times, applied, worked.ok()))
     }
 
-    fn build_index(&mut self, request: &BuildRequest) -> Result<BuildState, Fault> {
+    fn build_ahead(&mut self, request: &BuildRequest) -> Result<BuildState, Fault> {
         let runtime = self.runtime.clone();
-        let state = self.writer()?.build_index(request, &runtime);
+        let state = self.writer()?.build_ahead(request, &runtime);
         state.map_err(|error| self.fault(error))
     }
 
@@ -146,8 +146,8 @@ impl WriterThread {
             WriterJob::Check(reply) => {
                 let _ = reply.send(self.check());
             }
-            WriterJob::BuildIndex(request, reply) => {
-                let _ = reply.send(self.build_index(&request));
+            WriterJob::Build(request, reply) => {
+                let _ = reply.send(self.build_ahead(&request));
             }
             WriterJob::Pin(pin, reply) => self.pin(*pin, reply),
             WriterJob::CopyIn(source, copy_progress, reply) => {

@@ -23,11 +23,11 @@ use pyql_types::id::{Incarnation, Index, SchemaVersion, TableId, UserId};
 use pyql_types::idempotency::IdempotencyRecord;
 use tokio_util::sync::CancellationToken;
 
+use super::builds::Build;
 use super::chosen::ChosenReplica;
 use super::cluster::DataCluster;
 use super::conversion::{SchemaChangeEffects, TableConversion};
 use super::deferral::{Deferral, DeferredCheck};
-use super::index_build::IndexBuild;
 use super::lock::{Acquired, ChangeWatch, Contended, HeldLocks, LockKey, Mode, Owner};
 use super::read_set::ReadSet;
 use super::recent_writes::WriteWatch;
@@ -57,8 +57,8 @@ pub struct OpenTransaction {
     pub base: Option<Arc<Schema>>,
     /// The conversions of rows that the transaction's schema changes need, in order.
     pub conversions: Vec<Arc<TableConversion>>,
-    /// The builds of the indexes that the transaction adds.
-    pub index_builds: Vec<IndexBuild>,
+    /// The work that replicas do in advance for the schema changes.
+    pub builds: Vec<Build>,
     /// The estimated bytes that the schema changes and written rows add to a replica.
     pub growth: u64,
     /// What queries see instead of the written rows while a STABLE routine runs.
@@ -171,7 +171,7 @@ pub struct UndoPoint {
     deferred: usize,
     changes: usize,
     conversions: usize,
-    index_builds: usize,
+    builds: usize,
     growth: u64,
     sequences: usize,
     schema: Option<Arc<Schema>>,
@@ -247,7 +247,7 @@ impl OpenTransaction {
             changes: Vec::new(),
             base: None,
             conversions: Vec::new(),
-            index_builds: Vec::new(),
+            builds: Vec::new(),
             growth: 0,
             frozen: None,
             write_set: WriteSet::default(),
@@ -517,7 +517,7 @@ impl OpenTransaction {
             deferred: self.deferred.len(),
             changes: self.changes.len(),
             conversions: self.conversions.len(),
-            index_builds: self.index_builds.len(),
+            builds: self.builds.len(),
             growth: self.growth,
             sequences: self.sequences.mark(),
             schema: self.schema.clone(),
@@ -539,7 +539,7 @@ impl OpenTransaction {
         self.deferred.truncate(undo_point.deferred);
         self.changes.truncate(undo_point.changes);
         self.conversions.truncate(undo_point.conversions);
-        self.index_builds.truncate(undo_point.index_builds);
+        self.builds.truncate(undo_point.builds);
         self.growth = undo_point.growth;
         self.sequences.undo_to(undo_point.sequences);
         self.schema = undo_point.schema.clone();

@@ -125,10 +125,6 @@ impl StoredEntries {
         Ok(trees.try_for_each(|it| database.run(&it))?)
     }
 
-    pub(crate) fn drop_table(&self, database: &ApplyConnection) -> rusqlite::Result<()> {
-        database.run(&format!("DROP TABLE {}", self.name))
-    }
-
     pub(super) fn truncate(&self, database: &ApplyConnection) -> rusqlite::Result<()> {
         database
             .execute(&format!("DELETE FROM {}", self.name), [])

@@ -42,7 +42,7 @@ use pyql_types::write::{Applied, Failure, Outcome, RowHash, Transaction, Write};
 use pyql_types::{Row, Value};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::build::IndexBuilds;
+use super::build::Builds;
 use super::{StorageError, schema};
 
 pub(super) use database::{ApplyConnection, DatabaseKind};
@@ -303,7 +303,7 @@ impl<'a> SchemaWork<'a> {
         &self,
         database: &ApplyConnection,
         before: &Arc<Schema>,
-        builds: &mut IndexBuilds,
+        builds: &mut Builds,
     ) -> Result<(Arc<Schema>, Applied), StorageError> {
         let mut schema = Arc::clone(before);
         let mut written = StepRows::default();

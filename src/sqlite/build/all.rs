@@ -3,21 +3,22 @@
 use std::time::Duration;
 
 use pyql_base::runtime::Instant;
-use pyql_catalog::schema::{Index, Table};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::Table;
 
-use super::index::IndexBuild;
+use super::one::Build;
 use super::request::BuildId;
 use crate::StorageError;
 use crate::apply::ApplyConnection;
 
-/// The maximum number of builds. A transaction's further indexes are built when it is applied.
+/// The maximum number of builds. A transaction's further work is done when it is applied.
 const BUILDS_MAX: usize = 1024;
 
 /// The time after which a build ends if no leader has asked for it.
 pub const BUILD_UNWANTED: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
-pub(crate) struct IndexBuilds {
+pub(crate) struct Builds {
     all: Vec<KnownBuild>,
     /// The number of trees that builds have created.
     pub(crate) serials: u64,
@@ -27,10 +28,10 @@ struct KnownBuild {
     id: BuildId,
     wanted_at: Instant,
     /// `None` after a failure, so that the build does not begin again.
-    build: Option<IndexBuild>,
+    build: Option<Build>,
 }
 
-impl IndexBuilds {
+impl Builds {
     pub(crate) fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
@@ -53,7 +54,7 @@ impl IndexBuilds {
     }
 
     /// The place of a build that is wanted.
-    pub(crate) fn slot(&mut self, id: BuildId) -> Option<&mut Option<IndexBuild>> {
+    pub(crate) fn slot(&mut self, id: BuildId) -> Option<&mut Option<Build>> {
         let known = self.all.iter_mut().find(|it| it.id == id);
         known.map(|it| &mut it.build)
     }
@@ -63,7 +64,7 @@ impl IndexBuilds {
         let now = Instant::current();
         self.end_if(database, |it| now.since(it.wanted_at) > BUILD_UNWANTED);
         for known in &mut self.all {
-            let has_gap = |it: &mut IndexBuild| !database.row_logs().is_complete(&it.row_log);
+            let has_gap = |it: &mut Build| !database.row_logs().is_complete(&it.row_log);
             if known.build.take_if(has_gap).is_some() {
                 database.has_garbage.set(true);
             }
@@ -81,24 +82,24 @@ impl IndexBuilds {
         builds.any(|it| it.uses(loose_tree))
     }
 
-    /// Gives a table the index that was built for it, if there is one.
-    pub(crate) fn adopt(
+    /// Takes the build for a change of a table, if there is one with all its current rows.
+    pub(crate) fn take(
         &mut self,
         database: &ApplyConnection,
         table: &Table,
-        index: &Index,
-    ) -> Result<bool, StorageError> {
-        let is_ready = |it: &mut IndexBuild| {
-            it.is_for(table, index)
+        change: &SchemaChange,
+    ) -> Result<Option<Build>, StorageError> {
+        let is_ready = |it: &mut Build| {
+            it.is_for(table, change)
                 && it.is_loaded()
                 && database.row_logs().is_complete(&it.row_log)
         };
         let mut known = self.all.iter_mut();
         let Some(mut build) = known.find_map(|it| it.build.take_if(is_ready)) else {
-            return Ok(false);
+            return Ok(None);
         };
         release(database, &build);
-        build.finish(database)
+        Ok(build.complete(database)?.then_some(build))
     }
 
     /// Stops a build, and remembers that it has failed.
@@ -125,7 +126,7 @@ impl IndexBuilds {
 }
 
 /// Leaves the loose trees of a build to the sweeps.
-fn release(database: &ApplyConnection, build: &IndexBuild) {
+fn release(database: &ApplyConnection, build: &Build) {
     database.row_logs().end_named(&build.row_log);
     database.has_garbage.set(true);
 }

@@ -6,21 +6,24 @@
 //! 3. Between deliveries the writer loads the records, and then replays the row log.
 //! 4. The schema change replays what is left, and gives the trees their definitions.
 //!
-//! A build only saves time. It has no effect on any outcome, and a replica without one builds the
-//! index when it applies the change. So none is resumed after a restart or a failure.
+//! A table that gets another key or type is built anew in the same way, with all its indexes. Its
+//! writers wait, so its row log must stay empty.
+//!
+//! A build only saves time. It has no effect on any outcome, and a replica without one does the
+//! work when it applies the change. So none is resumed after a restart or a failure.
 //!
 //! Source: the side-file algorithm of Mohan and Narang, "Algorithms for Creating Indexes for Very
 //! Large Tables Without Quiescing Updates", 1992.
 
 mod all;
 mod growing;
-mod index;
+mod one;
 mod parts;
 mod request;
 mod sort;
 mod tree;
 
 pub use all::BUILD_UNWANTED;
-pub(crate) use all::IndexBuilds;
-pub(crate) use index::IndexBuild;
-pub use request::{BuildId, BuildRequest, BuildState, PlannedIndex};
+pub(crate) use all::Builds;
+pub(crate) use one::Build;
+pub use request::{BuildId, BuildRequest, BuildState, PlannedChange};

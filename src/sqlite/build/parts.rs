@@ -1,17 +1,19 @@
-//! The trees of an index, and the records that a row has in each.
+//! The trees of a build, and the records that a row has in each.
 
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
 use pyql_base::limits::Limits;
+use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Index, Schema, Table};
 use pyql_executor::layout::has_side_table;
 use pyql_planner::entry_table::EntryTable;
 use pyql_types::id::ColumnId;
 use pyql_types::{Row, Value};
 
+use super::request::PlannedChange;
 use super::tree::Tree;
-use crate::apply::{SideEntries, StoredEntries};
+use crate::apply::{SideEntries, StoredEntries, TypeConversion};
 
 /// What computes the records of some of an index's trees.
 pub(super) enum RecordSource {
@@ -27,13 +29,65 @@ pub(super) struct IndexPart {
     pub(super) trees: Vec<Tree>,
 }
 
+/// Makes the rows of a table that is written again from those before the change.
+pub(super) struct RowConversion {
+    /// For each new column, its old position.
+    positions: Vec<usize>,
+    /// The new position of the column that gets another type.
+    converted: Option<(usize, TypeConversion)>,
+}
+
+impl RowConversion {
+    pub(super) fn new(planned: &PlannedChange, schema: &Arc<Schema>) -> Result<RowConversion> {
+        let (old, new) = (&planned.table, &planned.changed_table);
+        let unknown = || Error::internal("a column comes from nowhere");
+        let converted = match &planned.change {
+            SchemaChange::SetType { column, using, .. } => {
+                let at = new.position(*column).ok_or_else(unknown)?;
+                Some((
+                    at,
+                    TypeConversion::parse(using, old, schema, &new.columns[at].ty)?,
+                ))
+            }
+            _ => None,
+        };
+        let positions = new
+            .columns
+            .iter()
+            .map(|it| old.position(it.id).ok_or_else(unknown));
+        Ok(RowConversion {
+            positions: positions.collect::<Result<_>>()?,
+            converted,
+        })
+    }
+
+    pub(super) fn of(&self, old: &Row) -> Result<Row> {
+        let mut new = Vec::from_iter(self.positions.iter().map(|at| old[*at].clone()));
+        if let Some((at, conversion)) = &self.converted {
+            new[*at] = conversion.of(old)?;
+        }
+        Ok(new)
+    }
+}
+
 impl IndexPart {
-    /// Everything that a file stores for an index. A table comes before its own index.
-    pub(super) fn all(
-        table: &Arc<Table>,
-        index: &Index,
-        schema: &Arc<Schema>,
-    ) -> Result<Vec<IndexPart>> {
+    /// Everything that a change makes. A table comes before its indexes.
+    pub(super) fn all(planned: &PlannedChange, schema: &Arc<Schema>) -> Result<Vec<IndexPart>> {
+        let table = &planned.changed_table;
+        if let Some(index) = planned.index() {
+            return IndexPart::of_index(table, index, schema);
+        }
+        let mut parts = vec![IndexPart {
+            source: RecordSource::Row,
+            trees: vec![Tree::of_table(table, schema)],
+        }];
+        for index in &table.indexes {
+            parts.extend(IndexPart::of_index(table, index, schema)?);
+        }
+        Ok(parts)
+    }
+
+    fn of_index(table: &Arc<Table>, index: &Index, schema: &Arc<Schema>) -> Result<Vec<IndexPart>> {
         let mut parts = Vec::new();
         let mut add = |source, trees| parts.push(IndexPart { source, trees });
         if let Some(tree) = Tree::of_index(table, index) {

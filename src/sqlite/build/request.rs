@@ -1,7 +1,8 @@
-//! What the leader asks of a replica about the build of an index, and the answers.
+//! What the leader asks of a replica about a build, and the answers.
 
 use std::sync::Arc;
 
+use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Index as TableIndex, Table};
 use pyql_types::Value;
 use pyql_types::id::{ColumnId, Index, SchemaVersion};
@@ -14,35 +15,48 @@ pub struct BuildId(pub u64);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum BuildRequest {
     /// Begins the build unless it has begun, and says that it is still wanted.
-    Continue(BuildId, Arc<PlannedIndex>),
+    Continue(BuildId, Arc<PlannedChange>),
     End(BuildId),
 }
 
-/// An index that an open transaction will add.
+/// A schema change that an open transaction will make.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct PlannedIndex {
+pub struct PlannedChange {
     /// The schema that the transaction changes.
     pub schema: SchemaVersion,
     /// The table after the transaction's earlier changes, which convert no values or keys.
     pub table: Arc<Table>,
     /// The columns that these changes add, with their value in existing rows.
     pub fills: Vec<(ColumnId, Value)>,
-    pub index: TableIndex,
+    /// It adds an index or a primary key, or converts a column.
+    pub change: SchemaChange,
+    /// The table after it.
+    pub changed_table: Arc<Table>,
+}
+
+impl PlannedChange {
+    /// The new index; `None` if the whole table is written again.
+    pub fn index(&self) -> Option<&TableIndex> {
+        match &self.change {
+            SchemaChange::AddIndex { index, .. } => Some(index),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub enum BuildState {
-    /// The replica will build the index when it applies the schema change.
+    /// The replica will do the work when it applies the schema change.
     Declined,
     /// So many rows of about so many are read.
     Scanning(u64, u64),
     /// So many records of so many are stored.
     Loading(u64, u64),
-    /// The index matches the rows after the entry `applied`.
+    /// The trees match the rows after the entry `applied`.
     Ready {
         applied: Index,
-        /// Whether it is certain that its expressions fail for no row, and that it has no
-        /// duplicates if it is unique.
+        /// Whether it is certain that the expressions of an index fail for no row, and that it has
+        /// no duplicates if it is unique.
         is_valid: bool,
     },
 }

@@ -1,4 +1,4 @@
-//! Computes the records of an index from a snapshot and sorts them, on a thread of its own.
+//! Computes the records of a build from a snapshot and sorts them, on a thread of its own.
 //!
 //! They pass through a temporary database, so that the snapshot ends before they are loaded.
 
@@ -13,7 +13,7 @@ use pyql_types::id::SchemaVersion;
 use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, params_from_iter};
 
-use super::parts::IndexPart;
+use super::parts::{IndexPart, RowConversion};
 use super::tree::Tree;
 use crate::row_log::Projection;
 use crate::{StorageError, file, position, stored_row};
@@ -50,6 +50,7 @@ pub(super) struct Sort {
     /// The table in the file, and the version of its schema.
     pub(super) stored: (Arc<Table>, SchemaVersion),
     pub(super) projection: Arc<Projection>,
+    pub(super) conversion: RowConversion,
     pub(super) parts: Arc<[IndexPart]>,
     pub(super) row_log: String,
     pub(super) progress: Arc<SortProgress>,
@@ -58,6 +59,7 @@ pub(super) struct Sort {
 
 impl Sort {
     pub(super) fn run(self) {
+        pyql_executor::slow::lower_priority();
         let _ = self.output.send(self.send_batches().map(SortOutput::End));
     }
 
@@ -105,7 +107,8 @@ impl Sort {
                 return Err(ended());
             }
             let row = stored_row(row, stored).map_err(StorageError::of)?;
-            self.store(&self.projection.of(stored, &row), &mut inserts)?;
+            let row = self.conversion.of(&self.projection.of(stored, &row));
+            self.store(&row.map_err(StorageError::of)?, &mut inserts)?;
         }
         if pyql_vfs::wal_index::losses() != losses {
             return Err(StorageError::failed("the index of its log was truncated"));

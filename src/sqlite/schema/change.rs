@@ -26,7 +26,7 @@ use super::entry_tables::{self, EntryChanges};
 use super::in_place::redefine;
 use super::small_table::Replacement;
 use crate::apply::{ApplyConnection, TypeConversion, fill_side_table};
-use crate::build::IndexBuilds;
+use crate::build::Builds;
 use crate::{StorageError, loose, stored_row};
 
 /// The temporary name of a table that is being created again.
@@ -37,7 +37,7 @@ pub(crate) fn apply(
     database: &ApplyConnection,
     before: &Arc<Schema>,
     changes: &[SchemaChange],
-    builds: &mut IndexBuilds,
+    builds: &mut Builds,
 ) -> Result<Arc<Schema>, StorageError> {
     let mut schema = Arc::clone(before);
     let mut entries = EntryChanges::default();
@@ -45,23 +45,17 @@ pub(crate) fn apply(
         let step = std::slice::from_ref(change);
         let after = Arc::new(schema.apply(step).map_err(broken)?);
         entries.note(database, change, &schema)?;
-        if let Some(table) = change.rewritten_table(&schema) {
-            database.row_logs().end(table);
-        }
         let step = FileSchemaChange {
             database,
             entry: before,
             before: &schema,
             after: &after,
         };
-        match change {
-            SchemaChange::AddIndex { table, index }
-                if !entries.replaces(*table, index.id)
-                    && builds.adopt(database, step.table_after(*table)?, index)? =>
-            {
-                entries.note_built(*table, index.id);
-            }
-            _ => step.run(change)?,
+        if !step.use_build(change, builds, &mut entries)? {
+            step.run(change)?;
+        }
+        if let Some(table) = change.rewritten_table(&schema) {
+            database.row_logs().end(table);
         }
         schema = after;
     }
@@ -87,6 +81,36 @@ struct FileSchemaChange<'a> {
 }
 
 impl FileSchemaChange<'_> {
+    /// Makes a change with the trees that were built for it. Returns `false` if there are none.
+    fn use_build(
+        &self,
+        change: &SchemaChange,
+        builds: &mut Builds,
+        entries: &mut EntryChanges,
+    ) -> Result<bool, StorageError> {
+        let Some(old) = change.table().and_then(|id| self.before.table(id)) else {
+            return Ok(false);
+        };
+        let Some(build) = builds.take(self.database, old, change)? else {
+            return Ok(false);
+        };
+        if let SchemaChange::AddIndex { index, .. } = change {
+            entries.replace_by_built(self.database, old.id, index.id)?;
+            build.define(self.database)?;
+            return Ok(true);
+        }
+        self.drop_table(old.id)?;
+        for index in &old.indexes {
+            entries.replace_by_built(self.database, old.id, index.id)?;
+        }
+        build.define(self.database)?;
+        // The tables that it refers to may have other names by now.
+        let new = self.table_after(old.id)?;
+        let filled = self.entry.table(old.id).map(Arc::as_ref);
+        redefine(self.database, [new, new], self.after, filled)?;
+        Ok(true)
+    }
+
     fn run(&self, change: &SchemaChange) -> Result<(), StorageError> {
         match change {
             SchemaChange::CreateTable(table) => self.create(table.id),

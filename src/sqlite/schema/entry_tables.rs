@@ -29,27 +29,31 @@ impl EntryChanges {
         change: &SchemaChange,
         before: &Schema,
     ) -> rusqlite::Result<()> {
-        self.outdated.extend(match change {
+        let outdated = match change {
             SchemaChange::DropIndex { index, .. } => Some(TableId(index.0)),
             _ => change.rewritten_table(before),
-        });
-        for (table, index) in std::mem::take(&mut self.built) {
-            if self.replaces(table, index) {
-                let name = Table::storage_name_by_id(TableId(index.0));
-                database.run(&format!("DROP TABLE IF EXISTS {name}"))?;
-            } else {
-                self.note_built(table, index);
-            }
-        }
-        Ok(())
+        };
+        self.outdated.extend(outdated);
+        let is_useless = |(table, index): &mut (TableId, ObjectId)| {
+            outdated.is_some_and(|it| it == *table || it.0 == index.0)
+        };
+        let mut useless = self.built.extract_if(.., is_useless);
+        useless.try_for_each(|(_, index)| drop_entries(database, index))
     }
 
-    pub(super) fn note_built(&mut self, table: TableId, index: ObjectId) {
+    /// Makes room for the entry table that a build has, if the index has one.
+    pub(super) fn replace_by_built(
+        &mut self,
+        database: &ApplyConnection,
+        table: TableId,
+        index: ObjectId,
+    ) -> rusqlite::Result<()> {
         self.built.push((table, index));
+        drop_entries(database, index)
     }
 
     /// Whether the entry table of an index must be made anew, if it had one.
-    pub(super) fn replaces(&self, table: TableId, index: ObjectId) -> bool {
+    fn replaces(&self, table: TableId, index: ObjectId) -> bool {
         self.outdated.contains(&table) || self.outdated.contains(&TableId(index.0))
     }
 }
@@ -73,17 +77,20 @@ pub(super) fn follow(
             !done.replaces(id, ObjectId(own.0))
                 && others.iter().any(|it| it.definition.table.id == own)
         };
-        for entries in old.iter().filter(|it| !stays(it, &new)) {
-            entries.drop_table(database)?;
+        let index_of = |it: &StoredEntries| ObjectId(it.definition.table.id.0);
+        let is_built = |it: &StoredEntries| done.built.contains(&(id, index_of(it)));
+        for entries in old.iter().filter(|it| !stays(it, &new) && !is_built(it)) {
+            drop_entries(database, index_of(entries))?;
         }
         if let Some(table) = after.table(id) {
-            let is_built = |it: &StoredEntries| {
-                let own = ObjectId(it.definition.table.id.0);
-                done.built.contains(&(id, own))
-            };
             let mut added = new.iter().filter(|it| !stays(it, &old) && !is_built(it));
             added.try_for_each(|it| it.create(database, table))?;
         }
     }
     Ok(())
+}
+
+fn drop_entries(database: &ApplyConnection, index: ObjectId) -> rusqlite::Result<()> {
+    let name = Table::storage_name_by_id(TableId(index.0));
+    database.run(&format!("DROP TABLE IF EXISTS {name}"))
 }

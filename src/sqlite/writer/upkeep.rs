@@ -7,7 +7,7 @@ use pyql_base::runtime::Runtime;
 use pyql_vfs::wal_index;
 
 use super::Writer;
-use crate::build::{BuildId, BuildRequest, BuildState, IndexBuild, PlannedIndex};
+use crate::build::{Build, BuildId, BuildRequest, BuildState, PlannedChange};
 use crate::{StorageError, loose};
 
 impl Writer {
@@ -35,7 +35,7 @@ impl Writer {
     }
 
     /// Begins, continues or ends the build of an index, and returns its state.
-    pub fn build_index(
+    pub fn build_ahead(
         &mut self,
         request: &BuildRequest,
         runtime: &Runtime,
@@ -70,12 +70,12 @@ impl Writer {
     fn begin_build(
         &mut self,
         id: BuildId,
-        planned: &Arc<PlannedIndex>,
+        planned: &Arc<PlannedChange>,
         runtime: &Runtime,
     ) -> Result<(), StorageError> {
         let build = self.in_own_transaction(|it| {
             let file = (&*it.path, &it.schema);
-            IndexBuild::create(&it.database, file, planned, &mut it.builds.serials)
+            Build::create(&it.database, file, planned, &mut it.builds.serials)
         })?;
         if let Some((slot, build)) = self.builds.slot(id).zip(build) {
             slot.insert(build).start(&self.database, runtime)?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use pyql_base::runtime::Runtime;
 
 use super::*;
-use crate::build::{BuildId, BuildRequest, BuildState, PlannedIndex};
+use crate::build::{BuildId, BuildRequest, BuildState, PlannedChange};
 
 const ROWS: i64 = 4000;
 
@@ -39,21 +39,28 @@ impl File {
         self.writer.schema().table(TABLE).unwrap().clone()
     }
 
-    fn plan(&self, index: &TableIndex) -> PlannedIndex {
-        PlannedIndex {
+    /// Plans the last of some changes.
+    fn plan(&self, changes: &[SchemaChange]) -> PlannedChange {
+        let table_after = |changes| {
+            let schema = self.writer.schema().apply(changes).unwrap();
+            schema.table(TABLE).unwrap().clone()
+        };
+        let (change, earlier) = changes.split_last().unwrap();
+        PlannedChange {
             schema: self.writer.schema().version,
-            table: self.table(),
+            table: table_after(earlier),
             fills: Vec::new(),
-            index: index.clone(),
+            change: change.clone(),
+            changed_table: table_after(changes),
         }
     }
 
     /// Builds an index, and calls `between` between the steps. Returns whether it is valid.
-    fn build(&mut self, planned: &Arc<PlannedIndex>, mut between: impl FnMut(&mut File)) -> bool {
-        let id = BuildId(planned.index.id.0.into());
+    fn build(&mut self, planned: &Arc<PlannedChange>, mut between: impl FnMut(&mut File)) -> bool {
+        let id = BuildId(planned.schema.0);
         let request = BuildRequest::Continue(id, planned.clone());
         loop {
-            match self.writer.build_index(&request, &Runtime::real()).unwrap() {
+            match self.writer.build_ahead(&request, &Runtime::real()).unwrap() {
                 BuildState::Ready { is_valid, .. } => return is_valid,
                 BuildState::Declined => panic!("it is declined"),
                 _ => between(self),
@@ -131,7 +138,7 @@ fn an_index_that_is_built_under_writes_equals_one_that_is_built_at_once() {
             file.replace(old, numbered_row(old + ROWS));
         };
         for index in indexes_of_every_kind() {
-            assert!(file.build(&Arc::new(file.plan(&index)), &mut write));
+            assert!(file.build(&Arc::new(file.plan(&[add(&index)])), &mut write));
             write(&mut file);
             let roots = file.query("SELECT rootpage FROM sqlite_schema");
             file.change(vec![add(&index)]);
@@ -165,7 +172,7 @@ fn a_build_counts_duplicates_as_they_come_and_go() {
         let mut file = File::large(&[1], ROWS);
         let twin = |id| row(id, &format!("{:060}", 61), "70");
         assert_eq!(file.insert(twin(-1)), "ok");
-        let planned = Arc::new(file.plan(&index));
+        let planned = Arc::new(file.plan(&[add(&index)]));
         assert!(!file.build(&planned, |_| {}));
         assert_eq!(file.insert(twin(-2)), "ok");
         assert_eq!(file.delete(61), "ok");
@@ -189,11 +196,9 @@ fn a_build_is_used_only_for_the_rows_that_it_was_made_from() {
     index.unique = false;
     for (fill, is_truncated) in [(7, false), (8, false), (7, true)] {
         let mut file = File::large(&[1], ROWS);
-        let after = file.writer.schema().apply(&[added(7)]).unwrap();
-        let planned = PlannedIndex {
-            table: after.table(TABLE).unwrap().clone(),
+        let planned = PlannedChange {
             fills: vec![(ColumnId(4), Value::Int(7))],
-            ..file.plan(&index)
+            ..file.plan(&[added(7), add(&index)])
         };
         file.build(&Arc::new(planned), |_| {});
         file.replace(1, numbered_row(-1));
@@ -275,5 +280,40 @@ fn constraints_columns_and_wider_types_leave_the_rows_where_they_are() {
         let rows = file.query("SELECT id, added, amount FROM t WHERE id < 2 ORDER BY id");
         assert_eq!(rows, ["0|longer than five|b", "1|it's|new"]);
         file.settle();
+    }
+}
+
+#[test]
+fn a_table_that_is_built_anew_equals_one_that_is_converted_at_once() {
+    let converted = SchemaChange::SetType {
+        table: TABLE,
+        column: ColumnId(3),
+        ty: Type::NUMERIC,
+        using: "amount + id".to_owned(),
+    };
+    for is_written in [false, true] {
+        let [mut built, mut plain] = [0, 1].map(|_| File::large(&[1], ROWS));
+        let indexes = Vec::from_iter(indexes_of_every_kind().iter().map(add));
+        built.change(indexes.clone());
+        plain.change(indexes);
+        built.build(
+            &Arc::new(built.plan(std::slice::from_ref(&converted))),
+            |_| {},
+        );
+        let roots = built.query("SELECT rootpage FROM sqlite_schema");
+        for file in [&mut built, &mut plain] {
+            assert!(!is_written || file.delete(1) == "ok");
+            file.change(vec![converted.clone()]);
+            file.settle();
+        }
+        assert_eq!(roots.contains(&built.root_of("t")[0]), !is_written);
+        for sql in [
+            "SELECT * FROM t",
+            "SELECT * FROM _pyql_unique_203",
+            "SELECT * FROM _pyql_table_205",
+            "SELECT name FROM sqlite_schema ORDER BY 1",
+        ] {
+            assert!(built.query(sql) == plain.query(sql), "{sql}");
+        }
     }
 }

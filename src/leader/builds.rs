@@ -1,11 +1,12 @@
-//! Has the replicas [build an index](pyql_sqlite::build) before its schema change is logged.
+//! Has the replicas [build](pyql_sqlite::build) an index or a table before its schema change is
+//! logged.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use pyql_base::error::Result;
-pub use pyql_sqlite::build::PlannedIndex;
+pub use pyql_sqlite::build::PlannedChange;
 use pyql_sqlite::build::{BUILD_UNWANTED, BuildId, BuildRequest, BuildState};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -18,8 +19,8 @@ const POLL_PERIOD: Duration = Duration::from_millis(25);
 /// The number of calls in a row that a replica in sync may fail before nobody waits for its build.
 const FAILURES_MAX: u32 = 40;
 
-/// The builds of one index. They end when this is dropped.
-pub struct IndexBuild {
+/// The builds for one schema change. They end when this is dropped.
+pub struct Build {
     calls: BuildCalls,
     _end: DropGuard,
 }
@@ -28,12 +29,12 @@ pub struct IndexBuild {
 struct BuildCalls {
     cluster: Arc<DataCluster>,
     id: BuildId,
-    planned: Arc<PlannedIndex>,
+    planned: Arc<PlannedChange>,
 }
 
-impl IndexBuild {
+impl Build {
     /// Begins the builds. Returns `None` if all replicas decline, as they do for a small table.
-    pub async fn begin(cluster: &Arc<DataCluster>, planned: PlannedIndex) -> Option<IndexBuild> {
+    pub async fn begin(cluster: &Arc<DataCluster>, planned: PlannedChange) -> Option<Build> {
         let calls = BuildCalls {
             cluster: cluster.clone(),
             id: BuildId(cluster.runtime.random_u64()),
@@ -45,22 +46,24 @@ impl IndexBuild {
         }
         let end = cluster.tasks.token().child_token();
         (cluster.tasks).spawn("index build", calls.clone().keep_until(end.clone()));
-        Some(IndexBuild {
+        Some(Build {
             calls,
             _end: end.drop_guard(),
         })
     }
 
-    /// The name of the index.
+    /// The name of the index or the table.
     pub fn name(&self) -> &str {
-        &self.calls.planned.index.name
+        let planned = &self.calls.planned;
+        planned.index().map_or(&planned.table.name, |it| &it.name)
     }
 
     /// Waits until the replicas in sync are ready or have declined. Returns whether one has found
     /// the index valid for all rows that were committed before the call.
     pub async fn wait(&self, cancel: &CancellationToken) -> Result<bool> {
         let cluster = &self.calls.cluster;
-        let _job = cluster.schema_job.begin("create_index", self.name());
+        let kind = (self.calls.planned.index()).map_or("rewrite_table", |_| "create_index");
+        let _job = cluster.schema_job.begin(kind, self.name());
         tokio::select! {
             biased;
             () = cancel.cancelled() => Err(cancelled()),
@@ -78,7 +81,7 @@ impl BuildCalls {
         let members = Vec::from_iter(members.filter_map(|it| replicas.member(it.id)));
         let request = BuildRequest::Continue(self.id, self.planned.clone());
         let calls = members.iter();
-        let states = join_all(calls.map(|it| it.endpoint.build_index(request.clone()))).await;
+        let states = join_all(calls.map(|it| it.endpoint.build_ahead(request.clone()))).await;
         Vec::from_iter(states.into_iter().map(Result::ok))
     }
 
@@ -124,6 +127,6 @@ impl BuildCalls {
         let members = self.cluster.replicas.members();
         let calls = members.iter();
         // A replica that does not hear of it ends its build a little later.
-        join_all(calls.map(|it| it.endpoint.build_index(BuildRequest::End(self.id)))).await;
+        join_all(calls.map(|it| it.endpoint.build_ahead(BuildRequest::End(self.id)))).await;
     }
 }

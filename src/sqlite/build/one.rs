@@ -1,4 +1,4 @@
-//! The build of one index.
+//! The build for one schema change.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,15 +6,16 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 
 use pyql_base::runtime::{Next, Runtime, Worker};
-use pyql_catalog::schema::{Index, Schema, Table};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_executor::{sizes, values};
-use pyql_types::id::Index as LogIndex;
+use pyql_types::id::Index;
 use pyql_types::{Row, Value};
 use rusqlite::types::ToSqlOutput;
 
 use super::growing::GrowingTree;
-use super::parts::IndexPart;
-use super::request::{BuildState, PlannedIndex};
+use super::parts::{IndexPart, RowConversion};
+use super::request::{BuildState, PlannedChange};
 use super::sort::{Sort, SortOutput, SortProgress};
 use super::tree::Tree;
 use crate::apply::ApplyConnection;
@@ -27,8 +28,8 @@ const BATCHES_AHEAD: usize = 4;
 /// The number of records that one step changes from the row log, at random places of the trees.
 const REPLAYED_RECORDS: usize = 512;
 
-pub(crate) struct IndexBuild {
-    planned: Arc<PlannedIndex>,
+pub(crate) struct Build {
+    planned: Arc<PlannedChange>,
     parts: Arc<[IndexPart]>,
     /// The trees of all parts, in their order.
     trees: Vec<GrowingTree>,
@@ -49,23 +50,23 @@ struct RunningSort {
     waiting: Option<Sort>,
 }
 
-impl Drop for IndexBuild {
+impl Drop for Build {
     fn drop(&mut self) {
         self.progress.is_cancelled.store(true, Ordering::Relaxed);
     }
 }
 
-impl IndexBuild {
+impl Build {
     /// Creates the empty trees and the row log in the open transaction. `serials` counts the trees
     /// of the connection. Returns `None` if a file stores nothing for the index.
     pub(crate) fn create(
         database: &ApplyConnection,
         (path, schema): (&Path, &Arc<Schema>),
-        planned: &Arc<PlannedIndex>,
+        planned: &Arc<PlannedChange>,
         serials: &mut u64,
-    ) -> Result<Option<IndexBuild>, StorageError> {
+    ) -> Result<Option<Build>, StorageError> {
         let table = &planned.table;
-        let parts = IndexPart::all(table, &planned.index, schema).map_err(StorageError::of)?;
+        let parts = IndexPart::all(planned, schema).map_err(StorageError::of)?;
         let Some(stored) = schema.table(table.id).filter(|_| !parts.is_empty()) else {
             return Ok(None);
         };
@@ -81,13 +82,14 @@ impl IndexBuild {
             path: path.to_owned(),
             stored: (stored.clone(), schema.version),
             projection,
+            conversion: RowConversion::new(planned, schema).map_err(StorageError::of)?,
             parts: parts.into(),
             row_log: row_log.clone(),
             progress: Arc::default(),
             output,
         };
         let size = sizes::estimate_named(database.connection(), &stored.storage_name());
-        Ok(Some(IndexBuild {
+        Ok(Some(Build {
             planned: planned.clone(),
             parts: sort.parts.clone(),
             trees,
@@ -104,7 +106,7 @@ impl IndexBuild {
         }))
     }
 
-    /// Begins the row log and the sort, once the transaction of [`IndexBuild::create`] is committed.
+    /// Begins the row log and the sort, once the transaction of [`Build::create`] is committed.
     pub(crate) fn start(
         &mut self,
         database: &ApplyConnection,
@@ -132,7 +134,7 @@ impl IndexBuild {
         self.sort.is_none()
     }
 
-    /// Whether a [step](IndexBuild::step) has something to do.
+    /// Whether a [step](Build::step) has something to do.
     pub(super) fn has_work(&mut self, database: &ApplyConnection) -> rusqlite::Result<bool> {
         let Some(sort) = &mut self.sort else {
             let sql = format!("SELECT 1 FROM {}", self.row_log);
@@ -177,6 +179,11 @@ impl IndexBuild {
 
     /// Moves the oldest changes from the row log into the trees.
     fn replay(&mut self, database: &ApplyConnection) -> Result<(), StorageError> {
+        if self.planned.index().is_none() && self.has_work(database)? {
+            return Err(StorageError::failed(
+                "a table has changed while it was converted",
+            ));
+        }
         self.trees.iter().try_for_each(|it| it.open(database))?;
         let table = self.planned.table.clone();
         let sql = format!("SELECT *, rowid FROM {} ORDER BY rowid", self.row_log);
@@ -238,7 +245,7 @@ impl IndexBuild {
     pub(crate) fn state(
         &mut self,
         database: &ApplyConnection,
-        applied: LogIndex,
+        applied: Index,
     ) -> rusqlite::Result<BuildState> {
         if !database.row_logs().is_complete(&self.row_log) {
             return Ok(BuildState::Declined);
@@ -252,7 +259,7 @@ impl IndexBuild {
             return Ok(BuildState::Loading(self.loaded_records, records));
         }
         let counts_duplicates = self.trees.iter().any(|it| it.tree.unique_columns > 0);
-        let is_valid = (counts_duplicates || !self.planned.index.unique)
+        let is_valid = (counts_duplicates || self.planned.index().is_some_and(|it| !it.unique))
             && !self.has_duplicates()
             && !self.progress.has_markers.load(Ordering::Relaxed);
         Ok(BuildState::Ready { applied, is_valid })
@@ -262,38 +269,46 @@ impl IndexBuild {
         self.trees.iter().any(|it| it.duplicates > 0)
     }
 
-    /// Whether this is the index that a schema change adds to a table.
-    pub(super) fn is_for(&self, table: &Table, index: &Index) -> bool {
+    /// Whether this build is for a change of a table that has this definition before it.
+    pub(super) fn is_for(&self, table: &Table, change: &SchemaChange) -> bool {
         let planned = &self.planned.table;
-        self.planned.index == *index
-            && (planned.id, &planned.key) == (table.id, &table.key)
-            && planned.columns == table.columns
+        self.planned.change == *change
+            && (&planned.key, &planned.columns) == (&table.key, &table.columns)
             && planned.storage_name() == table.storage_name()
+            && (self.planned.index().is_some() || planned.indexes == table.indexes)
     }
 
-    /// Makes the loaded trees those of the index. Returns `false` if they have duplicates.
-    pub(super) fn finish(&mut self, database: &ApplyConnection) -> Result<bool, StorageError> {
+    /// Replays the rest of the row log. Returns whether the trees can then be used.
+    pub(super) fn complete(&mut self, database: &ApplyConnection) -> Result<bool, StorageError> {
         while self.has_work(database)? {
+            if self.planned.index().is_none() {
+                return Ok(false);
+            }
             self.replay(database)?;
         }
-        if self.has_duplicates() {
-            return Ok(false);
-        }
+        Ok(!self.has_duplicates())
+    }
+
+    /// Gives the trees their definitions, whose names must be free.
+    pub(crate) fn define(&self, database: &ApplyConnection) -> rusqlite::Result<()> {
         let define = || self.trees.iter().try_for_each(|it| it.define(database));
-        definitions::edit(database, define)?;
-        Ok(true)
+        definitions::edit(database, define)
     }
 }
 
-fn projection(planned: &PlannedIndex, parts: &[IndexPart]) -> Projection {
+fn projection(planned: &PlannedChange, parts: &[IndexPart]) -> Projection {
     let fill = |id| {
         let found = planned.fills.iter().find(|it| it.0 == id);
         (id, found.map_or(Value::Null, |it| it.1.clone()))
     };
-    let used = parts.iter().flat_map(|it| it.used_columns(&planned.table));
+    let table = &planned.table;
+    let used = match planned.index() {
+        Some(_) => Vec::from_iter(parts.iter().flat_map(|it| it.used_columns(table))),
+        None => Vec::from_iter(table.columns.iter().map(|it| it.id)),
+    };
     Projection {
         table: planned.table.clone(),
-        needed: used.map(fill).collect(),
+        needed: used.into_iter().map(fill).collect(),
     }
 }
 
