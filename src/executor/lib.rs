@@ -25,6 +25,7 @@ pub mod memory;
 mod optimized;
 pub mod options;
 pub mod page;
+mod page_cache;
 mod parallel_scan;
 mod plans;
 pub mod query;

@@ -12,7 +12,7 @@ use rusqlite::ffi::{self, sqlite3_mem_methods};
 /// The number of bytes before each allocation, which store its size.
 const HEAD: usize = size_of::<usize>();
 
-/// Makes SQLite allocate through this program. Must be called before SQLite is
+/// Makes SQLite allocate through this program, and wraps its page cache. Must be called before SQLite is
 /// first used; later it has no effect.
 pub fn install() {
     static INSTALLED: OnceLock<()> = OnceLock::new();
@@ -34,9 +34,10 @@ pub fn install() {
                 ffi::sqlite3_config(ffi::SQLITE_CONFIG_MALLOC, &raw const methods),
                 // SQLite's own statistics use a lock that all threads share.
                 ffi::sqlite3_config(ffi::SQLITE_CONFIG_MEMSTATUS, 0 as c_int),
+                super::page_cache::install(),
             ]
         };
-        if codes != [ffi::SQLITE_OK; 2] {
+        if codes != [ffi::SQLITE_OK; 3] {
             tracing::warn!(?codes, "SQLite's memory is not counted");
         }
     });

@@ -353,7 +353,6 @@ impl Reader {
         let mut rows = Vec::new();
         let mut bytes = 0;
         let mut take = |row: Row| {
-            (execution.rendered.measuring.iter()).for_each(|it| it.add_result_row());
             bytes += row_bytes(&row);
             if ticks.is_some() && bytes > INLINE_BYTES {
                 return Err(Failure::Interrupted);
@@ -556,6 +555,7 @@ impl StreamingQuery {
             }
         };
         let mut take = |row: Row| {
+            (execution.rendered.measuring.iter()).for_each(|it| it.add_result_row());
             bytes += row_bytes(&row);
             batch.push(row);
             if batch.len() >= BATCH_ROWS || bytes >= BATCH_BYTES {

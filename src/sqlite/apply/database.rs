@@ -117,10 +117,18 @@ impl ApplyConnection {
         values: impl Params,
         read: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
     ) -> rusqlite::Result<Option<T>> {
+        self.first_by(&mut *self.connection.prepare_cached(sql)?, values, read)
+    }
+
+    pub(crate) fn first_by<T>(
+        &self,
+        statement: &mut Statement<'_>,
+        values: impl Params,
+        read: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> rusqlite::Result<Option<T>> {
         work::note();
-        let injected = self.before(sql)?;
-        let mut statement = self.connection.prepare_cached(sql)?;
-        let first = first_of(&mut statement, values, read)?;
+        let injected = self.before("")?;
+        let first = first_of(statement, values, read)?;
         injected.map_or(Ok(first), Err)
     }
 

@@ -13,7 +13,7 @@ use pyql_types::{Row, Value};
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{CachedStatement, params_from_iter};
 
-use super::database::is_constraint;
+use super::database::{ApplyConnection, is_constraint};
 use super::foreign::WrittenRow;
 use super::side::{self, EntryInsertion};
 use super::stop::{StepResult, WriteError};
@@ -26,7 +26,45 @@ use crate::{loose, stored_row};
 /// of a log entry bounds them in the same way.
 const UPDATED_ROW_BYTES_MAX: usize = 8 << 20;
 
-impl TransactionApplier<'_> {
+/// The statements of one table that stay prepared for all rows of a write.
+#[derive(Default)]
+struct RowStatements<'a> {
+    select: Option<CachedStatement<'a>>,
+    delete: Option<CachedStatement<'a>>,
+    /// The last update, with the positions of its columns.
+    update: Option<(Vec<usize>, CachedStatement<'a>)>,
+}
+
+impl<'a> RowStatements<'a> {
+    fn update(
+        &mut self,
+        database: &'a ApplyConnection,
+        table: &StoredTable,
+        positions: &[usize],
+    ) -> rusqlite::Result<&mut CachedStatement<'a>> {
+        let update = match self.update.take().filter(|it| it.0 == positions) {
+            Some(same) => same,
+            None => (
+                positions.to_vec(),
+                database.prepare(&table.update(positions))?,
+            ),
+        };
+        Ok(&mut self.update.insert(update).1)
+    }
+}
+
+fn prepared<'s, 'a>(
+    slot: &'s mut Option<CachedStatement<'a>>,
+    database: &'a ApplyConnection,
+    sql: &str,
+) -> rusqlite::Result<&'s mut CachedStatement<'a>> {
+    match slot {
+        Some(statement) => Ok(statement),
+        None => Ok(slot.insert(database.prepare(sql)?)),
+    }
+}
+
+impl<'a> TransactionApplier<'a> {
     /// Inserts complete rows.
     pub(super) fn insert(&mut self, id: TableId, rows: &[Row]) -> StepResult<u64> {
         let table = self.table(id)?;
@@ -34,7 +72,7 @@ impl TransactionApplier<'_> {
         for row in rows {
             check_not_null(&table, row)?;
             check_conditions(&table, row)?;
-            self.add_row_by(&mut insert, &table, row)?;
+            self.add_row(&mut insert, &table, row)?;
             self.after_image(row);
         }
         Ok(rows.len() as u64)
@@ -48,7 +86,8 @@ impl TransactionApplier<'_> {
         set: &[Assignment],
     ) -> StepResult<u64> {
         let table = self.table(id)?;
-        let Some(before) = self.find_row(&table, key)? else {
+        let statements = &mut RowStatements::default();
+        let Some(before) = self.find_row(statements, &table, key)? else {
             return Ok(0);
         };
         let mut after = before.clone();
@@ -81,7 +120,7 @@ impl TransactionApplier<'_> {
         }
         check_not_null(&table, &after)?;
         check_conditions(&table, &after)?;
-        self.change_row(&table, before, &after)?;
+        self.change_row(statements, &table, before, &after)?;
         self.after_image(&after);
         Ok(1)
     }
@@ -97,10 +136,11 @@ impl TransactionApplier<'_> {
             let parameters = params_from_iter(key.iter().map(values::encode));
             return Ok(self.database.execute(&table.delete, parameters)? as u64);
         }
-        let Some(before) = self.find_row(&table, key)? else {
+        let statements = &mut RowStatements::default();
+        let Some(before) = self.find_row(statements, &table, key)? else {
             return Ok(0);
         };
-        self.remove_row(&table, before)?;
+        self.remove_row(statements, &table, before)?;
         Ok(1)
     }
 
@@ -109,12 +149,13 @@ impl TransactionApplier<'_> {
     /// change are deleted and inserted again; the others are updated in place.
     pub(super) fn change_rows(&mut self, id: TableId, changes: &[RowChange]) -> StepResult<u64> {
         let table = self.table(id)?;
+        let statements = &mut RowStatements::default();
         let mut befores = Vec::with_capacity(changes.len());
         for change in changes {
             if let Some(after) = &change.after {
                 check_not_null(&table, after)?;
             }
-            befores.push(self.check_before(&table, change)?);
+            befores.push(self.check_before(statements, &table, change)?);
         }
         let moves = moving(&table, changes, &befores);
         let mut added = Vec::new();
@@ -123,17 +164,20 @@ impl TransactionApplier<'_> {
             match (before, &change.after) {
                 (Some(before), Some(after)) if !moves[position] => in_place.push((before, after)),
                 (Some(before), after) => {
-                    self.remove_row(&table, before)?;
+                    self.remove_row(statements, &table, before)?;
                     added.extend(after);
                 }
                 (None, after) => added.extend(after),
             }
         }
         for (before, after) in in_place {
-            self.change_row(&table, before, after)?;
+            self.change_row(statements, &table, before, after)?;
         }
-        for row in added {
-            self.add_row(&table, row)?;
+        if !added.is_empty() {
+            let mut insert = self.database.prepare(&table.insert)?;
+            for row in added {
+                self.add_row(&mut insert, &table, row)?;
+            }
         }
         for row in changes.iter().filter_map(|change| change.after.as_ref()) {
             self.after_image(row);
@@ -191,11 +235,16 @@ impl TransactionApplier<'_> {
 
     /// The row before a change. Fails with 40001 if it is no longer the row
     /// that was read.
-    fn check_before(&self, table: &StoredTable, change: &RowChange) -> StepResult<Option<Row>> {
+    fn check_before(
+        &self,
+        statements: &mut RowStatements<'a>,
+        table: &StoredTable,
+        change: &RowChange,
+    ) -> StepResult<Option<Row>> {
         let Some(expected) = change.before else {
             return Ok(None);
         };
-        match self.find_row(table, &change.key)? {
+        match self.find_row(statements, table, &change.key)? {
             Some(row) if row_hash(&row) == expected => Ok(Some(row)),
             _ => Err(WriteError::Refused(Box::new(failure(
                 SqlState::SERIALIZATION_FAILURE,
@@ -204,7 +253,12 @@ impl TransactionApplier<'_> {
         }
     }
 
-    fn find_row(&self, table: &StoredTable, key: &[Value]) -> StepResult<Option<Row>> {
+    fn find_row(
+        &self,
+        statements: &mut RowStatements<'a>,
+        table: &StoredTable,
+        key: &[Value],
+    ) -> StepResult<Option<Row>> {
         if key.len() != table.key.len() {
             return Err(WriteError::Storage(format!(
                 "a key of {} has {} values",
@@ -214,7 +268,8 @@ impl TransactionApplier<'_> {
         }
         let parameters = params_from_iter(key.iter().map(values::encode));
         let read = |row: &rusqlite::Row<'_>| Ok(stored_row(row, &table.table));
-        let found = self.database.first(&table.select, parameters, read)?;
+        let select = prepared(&mut statements.select, self.database, &table.select)?;
+        let found = self.database.first_by(select, parameters, read)?;
         // If a row cannot be read, that is a failure of this replica, whatever
         // the SQLSTATE.
         found
@@ -222,12 +277,7 @@ impl TransactionApplier<'_> {
             .map_err(|error| WriteError::Storage(error.to_string()))
     }
 
-    fn add_row(&mut self, table: &Arc<StoredTable>, row: &Row) -> StepResult<()> {
-        let mut insert = self.database.prepare(&table.insert)?;
-        self.add_row_by(&mut insert, table, row)
-    }
-
-    fn add_row_by(
+    fn add_row(
         &mut self,
         insert: &mut CachedStatement<'_>,
         table: &Arc<StoredTable>,
@@ -248,7 +298,13 @@ impl TransactionApplier<'_> {
         self.note_written(table, None, Some(row))
     }
 
-    fn change_row(&mut self, table: &Arc<StoredTable>, before: Row, after: &Row) -> StepResult<()> {
+    fn change_row(
+        &mut self,
+        statements: &mut RowStatements<'a>,
+        table: &Arc<StoredTable>,
+        before: Row,
+        after: &Row,
+    ) -> StepResult<()> {
         check_match(table, after)?;
         let changed: Vec<usize> = (0..after.len())
             .filter(|position| before[*position] != after[*position])
@@ -269,8 +325,11 @@ impl TransactionApplier<'_> {
             .iter()
             .map(|position| values::encode(&after[*position]));
         let parameters: Vec<ToSqlOutput<'_>> = set.chain(own.iter().map(values::encode)).collect();
-        let sql = table.update(&changed);
-        match self.database.execute(&sql, params_from_iter(parameters)) {
+        let update = statements.update(self.database, table, &changed)?;
+        match self
+            .database
+            .execute_by(update, params_from_iter(parameters))
+        {
             Ok(1) => {}
             Ok(rows) => return Err(WriteError::Storage(format!("an update met {rows} rows"))),
             Err(error) if is_constraint(&error) => {
@@ -283,7 +342,12 @@ impl TransactionApplier<'_> {
         self.note_written(table, Some(before), Some(after))
     }
 
-    fn remove_row(&mut self, table: &Arc<StoredTable>, before: Row) -> StepResult<()> {
+    fn remove_row(
+        &mut self,
+        statements: &mut RowStatements<'a>,
+        table: &Arc<StoredTable>,
+        before: Row,
+    ) -> StepResult<()> {
         self.need(table, Some(&before), None);
         if table.has_side_tables() {
             side::leave(self.database, table, &before)?;
@@ -292,10 +356,8 @@ impl TransactionApplier<'_> {
             .key
             .iter()
             .map(|position| values::encode(&before[*position]));
-        match self
-            .database
-            .execute(&table.delete, params_from_iter(key))?
-        {
+        let delete = prepared(&mut statements.delete, self.database, &table.delete)?;
+        match self.database.execute_by(delete, params_from_iter(key))? {
             1 => {}
             rows => return Err(WriteError::Storage(format!("a delete met {rows} rows"))),
         }

@@ -1,0 +1,146 @@
+//! Spares SQLite's page cache a pass over all its pages at most commits.
+//!
+//! To sort the pages of a B-tree that it balances, SQLite gives one of them a very high number for
+//! a moment. The cache remembers that as its highest, and the next commit then searches all of it
+//! for pages beyond the end of the file. This wrapper knows that there are none.
+//!
+//! Source of the interface: <https://sqlite.org/c3ref/pcache_methods2.html>.
+
+use std::ffi::{c_int, c_uint};
+use std::sync::OnceLock;
+
+use rusqlite::ffi::{self, sqlite3_pcache, sqlite3_pcache_methods2, sqlite3_pcache_page};
+
+/// The offset of the page whose number SQLite borrows, since no file has data in it.
+const LOCK_BYTE: c_uint = 1 << 30;
+
+/// The methods of SQLite's own cache.
+struct Inner(sqlite3_pcache_methods2);
+
+// SAFETY: the only pointer that is not a function is `pArg`, which SQLite's cache leaves null.
+unsafe impl Send for Inner {}
+// SAFETY: as above.
+unsafe impl Sync for Inner {}
+
+static INNER: OnceLock<Inner> = OnceLock::new();
+
+/// The cache of one connection to one file, which only one thread uses at a time.
+struct Cache {
+    inner: *mut sqlite3_pcache,
+    borrowed_key: c_uint,
+    /// Whether a page has `borrowed_key` now.
+    is_borrowed: bool,
+    /// No other page has a higher number.
+    highest_key: c_uint,
+}
+
+/// Wraps the page cache, and returns SQLite's result code. Must precede the first use of SQLite.
+pub(crate) fn install() -> c_int {
+    // SAFETY: the struct consists of integers and nullable pointers. SQLite fills or copies it
+    // during each call, and returns an error if it is in use.
+    unsafe {
+        let mut inner: sqlite3_pcache_methods2 = std::mem::zeroed();
+        let code = ffi::sqlite3_config(ffi::SQLITE_CONFIG_GETPCACHE2, &raw mut inner);
+        if code != ffi::SQLITE_OK || INNER.set(Inner(inner)).is_err() {
+            return code;
+        }
+        let wrapped = sqlite3_pcache_methods2 {
+            xCreate: Some(create),
+            xCachesize: Some(set_size),
+            xPagecount: Some(count),
+            xFetch: Some(fetch),
+            xUnpin: Some(unpin),
+            xRekey: Some(rekey),
+            xTruncate: Some(truncate),
+            xDestroy: Some(destroy),
+            xShrink: Some(shrink),
+            ..inner
+        };
+        ffi::sqlite3_config(ffi::SQLITE_CONFIG_PCACHE2, &raw const wrapped)
+    }
+}
+
+fn inner<F>(method: impl FnOnce(&sqlite3_pcache_methods2) -> Option<F>) -> F {
+    let found = INNER.get().and_then(|it| method(&it.0));
+    found.expect("SQLite's cache has all methods, and they are stored before they are wrapped")
+}
+
+// SAFETY of all functions below: SQLite passes only pointers that it got from `create` and has not
+// destroyed. All other arguments go to its own cache unchanged.
+
+unsafe fn own<'a>(cache: *mut sqlite3_pcache) -> &'a mut Cache {
+    unsafe { &mut *cache.cast() }
+}
+
+unsafe extern "C" fn create(page: c_int, extra: c_int, purgeable: c_int) -> *mut sqlite3_pcache {
+    let created = unsafe { inner(|it| it.xCreate)(page, extra, purgeable) };
+    if created.is_null() {
+        return created;
+    }
+    let cache = Box::new(Cache {
+        inner: created,
+        borrowed_key: LOCK_BYTE / page.unsigned_abs().max(1) + 1,
+        is_borrowed: false,
+        highest_key: 0,
+    });
+    Box::into_raw(cache).cast()
+}
+
+unsafe extern "C" fn fetch(
+    cache: *mut sqlite3_pcache,
+    key: c_uint,
+    creates: c_int,
+) -> *mut sqlite3_pcache_page {
+    let cache = unsafe { own(cache) };
+    cache.highest_key = cache.highest_key.max(key);
+    unsafe { inner(|it| it.xFetch)(cache.inner, key, creates) }
+}
+
+unsafe extern "C" fn rekey(
+    cache: *mut sqlite3_pcache,
+    page: *mut sqlite3_pcache_page,
+    old: c_uint,
+    new: c_uint,
+) {
+    let cache = unsafe { own(cache) };
+    cache.is_borrowed &= old != cache.borrowed_key;
+    if new == cache.borrowed_key {
+        cache.is_borrowed = true;
+    } else {
+        cache.highest_key = cache.highest_key.max(new);
+    }
+    unsafe { inner(|it| it.xRekey)(cache.inner, page, old, new) }
+}
+
+/// Removes the pages from the number `limit` on.
+unsafe extern "C" fn truncate(cache: *mut sqlite3_pcache, limit: c_uint) {
+    let cache = unsafe { own(cache) };
+    if cache.is_borrowed || limit <= cache.highest_key {
+        cache.highest_key = cache.highest_key.min(limit.saturating_sub(1));
+        unsafe { inner(|it| it.xTruncate)(cache.inner, limit) }
+    }
+}
+
+unsafe extern "C" fn unpin(
+    cache: *mut sqlite3_pcache,
+    page: *mut sqlite3_pcache_page,
+    ends: c_int,
+) {
+    unsafe { inner(|it| it.xUnpin)(own(cache).inner, page, ends) }
+}
+
+unsafe extern "C" fn set_size(cache: *mut sqlite3_pcache, pages: c_int) {
+    unsafe { inner(|it| it.xCachesize)(own(cache).inner, pages) }
+}
+
+unsafe extern "C" fn count(cache: *mut sqlite3_pcache) -> c_int {
+    unsafe { inner(|it| it.xPagecount)(own(cache).inner) }
+}
+
+unsafe extern "C" fn shrink(cache: *mut sqlite3_pcache) {
+    unsafe { inner(|it| it.xShrink)(own(cache).inner) }
+}
+
+unsafe extern "C" fn destroy(cache: *mut sqlite3_pcache) {
+    unsafe { inner(|it| it.xDestroy)(Box::from_raw(cache.cast::<Cache>()).inner) }
+}
