@@ -70,7 +70,7 @@ struct Planning<'a> {
     values: &'a KnownValues<'a>,
     methods: Methods,
     statistics: &'a dyn Statistics,
-    /// The tables that are alone in their SELECT, and whose matching rows were counted.
+    /// The tables of which the rows that match their own terms were counted.
     counted: &'a BTreeMap<RelationId, f64>,
     /// The rows of the materialized CTEs.
     common_rows: HashMap<CommonTableId, f64>,
@@ -168,8 +168,10 @@ impl Planning<'_> {
         }
         limits::spend(PAIR_UNITS * join.items.len().pow(2)).ok()?;
         let mut items = item::describe(query, &join, &estimator);
-        if let Some(rows) = self.counted.get(&first.relation) {
-            items[0].set_selected(*rows);
+        for (item, model) in join.items.iter().zip(&mut items) {
+            if let Some(rows) = self.counted.get(&item.relation) {
+                model.set_selected(*rows);
+            }
         }
         let best = order::cheapest(&items, &demand(query, select, wanted, &estimator), methods)?;
         let late = Vec::from_iter(

@@ -242,6 +242,31 @@ fn statistics_follow_a_table_that_grows() {
 }
 
 #[test]
+fn a_measured_plan_has_the_rows_of_each_step() {
+    let database = Database::new("CREATE TABLE t (id int PRIMARY KEY, a int, b int)");
+    database.fill("t", 1000, "g, g % 10, g % 4");
+    let sql = "SELECT x.id FROM t x JOIN t y ON y.id = x.id + 1 WHERE x.a = 0 AND y.b = 3";
+    let lines = database.with_query(sql, |long| {
+        let wanted = Arc::new(MeasuredPlan {
+            query: Arc::new(long.query.clone()),
+            lines: Default::default(),
+        });
+        let mut context = constant_context(&database.context.schema);
+        context.calling.measured = Some(wanted.clone());
+        let written = &Arc::new(Execution {
+            context: Arc::new(context),
+            ..Execution::clone(long.written)
+        });
+        let ran = LongQuery { written, ..long }.run(|it| Ok::<_, ()>(database.run(it).0));
+        assert_eq!(ran.unwrap().len(), 50);
+        wanted.lines.lock().take().unwrap().join("\n")
+    });
+    for counts in ["rows=100 loops=1)", "rows=1 loops=100)"] {
+        assert!(lines.contains(counts), "{lines}");
+    }
+}
+
+#[test]
 fn estimates_do_not_tell_values_that_the_user_may_not_read() {
     let database = Database::new("CREATE TABLE t (id int PRIMARY KEY, secret int)");
     database.fill("t", 100, "g, min(g, 50)");

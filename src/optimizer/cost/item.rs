@@ -43,7 +43,12 @@ impl ItemModel {
     pub(crate) fn set_selected(&mut self, rows: f64) {
         self.selected = rows.max(1.0);
         let arms = self.alternatives.iter_mut().flatten().flatten();
-        for search in self.searches.iter_mut().chain(arms) {
+        for search in self
+            .searches
+            .iter_mut()
+            .chain(arms)
+            .filter(|it| it.needs == 0)
+        {
             search.selectivity = self.selected / self.whole.rows.max(self.selected);
         }
     }

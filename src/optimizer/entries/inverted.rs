@@ -3,7 +3,7 @@
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
 use pyql_expression::inverted::{TokenClass, TokenTest, commutator};
-use pyql_expression::query::Query;
+use pyql_expression::query::{Body, Query, RelationId};
 use pyql_parser::keywords::SetOperator;
 use pyql_planner::entry_table::EntryTable;
 use pyql_types::{Type, Value};
@@ -11,7 +11,7 @@ use pyql_types::{Type, Value};
 use super::matching::IndexUse;
 use super::{EntrySearches, set_operation};
 use crate::native::class;
-use crate::terms::{all_of, as_column, boolean};
+use crate::terms::{all_of, as_column, boolean, compare, prepend};
 
 /// Entries are counted up to this number first, and then up to numbers that grow by this factor.
 const FIRST_COUNT_MAX: usize = 256;
@@ -68,13 +68,18 @@ impl EntrySearches<'_, '_> {
                 .flat_map(|(key, test)| counting.sets(*key, test));
             Some(smallest(sets.collect())).filter(|it| !it.is_empty())
         })?;
-        let queries: Option<Vec<Query>> = sets
-            .into_iter()
-            .map(|it| self.rows_with(index, it))
-            .collect();
-        queries?
-            .into_iter()
-            .reduce(|left, right| set_operation(SetOperator::Intersect, left, right))
+        let mut sets = sets.into_iter();
+        let (first, mut candidates) = self.rows_with(index, sets.next()?)?;
+        let (tokens, ranges): (Vec<_>, Vec<_>) = sets.partition(TokenRows::is_of_one_token);
+        for rows in tokens {
+            let (entries, others) = self.rows_with(index, rows)?;
+            join_by_key(index, (first, &mut candidates), (entries, others))?;
+        }
+        for rows in ranges {
+            let others = self.rows_with(index, rows)?.1;
+            candidates = set_operation(SetOperator::Intersect, candidates, others);
+        }
+        Some(candidates)
     }
 
     /// Whether a B-tree finds exactly the rows of a term: an equality, or LIKE with only a prefix.
@@ -147,7 +152,8 @@ impl EntrySearches<'_, '_> {
         }
     }
 
-    fn rows_with(&mut self, index: &IndexUse, rows: TokenRows) -> Option<Query> {
+    /// The query for the keys of some rows, and the relation of its entries.
+    fn rows_with(&mut self, index: &IndexUse, rows: TokenRows) -> Option<(RelationId, Query)> {
         let entries = self.new_relation();
         self.added.counted.insert(entries, rows.entries as f64);
         let (single, ranges): (Vec<_>, Vec<_>) = rows
@@ -181,8 +187,38 @@ impl EntrySearches<'_, '_> {
             Ok([only]) => only,
             Err(arms) => boolean(ExpressionKind::Or(arms)),
         };
-        Some(index.row_keys(entries, filter))
+        Some((entries, index.row_keys(entries, filter)))
     }
+}
+
+impl TokenRows {
+    fn is_of_one_token(&self) -> bool {
+        matches!(&self.ranges[..], [[first, last]] if first == last)
+    }
+}
+
+/// Narrows a query for keys to those that a second one finds. Each is looked up under its token.
+fn join_by_key(
+    index: &IndexUse,
+    (first, query): (RelationId, &mut Query),
+    (second, other): (RelationId, Query),
+) -> Option<()> {
+    let (Body::Select(select), Body::Select(other)) = (&mut query.body, other.body) else {
+        return None;
+    };
+    let positions = 1..index.definition().table.columns.len();
+    let is_same = |at| {
+        compare(
+            &index.entry_column(second, at),
+            "=",
+            index.entry_column(first, at),
+        )
+    };
+    let mut terms = positions.map(is_same).collect::<Option<Vec<_>>>()?;
+    terms.extend(other.filter);
+    prepend(terms, &mut select.filter);
+    select.from.extend(other.from);
+    Some(())
 }
 
 impl Counting<'_> {
