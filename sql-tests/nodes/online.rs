@@ -61,7 +61,7 @@ async fn writers_pass_a_schema_change_that_waits_for_an_open_transaction() {
         convert,
         rekey,
         key,
-        "ALTER TABLE t ALTER note TYPE bytea USING note::bytea",
+        "ALTER TABLE t ALTER note DROP DEFAULT, ALTER note TYPE bytea USING note::bytea",
     ] {
         assert_eq!(values(ddl, sql).await, "");
     }

@@ -22,10 +22,10 @@ pub struct Format(pub u32);
 
 impl Format {
     /// The oldest format whose directories, nodes and agents this version accepts: that of 0.3.0.
-    pub const OLDEST: Format = Format(11);
+    pub const OLDEST: Format = Format(12);
 
     /// The format of this version.
-    const LATEST: Format = Format(11);
+    const LATEST: Format = Format(12);
 
     /// The format of an imaginary next release, with which tests rehearse a rolling upgrade.
     pub const SIMULATED: Format = Format(Format::LATEST.0 + 1);

@@ -158,11 +158,13 @@ impl HashSnapshot {
         })
     }
 
-    /// Hashes a chunk. `None` if there is no such table.
+    /// Hashes a chunk. `None` if there is no such table, or it has got another key.
     pub fn sum(&self, chunk: &TableChunk) -> Result<Option<HashSum>, StorageError> {
         let known = self.schema.clone();
         let schema = known.map_or_else(|| self.stored_schema(), Ok)?;
-        let Some(table) = schema.table(chunk.table) else {
+        let width = chunk.after.as_ref().map(Vec::len);
+        let fits = |it: &&Arc<Table>| width.is_none_or(|width| width == it.key_positions().len());
+        let Some(table) = schema.table(chunk.table).filter(fits) else {
             return Ok(None);
         };
         let limit = i64::try_from(chunk.limit).unwrap_or(i64::MAX);

@@ -20,8 +20,7 @@ use super::file::BUSY_TIMEOUT;
 /// than needed, because only one delivery at a time can have an unknown result.
 pub const OUTCOME_WINDOW: u64 = 4096;
 
-/// Old outcomes are deleted once in this many log indexes. SQLite then usually renumbers pages,
-/// after which its commit goes through the whole page cache.
+/// Old outcomes are deleted once in this many log indexes.
 const FORGET_EVERY: u64 = 128;
 
 /// The version of the tables and of the encoded schema in which a replica of any engine keeps its

@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use pyql_base::runtime::Instant;
 use pyql_endpoint::HashSubject;
-use pyql_types::Row;
-use pyql_types::id::{Index, TableId};
+use pyql_types::id::{ColumnId, Index, TableId};
+use pyql_types::{Row, Type};
 
 use super::compare::{CHUNK_ROWS, ChunkComparison, ChunkVerdict, DivergentReplica};
 use super::{Member, Replicas, RowCheck};
@@ -190,11 +190,28 @@ impl Replicas {
         }
     }
 
+    /// The columns of the key by which a table's chunks follow each other.
+    fn key_of(&self, subject: HashSubject) -> Option<Vec<(ColumnId, Type)>> {
+        let HashSubject::Table(id) = subject else {
+            return None;
+        };
+        let table = self.definition()?.schema.table(id)?.clone();
+        let columns = table
+            .key_positions()
+            .into_iter()
+            .map(|at| &table.columns[at]);
+        Some(Vec::from_iter(columns.map(|it| (it.id, it.ty.clone()))))
+    }
+
     async fn compare_subject(&self, subject: HashSubject, round: &mut VerificationRound) {
         let mut after: Option<Row> = None;
         let mut began: Option<Index> = None;
         let mut tries = 0;
+        let mut key = self.key_of(subject);
         loop {
+            // The last chunk's end means nothing under another key.
+            let earlier = std::mem::replace(&mut key, self.key_of(subject));
+            after = after.filter(|_| earlier == key);
             let asked = self.runtime.now();
             let stable = self.stable();
             let compared = self.compare_chunk(subject, after.as_ref(), round).await;
