@@ -50,9 +50,14 @@ fn rows(file: &Connection, table: &str) -> Vec<String> {
     let mut select = file
         .prepare(&format!("SELECT * FROM \"{table}\" NOT INDEXED"))
         .expect("a table is readable");
-    let width = select.column_count();
+    // An embedded replica may still have the values of dropped columns.
+    let names = select.column_names().into_iter().enumerate();
+    let names = names.filter(|(_, name)| !name.starts_with("_pyql_dropped_"));
+    let positions = Vec::from_iter(names.map(|it| it.0));
     let line = |row: &rusqlite::Row<'_>| {
-        let values = (0..width).map(|position| row.get::<_, rusqlite::types::Value>(position));
+        let values = positions
+            .iter()
+            .map(|at| row.get::<_, rusqlite::types::Value>(*at));
         Ok(format!("{:?}", values.collect::<Result<Vec<_>, _>>()?))
     };
     let mut rows: Vec<String> = select
