@@ -1,4 +1,6 @@
 //! Measures tables and indexes by their pages, which SQLite lists in its table `dbstat`.
+//!
+//! SQLite's virtual tables are found in any schema. In `temp`, no table of a user can hide them.
 
 use std::sync::Arc;
 
@@ -18,7 +20,7 @@ const UNITS_PER_PAGE: usize = 2_000;
 /// The query for the pages of a B-tree. The interior pages of a rowid table hold no payload.
 const PAGES: &str =
     "SELECT pgsize, iif(pagetype = 'leaf' OR pagetype = 'internal' AND payload > 0, ncell, 0)
-    FROM dbstat('main') WHERE name = ?";
+    FROM temp.dbstat('main') WHERE name = ?";
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SizeEstimate {
@@ -37,7 +39,7 @@ impl FileSize {
     /// Reads the page counts from the header of the file.
     pub fn of(connection: &Connection) -> rusqlite::Result<FileSize> {
         let sql = "SELECT page_count * page_size, freelist_count * page_size
-            FROM pragma_page_count, pragma_freelist_count, pragma_page_size";
+            FROM temp.pragma_page_count, temp.pragma_freelist_count, temp.pragma_page_size";
         connection.prepare_cached(sql)?.query_row([], |row| {
             Ok(FileSize {
                 bytes: row.get::<_, i64>(0)?.unsigned_abs(),
@@ -85,7 +87,7 @@ pub fn measure(
 /// Estimates the size of a table from the pages between its root and its first row. `None` if the
 /// file does not have it.
 pub fn estimate_named(connection: &Connection, name: &str) -> Option<SizeEstimate> {
-    let sql = "SELECT pagetype, ncell, pgsize FROM dbstat('main') WHERE name = ?";
+    let sql = "SELECT pagetype, ncell, pgsize FROM temp.dbstat('main') WHERE name = ?";
     let mut statement = connection.prepare_cached(sql).ok()?;
     let mut pages = statement.query([name]).ok()?;
     let mut leaves = 1_u32;

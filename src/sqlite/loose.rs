@@ -27,7 +27,7 @@ const SWEPT_PAGES: usize = 2048;
 
 /// Whether a table of an embedded replica is large. This reads a bounded number of its pages.
 pub(crate) fn is_large(database: &ApplyConnection, table: &Table) -> rusqlite::Result<bool> {
-    let sql = "SELECT 1 FROM dbstat('main') WHERE name = ? LIMIT 1 OFFSET ?";
+    let sql = "SELECT 1 FROM temp.dbstat('main') WHERE name = ? LIMIT 1 OFFSET ?";
     let values = params![table.storage_name(), LARGE_PAGES];
     Ok(database.is_embedded() && database.first(sql, values, |_| Ok(()))?.is_some())
 }
@@ -43,16 +43,11 @@ pub(crate) fn create(database: &ApplyConnection, columns: &str) -> rusqlite::Res
     Ok(name)
 }
 
-/// Empties all these tables and their indexes, if one of them is large.
-pub(crate) fn empty_tables(database: &ApplyConnection, tables: &[&Table]) -> rusqlite::Result<()> {
-    let names_of = |table: &&Table| {
+/// Empties a table and its indexes, if it is large.
+pub(crate) fn empty_table(database: &ApplyConnection, table: &Table) -> rusqlite::Result<()> {
+    if is_large(database, table)? {
         let indexes = table.indexes.iter().flat_map(|it| names_of_index(it.id));
-        Vec::from_iter(indexes.chain([table.storage_name().into_owned()]))
-    };
-    for table in tables {
-        if is_large(database, table)? {
-            return empty(database, tables.iter().flat_map(names_of));
-        }
+        empty(database, indexes.chain([table.storage_name().into_owned()]))?;
     }
     Ok(())
 }

@@ -40,7 +40,7 @@ const GENERATED: &str = "SELECT EXISTS (
     SELECT 1 FROM sqlite_schema s, pragma_table_xinfo(s.name) c WHERE s.type = 'table' AND c.hidden)";
 
 /// The query for the size of the largest record, apart from the stored schema, which is not read.
-const LARGEST_RECORD: &str = "SELECT coalesce(max(mx_payload), 0) FROM dbstat WHERE name NOT IN ('_pyql_schema', '_pyql_schema_changes')";
+const LARGEST_RECORD: &str = "SELECT coalesce(max(mx_payload), 0) FROM temp.dbstat('main') WHERE name NOT IN ('_pyql_schema', '_pyql_schema_changes')";
 
 /// Writes the contents of the file `received` to `target`, which must not exist. Fails unless it is
 /// a sound file with the tables of `schema` after the entry `applied`, and stays within `bounds`.

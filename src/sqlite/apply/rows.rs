@@ -189,11 +189,13 @@ impl<'a> TransactionApplier<'a> {
     pub(super) fn truncate(&mut self, ids: &[TableId]) -> StepResult<u64> {
         let tables = ids.iter().map(|id| self.table(*id));
         let tables = tables.collect::<StepResult<Vec<_>>>()?;
-        // SQLite counts the violations of foreign keys only for rows that it deletes itself.
+        // SQLite counts the violations of foreign keys only for rows that it deletes itself. It
+        // never counts below zero, so the count is right again once all children are gone.
         let mut children = tables.iter().flat_map(|it| &it.children);
         if !self.database.has_unresolved_keys() && children.all(|(it, _)| ids.contains(&it.id)) {
-            let all = Vec::from_iter(tables.iter().map(|it| &*it.table));
-            loose::empty_tables(self.database, &all)?;
+            for table in &tables {
+                loose::empty_table(self.database, &table.table)?;
+            }
         }
         for table in &tables {
             self.database.row_logs().end(table.table.id);

@@ -245,7 +245,7 @@ impl FileSchemaChange<'_> {
 
     fn drop_table(&self, id: TableId) -> Result<(), StorageError> {
         let table = self.table_before(id)?;
-        loose::empty_tables(self.database, &[table])?;
+        loose::empty_table(self.database, table)?;
         self.drop_side_tables(table)?;
         self.sql(&format!("DROP TABLE {}", quote(&table.storage_name())))
     }

@@ -20,7 +20,14 @@ impl Writer {
     pub fn upkeep(&mut self) -> Result<bool, StorageError> {
         self.discard()?;
         if let Some(id) = self.builds.next(&self.database)? {
-            return self.step_build(id).map(|()| true);
+            return match self.step_build(id) {
+                // The build has ended, perhaps at a user's expression. The others need not pause.
+                Err(StorageError::Failed(reason)) => {
+                    tracing::debug!(%reason, "an index could not be built ahead");
+                    Ok(true)
+                }
+                stepped => stepped.map(|()| true),
+            };
         }
         if !self.database.has_garbage.get() {
             return Ok(false);
