@@ -264,6 +264,21 @@ impl SchemaChange {
         }
     }
 
+    /// Returns the partitioned tables that gain or lose a partition by this change.
+    pub fn regrouped_tables(&self, before: &Schema) -> Vec<TableId> {
+        let SchemaChange::PutPartitioning {
+            table,
+            partitioning,
+        } = self
+        else {
+            return Vec::new();
+        };
+        let old = before.partition_parent(*table).map(|it| it.0);
+        let new = partitioning.parent.as_ref().map(|it| it.0);
+        let parents = old.into_iter().chain(new).filter(|_| old != new);
+        parents.flat_map(|it| before.lineage(it)).collect()
+    }
+
     /// The table that the step creates, changes or drops; `None` for steps on
     /// sequences and comments.
     pub fn table(&self) -> Option<TableId> {

@@ -507,6 +507,13 @@ impl SequencerTask {
             | SchemaChange::DropPrimaryKey { table, .. } => Some(*table),
             other => other.table_of_rows(),
         }));
+        if let Some(definition) = self.replicas.definition() {
+            tables.extend(
+                changes
+                    .iter()
+                    .flat_map(|it| it.regrouped_tables(&definition.schema)),
+            );
+        }
         match self.propose(Command::Schema(Arc::from(schema))).await {
             Ok(_) if self.dropped.contains(&id) => drop(refused.send(too_old().into())),
             Ok(index) => {
