@@ -57,8 +57,8 @@ const IMPORT_MAX: Duration = Duration::from_secs(60);
 /// The time limit for opening the tables of a MySQL database, all of whose rows are examined.
 const EXAMINE_MAX: Duration = Duration::from_secs(30 * 60);
 
-/// The time limit for hashing a part of a table.
-const HASH_MAX: Duration = Duration::from_secs(60);
+/// The time limit for hashing a part of a table. The leader has a lower one, by the table's size.
+const HASH_MAX: Duration = Duration::from_secs(6 * 3600);
 
 /// The disk space that a fetched copy must leave free, above all for the log.
 const COPY_RESERVE_BYTES: u64 = 48 << 20;

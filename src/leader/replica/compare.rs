@@ -32,7 +32,7 @@ const ATTEMPTS_MAX: u32 = 8;
 /// The largest distance of the chosen index from the applied indexes.
 const LEAD_MAX: u64 = 4096;
 
-/// The time limit for a replica to hash one chunk.
+/// The time limit for a replica to hash the first chunk of a table.
 const CHUNK_MAX: Duration = Duration::from_secs(30);
 
 /// The number of bytes of the log that are read at once to find the tables that
@@ -94,6 +94,9 @@ pub(super) struct ChunkComparison<'a> {
     pub(super) urgent: bool,
     /// The maximum number of rows.
     pub(super) rows: u64,
+    /// The time that the earlier chunks of the table took. It is added to the time limit, since
+    /// the last chunk counts the entries of the whole table's indexes.
+    pub(super) earlier: Duration,
 }
 
 /// A comparison at one index of the log.
@@ -102,6 +105,7 @@ struct ComparisonAtIndex<'a> {
     after: Option<&'a Row>,
     urgent: bool,
     rows: u64,
+    time_limit: Duration,
     from: Index,
     at: Index,
 }
@@ -121,6 +125,7 @@ impl Replicas {
                 after: chunk.after,
                 urgent: chunk.urgent,
                 rows: chunk.rows,
+                time_limit: CHUNK_MAX + chunk.earlier,
                 from,
                 at,
             };
@@ -198,7 +203,7 @@ impl Replicas {
             at: request.at,
             urgent: request.urgent,
         });
-        match self.runtime.timeout(CHUNK_MAX, hashed).await {
+        match self.runtime.timeout(request.time_limit, hashed).await {
             Ok(Ok(hash)) => HashAnswer::Hash(Some(hash)),
             Ok(Err(Fault::Tampered(reason))) => {
                 self.warn(&peer.member, "rows cannot be read", &reason);

@@ -207,6 +207,7 @@ impl Replicas {
         let mut after: Option<Row> = None;
         let mut began: Option<Index> = None;
         let mut tries = 0;
+        let mut earlier_time = Duration::ZERO;
         let mut key = self.key_of(subject);
         loop {
             // The last chunk's end means nothing under another key.
@@ -214,7 +215,9 @@ impl Replicas {
             after = after.filter(|_| earlier == key);
             let asked = self.runtime.now();
             let stable = self.stable();
-            let compared = self.compare_chunk(subject, after.as_ref(), round).await;
+            let compared = self
+                .compare_chunk(subject, after.as_ref(), earlier_time, round)
+                .await;
             let took = self.runtime.now().since(asked);
             let factor = match round.is_urgent() {
                 false => THROTTLE_FACTOR,
@@ -235,6 +238,7 @@ impl Replicas {
                 }
                 Some((at, next)) => {
                     tries = 0;
+                    earlier_time += took;
                     let began = *began.get_or_insert(at);
                     after = next;
                     if after.is_none() {
@@ -257,6 +261,7 @@ impl Replicas {
         &self,
         subject: HashSubject,
         after: Option<&Row>,
+        earlier: Duration,
         round: &mut VerificationRound,
     ) -> Option<(Index, Option<Row>)> {
         let copy = round.copy.clone();
@@ -266,6 +271,7 @@ impl Replicas {
             copy: copy.as_ref(),
             urgent: round.is_urgent(),
             rows: round.chunk_rows(),
+            earlier,
         };
         let mut compared = self.compare(chunk).await;
         let is_equal =
