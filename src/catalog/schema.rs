@@ -288,10 +288,17 @@ impl Index {
         self.options.operators.iter().map(String::as_str).zip(types)
     }
 
-    /// Whether the index is a B-tree over columns alone, which each engine builds itself.
+    /// Whether the index is a B-tree over columns alone that has all rows, which SQLite builds itself.
     pub fn is_plain_tree(&self) -> bool {
         let is_column = |it: &IndexColumn| matches!(it.key, IndexKey::Column(_));
-        self.is_built() && self.columns.iter().all(is_column)
+        self.is_built() && self.columns.iter().all(is_column) && !self.leaves_out_rows()
+    }
+
+    /// Whether a file stores only the rows that satisfy the index's condition. It stores all if
+    /// constraints search the index, as those of foreign keys do one that only leaves out NULLs.
+    fn leaves_out_rows(&self) -> bool {
+        let leaves_out = |it: &StoredSql| !it.has_calls() && !it.is_null_test();
+        self.predicate.as_ref().is_some_and(leaves_out) && !self.unique && !self.is_exclusion()
     }
 
     /// Whether the index is a B-tree. An exclusion constraint gets a B-tree if its first
@@ -603,6 +610,16 @@ impl Table {
     /// The indexes that replicas build.
     pub fn built_indexes(&self) -> impl Iterator<Item = &Index> {
         self.indexes.iter().filter(|it| it.is_built())
+    }
+
+    /// Whether the column at a position is the first of the key, or of an index with all rows.
+    pub fn leads_index(&self, position: usize) -> bool {
+        let column = self.columns.get(position).map(|it| IndexKey::Column(it.id));
+        let leads = |index: &Index| {
+            (index.predicate.is_none() || index.is_plain_tree())
+                && index.columns.first().map(|it| &it.key) == column.as_ref()
+        };
+        self.key_positions().first() == Some(&position) || self.built_indexes().any(leads)
     }
 
     pub fn has_exclusion(&self) -> bool {

@@ -183,6 +183,21 @@ impl StoredSql {
         self.calls().next().is_some()
     }
 
+    /// Whether an expression is `column IS NOT NULL`.
+    pub fn is_null_test(&self) -> bool {
+        let mut words = String::new();
+        for fragment in self.fragments() {
+            match fragment {
+                Fragment::Text(text) => {
+                    words.extend(text.chars().filter(|it| !"( )".contains(*it)))
+                }
+                Fragment::Column(_) => words.push('?'),
+                _ => return false,
+            }
+        }
+        words.eq_ignore_ascii_case("?isnotnull")
+    }
+
     /// Whether an expression names a column of its table.
     pub fn uses_column(&self, column: ColumnId) -> bool {
         self.fragments().contains(&Fragment::Column(column))

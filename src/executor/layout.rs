@@ -12,8 +12,8 @@
 //!
 //! Unique indexes that SQLite cannot express exactly (with expressions, a
 //! condition or NULLS NOT DISTINCT) are enforced by a side table with the
-//! canonical encoding of each entry; see `apply::side`. Indexes over expressions
-//! and inverted ones are [tables of their own](pyql_planner::entry_table).
+//! canonical encoding of each entry; see `apply::side`. Indexes over expressions,
+//! partial and inverted ones are [tables of their own](pyql_planner::entry_table).
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -178,10 +178,9 @@ fn foreign_key(table: &Table, key: &ForeignKey, schema: &Schema) -> String {
     )
 }
 
-/// The CREATE INDEX statement. `None` if the index has other keys than plain
-/// columns, or a method that is not built.
+/// The CREATE INDEX statement. `None` unless the index is a [plain tree](Index::is_plain_tree).
 pub fn create_index(table: &Table, index: &Index) -> Option<String> {
-    if !index.is_built() {
+    if !index.is_plain_tree() {
         return None;
     }
     let mut columns = Vec::new();
@@ -195,8 +194,8 @@ pub fn create_index(table: &Table, index: &Index) -> Option<String> {
             quote(&table.column(*id)?.storage_name())
         ));
     }
-    // For a partial index, an index over all rows is created, which must not be
-    // unique. Neither must that of a deferrable constraint.
+    // A partial index that has all rows must not be unique. Neither must that of a deferrable
+    // constraint.
     let unique = index.unique && index.predicate.is_none() && !index.options.deferrable;
     Some(format!(
         "CREATE {}INDEX {} ON {} ({})",

@@ -1,17 +1,19 @@
 //! Prints a plan as a tree, in the layout and the words of PostgreSQL's EXPLAIN.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use pyql_catalog::schema::Schema;
 use pyql_expression::deparse::identifier;
 use pyql_expression::deparse::query::QueryPrinter;
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select};
+use pyql_expression::query::{Body, Distinct, From, Query, Select};
 use pyql_expression::visit;
 use pyql_parser::keywords::{JoinKind, SetOperator};
 use pyql_types::{Type, Value};
 
-use crate::plan::{Access, Estimate, Loop, Measure, Measures, Optimized, Plans};
+use crate::plan::{
+    Access, Estimate, Loop, Measure, Measures, Optimized, Plans, TablePart, TableParts,
+};
 use crate::planning::sort_keys;
 use crate::terms::{all_of, compare, is_correlated};
 
@@ -23,7 +25,7 @@ pub fn explain(optimized: Optimized, schema: &Schema, measures: Option<&Measures
     let Optimized {
         mut query,
         parameters,
-        written_only,
+        parts,
         plans,
     } = optimized;
     visit::each_expression_mut(&mut query, &mut |part| {
@@ -39,7 +41,7 @@ pub fn explain(optimized: Optimized, schema: &Schema, measures: Option<&Measures
     let mut tree = PlanTree {
         printer: QueryPrinter::new(&query, schema),
         schema,
-        written_only: &written_only,
+        parts: &parts,
         plans: &plans.unwrap_or_default(),
         measures,
     };
@@ -108,7 +110,7 @@ fn actual((measure, loops): (Measure, u64)) -> String {
 struct PlanTree<'a> {
     printer: QueryPrinter<'a>,
     schema: &'a Schema,
-    written_only: &'a BTreeSet<RelationId>,
+    parts: &'a TableParts,
     plans: &'a Plans,
     measures: Option<&'a Measures>,
 }
@@ -317,7 +319,7 @@ impl PlanTree<'_> {
         let is_index = matches!(item, From::Table { table, .. }
             if table.is_stored_by_id && self.schema.table(table.id).is_none());
         let title = match access {
-            _ if self.written_only.contains(relation) => {
+            _ if self.parts.get(relation) == Some(&TablePart::Written) => {
                 format!("Scan of the transaction's rows in {name}")
             }
             _ if is_index => format!("Index Only Scan using {name}"),

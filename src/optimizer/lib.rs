@@ -1,6 +1,7 @@
 //! Chooses how a bound query is run, for one execution with known parameters.
 //!
-//! `rewrite` brings the query into a form in which more indexes and join orders are possible, and
+//! `rewrite` brings the query into a form in which more indexes and join orders are possible, `unions`
+//! moves conditions and limits to partitions and to the parts of written tables, and
 //! `entries` adds searches in the indexes that SQLite does not know.
 //! `planning` then visits each SELECT, and `cost` finds the cheapest order, join methods and indexes
 //! for it, from [`statistics`]. The result is a [`plan`], which the executor renders as SQL that
@@ -19,9 +20,8 @@ mod planning;
 mod rewrite;
 pub mod statistics;
 pub mod terms;
+mod unions;
 mod values;
-
-use std::collections::BTreeSet;
 
 use pyql_expression::context::Context;
 use pyql_expression::expression::{Expression, ExpressionKind};
@@ -31,7 +31,7 @@ use pyql_expression::visit;
 use pyql_types::Value;
 
 pub use explain::explain;
-use plan::{Methods, Optimized};
+use plan::{Methods, Optimized, TableParts};
 pub use planning::reads_first;
 use statistics::Statistics;
 use values::KnownValues;
@@ -57,17 +57,18 @@ pub fn optimize(
     // Another plan would call functions with effects more or less often, and a recursive query
     // must keep a form that SQLite accepts.
     let may_reorder = !has_effects(&query) && !has_recursion(&query);
+    let mut parts = TableParts::new();
     if may_reorder {
         rewrite::structure(&mut query);
+        parts = unions::distribute(&mut query, &mut values, statistics);
     }
     rewrite::conditions(&mut query, &mut values);
-    let added = entries::add_searches(&mut query, &mut values, statistics);
-    let plans =
-        may_reorder.then(|| planning::plan(&query, &values, methods, statistics, &added.counted));
+    let added = entries::add_searches(&mut query, parts, &mut values, statistics);
+    let plans = may_reorder.then(|| planning::plan(&query, &values, methods, statistics, &added));
     Some(Optimized {
         query,
         parameters: values.into_parameters(),
-        written_only: added.written_only,
+        parts: added.parts,
         plans,
     })
 }
@@ -87,7 +88,7 @@ pub fn as_written(query: &Query, parameters: &[Value]) -> Option<Optimized> {
     Some(Optimized {
         query: copy_if_small(query)?,
         parameters: parameters.to_vec(),
-        written_only: BTreeSet::new(),
+        parts: TableParts::new(),
         plans: None,
     })
 }

@@ -31,10 +31,20 @@ pub struct Optimized {
     pub query: Query,
     /// The given parameters, followed by those that the optimizer has added.
     pub parameters: Vec<Value>,
-    /// The tables in FROM that stand for only the rows which the transaction has written.
-    pub written_only: BTreeSet<RelationId>,
+    pub parts: TableParts,
     /// `None` if all choices are left to SQLite.
     pub plans: Option<Plans>,
+}
+
+/// The tables in FROM that stand for only a part of a table that the transaction has written.
+pub type TableParts = BTreeMap<RelationId, TablePart>;
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum TablePart {
+    /// The rows that it has inserted or updated.
+    Written,
+    /// The stored rows that it has neither updated nor deleted.
+    Unchanged,
 }
 
 /// The plans of the SELECTs in a query. SQLite plans those that have none.

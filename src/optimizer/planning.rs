@@ -18,8 +18,9 @@ use pyql_types::Value;
 use crate::cost::item::{self, ItemSet};
 use crate::cost::order::{self, Demand};
 use crate::cost::selectivity::{Estimator, Source};
+use crate::entries::AddedRelations;
 use crate::join::{Join, leaves, relation_of};
-use crate::plan::{Estimate, JoinPlan, Methods, Plans};
+use crate::plan::{Estimate, JoinPlan, Methods, Plans, TablePart};
 use crate::statistics::Statistics;
 use crate::terms::{as_column, is_correlated, mentioned, repeats_subquery};
 use crate::values::KnownValues;
@@ -52,13 +53,13 @@ pub(crate) fn plan(
     values: &KnownValues<'_>,
     methods: Methods,
     statistics: &dyn Statistics,
-    counted: &BTreeMap<RelationId, f64>,
+    added: &AddedRelations,
 ) -> Plans {
     let mut planning = Planning {
         values,
         methods,
         statistics,
-        counted,
+        added,
         common_rows: HashMap::new(),
         plans: Plans::default(),
     };
@@ -70,8 +71,7 @@ struct Planning<'a> {
     values: &'a KnownValues<'a>,
     methods: Methods,
     statistics: &'a dyn Statistics,
-    /// The tables of which the rows that match their own terms were counted.
-    counted: &'a BTreeMap<RelationId, f64>,
+    added: &'a AddedRelations,
     /// The rows of the materialized CTEs.
     common_rows: HashMap<CommonTableId, f64>,
     plans: Plans,
@@ -169,7 +169,7 @@ impl Planning<'_> {
         limits::spend(PAIR_UNITS * join.items.len().pow(2)).ok()?;
         let mut items = item::describe(query, &join, &estimator);
         for (item, model) in join.items.iter().zip(&mut items) {
-            if let Some(rows) = self.counted.get(&item.relation) {
+            if let Some(rows) = self.added.counted.get(&item.relation) {
                 model.set_selected(*rows);
             }
         }
@@ -226,28 +226,43 @@ impl Planning<'_> {
 
     fn source(&mut self, item: &From, timing: Timing) -> Option<Source> {
         let whole = match item {
-            From::Table { table, .. } => {
+            From::Table {
+                relation, table, ..
+            } => {
                 let statistics = self.statistics.table(table)?;
+                let written = self.statistics.written_rows(table);
+                let (stored, written) = match self.added.parts.get(relation) {
+                    None => (statistics.rows, written),
+                    Some(TablePart::Written) => (0.0, written),
+                    Some(TablePart::Unchanged) => (statistics.rows, None),
+                };
                 return Some(Source {
-                    whole: of_rows(
-                        statistics.rows + self.statistics.written_rows(table).unwrap_or(0) as f64,
-                    ),
+                    whole: of_rows((stored + written.unwrap_or(0) as f64).max(1.0)),
                     table: Some((table.clone(), statistics)),
+                    has_indexes: written.is_none(),
                 });
             }
             From::Subquery { query, .. } => self.query(query, timing, None)?,
             From::Common { common, .. } => of_rows(*self.common_rows.get(common)?),
             From::Function { .. } | From::Join { .. } => return None,
         };
-        Some(Source { whole, table: None })
+        Some(Source {
+            whole,
+            table: None,
+            has_indexes: false,
+        })
     }
 
     /// Whether the cost model knows all indexes by which SQLite could join the items. SQLite also
     /// searches the tables inside a UNION ALL, unless the SELECT is grouped.
     fn can_order(&self, select: &Select, join: &Join<'_>) -> bool {
         let hides_indexes = |item: &From| match item {
-            From::Table { table, .. } => {
-                !select.grouped && self.statistics.written_rows(table).is_some()
+            From::Table {
+                relation, table, ..
+            } => {
+                !select.grouped
+                    && self.statistics.written_rows(table).is_some()
+                    && !self.added.parts.contains_key(relation)
             }
             From::Subquery { query, .. } => {
                 is_streamed(query)
@@ -293,9 +308,17 @@ fn is_streamed(query: &Query) -> bool {
                     && select.distinct == Distinct::No
                     && !has_part(query, is_window)
             }
-            Body::SetOperation { operator, all, .. } => *operator == SetOperator::Union && *all,
+            Body::SetOperation { operator, all, .. } => {
+                *operator == SetOperator::Union && *all && !is_limited(query)
+            }
             Body::Values(_) => false,
         }
+}
+
+/// Whether a query or all operands of its set operation have a LIMIT.
+fn is_limited(query: &Query) -> bool {
+    query.limit.is_some()
+        || matches!(&query.body, Body::SetOperation { left, right, .. } if is_limited(left) && is_limited(right))
 }
 
 /// Whether the SELECT around a subquery may spare it some of its work.
@@ -332,11 +355,11 @@ fn is_merged(
     })
 }
 
-fn is_window(part: &Expression) -> bool {
+pub(crate) fn is_window(part: &Expression) -> bool {
     matches!(part.kind, ExpressionKind::Window(_))
 }
 
-fn has_part(query: &Query, mut test: impl FnMut(&Expression) -> bool) -> bool {
+pub(crate) fn has_part(query: &Query, mut test: impl FnMut(&Expression) -> bool) -> bool {
     let mut found = false;
     visit::own_expressions(query, &mut |it| found = found || visit::any(it, &mut test));
     found
@@ -368,7 +391,7 @@ fn demand(
         }
         _ if !select.grouped => {}
         None => {
-            keys = Vec::from_iter(only_extreme(query));
+            keys = Vec::from_iter(only_extreme(query).map(|it| it.1));
             rows = keys.first().map(|_| 1.0);
         }
         Some(first) if wanted.is_some() && keys.iter().all(is_group_key) => {
@@ -400,17 +423,19 @@ fn is_never_null(key: &Expression, select: &Select) -> bool {
     })
 }
 
-/// The argument of `min` or `max`, if the query has no other aggregate.
-fn only_extreme(query: &Query) -> Option<&Expression> {
-    fn collect<'e>(part: &'e Expression, found: &mut Vec<Option<&'e Expression>>) {
+/// The function `min` or `max` and its argument, if the query has no other aggregate.
+pub(crate) fn only_extreme(query: &Query) -> Option<(Intrinsic, &Expression)> {
+    fn collect<'e>(part: &'e Expression, found: &mut Vec<Option<(Intrinsic, &'e Expression)>>) {
         match &part.kind {
             ExpressionKind::Aggregate(it) => {
-                let is_extreme =
-                    matches!(it.function.intrinsic, Some(Intrinsic::Min | Intrinsic::Max));
+                let extreme = it
+                    .function
+                    .intrinsic
+                    .filter(|it| matches!(it, Intrinsic::Min | Intrinsic::Max));
                 found.push(
-                    it.arguments
-                        .first()
-                        .filter(|_| is_extreme && it.filter.is_none()),
+                    extreme
+                        .zip(it.arguments.first())
+                        .filter(|_| it.filter.is_none()),
                 );
             }
             _ => visit::children(part, &mut |it| collect(it, found)),

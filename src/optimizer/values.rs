@@ -1,10 +1,9 @@
 //! The values that are known before a query runs.
 
 use pyql_expression::context::Context;
-use pyql_expression::evaluate::{RowScope, evaluate, holds, is_evaluable, walk};
+use pyql_expression::evaluate::{RowScope, evaluate, holds, is_known_early};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::RelationId;
-use pyql_expression::visit;
 use pyql_types::{Type, Value};
 
 /// The memory of added values beyond which no more are computed.
@@ -51,14 +50,7 @@ impl<'a> KnownValues<'a> {
     /// Evaluates an expression that is the same for all rows and runs no code of a user. An error
     /// is left to the execution, which may never reach it.
     pub(crate) fn compute(&self, expression: &Expression) -> Option<Value> {
-        let is_known = walk::all(expression, &mut |part| match &part.kind {
-            ExpressionKind::Column { .. } | ExpressionKind::Checked { .. } => false,
-            ExpressionKind::Call { function, .. } => {
-                !(function.calls_routine() || function.has_effects || visit::is_volatile_call(part))
-            }
-            _ => true,
-        });
-        (self.added_bytes < ADDED_BYTES_MAX && is_known && is_evaluable(expression))
+        (self.added_bytes < ADDED_BYTES_MAX && is_known_early(expression))
             .then(|| evaluate(expression, &self.parameters[..], self.context).ok())?
     }
 

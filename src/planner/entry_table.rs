@@ -1,4 +1,4 @@
-//! The indexes that SQLite cannot build itself: those over expressions, and inverted ones.
+//! The indexes that SQLite cannot build itself: those over expressions, partial and inverted ones.
 //!
 //! Each is stored as an ordinary table of *entries*, which end with the key of their row. Replicas
 //! compute them while they apply writes, and the optimizer adds searches in them to queries.
@@ -66,14 +66,14 @@ impl EntryTable {
         compiled.collect()
     }
 
-    /// Returns `None` if the index is a B-tree over columns, or if replicas cannot compute it.
+    /// Returns `None` if the index is a [plain tree](Index::is_plain_tree), or if replicas cannot compute it.
     pub fn of(
         index: &Index,
         table: &Arc<Table>,
         schema: &Arc<Schema>,
     ) -> Result<Option<EntryTable>> {
         let is_inverted = matches!(index.options.method, IndexMethod::Gin | IndexMethod::Gist);
-        let is_sorted = index.options.method.is_built() && index.plain_columns().is_none();
+        let is_sorted = index.options.method.is_built() && !index.is_plain_tree();
         if !(is_inverted || is_sorted)
             || index.is_exclusion()
             || table.id.is_temporary()

@@ -263,7 +263,7 @@ impl HashSnapshot {
     /// Prepares a lookup for each index over plain columns.
     fn lookups<'a>(&'a self, table: &'a Table) -> Result<Vec<IndexLookup<'a>>, StorageError> {
         let mut lookups = Vec::new();
-        for index in table.built_indexes() {
+        for index in table.indexes.iter().filter(|it| it.is_plain_tree()) {
             let position = |part: &IndexColumn| match &part.key {
                 IndexKey::Column(id) => table.columns.iter().position(|it| it.id == *id),
                 IndexKey::Expression(..) => None,

@@ -130,5 +130,5 @@ fn correlated<'e>(
 
 /// Whether SQLite can look up rows by this expression.
 fn is_indexed(side: &Expression, from: &[From]) -> bool {
-    walk::stored_column(side, from).is_some_and(|(table, column)| walk::leads_index(table, column))
+    walk::stored_column(side, from).is_some_and(|(table, column)| table.leads_index(column))
 }

@@ -9,6 +9,7 @@ use pyql_catalog::schema::Table;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{From, Query, RelationId};
 use pyql_expression::visit;
+use pyql_optimizer::plan::TablePart;
 use pyql_parser::keywords::JoinKind;
 use pyql_types::Type;
 
@@ -56,7 +57,7 @@ impl Renderer<'_> {
         let rendered = match item {
             From::Table {
                 relation, table, ..
-            } => self.table(*relation, table)?,
+            } => self.table(*relation, table, "")?,
             From::Common {
                 relation, common, ..
             } => {
@@ -190,22 +191,40 @@ impl Renderer<'_> {
         Ok(format!("{left} {word} {right}{on}"))
     }
 
-    fn table(&mut self, relation: RelationId, table: &Arc<Table>) -> Result<String> {
-        let sql = format!(
-            "{} AS {}",
-            self.table_rows(relation, table)?,
-            alias(relation)
-        );
+    /// Renders a table. `hint` names the B-tree in which its stored rows are to be found.
+    pub(super) fn table(
+        &mut self,
+        relation: RelationId,
+        table: &Arc<Table>,
+        hint: &str,
+    ) -> Result<String> {
+        let sql = match self.overlaid.get(&table.id).copied() {
+            None => format!("{} AS {}{hint}", stored_name(table), alias(relation)),
+            Some(truncated) => {
+                let part = self
+                    .parts
+                    .get(&relation)
+                    .copied()
+                    .or(truncated.then_some(TablePart::Written));
+                format!(
+                    "{} AS {}",
+                    self.overlaid_rows(table, part, hint)?,
+                    alias(relation)
+                )
+            }
+        };
         self.relations
             .insert(relation, ColumnNaming::Table(table.clone()));
         Ok(sql)
     }
 
-    /// A stored table, combined with the rows that the transaction has written.
-    fn table_rows(&mut self, relation: RelationId, table: &Arc<Table>) -> Result<String> {
-        let Some(truncated) = self.overlaid.get(&table.id).copied() else {
-            return Ok(stored_name(table));
-        };
+    /// A stored table combined with the rows that the transaction has written, or a part of that.
+    fn overlaid_rows(
+        &mut self,
+        table: &Arc<Table>,
+        part: Option<TablePart>,
+        hint: &str,
+    ) -> Result<String> {
         let names: Vec<String> = table
             .columns
             .iter()
@@ -231,7 +250,7 @@ impl Renderer<'_> {
             .map(|(position, name)| format!("c{position} AS {name}"))
             .collect();
         let written = format!("SELECT {} FROM {rows}", renamed.join(", "));
-        if truncated || self.written_only.contains(&relation) {
+        if part == Some(TablePart::Written) {
             return Ok(format!("({written})"));
         }
         let keys: Vec<String> = key_positions
@@ -241,9 +260,11 @@ impl Renderer<'_> {
         let hidden = call("pyql_overlaid", number, &keys);
         let stored = stored_name(table);
         let names = names.join(", ");
-        Ok(format!(
-            "(SELECT {names} FROM {stored} AS o WHERE NOT {hidden} UNION ALL {written})"
-        ))
+        let unchanged = format!("SELECT {names} FROM {stored} AS o{hint} WHERE NOT {hidden}");
+        Ok(match part {
+            Some(_) => format!("({unchanged})"),
+            None => format!("({unchanged} UNION ALL {written})"),
+        })
     }
 
     pub(super) fn source(&mut self, source: FunctionSource) -> usize {

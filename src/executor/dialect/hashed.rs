@@ -214,5 +214,5 @@ fn is_read_in_order(key: &Expression, query: &Query, select: &Select) -> bool {
         SortBy::Expression(by) => Some(by),
     });
     let ends_early = query.limit.is_some() && sorted.all(|it| select.group_by.contains(it));
-    table.key_positions().first() == Some(&column) || ends_early && walk::leads_index(table, column)
+    table.key_positions().first() == Some(&column) || ends_early && table.leads_index(column)
 }

@@ -98,7 +98,12 @@ impl Renderer<'_> {
                     ty: column.ty.clone(),
                     stored: true,
                 });
-                (*relation, columns.collect(), true)
+                // A part of a table is known by its relation, which must therefore stay.
+                (
+                    *relation,
+                    columns.collect(),
+                    !self.parts.contains_key(relation),
+                )
             }
             From::Common {
                 relation, common, ..

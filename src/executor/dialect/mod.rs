@@ -49,7 +49,7 @@ use pyql_expression::query::{CommonTableId, Query, RelationId, copied_queries};
 use pyql_expression::visit;
 use pyql_expression::visit::any_within;
 use pyql_optimizer::changes_setting;
-use pyql_optimizer::plan::{Optimized, Plans};
+use pyql_optimizer::plan::{Optimized, Plans, TableParts};
 use pyql_types::id::TableId;
 use pyql_types::{Type, Value};
 
@@ -207,7 +207,7 @@ pub enum FunctionSource {
 /// Renders a query. `overlaid` contains the tables for which the transaction
 /// has written rows.
 pub fn render(query: &Query, overlaid: &Overlaid) -> Result<Rendered> {
-    render_with(query, overlaid, None, &BTreeSet::new())
+    render_with(query, overlaid, None, &TableParts::new())
 }
 
 /// Like [`render`], with the optimizer's plans.
@@ -216,7 +216,7 @@ pub(crate) fn render_optimized(optimized: &Optimized, overlaid: &Overlaid) -> Re
         &optimized.query,
         overlaid,
         optimized.plans.as_ref(),
-        &optimized.written_only,
+        &optimized.parts,
     )
 }
 
@@ -224,7 +224,7 @@ fn render_with(
     query: &Query,
     overlaid: &Overlaid,
     plans: Option<&Plans>,
-    written_only: &BTreeSet<RelationId>,
+    parts: &TableParts,
 ) -> Result<Rendered> {
     let render = |hashes, hashed_columns| {
         render_as(
@@ -233,7 +233,7 @@ fn render_with(
             RenderOptions {
                 hashes,
                 plans,
-                written_only,
+                parts,
                 hashed_columns,
             },
         )
@@ -256,8 +256,7 @@ struct RenderOptions<'a> {
     /// Whether it may have hash tables. Without plans only the outermost GROUP BY gets one.
     hashes: bool,
     plans: Option<&'a Plans>,
-    /// See [`Optimized::written_only`].
-    written_only: &'a BTreeSet<RelationId>,
+    parts: &'a TableParts,
     hashed_columns: HashedColumns,
 }
 
@@ -291,7 +290,7 @@ fn render_as(
             Schedule::Later
         },
         plans: form.plans,
-        written_only: form.written_only,
+        parts: form.parts,
         hashed_columns: form.hashed_columns,
         made: 0,
         // Settings must not be read before the query has changed them.
@@ -341,8 +340,7 @@ struct Renderer<'a> {
     hashed: BTreeSet<RelationId>,
     schedule: Schedule,
     plans: Option<&'a Plans>,
-    /// See [`Optimized::written_only`].
-    written_only: &'a BTreeSet<RelationId>,
+    parts: &'a TableParts,
     hashed_columns: HashedColumns,
     /// The number of relations that the renderer has added.
     made: u32,

@@ -55,7 +55,12 @@ impl<'a> Renderer<'a> {
                 joining,
                 after,
             } = current;
-            let mut rows = self.item(item.from, &mut BTreeSet::new())? + &hint(&step.access);
+            let mut rows = match item.from {
+                From::Table { table, .. } => {
+                    self.table(item.relation, table, &hint(&step.access))?
+                }
+                other => self.item(other, &mut BTreeSet::new())?,
+            };
             let mut matching = own.clone();
             if step.is_hashed {
                 let source = format!(

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use pyql_catalog::schema::{IndexKey, Table};
+use pyql_catalog::schema::Table;
 use pyql_expression::evaluate::walk::children;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, CommonTableId, Distinct, From, Query, RelationId, SortBy};
@@ -71,15 +71,6 @@ fn table_of(item: &From, wanted: RelationId) -> Option<&Table> {
         From::Join { left, right, .. } => table_of(left, wanted).or(table_of(right, wanted)),
         _ => None,
     }
-}
-
-/// Whether a column is the first of the key or of an index.
-pub(super) fn leads_index(table: &Table, column: usize) -> bool {
-    let id = table.columns.get(column).map(|column| column.id);
-    let leads = |key: &IndexKey| matches!(key, IndexKey::Column(first) if Some(*first) == id);
-    let mut indexes = table.built_indexes();
-    table.key_positions().first() == Some(&column)
-        || indexes.any(|index| index.columns.first().is_some_and(|it| leads(&it.key)))
 }
 
 /// Whether the select list of a query calls a volatile function.

@@ -11,10 +11,11 @@ use pyql_planner::bind::{Binding, plan};
 use pyql_planner::entry_table::EntryTable;
 use pyql_planner::statement::Statement;
 use pyql_types::Value;
+use pyql_types::encode::encode_key;
+use pyql_types::overlay::{Overlay, OverlayRow, OverlayTable};
 use rusqlite::{StatementStatus, params_from_iter};
 
 use super::*;
-use crate::dialect::Overlaid;
 use crate::layout::{create_index, create_table};
 use crate::query::{collect, prepare_connection};
 use crate::testing::context_of;
@@ -24,6 +25,7 @@ struct Database {
     context: Arc<Context>,
     connection: Connection,
     samples: Samples,
+    overlay: Option<Arc<Overlay>>,
 }
 
 impl Database {
@@ -32,6 +34,7 @@ impl Database {
             context: context_of(Arc::new(Schema::empty())),
             connection: Connection::open_in_memory().unwrap(),
             samples: Samples::new(),
+            overlay: None,
         };
         prepare_connection(&database.connection).unwrap();
         for sql in definitions.split(';') {
@@ -104,6 +107,27 @@ impl Database {
         }
     }
 
+    /// Makes the rows of a query those that a transaction has written. It has deleted every third.
+    fn write(&mut self, table: &str, query: &str) {
+        let schema = &self.context.schema;
+        let table = schema.visible_tables().find(|it| it.name == table).unwrap();
+        let rows = self.with_query(query, |it| {
+            collect(&self.connection, it.written).expect(query)
+        });
+        let rows = rows.into_iter().zip(1..).map(|(row, number)| {
+            let key = Vec::from_iter(table.key_positions().iter().map(|at| row[*at].clone()));
+            let row = (number % 3 != 0).then_some(row);
+            (encode_key(&key), OverlayRow { key, row })
+        });
+        let written = OverlayTable {
+            truncated: false,
+            rows: rows.collect(),
+        };
+        Arc::make_mut(self.overlay.get_or_insert_default())
+            .tables
+            .insert(table.id, Arc::new(written));
+    }
+
     fn bind(&self, sql: &str) -> Statement {
         let context = &self.context;
         let binding = Binding {
@@ -120,11 +144,12 @@ impl Database {
         let Statement::Query(query) = self.bind(sql) else {
             panic!("{sql}")
         };
+        let overlaid = plans::overlaid(&query, self.overlay.as_deref());
         let written = Arc::new(Execution {
-            rendered: Arc::new(dialect::render(&query, &Overlaid::new()).expect(sql)),
+            rendered: Arc::new(dialect::render(&query, &overlaid).expect(sql)),
             parameters: Arc::from([]),
             context: self.context.clone(),
-            overlay: None,
+            overlay: self.overlay.clone(),
         });
         test(LongQuery {
             query: &query,
@@ -208,6 +233,28 @@ fn indexes_over_expressions_and_inverted_ones_take_few_steps() {
         7,
     );
     check_plans(&database, include_str!("entry_plans.txt"));
+}
+
+#[test]
+fn partial_indexes_unions_and_written_tables_take_few_steps() {
+    let definitions = ["jobs", "old", "own"].map(|it| {
+        format!(
+            "CREATE TABLE {it} (id int PRIMARY KEY, queue int, state text, rank int, name text);
+             CREATE INDEX {it}_open ON {it} (id) WHERE state = 'open'; CREATE INDEX {it}_next ON {it} (queue, rank) WHERE state <> 'done';
+             CREATE INDEX {it}_rank ON {it} (rank); CREATE INDEX {it}_name ON {it} (lower(name))"
+        )
+    });
+    let mut database = Database::new(&definitions.join(";"));
+    let rows = |range| {
+        format!(
+            "SELECT g, g % 7, CASE WHEN g > 1950 THEN 'open' ELSE 'done' END, g * 7 % 2003, 'N' || g FROM generate_series({range}) g"
+        )
+    };
+    for table in ["jobs", "old", "own"] {
+        database.insert(table, &rows("1, 2000"), 0);
+    }
+    database.write("own", &rows("1949, 1956"));
+    check_plans(&database, include_str!("part_plans.txt"));
 }
 
 fn check_plans(database: &Database, cases: &str) {
@@ -337,7 +384,10 @@ impl Dice {
     fn query(&self, depth: usize) -> String {
         let item = |number| match self.below(4) {
             0 if depth > 0 => format!("({}) r{number}", self.query(depth - 1)),
-            _ => format!("{} r{number}", self.pick("t0|t1|t2|t0|t1|t2|c")),
+            _ => format!(
+                "{} r{number}",
+                self.pick("t0|t1|t2|t0|t1|t2|c|(TABLE t0 UNION ALL TABLE t2)")
+            ),
         };
         let last = self.below(2 + 2 * depth);
         let mut from = item(0);
@@ -360,7 +410,7 @@ impl Dice {
         };
         let form = self.pick(
             "# id, # a, # b $ | # id, # a, # b $ | # + 1 id, coalesce(#, ?) a, ? b $ | DISTINCT # id, # a, # b $ | # id, count(*)::int a, max(#) b $ GROUP BY 1 |
-             min(#) id, sum(#)::int a, count(#)::int b $ | # id, # a, # b $ ORDER BY 1 DESC, 2, 3 LIMIT ? | # + 1 id, # a, # b $ ORDER BY 1, 2, 3 LIMIT ? | # id, # a, # b $ UNION ALL TABLE t1",
+             min(#) id, sum(#)::int a, count(#)::int b $ | max(#) id, ? a, ? b $ | min(#) id, ? a, ? b $ | # id, # a, # b $ ORDER BY 1 DESC, 2, 3 LIMIT ? | # + 1 id, # a, # b $ ORDER BY 1, 2, 3 LIMIT ? | # id, # a, # b $ UNION ALL TABLE t1",
         );
         format!(
             "SELECT {}",
@@ -402,8 +452,8 @@ impl Statistics for Exaggerated<'_> {
         Some(real * (1 + self.1.below(200)))
     }
 
-    fn written_rows(&self, _: &Table) -> Option<usize> {
-        None
+    fn written_rows(&self, table: &Table) -> Option<usize> {
+        self.0.written_rows(table)
     }
 }
 
@@ -411,19 +461,22 @@ fn compare_random_queries(seed: u64) {
     let dice = Dice(seed.into());
     let tables = (0..3).map(|it| {
         let [key, index] = ["id|id, b|b, id", "a|b|a, b|b DESC, a"].map(|it| dice.pick(it));
-        let computed = dice.pick("((a + 1))|(b, (id + 1) DESC)|(coalesce(a, 1), b)|((b + 1), a)| USING gin ((ARRAY[a, b]))| USING gin ((ARRAY[a, b]), id)");
+        let computed = dice.pick("(a)|(b DESC, id)|((a + 1))|(b, (id + 1) DESC)|(coalesce(a, 1), b)|((b + 1), a)| USING gin ((ARRAY[a, b]))| USING gin ((ARRAY[a, b]), id)");
         let predicate = dice.complete(dice.pick("||WHERE a ~ ?|WHERE b IS NOT NULL|WHERE a = ? OR b ~ ?"), 0);
         format!(
             "CREATE TABLE t{it} (id int, a int, b int, PRIMARY KEY ({key})); CREATE INDEX ON t{it} ({index}); CREATE INDEX ON t{it} {computed} {predicate}"
         )
     });
-    let database = Database::new(&format!(
+    let mut database = Database::new(&format!(
         "CREATE EXTENSION btree_gin; {}",
         Vec::from_iter(tables).join(";")
     ));
     for table in ["t0", "t1", "t2"] {
         let rows = "SELECT g - 1, nullif(g * (? + 1) % 5, ?), (g * g + ?) % 4 FROM generate_series(1, 3 + ?) g";
         database.insert(table, &dice.complete(rows, 0), dice.below(20) as i64);
+        if dice.below(3) == 0 {
+            database.write(table, &dice.complete(&rows.replace("g - 1", "g + ?"), 0));
+        }
     }
     for _ in 0..20 {
         let sql = format!(
@@ -435,7 +488,7 @@ fn compare_random_queries(seed: u64) {
                 &database.connection,
                 Index(0),
                 &database.context.schema,
-                None,
+                database.overlay.as_deref(),
             );
             let (_, execution) = long.optimize_with(&Exaggerated(&real, &dice)).expect(&sql);
             let expected = database.run(long.written).0;

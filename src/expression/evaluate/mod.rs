@@ -24,6 +24,7 @@ use super::function::{
     ArgumentTypes, Call, Function, FunctionBody, FunctionRef, Parameter, Volatility,
 };
 use super::query::RelationId;
+use super::visit;
 use crate::function::Intrinsic;
 
 pub use fold::fold;
@@ -160,6 +161,19 @@ pub fn volatility(expression: &Expression) -> Volatility {
         true
     });
     found
+}
+
+/// Whether the expression is the same for all rows of a query and runs no code of a user, so that
+/// it may be evaluated before the query.
+pub fn is_known_early(expression: &Expression) -> bool {
+    let is_known = walk::all(expression, &mut |part| match &part.kind {
+        ExpressionKind::Column { .. } | ExpressionKind::Checked { .. } => false,
+        ExpressionKind::Call { function, .. } => {
+            !(function.calls_routine() || function.has_effects || visit::is_volatile_call(part))
+        }
+        _ => true,
+    });
+    is_known && is_evaluable(expression)
 }
 
 /// Whether the expression always gives the same value for the same row.

@@ -154,10 +154,7 @@ impl JoinAnalysis<'_> {
             }
             _ => None,
         });
-        let table = source
-            .table
-            .as_ref()
-            .filter(|it| self.estimator.statistics.written_rows(&it.0).is_none());
+        let table = source.table.as_ref().filter(|_| source.has_indexes);
         ItemModel {
             relation: item.relation,
             table: table.map(|it| it.1.clone()),

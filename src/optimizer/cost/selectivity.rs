@@ -39,6 +39,8 @@ pub(crate) struct Source {
     pub(crate) table: Option<(Arc<Table>, Arc<TableStatistics>)>,
     /// Its rows, and for a subquery their cost.
     pub(crate) whole: Estimate,
+    /// Whether all its rows are in the B-trees of its table.
+    pub(crate) has_indexes: bool,
 }
 
 /// Estimates for one SELECT. Columns of outer queries count as unknown constants.
@@ -78,7 +80,7 @@ impl Estimator<'_> {
     pub(crate) fn distinct(&self, expression: &Expression) -> f64 {
         let mut most: f64 = 1.0;
         visit::columns(expression, &mut |relation, position| {
-            if let Some(Source { whole, table }) = self.sources.get(&relation) {
+            if let Some(Source { whole, table, .. }) = self.sources.get(&relation) {
                 let guess = if table.is_some() {
                     whole.rows.min(DISTINCT)
                 } else {

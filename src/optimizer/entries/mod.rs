@@ -22,6 +22,7 @@ use pyql_types::Value;
 use pyql_types::id::TableId;
 
 use crate::cost::item::names_collation;
+use crate::plan::{TablePart, TableParts};
 use crate::rewrite::disjunctions::tested_relation;
 use crate::statistics::Statistics;
 use crate::terms::{all_of, boolean, conjuncts, is_among, prepend};
@@ -35,10 +36,8 @@ const FIRST_RELATION: u32 = u32::MAX / 8;
 const ATTEMPTS_MAX: usize = 256;
 
 /// What is known of the relations that were added to a query.
-#[derive(Default)]
 pub(crate) struct AddedRelations {
-    /// Those that stand for only the rows of their table that the transaction has written.
-    pub(crate) written_only: BTreeSet<RelationId>,
+    pub(crate) parts: TableParts,
     /// The searches for tokens, with the number of entries that they find.
     pub(crate) counted: BTreeMap<RelationId, f64>,
 }
@@ -46,6 +45,7 @@ pub(crate) struct AddedRelations {
 /// Rewrites a query at all depths.
 pub(crate) fn add_searches(
     query: &mut Query,
+    parts: TableParts,
     values: &mut KnownValues<'_>,
     statistics: &dyn Statistics,
 ) -> AddedRelations {
@@ -56,7 +56,10 @@ pub(crate) fn add_searches(
         attempts: 0,
         joined: BTreeSet::new(),
         function_values: BTreeMap::new(),
-        added: AddedRelations::default(),
+        added: AddedRelations {
+            parts,
+            counted: BTreeMap::new(),
+        },
     };
     rewrite.query(query);
     rewrite.added
@@ -94,7 +97,11 @@ impl EntrySearches<'_, '_> {
         match item {
             From::Table {
                 relation, table, ..
-            } if has_entry_tables(table) => vec![(*relation, table.clone())],
+            } if has_entry_tables(table)
+                && self.added.parts.get(relation) != Some(&TablePart::Written) =>
+            {
+                vec![(*relation, table.clone())]
+            }
             From::Function {
                 relation,
                 call,
@@ -224,9 +231,9 @@ impl EntrySearches<'_, '_> {
                 index.row_keys(entries, marked),
             );
         }
-        if self.statistics.written_rows(&index.table).is_some() {
+        if self.has_written_rows(index.relation, &index.table) {
             let written = self.new_relation();
-            self.added.written_only.insert(written);
+            self.added.parts.insert(written, TablePart::Written);
             let keys = plain(
                 index.key_columns(written),
                 vec![from_table(&index.table, written)],
@@ -252,6 +259,12 @@ impl EntrySearches<'_, '_> {
         is_among(index.key_columns(index.relation), candidates)
     }
 
+    /// Whether a relation includes rows of the transaction, which have no entries.
+    fn has_written_rows(&self, relation: RelationId, table: &Table) -> bool {
+        self.statistics.written_rows(table).is_some()
+            && self.added.parts.get(&relation) != Some(&TablePart::Unchanged)
+    }
+
     fn has_markers(&self, index: &IndexUse) -> bool {
         let marker = index.definition().marker();
         self.statistics
@@ -266,12 +279,12 @@ impl EntrySearches<'_, '_> {
 }
 
 /// Whether a table has an index that may have an entry table.
-fn has_entry_tables(table: &Table) -> bool {
+pub(crate) fn has_entry_tables(table: &Table) -> bool {
     table.indexes.iter().any(|it| !it.is_plain_tree())
 }
 
 /// Builds UNION ALL or INTERSECT.
-fn set_operation(operator: SetOperator, left: Query, right: Query) -> Query {
+pub(crate) fn set_operation(operator: SetOperator, left: Query, right: Query) -> Query {
     Query {
         columns: left.columns.clone(),
         body: Body::SetOperation {

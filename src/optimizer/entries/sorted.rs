@@ -1,4 +1,4 @@
-//! Searches the indexes over expressions, whose entries have the values of their keys.
+//! Searches the indexes over expressions and the partial ones, whose entries have the values of their keys.
 
 use std::collections::BTreeSet;
 
@@ -19,6 +19,9 @@ use crate::planning::sort_keys;
 use crate::rewrite;
 use crate::terms::{all_of, as_column, compare, conjuncts, mentioned};
 
+/// A partial index with at most this part of the rows is read for its condition alone.
+const PARTIAL_SHARE_MAX: f64 = 0.25;
+
 impl EntrySearches<'_, '_> {
     /// Joins the tables of a SELECT with those indexes that it can search or follow, and that have
     /// the entries of all rows.
@@ -32,7 +35,7 @@ impl EntrySearches<'_, '_> {
         let inner = join.items.iter().filter(|it| it.on.is_none());
         let tables = inner.filter_map(|it| match it.from {
             From::Table { table, .. }
-                if has_entry_tables(table) && self.statistics.written_rows(table).is_none() =>
+                if has_entry_tables(table) && !self.has_written_rows(it.relation, table) =>
             {
                 Some((it.relation, table.clone()))
             }
@@ -49,12 +52,15 @@ impl EntrySearches<'_, '_> {
                 std::cmp::Reverse(it.keys.len()),
             )
         });
-        for index in indexes {
-            self.join_index(query, &index);
+        for by_keys in [true, false] {
+            for index in &indexes {
+                self.join_index(query, index, by_keys);
+            }
         }
     }
 
-    fn join_index(&mut self, query: &mut Query, index: &IndexUse) -> Option<()> {
+    /// Joins an index if it is useful. With `by_keys` it must be searched or give the order.
+    fn join_index(&mut self, query: &mut Query, index: &IndexUse, by_keys: bool) -> Option<()> {
         let entries = self.new_relation();
         let order = self.sorted_by(query, index);
         let Body::Select(select) = &mut query.body else {
@@ -67,11 +73,13 @@ impl EntrySearches<'_, '_> {
                 .filter_map(|it| self.search(it, index, entries)),
         );
         let has_room = leaves(&select.from).len() < ItemSet::BITS as usize;
-        let keys = searches
-            .iter()
-            .map(|it| it.key)
-            .chain(order.first().copied());
-        if !has_room || !is_useful(index, keys.collect()) || self.has_markers(index) {
+        let keys = searches.iter().map(|it| it.key);
+        let keys = BTreeSet::from_iter(keys.chain(order.first().copied()));
+        if !has_room
+            || keys.contains(&0) != by_keys
+            || !self.is_useful(index, keys)
+            || self.has_markers(index)
+        {
             return None;
         }
         let mut on = vec![is_computed(index, entries)?];
@@ -137,12 +145,12 @@ impl EntrySearches<'_, '_> {
     pub(super) fn by_values(&mut self, index: &IndexUse, terms: &[&Expression]) -> Option<Query> {
         let entries = self.new_relation();
         // Otherwise the transaction's rows would be listed again for each row of another table.
-        let may_join = self.statistics.written_rows(&index.table).is_none();
+        let may_join = !self.has_written_rows(index.relation, &index.table);
         let terms = terms
             .iter()
             .filter(|it| may_join || mentioned(it).len() == 1);
         let searches = Vec::from_iter(terms.filter_map(|it| self.search(it, index, entries)));
-        if !is_useful(index, searches.iter().map(|it| it.key).collect()) {
+        if !self.is_useful(index, searches.iter().map(|it| it.key).collect()) {
             return None;
         }
         let filter = is_computed(index, entries)
@@ -186,6 +194,23 @@ impl EntrySearches<'_, '_> {
         })
     }
 
+    /// Whether a search or an order by these keys can use the index, and no other does as well.
+    fn is_useful(&self, index: &IndexUse, keys: BTreeSet<usize>) -> bool {
+        let is_first = !self.joined.iter().any(|it| it.0 == index.relation);
+        let is_partial = index.definition().predicate.is_some() && is_first;
+        if keys.contains(&0) {
+            is_partial || keys.iter().any(|it| !is_in_other_index(index, *it))
+        } else {
+            is_partial && self.has_few_rows(index)
+        }
+    }
+
+    fn has_few_rows(&self, index: &IndexUse) -> bool {
+        let rows = |table| self.statistics.table(table).map(|it| it.rows);
+        let rows = rows(&index.table).zip(rows(&index.definition().table));
+        rows.is_some_and(|(all, listed)| listed <= all * PARTIAL_SHARE_MAX)
+    }
+
     fn replace_keys(&self, part: &mut Expression, index: &IndexUse, entries: RelationId) {
         match index.key_of(part, self.values) {
             // The column may have a narrower type, whose values are stored alike.
@@ -199,11 +224,6 @@ impl EntrySearches<'_, '_> {
 struct KeySearch {
     key: usize,
     term: Expression,
-}
-
-/// Whether a search or an order by these keys can use the index, and no other does as well.
-fn is_useful(index: &IndexUse, keys: BTreeSet<usize>) -> bool {
-    keys.contains(&0) && keys.iter().any(|it| !is_in_other_index(index, *it))
 }
 
 /// Whether a key is a column of the primary key or of a B-tree over columns.

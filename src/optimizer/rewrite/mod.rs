@@ -4,7 +4,7 @@ mod bounds;
 pub(crate) mod disjunctions;
 mod equalities;
 mod outer_joins;
-mod subqueries;
+pub(crate) mod subqueries;
 
 use pyql_expression::evaluate::walk::each_child;
 use pyql_expression::expression::{Expression, ExpressionKind};

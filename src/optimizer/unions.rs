@@ -1,0 +1,381 @@
+//! Moves conditions, ORDER BY and LIMIT into the operands of a UNION ALL, so that each can use its
+//! own indexes.
+//!
+//! A partitioned table is such a union. A table that the transaction has written becomes one, of its
+//! unchanged and its written rows.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use pyql_catalog::schema::Table;
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::Intrinsic;
+use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select, SortBy, SortKey};
+use pyql_expression::visit;
+use pyql_parser::keywords::SetOperator;
+use pyql_planner::evaluation::{from_table, of_select, plain, whole_row};
+use pyql_types::{Type, Value};
+
+use crate::cost::item::searched_operands;
+use crate::entries::{has_entry_tables, set_operation};
+use crate::join::{Join, each_item_mut, leaves, relation_of};
+use crate::plan::{TablePart, TableParts};
+use crate::planning::{has_part, is_window, only_extreme, sort_keys};
+use crate::rewrite::subqueries::only_filters;
+use crate::statistics::Statistics;
+use crate::terms::{all_of, as_column, boolean, conjuncts, mentioned, relations};
+use crate::values::KnownValues;
+
+/// The relations that are added get ids from here on, which no other layer uses.
+const FIRST_RELATION: u32 = u32::MAX / 16;
+
+/// The maximum number of expression nodes that are copied for one query.
+const COPIED_PARTS_MAX: usize = 8192;
+
+/// Rewrites a query at all depths. Returns the parts into which written tables were split.
+pub(crate) fn distribute(
+    query: &mut Query,
+    values: &mut KnownValues<'_>,
+    statistics: &dyn Statistics,
+) -> TableParts {
+    let mut rewrite = Distribution {
+        values,
+        statistics,
+        parts: TableParts::new(),
+        copies_left: COPIED_PARTS_MAX,
+    };
+    rewrite.query(query);
+    rewrite.parts
+}
+
+struct Distribution<'a, 'v> {
+    values: &'a mut KnownValues<'v>,
+    statistics: &'a dyn Statistics,
+    parts: TableParts,
+    copies_left: usize,
+}
+
+/// What a SELECT needs of the rows of one item.
+#[derive(Default)]
+struct Wanted {
+    terms: Vec<Expression>,
+    order: Vec<SortKey>,
+    limit: Option<Expression>,
+}
+
+impl Distribution<'_, '_> {
+    fn query(&mut self, query: &mut Query) {
+        visit::subqueries_mut(query, &mut |it| self.query(it));
+        let Body::Select(select) = &query.body else {
+            return;
+        };
+        if let [item] = &select.from[..]
+            && let Some(relation) = relation_of(item)
+        {
+            self.only_item(query, relation);
+            return;
+        }
+        let Some(join) = Join::of(select) else {
+            return;
+        };
+        let inner = join.items.iter().filter(|it| it.on.is_none());
+        let inner = inner.filter(|it| tables_of(it.from).iter().any(|it| has_entry_tables(it)));
+        let wanted = Vec::from_iter(inner.map(|item| {
+            let is_own = |it: &&Expression| relations(it) == Some(BTreeSet::from([item.relation]));
+            let terms = join
+                .filter
+                .iter()
+                .copied()
+                .filter(is_own)
+                .cloned()
+                .collect();
+            (
+                item.relation,
+                Wanted {
+                    terms,
+                    ..Wanted::default()
+                },
+            )
+        }));
+        for (relation, wanted) in wanted {
+            self.narrow(query, relation, &wanted);
+        }
+    }
+
+    /// Moves all that it can into the only item of a SELECT.
+    fn only_item(&mut self, query: &mut Query, relation: RelationId) -> Option<()> {
+        let select = select_of(query)?;
+        let item = &select.from[0];
+        let written = match item {
+            From::Table { table, .. } => {
+                self.statistics.written_rows(table)?;
+                self.statistics.table(table)?;
+                Some(table.clone())
+            }
+            _ if tables_of(item).is_empty() => return None,
+            _ => None,
+        };
+        let terms = select.filter.iter().flat_map(conjuncts).cloned();
+        let (terms, kept): (Vec<_>, Vec<_>) = terms.partition(is_movable);
+        // The executor has other ways to run a correlated subquery for which there is no index.
+        let is_correlated = |it: &Expression| mentioned(it).iter().any(|it| *it != relation);
+        let mut correlated = terms.iter().filter(|it| is_correlated(it)).peekable();
+        if correlated.peek().is_some() && !correlated.any(|it| has_index(it, item)) {
+            return None;
+        }
+        let first_rows = kept.is_empty().then(|| self.first_rows(query, select));
+        let mut wanted = first_rows.flatten().unwrap_or_default();
+        wanted.terms.splice(..0, terms);
+        if wanted.terms.is_empty() && wanted.limit.is_none() {
+            return None;
+        }
+        if let Some(table) = written {
+            self.split(query, relation, &table);
+        }
+        self.narrow(query, relation, &wanted)?;
+        if let Body::Select(select) = &mut query.body {
+            select.filter = (!kept.is_empty()).then(|| all_of(kept));
+        }
+        leave_out_unused(query, relation);
+        Some(())
+    }
+
+    /// The order and the number of the rows that decide the result of a SELECT, if some are enough.
+    fn first_rows(&mut self, query: &Query, select: &Select) -> Option<Wanted> {
+        let is_plain = select.distinct == Distinct::No
+            && select.group_by.is_empty()
+            && !has_part(query, |it| is_window(it) || it.is_set_call());
+        let mut wanted = Wanted::default();
+        let rows = if !is_plain {
+            return None;
+        } else if select.grouped {
+            // An aggregate in a subquery may belong to this SELECT.
+            let has_subquery = has_part(query, |it| visit::subquery(it).is_some());
+            let (extreme, of) = only_extreme(query).filter(|_| !has_subquery)?;
+            as_column(of).filter(|_| !of.ty.is_record() && !of.ty.is_composite())?;
+            wanted.terms.push(boolean(ExpressionKind::IsNull {
+                operand: Box::new(of.clone()),
+                negated: true,
+            }));
+            wanted.order.push(SortKey {
+                by: SortBy::Expression(of.clone()),
+                descending: extreme == Intrinsic::Max,
+                nulls_first: extreme == Intrinsic::Min,
+            });
+            1
+        } else {
+            for (key, by) in query.order_by.iter().zip(sort_keys(query, select)) {
+                relations(by).filter(|it| it.iter().copied().eq(relation_of(&select.from[0])))?;
+                let by = SortBy::Expression(by.clone());
+                wanted.order.push(SortKey { by, ..*key });
+            }
+            let count = |clause| match self.values.compute(clause)? {
+                Value::Int(count @ 0..) => Some(count),
+                _ => None,
+            };
+            count(query.limit.as_ref()?)?
+                .checked_add(query.offset.as_ref().map_or(Some(0), count)?)?
+        };
+        wanted.limit = Some(Expression::constant(Value::Int(rows), Type::Int8));
+        Some(wanted)
+    }
+
+    /// Replaces the only item of a SELECT, a written table, by the union of its parts.
+    fn split(&mut self, query: &mut Query, relation: RelationId, table: &Arc<Table>) {
+        let [unchanged, written] = [TablePart::Unchanged, TablePart::Written].map(|part| {
+            let own = RelationId(FIRST_RELATION + self.parts.len() as u32);
+            self.parts.insert(own, part);
+            of_select(plain(
+                whole_row(table, own),
+                vec![from_table(table, own)],
+                None,
+            ))
+        });
+        if let Body::Select(select) = &mut query.body {
+            select.from = vec![From::Subquery {
+                relation,
+                query: Box::new(set_operation(SetOperator::Union, unchanged, written)),
+                alias: table.name.clone(),
+                lateral: false,
+            }];
+        }
+    }
+
+    /// Makes each operand of a union in FROM return only the wanted rows, unless that copies too much.
+    fn narrow(&mut self, query: &mut Query, relation: RelationId, wanted: &Wanted) -> Option<()> {
+        let is_it = |item: &From| relation_of(item) == Some(relation);
+        let item = leaves(&select_of(query)?.from)
+            .into_iter()
+            .find(|it| is_it(it))?;
+        let keys = wanted.order.iter().filter_map(|it| match &it.by {
+            SortBy::Expression(by) => Some(by),
+            SortBy::Column(_) => None,
+        });
+        let size: usize = wanted.terms.iter().chain(keys).map(visit::size).sum();
+        self.copies_left = self.copies_left.checked_sub(size * tables_of(item).len())?;
+        each_operand_mut(query, relation, &mut |it| {
+            narrow_operand(it, relation, wanted)
+        });
+        Some(())
+    }
+}
+
+/// Whether a term means the same in a subquery. An aggregate would be that of an outer query.
+fn is_movable(term: &Expression) -> bool {
+    relations(term).is_some() && !visit::contains_aggregate(term)
+}
+
+fn select_of(query: &Query) -> Option<&Select> {
+    match &query.body {
+        Body::Select(select) => Some(select),
+        _ => None,
+    }
+}
+
+/// The tables of a subquery in FROM, if that is a UNION ALL whose operands each only filter the rows
+/// of one table, and return columns and constants. Otherwise none.
+fn tables_of(item: &From) -> Vec<&Arc<Table>> {
+    match item {
+        From::Subquery {
+            query,
+            lateral: false,
+            ..
+        } if select_of(query).is_none() => {
+            let operands = operands(query).into_iter();
+            let tables = operands.map(|it| table_of(it, query));
+            tables.collect::<Option<_>>().unwrap_or_default()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn table_of<'q>(operand: &'q Query, union: &Query) -> Option<&'q Arc<Table>> {
+    let select = only_filters(operand)?;
+    let is_plain = |it: &Expression| {
+        matches!(
+            it.kind,
+            ExpressionKind::Column { .. } | ExpressionKind::Constant(_)
+        )
+    };
+    let mut columns = select.projection.iter().zip(&union.columns);
+    match &select.from[..] {
+        [From::Table { table, .. }]
+            if columns.all(|(it, column)| is_plain(it) && it.ty == column.ty) =>
+        {
+            Some(table)
+        }
+        _ => None,
+    }
+}
+
+/// The operands of a UNION ALL without further clauses, at all depths. Any other query is its own.
+fn operands(query: &Query) -> Vec<&Query> {
+    let has_clauses = !query.with.is_empty()
+        || !query.order_by.is_empty()
+        || query.limit.is_some()
+        || query.offset.is_some();
+    match &query.body {
+        Body::SetOperation {
+            operator: SetOperator::Union,
+            all: true,
+            left,
+            right,
+        } if !has_clauses => [operands(left), operands(right)].concat(),
+        _ => vec![query],
+    }
+}
+
+/// Calls `visit` with the operands of an item in FROM for which [`tables_of`] finds tables.
+fn each_operand_mut(query: &mut Query, of: RelationId, visit: &mut dyn FnMut(&mut Query)) {
+    fn each(query: &mut Query, visit: &mut dyn FnMut(&mut Query)) {
+        match &mut query.body {
+            Body::SetOperation { left, right, .. } => {
+                [left, right].into_iter().for_each(|it| each(it, visit))
+            }
+            _ => visit(query),
+        }
+    }
+    if let Body::Select(select) = &mut query.body {
+        for item in &mut select.from {
+            each_item_mut(item, &mut |item| match item {
+                From::Subquery {
+                    relation, query, ..
+                } if *relation == of => each(query, visit),
+                _ => {}
+            });
+        }
+    }
+}
+
+fn narrow_operand(operand: &mut Query, union: RelationId, wanted: &Wanted) {
+    let Body::Select(select) = &mut operand.body else {
+        return;
+    };
+    let restated = |expression: &Expression| {
+        let mut expression = expression.clone();
+        visit::each_part_mut(&mut expression, &mut |part| match part.kind {
+            ExpressionKind::Column { relation, column } if relation == union => {
+                part.kind = select.projection[column].kind.clone();
+            }
+            _ => {}
+        });
+        expression
+    };
+    // Its own terms come first, since they may keep the others from failing.
+    let mut terms = Vec::from_iter(select.filter.iter().flat_map(conjuncts).cloned());
+    let own = terms.len();
+    for term in wanted.terms.iter().map(restated) {
+        if !terms[..own].contains(&term) {
+            terms.push(term);
+        }
+    }
+    let order = wanted.order.iter().filter_map(|key| match &key.by {
+        SortBy::Expression(by) => {
+            let by = Some(restated(by)).filter(|it| !mentioned(it).is_empty())?;
+            Some(SortKey {
+                by: SortBy::Expression(by),
+                ..*key
+            })
+        }
+        SortBy::Column(_) => None,
+    });
+    operand.order_by = order.collect();
+    operand.limit = wanted.limit.clone();
+    select.filter = (!terms.is_empty()).then(|| all_of(terms));
+}
+
+/// Makes the operands return NULL for the columns that the query does not use, so that an index may
+/// have all others.
+fn leave_out_unused(query: &mut Query, union: RelationId) {
+    let mut used = BTreeSet::new();
+    visit::own_expressions(query, &mut |it| {
+        visit::columns(it, &mut |relation, column| {
+            used.extend((relation == union).then_some(column))
+        });
+    });
+    each_operand_mut(query, union, &mut |operand| {
+        if let Body::Select(select) = &mut operand.body {
+            let columns = select.projection.iter_mut().enumerate();
+            for (_, column) in columns.filter(|it| !used.contains(&it.0)) {
+                column.kind = ExpressionKind::Constant(Value::Null);
+            }
+        }
+    });
+}
+
+/// Whether a term searches the first column of a B-tree in a table, or in the first one of a union.
+fn has_index(term: &Expression, item: &From) -> bool {
+    let columns = searched_operands(term)
+        .into_iter()
+        .filter_map(|it| as_column(it.0));
+    let mut own = columns.filter(|it| Some(it.0) == relation_of(item));
+    own.any(|(_, position)| match item {
+        From::Table { table, .. } => table.leads_index(position),
+        From::Subquery { query, .. } => {
+            let first = select_of(operands(query)[0]);
+            let column = first.and_then(|it| as_column(&it.projection[position]));
+            column.is_some_and(|it| tables_of(item)[0].leads_index(it.1))
+        }
+        _ => false,
+    })
+}
