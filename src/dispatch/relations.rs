@@ -122,7 +122,8 @@ impl Dispatch {
             system_tables: self.system().tables().clone(),
             user: user.clone(),
             context: call.context.clone(),
-            live: Box::new(live),
+            live: Arc::new(live),
+            subjects: None,
             session: call.session.clone().unwrap_or_default(),
         })
     }

@@ -27,6 +27,7 @@ mod read;
 mod registry;
 mod relation;
 pub mod statistics;
+mod subjects;
 mod value;
 pub mod work;
 
@@ -50,6 +51,7 @@ use pyql_types::two_phase::PreparedTransaction;
 use pyql_types::{Type, Value};
 
 pub use read::System;
+pub use subjects::Subjects;
 pub use work::SessionView;
 
 /// A setting of the session as `pg_settings` shows it.
@@ -115,6 +117,7 @@ pub struct SystemTable {
 }
 
 /// The data from which the system relations are computed for one query.
+#[derive(Clone)]
 pub struct CatalogView {
     pub catalog: Arc<Catalog>,
     /// The data cluster of the session, and its schema including changes of the
@@ -127,8 +130,10 @@ pub struct CatalogView {
     pub system_tables: Arc<[SystemTable]>,
     pub user: Arc<User>,
     pub context: Arc<Context>,
-    pub live: Box<dyn LiveState>,
+    pub live: Arc<dyn LiveState>,
     pub session: Arc<SessionObjects>,
+    /// If set, the rows about other tables may be left out.
+    pub subjects: Option<Subjects>,
 }
 
 /// The runtime state that a session may see, such as sessions, locks and statistics. It is

@@ -48,7 +48,11 @@ pub(crate) fn relations(view: &CatalogView) -> impl Iterator<Item = CatalogRelat
         kind: relation.kind,
         owner: SYSTEM_ROLE,
     });
-    tables(view).chain(system)
+    tables(view).chain(system.filter(|it| is_wanted(view, it.table)))
+}
+
+fn is_wanted(view: &CatalogView, table: &Table) -> bool {
+    view.subjects.as_ref().is_none_or(|it| it.has(table))
 }
 
 /// The tables and views of the data cluster.
@@ -57,15 +61,17 @@ pub(crate) fn tables(view: &CatalogView) -> impl Iterator<Item = CatalogRelation
         .schema
         .visible_tables()
         .chain(view.schema.view_headings());
-    tables.map(move |table| CatalogRelation {
-        table,
-        kind: match view.schema.views.get(&table.id) {
-            Some(it) if it.is_materialized() => 'm',
-            Some(_) => 'v',
-            None => 'r',
-        },
-        owner: view.owner_of(table.id.0),
-    })
+    tables
+        .filter(|it| is_wanted(view, it))
+        .map(move |table| CatalogRelation {
+            table,
+            kind: match view.schema.views.get(&table.id) {
+                Some(it) if it.is_materialized() => 'm',
+                Some(_) => 'v',
+                None => 'r',
+            },
+            owner: view.owner_of(table.id.0),
+        })
 }
 
 /// The sequences that clients may see.

@@ -16,6 +16,7 @@ use pyql_types::{Row, Value};
 
 use super::connection_cache::{self, CachedConnection, ConnectionCache};
 use super::relation::Relation;
+use super::subjects::subjects;
 use super::{CatalogView, SystemTable, registry};
 
 /// SQLite instructions between two checks of the statement's limits.
@@ -95,6 +96,7 @@ impl System {
         };
         let mut volatile = Vec::new();
         let mut is_complete = Ok(());
+        let mut subjects = subjects(query, parameters, context);
         for id in dialect::tables(query) {
             let Some(relation) = registry::find(id) else {
                 continue;
@@ -102,14 +104,18 @@ impl System {
             if cached.relations.contains(&id) {
                 continue;
             }
-            let rows = relation.rows(view);
+            let narrowed = subjects.remove(&id).map(|it| CatalogView {
+                subjects: Some(it),
+                ..view.clone()
+            });
+            let rows = relation.rows(narrowed.as_ref().unwrap_or(view));
             // Once the work must end, texts no longer parse, and the rows from them are missing.
             is_complete = limits::scope::check();
             if is_complete.is_err() {
                 break;
             }
             fill(&cached.connection, relation, rows).map_err(failed)?;
-            if connection_cache::is_cacheable(relation) {
+            if connection_cache::is_cacheable(relation) && narrowed.is_none() {
                 cached.relations.insert(id);
             } else {
                 volatile.push(relation);
