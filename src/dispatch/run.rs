@@ -246,7 +246,7 @@ pub(super) async fn query_rows(
     };
     if !transaction.conversions.is_empty() {
         let mut evaluator = evaluator(call, transaction);
-        Box::pin(evaluator.load_converted_tables(&call.plan.tables)).await?;
+        Box::pin(evaluator.load_for_queries(&call.plan.tables)).await?;
     }
     if transaction.isolation == Isolation::Serializable {
         evaluator(call, transaction).note_reads(call.plan);
@@ -256,6 +256,9 @@ pub(super) async fn query_rows(
     request.schema = transaction.read_version(&call.schema, &call.plan.tables)?;
     request.overlay = transaction.overlay()?;
     request.snapshot = snapshot;
+    if !transaction.conversions.is_empty() {
+        request = evaluator(call, transaction).with_old_tables(request);
+    }
     read::read_from_any(cluster, &request).await
 }
 
@@ -364,7 +367,7 @@ fn write<'a>(
         let mut evaluator = evaluator(call, transaction);
         evaluator.caller = caller;
         evaluator.note_reads(call.plan);
-        evaluator.load_converted_tables(&call.plan.tables).await?;
+        evaluator.load_for_queries(&call.plan.tables).await?;
         if call.plan.needs_session && call.plan.needs_frozen_rows() {
             Box::pin(evaluator.freeze()).await?;
         }

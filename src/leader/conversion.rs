@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::{PrimaryKey, Schema, Table};
+use pyql_catalog::schema::{Column, PrimaryKey, Schema, Table};
+use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_planner::constraints::Rules;
 use pyql_sqlite::apply::TypeConversion;
 use pyql_types::id::TableId;
@@ -39,6 +40,8 @@ enum ColumnSource {
     Column(usize),
     Constant(Value),
     Converted(Box<TypeConversion>),
+    /// A column whose values stay as they are in a wider type.
+    Widened(usize),
     /// A hidden key that numbers the rows in the order of the old key.
     Number,
 }
@@ -65,9 +68,14 @@ impl TableConversion {
         let (Some(from), Some(to)) = (before.table(table), after.table(table)) else {
             return Err(Error::internal("a changed table is not there"));
         };
-        let source = |column: &pyql_catalog::schema::Column| {
+        let source = |column: &Column| {
             let position = from.position(column.id);
             Ok(match (change, position) {
+                (SchemaChange::SetType { column: set, .. }, Some(position))
+                    if *set == column.id && change.only_widens(before) =>
+                {
+                    ColumnSource::Widened(position)
+                }
                 (
                     SchemaChange::SetType {
                         column: set, using, ..
@@ -109,10 +117,33 @@ impl TableConversion {
         sources.any(|source| matches!(source, ColumnSource::Number))
     }
 
+    /// Expresses the new columns by the old ones. `None` if that takes computing, or keys change.
+    pub fn columns(&self, old: &[Expression]) -> Option<Vec<Expression>> {
+        let column = |(source, column): (&ColumnSource, &Column)| {
+            let kind = match source {
+                ColumnSource::Column(position) => old[*position].kind.clone(),
+                ColumnSource::Constant(value) => ExpressionKind::Constant(value.clone()),
+                ColumnSource::Widened(position) => ExpressionKind::Cast {
+                    operand: Box::new(old[*position].clone()),
+                    explicit: false,
+                },
+                ColumnSource::Converted(_) | ColumnSource::Number => return None,
+            };
+            let ty = column.ty.clone();
+            Some(Expression { kind, ty })
+        };
+        let columns = self.sources.iter().zip(&self.to.columns).map(column);
+        columns
+            .collect::<Option<_>>()
+            .filter(|_| !self.moves_keys())
+    }
+
     /// Converts a row. `number` is its position in the order of the old keys.
     pub fn row(&self, row: &Row, number: i64) -> Result<Row> {
         let value = |source: &ColumnSource| match source {
-            ColumnSource::Column(position) => Ok(row[*position].clone()),
+            ColumnSource::Column(position) | ColumnSource::Widened(position) => {
+                Ok(row[*position].clone())
+            }
             ColumnSource::Constant(value) => Ok(value.clone()),
             ColumnSource::Converted(conversion) => conversion.of(row),
             ColumnSource::Number => Ok(Value::Int(number)),

@@ -190,13 +190,14 @@ impl Evaluator<'_> {
                 (level, Some(held), Some(overlay))
             }
             None => {
+                self.load_tables_of(&query).await?;
                 let index = snapshot.as_ref().map(|held| held.index);
                 let stable = || self.transaction.cluster.replicas.evaluation_index();
                 let level = ReadLevel::Evaluate(index.unwrap_or_else(stable));
                 (level, snapshot, self.transaction.overlay()?)
             }
         };
-        Ok(ClusterReadRequest {
+        Ok(self.with_old_tables(ClusterReadRequest {
             query,
             parameters: self.parameters.clone(),
             context: self.context.clone(),
@@ -207,7 +208,7 @@ impl Evaluator<'_> {
             snapshot,
             is_guarded: self.is_guarded,
             cancel: self.wait_limits.cancel.clone(),
-        })
+        }))
     }
 
     pub(super) async fn rows_of(
@@ -263,8 +264,18 @@ impl Evaluator<'_> {
     /// Returns the rows of a query over the latest committed state and the rows
     /// that the transaction has written.
     pub(super) async fn rows_now(&mut self, query: Query) -> Result<Vec<Row>, Refused> {
-        let mut request = self.read_request_now(Arc::new(query), Arc::from([]));
-        request.overlay = self.transaction.write_set.overlay()?;
+        let request = self.read_request_with_written(Arc::new(query)).await?;
         Ok(self.read_all(request).await?.1)
+    }
+
+    /// Like [`Evaluator::read_request_now`], with the rows that the transaction has written.
+    pub(super) async fn read_request_with_written(
+        &mut self,
+        query: Arc<Query>,
+    ) -> Result<ClusterReadRequest, Refused> {
+        self.load_tables_of(&query).await?;
+        let mut request = self.read_request_now(query, Arc::from([]));
+        request.overlay = self.transaction.write_set.overlay()?;
+        Ok(self.with_old_tables(request))
     }
 }

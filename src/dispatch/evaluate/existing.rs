@@ -121,7 +121,7 @@ impl Evaluator<'_> {
     pub(super) async fn table(&mut self, id: TableId) -> Result<Arc<Table>, Refused> {
         let table = self.schema.table(id).cloned();
         let table = table.ok_or_else(|| Error::internal("a check names no table"))?;
-        self.load_converted_tables(&[id]).await?;
+        self.load_for_queries(&[id]).await?;
         self.transaction.note_search(id);
         Ok(table)
     }

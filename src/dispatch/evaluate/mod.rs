@@ -15,6 +15,7 @@
 //! - `target` finds the partition of a row, and `change_partitions` changes rows there;
 //! - `triggers` fires triggers, and `calls` runs the routines that need the session;
 //! - `lookup` finds rows by their keys; `returning` computes RETURNING;
+//! - `converted` reads tables whose columns have changed;
 //! - `serializable` records what a statement reads;
 //! - `evaluator` locks keys and queries replicas, with queries from `queries`;
 //!   `snapshot`, `found`, `scope` and `writing` are data types that all of these
@@ -28,6 +29,7 @@ mod change_partitions;
 mod collecting;
 mod compound;
 mod constraint;
+mod converted;
 pub mod copy;
 mod deferred;
 mod entries;

@@ -225,28 +225,8 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// Loads and converts the rows of those tables whose row format was
-    /// changed.
-    pub(crate) async fn load_converted_tables(
-        &mut self,
-        tables: &[TableId],
-    ) -> Result<(), Refused> {
-        if self.transaction.conversions.is_empty() {
-            return Ok(());
-        }
-        for table in tables {
-            let conversions = &self.transaction.conversions;
-            if conversions.iter().any(|it| it.table == *table)
-                && !self.transaction.write_set.is_truncated(*table)
-            {
-                self.take_in(*table).await?;
-            }
-        }
-        Ok(())
-    }
-
     /// Loads all rows of a table into the transaction and converts them.
-    async fn take_in(&mut self, id: TableId) -> Result<(), Refused> {
+    pub(super) async fn take_in(&mut self, id: TableId) -> Result<(), Refused> {
         let base = self.transaction.stored_schema(&self.schema);
         let (Some(old), Some(table)) = (base.table(id).cloned(), self.schema.table(id).cloned())
         else {
@@ -302,8 +282,7 @@ impl Evaluator<'_> {
 
     /// Reads a table in batches: its latest committed rows, and those of the transaction.
     pub(super) async fn scan_now(&mut self, table: &Arc<Table>) -> Result<RowBatches, Refused> {
-        let mut request = self.read_request_now(all_rows(table), Arc::from([]));
-        request.overlay = self.transaction.write_set.overlay()?;
+        let request = self.read_request_with_written(all_rows(table)).await?;
         let rows = read::read(&self.transaction.cluster, &request).await?;
         Ok(RowBatches::in_batches(rows))
     }

@@ -1,0 +1,158 @@
+//! Reads tables whose columns the transaction has changed, which replicas still have as they were.
+//!
+//! If columns were only added, dropped, renamed or widened, a query reads the old table through a
+//! subquery. Otherwise, and for a query of a table that is also written, all rows are loaded into
+//! the transaction and converted.
+
+use std::sync::Arc;
+
+use pyql_catalog::schema::Table;
+use pyql_executor::dialect::tables;
+use pyql_expression::expression::Expression;
+use pyql_expression::query::{Body, From, Query, RelationId};
+use pyql_expression::visit;
+use pyql_leader::refused::Refused;
+use pyql_planner::evaluation::{from_table, of_select, plain, whole_row};
+use pyql_types::id::TableId;
+
+use super::evaluator::Evaluator;
+use crate::read::ClusterReadRequest;
+
+/// The relations of old tables get ids from here on, which no other layer uses.
+const FIRST_RELATION: u32 = u32::MAX / 32;
+
+impl Evaluator<'_> {
+    /// Prepares for queries of these tables.
+    pub(crate) async fn load_for_queries(&mut self, tables: &[TableId]) -> Result<(), Refused> {
+        self.load_if(tables, |this, id| {
+            this.transaction.write_set.holds(id) || !this.is_readable(id)
+        })
+        .await
+    }
+
+    /// Prepares for lookups by key, which search the written rows on their own.
+    pub(super) async fn load_for_lookups(&mut self, table: TableId) -> Result<(), Refused> {
+        self.load_if(&[table], |this, id| !this.is_readable(id))
+            .await
+    }
+
+    /// Loads those of these tables whose columns have changed.
+    pub(super) async fn load_converted_tables(
+        &mut self,
+        tables: &[TableId],
+    ) -> Result<(), Refused> {
+        self.load_if(tables, |_, _| true).await
+    }
+
+    async fn load_if(
+        &mut self,
+        tables: &[TableId],
+        must_load: fn(&Self, TableId) -> bool,
+    ) -> Result<(), Refused> {
+        for id in tables.iter().copied() {
+            if self.is_converted(id)
+                && !self.transaction.write_set.is_truncated(id)
+                && must_load(self, id)
+            {
+                Box::pin(self.take_in(id)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Loads the tables of a query that its statement has written since it began.
+    pub(super) async fn load_tables_of(&mut self, query: &Query) -> Result<(), Refused> {
+        if self.transaction.conversions.is_empty() {
+            return Ok(());
+        }
+        self.load_for_queries(&tables(query)).await
+    }
+
+    /// Makes a request read the old definitions of the changed tables that its overlay lacks.
+    pub(crate) fn with_old_tables(&self, mut request: ClusterReadRequest) -> ClusterReadRequest {
+        let is_old = |id: TableId| {
+            let overlay = request.overlay.as_ref();
+            self.is_converted(id) && overlay.is_none_or(|it| it.table(id).is_none())
+        };
+        if self.transaction.conversions.is_empty()
+            || !tables(&request.query).into_iter().any(is_old)
+        {
+            return request;
+        }
+        let mut query = Query::clone(&request.query);
+        let mut next = FIRST_RELATION;
+        each_table_mut(&mut query, &mut |item| {
+            next += 1;
+            if let From::Table {
+                relation,
+                table,
+                alias,
+            } = item
+                && is_old(table.id)
+                && let Some(rows) = self.old_rows(table, RelationId(next))
+            {
+                *item = From::Subquery {
+                    relation: *relation,
+                    query: Box::new(rows),
+                    alias: std::mem::take(alias),
+                    lateral: false,
+                };
+            }
+        });
+        request.query = Arc::new(query);
+        request
+    }
+
+    fn is_converted(&self, id: TableId) -> bool {
+        self.transaction.conversions.iter().any(|it| it.table == id)
+    }
+
+    fn is_readable(&self, id: TableId) -> bool {
+        let table = self.schema.table(id);
+        table.is_some_and(|it| self.old_rows(it, RelationId(0)).is_some())
+    }
+
+    /// The query for the rows of a changed table over its old definition, if there is one.
+    fn old_rows(&self, table: &Table, relation: RelationId) -> Option<Query> {
+        // Partitions enter a query only after this.
+        if self.schema.partitioning.contains_key(&table.id) {
+            return None;
+        }
+        let old = self
+            .transaction
+            .stored_schema(&self.schema)
+            .table(table.id)?;
+        let conversions = self.transaction.conversions_of(table.id);
+        let mut steps = conversions.iter();
+        let columns =
+            steps.try_fold(whole_row(old, relation), |columns, it| it.columns(&columns))?;
+        let last = &conversions.last()?.to;
+        let wanted = table
+            .columns
+            .iter()
+            .map(|it| Some(columns[last.position(it.id)?].clone()));
+        let projection: Vec<Expression> = wanted.collect::<Option<_>>()?;
+        Some(of_select(plain(
+            projection,
+            vec![from_table(old, relation)],
+            None,
+        )))
+    }
+}
+
+/// Calls `visit` with each table in the FROM of a query, at any depth.
+fn each_table_mut(query: &mut Query, visit: &mut dyn FnMut(&mut From)) {
+    fn in_item(item: &mut From, visit: &mut dyn FnMut(&mut From)) {
+        match item {
+            From::Join { left, right, .. } => {
+                [left, right].into_iter().for_each(|it| in_item(it, visit))
+            }
+            From::Table { .. } => visit(item),
+            _ => {}
+        }
+    }
+    visit::subqueries_mut(query, &mut |it| each_table_mut(it, visit));
+    if let Body::Select(select) = &mut query.body {
+        select.from.iter_mut().for_each(|it| in_item(it, visit));
+    }
+}
