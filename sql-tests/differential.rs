@@ -1,7 +1,7 @@
 //! Runs random statements and transactions on the sandbox and on a real
 //! PostgreSQL. Rows, column types, command tags and SQLSTATEs must be equal.
 //!
-//! Each seed generates one case; with odd seeds, joins use hash tables.
+//! Each seed generates one case; the seed also chooses pyql's indexes and methods.
 //! `differential/forms.txt` lists the forms of
 //! expressions, and `differential/known.txt` the intended differences. A case
 //! with a difference is reduced before it is reported.
@@ -9,6 +9,7 @@
 mod answer;
 mod expression;
 mod forms;
+mod indexes;
 mod known;
 mod query;
 mod source;
@@ -240,6 +241,8 @@ async fn work(
     let written = relations(&theirs, &WRITTEN).await?;
     let known = known::read();
     let mut stage = Stage::open(ours, theirs).await?;
+    // These seeds are far apart, and have found their differences without further indexes.
+    let kept = kept().count();
     let mut wrong = Vec::new();
     loop {
         let position = next.fetch_add(1, Ordering::Relaxed);
@@ -248,6 +251,9 @@ async fn work(
         };
         let case = case(seed, &read, &written);
         stage.choose_methods(seed).await?;
+        if position >= kept {
+            stage.choose_indexes(seed).await?;
+        }
         if let Some(difference) = stage.play(&case).await? {
             if known
                 .iter()

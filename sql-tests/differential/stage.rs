@@ -1,6 +1,7 @@
 //! Runs a case on both servers, and reduces cases with a difference.
 
 use super::answer::{Answer, Protocol, Session};
+use super::indexes;
 use super::tree::{Role, Tree};
 use super::write::Step;
 use crate::wire::Login;
@@ -197,6 +198,8 @@ pub(super) struct Stage {
     theirs: Server,
     /// Whether a transaction may still be open.
     used: bool,
+    /// The group of seeds whose random indexes pyql has.
+    indexes: Option<u64>,
 }
 
 impl Stage {
@@ -205,7 +208,25 @@ impl Stage {
             ours: Server::open(ours.0, ours.1).await?,
             theirs: Server::open(theirs.0, theirs.1).await?,
             used: false,
+            indexes: None,
         })
+    }
+
+    /// Gives pyql the random indexes of a seed. No transaction may be open.
+    pub(super) async fn choose_indexes(&mut self, seed: u64) -> Result<(), String> {
+        let group = seed / indexes::SEEDS;
+        if self.indexes.replace(group) == Some(group) {
+            return Ok(());
+        }
+        let sql = indexes::statements(group);
+        match self.ours.sessions[0]
+            .run(&sql, Protocol::Simple, &[])
+            .await?
+            .error
+        {
+            None => Ok(()),
+            Some((code, message)) => Err(format!("{sql}: {code} {message}")),
+        }
     }
 
     /// Turns one of three methods off, or none. By itself pyql would not optimize queries on tables as small as these.
