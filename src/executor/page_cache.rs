@@ -92,7 +92,10 @@ unsafe extern "C" fn fetch(
     creates: c_int,
 ) -> *mut sqlite3_pcache_page {
     let cache = unsafe { own(cache) };
-    cache.highest_key = cache.highest_key.max(key);
+    // SQLite asks for a number without creating a page before it borrows that.
+    if creates != 0 {
+        cache.highest_key = cache.highest_key.max(key);
+    }
     unsafe { inner(|it| it.xFetch)(cache.inner, key, creates) }
 }
 
