@@ -614,12 +614,27 @@ impl Table {
 
     /// Whether the column at a position is the first of the key, or of an index with all rows.
     pub fn leads_index(&self, position: usize) -> bool {
-        let column = self.columns.get(position).map(|it| IndexKey::Column(it.id));
-        let leads = |index: &Index| {
-            (index.predicate.is_none() || index.is_plain_tree())
-                && index.columns.first().map(|it| &it.key) == column.as_ref()
+        self.has_index_on(position, |_| false)
+    }
+
+    /// Whether the key or an index with all rows has a column, after only such ones as are known.
+    pub fn has_index_on(&self, position: usize, is_known: impl Fn(usize) -> bool) -> bool {
+        let finds = |columns: Vec<usize>| {
+            columns
+                .into_iter()
+                .find(|it| *it == position || !is_known(*it))
+                == Some(position)
         };
-        self.key_positions().first() == Some(&position) || self.built_indexes().any(leads)
+        let columns = |index: &Index| {
+            Vec::from_iter(index.columns.iter().map_while(|it| match it.key {
+                IndexKey::Column(id) => self.position(id),
+                IndexKey::Expression(..) => None,
+            }))
+        };
+        let whole = self
+            .built_indexes()
+            .filter(|it| it.predicate.is_none() || it.is_plain_tree());
+        finds(self.key_positions()) || whole.map(columns).any(finds)
     }
 
     pub fn has_exclusion(&self) -> bool {

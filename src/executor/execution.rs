@@ -20,6 +20,7 @@ use pyql_types::{Row, Value};
 
 use super::dialect::{FunctionSource, Rendered};
 use super::join_table::JoinTable;
+use super::memo::Memo;
 use super::written_rows::{Selection, WrittenRows};
 
 /// The maximum memory of a hash table, enough for some 500,000 groups or 3 million joined rows. A
@@ -85,6 +86,7 @@ thread_local! {
     static WRITTEN: RefCell<BTreeMap<TableId, WrittenRows>> = const { RefCell::new(BTreeMap::new()) };
     /// The number of rows of each recursive CTE since it last started.
     static RECURSIONS: RefCell<BTreeMap<usize, u64>> = const { RefCell::new(BTreeMap::new()) };
+    static MEMO: RefCell<Memo> = RefCell::default();
     static CURRENT: RefCell<Option<Arc<Execution>>> = const { RefCell::new(None) };
     static FAILURE: RefCell<Option<Error>> = const { RefCell::new(None) };
     static GROUPS: RefCell<Option<Vec<Row>>> = const { RefCell::new(None) };
@@ -96,6 +98,7 @@ pub struct ExecutionGuard {
     outer_tables: Vec<Rc<JoinTable>>,
     outer_written: BTreeMap<TableId, WrittenRows>,
     outer_recursions: BTreeMap<usize, u64>,
+    outer_memo: Memo,
 }
 
 pub fn enter(execution: Arc<Execution>) -> ExecutionGuard {
@@ -105,6 +108,7 @@ pub fn enter(execution: Arc<Execution>) -> ExecutionGuard {
         outer_tables: JOIN_TABLES.take(),
         outer_written: WRITTEN.take(),
         outer_recursions: RECURSIONS.take(),
+        outer_memo: MEMO.take(),
     }
 }
 
@@ -114,6 +118,7 @@ impl Drop for ExecutionGuard {
         JOIN_TABLES.set(std::mem::take(&mut self.outer_tables));
         WRITTEN.set(std::mem::take(&mut self.outer_written));
         RECURSIONS.set(std::mem::take(&mut self.outer_recursions));
+        MEMO.set(std::mem::take(&mut self.outer_memo));
         GROUPS.set(None);
     }
 }
@@ -177,6 +182,10 @@ pub(super) fn find_written(
         Entry::Occupied(known) => known.into_mut().find(equal),
         Entry::Vacant(new) => new.insert(WrittenRows::new(list()?)).find(equal),
     })
+}
+
+pub(super) fn with_memo<T>(body: impl FnOnce(&mut Memo) -> T) -> T {
+    MEMO.with_borrow_mut(body)
 }
 
 /// Keeps a table until the query ends, and returns its number.

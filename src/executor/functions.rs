@@ -80,7 +80,29 @@ pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
             Ok(true)
         })
     })?;
+    register_memo(connection)?;
     connection.create_aggregate_function("pyql_single", 1, DETERMINISTIC, Single)
+}
+
+/// See [`super::memo`].
+fn register_memo(connection: &Connection) -> rusqlite::Result<()> {
+    connection.create_scalar_function("pyql_recall", VARIADIC, VOLATILE, |call| {
+        Ok(execution::with_memo(|memo| {
+            memo.set_key((0..call.len()).map(|it| call.get_raw(it)));
+            memo.recall().is_some()
+        }))
+    })?;
+    connection.create_scalar_function("pyql_recalled", 0, VOLATILE, |_| {
+        Ok(execution::with_memo(|memo| memo.recall().cloned()))
+    })?;
+    connection.create_scalar_function("pyql_remember", VARIADIC, VOLATILE, |call| {
+        let result = call.get(0)?;
+        execution::with_memo(|memo| {
+            memo.set_key((1..call.len()).map(|it| call.get_raw(it)));
+            memo.remember(&result);
+        });
+        Ok(result)
+    })
 }
 
 pub(super) fn number(call: &Context<'_>) -> Result<usize> {

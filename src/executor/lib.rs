@@ -21,6 +21,7 @@ mod helpers;
 mod join_table;
 pub mod layout;
 mod measuring;
+mod memo;
 pub mod memory;
 mod optimized;
 pub mod options;

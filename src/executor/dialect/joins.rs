@@ -6,6 +6,9 @@
 //! of the two items becomes a subquery that SQLite stores, with the computed value
 //! as a column. The same holds for a subquery that compares a computed value with one of
 //! the query around it.
+//!
+//! SQLite also makes no index on a table for a correlated subquery, but would scan it each time. In an
+//! optimized query such a table becomes a subquery too.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -20,7 +23,7 @@ use pyql_parser::keywords::JoinKind;
 use pyql_planner::evaluation::{of_select, plain};
 use pyql_types::{Type, Value};
 
-use super::{FromColumn, Renderer};
+use super::{FromColumn, Renderer, walk};
 
 /// A FROM item that is not a join.
 struct JoinLeaf {
@@ -63,11 +66,17 @@ impl Renderer<'_> {
                 calls_function(it, &leaves) || !others.any(|other| helps(other, it, &leaves))
             })
             .collect();
-        if slow.is_empty() {
+        let scanned = self
+            .plans
+            .and_then(|_| scanned_each_time(&select, &equalities, &leaves));
+        if slow.is_empty() && scanned.is_none() {
             return select;
         }
         let mut changed = select.clone().into_owned();
-        let mut stored: Vec<MaterializedItem> = Vec::new();
+        let mut stored = Vec::from_iter(scanned.map(|relation| MaterializedItem {
+            relation,
+            keys: Vec::new(),
+        }));
         each_condition(&mut changed, &mut |condition| {
             if slow.contains(&&*condition) {
                 use_column(condition, &leaves, &mut stored);
@@ -203,6 +212,32 @@ fn is_correlated(select: &Select) -> bool {
     let mut equalities = conditions.filter_map(sides);
     let is_outer = |side| relations(side).is_some_and(|used| !used.is_subset(&own));
     equalities.any(|sides| sides.into_iter().any(is_outer))
+}
+
+/// A table with a column that a correlated SELECT equates with a value of an outer query, unless an
+/// index serves one of these equalities.
+fn scanned_each_time(
+    select: &Select,
+    equalities: &[&Expression],
+    leaves: &[JoinLeaf],
+) -> Option<RelationId> {
+    let own = visit::relations_of(&select.from);
+    let pairs = equalities.iter().filter_map(|it| sides(it));
+    let pairs = Vec::from_iter(pairs.flat_map(|[a, b]| [[a, b], [b, a]]));
+    let is_outer = |side| relations(side).is_some_and(|it| !it.is_empty() && it.is_disjoint(&own));
+    let mut scanned = None;
+    for [side, _] in pairs.iter().filter(|it| is_outer(it[1])) {
+        let (_, leaf) = leaf_of(side, leaves)?;
+        let (table, position) = walk::stored_column(side, &select.from)?;
+        let is_equated = |wanted: usize| {
+            pairs.iter().any(|it| matches!(it[0].kind, ExpressionKind::Column { relation, column } if (relation, column) == (leaf.relation, wanted)))
+        };
+        if table.has_index_on(position, is_equated) {
+            return None;
+        }
+        scanned = scanned.or((leaf.movable && leaf.inner).then_some(leaf.relation));
+    }
+    scanned
 }
 
 /// The SELECT with LEFT instead of RIGHT JOIN. SQLite makes no index for the right

@@ -1,11 +1,14 @@
 //! Renders subqueries in expressions: scalar subqueries, EXISTS, ARRAY, ANY and
 //! ALL.
 
+use std::collections::BTreeSet;
+
 use pyql_base::error::{Error, Result};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::{FunctionRef, Parameter, registry};
 use pyql_expression::query::{Body, Query, RelationId};
 use pyql_expression::visit;
+use pyql_optimizer::terms::mentioned;
 use pyql_types::{Array, Type, Value};
 
 use super::compute::call;
@@ -15,6 +18,9 @@ use super::layers::is_membership;
 use super::{
     AggregateCall, AggregateKind, BoundParameter, ColumnNaming, Renderer, Schedule, alias, walk,
 };
+
+/// The maximum number of outer columns by which the results of a subquery are remembered.
+const KEY_COLUMNS_MAX: usize = 16;
 
 impl Renderer<'_> {
     pub(super) fn subquery(&mut self, expression: &Expression) -> Result<String> {
@@ -73,11 +79,33 @@ impl Renderer<'_> {
     /// the first.
     fn scalar(&mut self, query: &Query) -> Result<String> {
         let inner = self.query(query)?;
-        Ok(if has_at_most_one_row(query) {
+        let sql = if has_at_most_one_row(query) {
             format!("({inner})")
         } else {
             format!("(SELECT pyql_single(c0) FROM ({inner}))")
-        })
+        };
+        self.remembered(query, sql)
+    }
+
+    /// Lets a correlated subquery of an optimized query run [once for equal values](crate::memo),
+    /// unless it only looks up a row.
+    fn remembered(&mut self, query: &Query, sql: String) -> Result<String> {
+        let is_lookup =
+            matches!(&query.body, Body::Select(it) if !it.grouped && self.plan_of(it).is_some());
+        let Some(columns) = (self.plans.is_some() && !is_lookup)
+            .then(|| outer_columns(query))
+            .flatten()
+        else {
+            return Ok(sql);
+        };
+        self.made += 1;
+        let mut key = self.made.to_string();
+        for (relation, position) in columns {
+            key += &format!(", {}", self.column(relation, position)?);
+        }
+        Ok(format!(
+            "(CASE WHEN pyql_recall({key}) THEN pyql_recalled() ELSE pyql_remember({sql}, {key}) END)"
+        ))
     }
 
     fn array_query(&mut self, query: &Query, ty: &Type) -> Result<String> {
@@ -192,6 +220,20 @@ impl Renderer<'_> {
              ELSE {otherwise} END FROM ({each}))"
         ))
     }
+}
+
+/// The columns of outer queries that a subquery uses, if it has a few and they decide its result.
+fn outer_columns(query: &Query) -> Option<BTreeSet<(RelationId, usize)>> {
+    let own = visit::relations_within(query);
+    let mut columns = BTreeSet::new();
+    let has_outer_aggregate = visit::any_within(query, &mut |part| {
+        if let ExpressionKind::Column { relation, column } = part.kind {
+            columns.extend((!own.contains(&relation)).then_some((relation, column)));
+        }
+        walk::is_aggregate(part) && !mentioned(part).is_subset(&own)
+    });
+    let decide = !has_outer_aggregate && visit::outer_commons(query).is_empty();
+    (decide && (1..=KEY_COLUMNS_MAX).contains(&columns.len())).then_some(columns)
 }
 
 /// Whether a query contains `(a, b) IN (query)`.

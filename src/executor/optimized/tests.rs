@@ -364,7 +364,8 @@ impl Dice {
              # + 1 ~ ? | @ + 1 = # | coalesce(#, 1) ~ ? | ARRAY[?] { ARRAY[r0.a, r0.b] | ARRAY[r0.a, r0.b] { ARRAY[?, ?] |
              # IS NOT NULL | coalesce(#, ?) = # | NOT # ~ ? | # IS NOT DISTINCT FROM # | # = ANY (ARRAY[?, ?]) | (#, #) ~ (?, ?) |
              (r0.a = r0.b AND # = ? OR r0.b = r0.a AND # ~ ?) | # IN (SELECT a FROM t1 WHERE b ~ ?) | # NOT IN (SELECT id FROM t2 WHERE a = #) |
-             EXISTS (SELECT FROM t0 WHERE a = # AND b ~ #) | NOT EXISTS (SELECT FROM t2 WHERE b = #) | # ~ (SELECT max(a) FROM t1 WHERE id ~ #)",
+             EXISTS (SELECT FROM t0 WHERE a = # AND b ~ #) | NOT EXISTS (SELECT FROM t2 WHERE b = #) | # ~ (SELECT max(a) FROM t1 WHERE id ~ #) |
+             # ~ (SELECT count(*) FROM t2 WHERE b = # AND a ~ ?) | # = (SELECT t1.b FROM t0, t1 WHERE t0.a = # AND t1.id = t0.b ORDER BY 1 LIMIT 1)",
         );
         self.complete(form, last)
     }
