@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, SqlState};
+use pyql_catalog::schema::PrimaryKey;
 use pyql_leader::lock::Mode;
 use pyql_leader::transaction::ReadState;
 use pyql_planner::constraints::{Rules, UniqueKey, same_keys, same_values};
@@ -41,10 +42,12 @@ impl Evaluator<'_> {
             } else {
                 &[Mode::Update]
             };
+            // A hidden key has just been drawn from its sequence.
+            let is_new = key.is_primary() && matches!(rules.table.key, PrimaryKey::Hidden { .. });
             for mode in modes {
                 self.lock_key(rules.table.id, key.lock, *mode, ReadState::Fresh)
                     .await?;
-                if let Some((found, _)) = self.find_unique(rules, &key).await? {
+                if !is_new && let Some((found, _)) = self.find_unique(rules, &key).await? {
                     return Err(self.conflict(rules, &key, &found).into());
                 }
             }
