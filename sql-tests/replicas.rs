@@ -51,7 +51,7 @@ fn rows(file: &Connection, table: &str) -> Vec<String> {
         .prepare(&format!("SELECT * FROM \"{table}\" NOT INDEXED"))
         .expect("a table is readable");
     // An embedded replica may still have the values of dropped columns.
-    let names = select.column_names().into_iter().enumerate();
+    let names = select.column_names().enumerate();
     let names = names.filter(|(_, name)| !name.starts_with("_pyql_dropped_"));
     let positions = Vec::from_iter(names.map(|it| it.0));
     let line = |row: &rusqlite::Row<'_>| {

@@ -38,6 +38,22 @@ COMMIT;
 SELECT * FROM people ORDER BY id;
 SELECT * FROM pets WHERE id < 5 ORDER BY id;
 
+-- A rollback brings back rows that were written before their table was loaded.
+BEGIN;
+ALTER TABLE pets ADD age int;
+SAVEPOINT s;
+UPDATE pets SET age = 1 WHERE id > 2;
+DELETE FROM pets WHERE id = 1;
+SELECT count(*), count(age) FROM pets;
+ROLLBACK TO s;
+SELECT count(*), count(age) FROM pets;
+DO $$ BEGIN UPDATE pets SET age = 2; ALTER TABLE pets ADD UNIQUE (age); EXCEPTION WHEN unique_violation THEN NULL; END $$;
+INSERT INTO pets (id) VALUES (30);
+INSERT INTO pets (id) SELECT max(id) + 1 FROM pets;
+UPDATE pets SET age = id;
+COMMIT;
+SELECT count(*), sum(age) FROM pets;
+
 -- Large and small tables that refer to each other are emptied together.
 CREATE TABLE visits (id int PRIMARY KEY, pet int REFERENCES pets, note text);
 CREATE TABLE bills (visit int REFERENCES visits, payer int REFERENCES people);

@@ -367,7 +367,7 @@ fn write<'a>(
         let mut evaluator = evaluator(call, transaction);
         evaluator.caller = caller;
         evaluator.note_reads(call.plan);
-        evaluator.load_for_queries(&call.plan.tables).await?;
+        evaluator.load_for_lookups(&call.plan.tables).await?;
         if call.plan.needs_session && call.plan.needs_frozen_rows() {
             Box::pin(evaluator.freeze()).await?;
         }

@@ -11,6 +11,7 @@ use pyql_executor::dialect::tables;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{Body, From, Query, RelationId};
 use pyql_expression::visit;
+use pyql_leader::conversion::SchemaChangeEffects;
 use pyql_leader::refused::Refused;
 use pyql_planner::evaluation::{from_table, of_select, plain, whole_row};
 use pyql_types::id::TableId;
@@ -30,10 +31,9 @@ impl Evaluator<'_> {
         .await
     }
 
-    /// Prepares for lookups by key, which search the written rows on their own.
-    pub(super) async fn load_for_lookups(&mut self, table: TableId) -> Result<(), Refused> {
-        self.load_if(&[table], |this, id| !this.is_readable(id))
-            .await
+    /// Prepares for writes and for lookups by key, which search the written rows on their own.
+    pub(crate) async fn load_for_lookups(&mut self, tables: &[TableId]) -> Result<(), Refused> {
+        self.load_if(tables, |this, id| !this.is_readable(id)).await
     }
 
     /// Loads those of these tables whose columns have changed.
@@ -54,10 +54,19 @@ impl Evaluator<'_> {
                 && !self.transaction.write_set.is_truncated(id)
                 && must_load(self, id)
             {
-                Box::pin(self.take_in(id)).await?;
+                Box::pin(self.load(id)).await?;
             }
         }
         Ok(())
+    }
+
+    /// Loads a table. Its written rows are left out, so undoing them must also undo this.
+    pub(super) async fn load(&mut self, id: TableId) -> Result<(), Refused> {
+        if self.transaction.write_set.holds(id) {
+            let nothing = SchemaChangeEffects::default();
+            self.transaction.begin_step(None, &nothing).await?;
+        }
+        self.take_in(id).await
     }
 
     /// Loads the tables of a query that its statement has written since it began.

@@ -91,7 +91,7 @@ impl Evaluator<'_> {
         rows: Vec<Row>,
     ) -> BoxFuture<'a, Result<(), Refused>> {
         Box::pin(async move {
-            self.load_for_lookups(copying.table.id).await?;
+            self.load_for_lookups(&[copying.table.id]).await?;
             std::mem::swap(&mut self.pending, &mut copying.pending);
             std::mem::swap(&mut self.fired, &mut copying.fired);
             let mut rows = rows.into_iter();

@@ -30,7 +30,7 @@ impl Evaluator<'_> {
         let exclusion = unique.exclusion.as_ref();
         let exclusion = exclusion.ok_or_else(|| Error::internal("no exclusion constraint"))?;
         let is_other = |row: &Row| own.is_none_or(|it| !same_values(&rules.key_of(row), it));
-        self.load_for_lookups(table.id).await?;
+        self.load_for_lookups(&[table.id]).await?;
         for row in self.transaction.write_set.rows_with(table.id, key.lock)? {
             if exclusion.conflicts(&key.values, &row, &self.context)? && is_other(&row) {
                 return Ok(Some((row, ReadState::Fresh)));

@@ -28,7 +28,7 @@ impl Evaluator<'_> {
             return Box::pin(self.find_excluding(rules, key, None)).await;
         }
         let table = &rules.table;
-        self.load_for_lookups(table.id).await?;
+        self.load_for_lookups(&[table.id]).await?;
         let primary = key.is_primary().then_some(&*key.values);
         let write_set = &self.transaction.write_set;
         if let Some(row) = write_set.row_with(table.id, key.lock, primary)? {
@@ -54,7 +54,7 @@ impl Evaluator<'_> {
         query: &Arc<Query>,
         values: &[Value],
     ) -> EvaluationResult<(Index, Vec<Row>)> {
-        self.load_for_lookups(table.id).await?;
+        self.load_for_lookups(&[table.id]).await?;
         self.transaction.note_search(table.id);
         let cluster = &self.transaction.cluster;
         if self.transaction.write_set.is_truncated(table.id) {

@@ -356,7 +356,7 @@ impl Evaluator<'_> {
         let Some(reference) = self.stored_reference(reference, values)? else {
             return Ok(None);
         };
-        self.load_for_lookups(reference.parent.id).await?;
+        self.load_for_lookups(&[reference.parent.id]).await?;
         let lock = reference.parent_lock_key(values);
         let key = (reference.unique == PRIMARY_KEY).then(|| reference.ordered(values));
         let write_set = &self.transaction.write_set;

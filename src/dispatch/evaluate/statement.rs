@@ -76,6 +76,7 @@ impl Evaluator<'_> {
         let locks = self.transaction.cluster.locks.clone();
         let _watch = locks.watch_from(self.transaction.cluster.replicas.stable());
         if writing.needs_snapshot() {
+            self.load_for_queries(&self.tables.clone()).await?;
             self.snapshot =
                 Some(StatementSnapshot::take(self.transaction, &self.schema, &self.tables).await?);
         }

@@ -102,9 +102,7 @@ impl Evaluator<'_> {
             && self.transaction.write_set.holds(conversion.table)
             && !self.transaction.write_set.is_truncated(conversion.table)
         {
-            let nothing = SchemaChangeEffects::default();
-            self.transaction.begin_step(None, &nothing).await?;
-            self.take_in(conversion.table).await?;
+            self.load(conversion.table).await?;
         }
         let effects = SchemaChangeEffects {
             created: match change {

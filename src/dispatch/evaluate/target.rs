@@ -77,7 +77,7 @@ impl Evaluator<'_> {
             return Ok((TargetTable { rules, leaf: None }, row));
         };
         Box::pin(self.lock_table(leaf.table.id, Mode::Intent)).await?;
-        Box::pin(self.load_for_lookups(leaf.table.id)).await?;
+        Box::pin(self.load_for_lookups(&[leaf.table.id])).await?;
         Ok((self.target_in(leaf)?, leaf.admit(&row, &self.context)?))
     }
 
