@@ -17,7 +17,9 @@ use pyql_types::{Type, Value};
 use super::constraint::comparable;
 use super::define::{DdlPlanner, TABLE_RELATION};
 use super::generated::generated_from;
+use super::index::not_immutable;
 use super::sequence::set_sequence_type;
+use super::volatility::is_same_everywhere;
 use crate::entry_table::EntryTable;
 use crate::statement::{ColumnFill, SchemaCheck};
 
@@ -223,7 +225,14 @@ impl DdlPlanner<'_> {
         let mut changed = entry_tables
             .iter()
             .filter(|it| position.is_some_and(|at| it.used.contains(&at)));
-        changed.try_for_each(|it| self.check_computable(&table, it))
+        changed.try_for_each(|entries| {
+            let keys = entries.keys.iter().map(|it| ("expression", it));
+            let mut all = keys.chain(entries.predicate.iter().map(|it| ("predicate", it)));
+            match all.find(|it| !is_same_everywhere(it.1)) {
+                Some((what, _)) => Err(not_immutable(what)),
+                None => self.check_computable(&table, entries),
+            }
+        })
     }
 
     /// Checks the foreign keys from and to the columns that the statement has converted.

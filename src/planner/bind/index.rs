@@ -30,6 +30,12 @@ use crate::statement::SchemaCheck;
 /// The maximum number of columns in an index, as in PostgreSQL, whose replicas must build it too.
 const INDEX_COLUMNS_MAX: usize = 32;
 
+/// The error for an index whose `expression` or `predicate` may give other values later.
+pub(super) fn not_immutable(what: &str) -> Error {
+    let message = format!("functions in index {what} must be marked IMMUTABLE");
+    Error::new(SqlState::INVALID_OBJECT_DEFINITION, message)
+}
+
 impl DdlPlanner<'_> {
     pub(super) fn create_index(&mut self, create: &CreateIndex) -> Result<&'static str> {
         const TAG: &str = "CREATE INDEX";
@@ -207,8 +213,7 @@ impl DdlPlanner<'_> {
             if is_immutable(&it) && !visit::any(&it, &mut varies) {
                 return Ok(it);
             }
-            let message = format!("functions in index {what} must be marked IMMUTABLE");
-            Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message))
+            Err(not_immutable(what))
         };
         let written = check(bound(false)?, &|it| is_declared_immutable(it, &self.schema))?;
         if is_computed {
