@@ -19,6 +19,7 @@ INSERT INTO jobs VALUES (0, 1, 'open', 'new', '2'), (200, 1, 'taken', 'z', NULL)
 TABLE answers;
 SELECT id FROM jobs WHERE state = 'open' ORDER BY id DESC LIMIT 2 OFFSET 1 FOR UPDATE SKIP LOCKED;
 SELECT id, (SELECT count(*) FROM jobs c WHERE c.parent = jobs.id) FROM jobs WHERE id < 16 AND state <> 'done' ORDER BY 1;
+SELECT c.id, c.code, p.id, p.state, p.code FROM jobs c LEFT JOIN jobs p ON p.id = c.parent WHERE c.id IN (0, 15, 200) ORDER BY 1;
 COMMIT;
 TABLE answers;
 DELETE FROM jobs WHERE id = 10;
@@ -27,6 +28,10 @@ ALTER TABLE jobs RENAME state TO phase;
 ALTER TABLE jobs ALTER id TYPE bigint, ALTER parent TYPE bigint;
 DROP INDEX next_jobs;
 TABLE answers;
+
+CREATE TABLE dated (id int, at timestamp);
+CREATE INDEX ON dated (id) WHERE at < '2020-02-01';
+ALTER TABLE dated ALTER at TYPE timestamptz;
 
 CREATE TABLE logs (id int, day int, level text, message text) PARTITION BY RANGE (day);
 CREATE TABLE early PARTITION OF logs FOR VALUES FROM (0) TO (5);

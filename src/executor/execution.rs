@@ -7,7 +7,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -172,16 +171,13 @@ pub(super) fn take_groups() -> Option<Vec<Row>> {
     GROUPS.take()
 }
 
-/// Searches the written rows of a table, which `list` returns the first time.
+/// Searches the written rows of a table. `list` returns those of them that pass a test.
 pub(super) fn find_written(
     table: TableId,
     equal: &[(usize, Value)],
-    list: impl FnOnce() -> Result<Vec<Row>>,
+    list: impl FnOnce(&dyn Fn(&Row) -> bool) -> Result<Vec<Row>>,
 ) -> Result<Selection> {
-    WRITTEN.with_borrow_mut(|tables| match tables.entry(table) {
-        Entry::Occupied(known) => known.into_mut().find(equal),
-        Entry::Vacant(new) => new.insert(WrittenRows::new(list()?)).find(equal),
-    })
+    WRITTEN.with_borrow_mut(|tables| tables.entry(table).or_default().find(equal, list))
 }
 
 pub(super) fn with_memo<T>(body: impl FnOnce(&mut Memo) -> T) -> T {

@@ -17,8 +17,11 @@ const ROW_UNITS: usize = 16;
 /// The numbers of the rows by a hash of their searched values.
 type RowIndex = HashMap<u64, Rc<Vec<usize>>>;
 
+#[derive(Default)]
 pub(super) struct WrittenRows {
-    rows: Rc<Vec<Row>>,
+    /// `None` until all are needed, or they are searched a second time.
+    rows: Option<Rc<Vec<Row>>>,
+    was_searched: bool,
     /// By the positions of their columns.
     indexes: HashMap<Vec<usize>, RowIndex>,
 }
@@ -32,33 +35,38 @@ pub(super) struct Selection {
 }
 
 impl WrittenRows {
-    pub(super) fn new(rows: Vec<Row>) -> WrittenRows {
-        WrittenRows {
-            rows: Rc::new(rows),
-            indexes: HashMap::new(),
-        }
-    }
-
-    /// Returns at least the rows in which SQLite finds these values at these positions.
-    pub(super) fn find(&mut self, equal: &[(usize, Value)]) -> Result<Selection> {
-        let rows = self.rows.clone();
+    /// Returns at least the rows in which SQLite finds these values at these positions. `list`
+    /// returns the rows that pass a test.
+    pub(super) fn find(
+        &mut self,
+        equal: &[(usize, Value)],
+        list: impl FnOnce(&dyn Fn(&Row) -> bool) -> Result<Vec<Row>>,
+    ) -> Result<Selection> {
+        let columns = Vec::from_iter(equal.iter().map(|it| it.0));
+        let key_of = |row: &Row| hash(columns.iter().filter_map(|it| row.get(*it)));
+        let wanted = hash(equal.iter().map(|it| &it.1));
+        let rows = match &self.rows {
+            Some(rows) => rows.clone(),
+            None if !equal.is_empty() && !std::mem::replace(&mut self.was_searched, true) => {
+                return list(&|row| key_of(row) == wanted).map(Selection::all);
+            }
+            None => self.rows.insert(Rc::new(list(&|_| true)?)).clone(),
+        };
         if equal.is_empty() {
             return Ok(Selection {
                 rows,
                 numbers: None,
             });
         }
-        let columns = Vec::from_iter(equal.iter().map(|it| it.0));
         if !self.indexes.contains_key(&columns) {
             let mut index = RowIndex::new();
             for (number, row) in rows.iter().enumerate() {
                 limits::spend(ROW_UNITS)?;
-                let key = hash(columns.iter().filter_map(|it| row.get(*it)));
-                Rc::make_mut(index.entry(key).or_default()).push(number);
+                Rc::make_mut(index.entry(key_of(row)).or_default()).push(number);
             }
             self.indexes.insert(columns.clone(), index);
         }
-        let numbers = self.indexes[&columns].get(&hash(equal.iter().map(|it| &it.1)));
+        let numbers = self.indexes[&columns].get(&wanted);
         Ok(Selection {
             rows,
             numbers: Some(numbers.cloned().unwrap_or_default()),
@@ -118,11 +126,14 @@ mod tests {
                 Value::Float(f64::from(it / 4) / 2.0),
             ]
         };
-        let mut written = WrittenRows::new((0..8).map(row).collect());
+        let mut written = WrittenRows::default();
         let mut find = |equal: &[_]| {
-            let found = written.find(equal).unwrap();
+            let found = written
+                .find(equal, |test| Ok((0..8).map(row).filter(test).collect()))
+                .unwrap();
             Vec::from_iter((0..).map_while(|it| Some(found.get(it)?.0)))
         };
+        assert_eq!(find(&[(0, Value::Int(2))]).len(), 2);
         assert_eq!(find(&[]).len(), 8);
         assert_eq!(find(&[(0, Value::Int(1))]), [1, 4, 7]);
         assert_eq!(find(&[(1, Value::Float(-0.0)), (0, Value::Int(0))]), [0, 3]);

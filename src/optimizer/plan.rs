@@ -116,7 +116,7 @@ pub enum Access {
     Index(Arc<StoredIndex>),
     /// An index for each arm of an OR.
     SeveralIndexes,
-    /// All rows of a subquery, of a CTE, or of a table together with those of the transaction.
+    /// All rows of a subquery or a CTE, or those that the transaction has written to a table.
     Derived,
 }
 

@@ -238,8 +238,8 @@ impl Planning<'_> {
                 };
                 return Some(Source {
                     whole: of_rows((stored + written.unwrap_or(0) as f64).max(1.0)),
-                    table: Some((table.clone(), statistics)),
-                    has_indexes: written.is_none(),
+                    table: Some((table.clone(), statistics)).filter(|_| stored > 0.0),
+                    has_written_rows: written.is_some(),
                 });
             }
             From::Subquery { query, .. } => self.query(query, timing, None)?,
@@ -249,7 +249,7 @@ impl Planning<'_> {
         Some(Source {
             whole,
             table: None,
-            has_indexes: false,
+            has_written_rows: false,
         })
     }
 
@@ -257,13 +257,6 @@ impl Planning<'_> {
     /// searches the tables inside a UNION ALL, unless the SELECT is grouped.
     fn can_order(&self, select: &Select, join: &Join<'_>) -> bool {
         let hides_indexes = |item: &From| match item {
-            From::Table {
-                relation, table, ..
-            } => {
-                !select.grouped
-                    && self.statistics.written_rows(table).is_some()
-                    && !self.added.parts.contains_key(relation)
-            }
             From::Subquery { query, .. } => {
                 is_streamed(query)
                     && !(select.grouped && matches!(query.body, Body::SetOperation { .. }))
@@ -443,6 +436,7 @@ pub(crate) fn only_extreme(query: &Query) -> Option<(Intrinsic, &Expression)> {
     }
     let mut found = Vec::new();
     visit::own_expressions(query, &mut |it| collect(it, &mut found));
+    found.dedup();
     found.pop()?.filter(|_| found.is_empty())
 }
 

@@ -219,7 +219,7 @@ impl Renderer<'_> {
     }
 
     /// A stored table combined with the rows that the transaction has written, or a part of that.
-    fn overlaid_rows(
+    pub(super) fn overlaid_rows(
         &mut self,
         table: &Arc<Table>,
         part: Option<TablePart>,
@@ -302,8 +302,13 @@ impl Renderer<'_> {
     /// records.
     fn lateral(&mut self, query: &Query) -> Result<String> {
         let types: Vec<Type> = query.columns.iter().map(|c| c.ty.clone()).collect();
-        let names: Vec<String> = (0..types.len().max(1)).map(|n| format!("c{n}")).collect();
         let inner = self.query(query)?;
+        self.gathered_rows(&inner, types)
+    }
+
+    /// The table function with the rows of a SELECT whose columns are `c0`, `c1` and so on.
+    pub(super) fn gathered_rows(&mut self, inner: &str, types: Vec<Type>) -> Result<String> {
+        let names: Vec<String> = (0..types.len()).map(|n| format!("c{n}")).collect();
         let aggregate = self.out.aggregates.len();
         self.out.aggregates.push(AggregateCall {
             kind: AggregateKind::Records,
@@ -312,7 +317,7 @@ impl Renderer<'_> {
             distinct: false,
             order: Vec::new(),
         });
-        let gathered = call("pyql_aggregate_rows", aggregate, &names[..types.len()]);
+        let gathered = call("pyql_aggregate_rows", aggregate, &names);
         let columns = types.len();
         let number = self.source(FunctionSource::Records(types));
         let array = format!("(SELECT {gathered} FROM ({inner}))");

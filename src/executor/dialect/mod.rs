@@ -238,15 +238,16 @@ fn render_with(
             },
         )
     };
-    let (mut rendered, used) = render(true, HashMap::new())?;
-    if !used.is_empty() {
-        // A hash table is rendered before the uses of its columns.
-        (rendered, _) = render(true, used)?;
-    }
+    // A hash table is rendered before the uses of its columns.
+    let render = |hashes| match render(hashes, HashMap::new())? {
+        (rendered, used) if used.is_empty() => Ok(rendered),
+        (_, used) => render(hashes, used).map(|it| it.0),
+    };
+    let mut rendered = render(true)?;
     let is_hashed =
         |it: &FunctionSource| matches!(it, FunctionSource::Groups(_) | FunctionSource::Keys(_));
     if rendered.sources.iter().any(is_hashed) {
-        rendered.sorting = Some(Arc::new(render(false, HashMap::new())?.0));
+        rendered.sorting = Some(Arc::new(render(false)?));
     }
     Ok(rendered)
 }
@@ -371,6 +372,7 @@ struct FromColumn {
 enum ColumnNaming {
     Table(Arc<Table>),
     Derived,
+    /// By their order in a list of those that the query uses.
     Hashed,
 }
 

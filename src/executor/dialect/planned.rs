@@ -4,13 +4,15 @@
 //! `pyql_hash` collects the rows of an item, and `_pyql_hashed` finds the matching ones.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
+use pyql_catalog::schema::Table;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{From, RelationId, Select};
 use pyql_optimizer::join::{is_independent, relation_of};
-use pyql_optimizer::plan::{Access, JoinPlan, KEYS_MAX, Loop};
-use pyql_optimizer::terms::{all_of, conjuncts, hash_key};
+use pyql_optimizer::plan::{Access, JoinPlan, KEYS_MAX, Loop, Step, TablePart};
+use pyql_optimizer::terms::{all_of, conjuncts, hash_key, relations};
 use pyql_parser::keywords::JoinKind;
 
 use super::compute::call;
@@ -55,13 +57,19 @@ impl<'a> Renderer<'a> {
                 joining,
                 after,
             } = current;
+            let mut matching = own.clone();
+            let mut joining = joining.clone();
             let mut rows = match item.from {
+                From::Table { table, .. } if self.is_searched_with_written_rows(current, table) => {
+                    let terms =
+                        [std::mem::take(&mut matching), std::mem::take(&mut joining)].concat();
+                    self.written_table_search(step, table, &terms)?
+                }
                 From::Table { table, .. } => {
                     self.table(item.relation, table, &hint(&step.access))?
                 }
                 other => self.item(other, &mut BTreeSet::new())?,
             };
-            let mut matching = own.clone();
             if step.is_hashed {
                 let source = format!(
                     "{rows} WHERE {}{}",
@@ -106,6 +114,57 @@ impl<'a> Renderer<'a> {
             from,
             format!(" WHERE {}{}", self.conjunction(&terms)?, postponed.concat()),
         ))
+    }
+
+    /// Whether a loop searches a table that the transaction has written by values of other relations.
+    /// SQLite would move no such term into the union of the table's parts.
+    fn is_searched_with_written_rows(&self, current: &Loop<'_, '_>, table: &Table) -> bool {
+        let Loop {
+            step, own, joining, ..
+        } = current;
+        let mut used = own
+            .iter()
+            .chain(joining)
+            .filter_map(|it| relations(it))
+            .flatten();
+        self.overlaid.get(&table.id) == Some(&false)
+            && !self.parts.contains_key(&step.relation)
+            && !step.is_hashed
+            && matches!(step.access, Access::Index(_) | Access::SeveralIndexes)
+            && used.any(|it| it != step.relation)
+    }
+
+    /// Renders such a search like LATERAL, with the terms in each part.
+    fn written_table_search(
+        &mut self,
+        step: &Step,
+        table: &Arc<Table>,
+        terms: &[&Expression],
+    ) -> Result<String> {
+        let (relation, name) = (step.relation, alias(step.relation));
+        self.relations
+            .insert(relation, ColumnNaming::Table(table.clone()));
+        let used = self
+            .hashed_columns
+            .get(&relation)
+            .cloned()
+            .unwrap_or_default();
+        let mut columns = String::new();
+        for (number, position) in used.iter().enumerate() {
+            columns += &format!("{} AS c{number}, ", self.column(relation, *position)?);
+        }
+        let condition = self.conjunction(terms)?;
+        let mut parts = Vec::new();
+        for part in [TablePart::Unchanged, TablePart::Written] {
+            let rows = self.overlaid_rows(table, Some(part), &hint(&step.access))?;
+            parts.push(format!(
+                "SELECT {columns}NULL FROM {rows} AS {name} WHERE {condition}"
+            ));
+        }
+        self.relations.insert(relation, ColumnNaming::Hashed);
+        let types = used.iter().map(|it| table.columns[*it].ty.clone());
+        let rows = self.gathered_rows(&parts.join(" UNION ALL "), types.collect())?;
+        Ok(format!("{rows} AS {name}"))
     }
 
     /// Under EXPLAIN ANALYZE, a further term that counts the rows of an item. SQLite evaluates a

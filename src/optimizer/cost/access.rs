@@ -23,6 +23,11 @@ const ENTRY_BYTES: f64 = 16.0;
 /// How much longer a search takes in a table without a rowid, whose inner pages hold whole rows.
 const DEEP_TREE: f64 = 2.5;
 
+/// The cost of searching the rows that a transaction has written, and how much longer it takes to
+/// read stored rows that these may replace.
+const WRITTEN_SEARCH: f64 = 2500.0;
+const WRITTEN_FACTOR: f64 = 3.0;
+
 /// The cost that is added for a method that the session has turned off.
 const DISABLED: f64 = 1e13;
 
@@ -34,17 +39,19 @@ pub(super) fn penalty(is_enabled: bool) -> f64 {
 pub(super) struct AccessPath {
     pub(super) access: Access,
     pub(super) cost: f64,
-    /// The number of leading columns of its index that have one value.
-    fixed: usize,
+    /// The number of leading columns of its index that have one value. `None` if the rows do not
+    /// come in its order.
+    fixed: Option<usize>,
 }
 
 impl AccessPath {
     /// The number of leading `keys`, which are columns, in whose order the rows come.
     pub(super) fn presorted(&self, keys: impl Iterator<Item = usize>) -> usize {
-        let (Access::Scan(tree) | Access::Index(tree)) = &self.access else {
+        let (Access::Scan(tree) | Access::Index(tree), Some(fixed)) = (&self.access, self.fixed)
+        else {
             return 0;
         };
-        let (fixed, sorted) = tree.columns.split_at(self.fixed);
+        let (fixed, sorted) = tree.columns.split_at(fixed);
         let mut sorted = sorted.iter();
         keys.take_while(|it| fixed.contains(it) || sorted.next() == Some(it))
             .count()
@@ -65,14 +72,14 @@ pub(super) fn paths(item: &ItemModel, outer: OuterLoops, methods: Methods) -> Ve
         return vec![AccessPath {
             access: Access::Derived,
             cost: item.whole.rows * NEXT_ROW,
-            fixed: 0,
+            fixed: None,
         }];
     };
     let mut paths = vec![AccessPath {
         access: Access::Scan(table.primary.clone()),
         // An empty table may have grown since it was sampled.
         cost: 4.0 * SEARCH + table.rows * NEXT_ROW + table.bytes * BYTE + penalty(methods.scans),
-        fixed: 0,
+        fixed: Some(0),
     }];
     for index in table.indexes() {
         let (path, is_searched) = by_index(item, table, index, &[], outer);
@@ -91,8 +98,11 @@ pub(super) fn paths(item: &ItemModel, outer: OuterLoops, methods: Methods) -> Ve
         paths.extend(cost.map(|cost| AccessPath {
             access: Access::SeveralIndexes,
             cost,
-            fixed: 0,
+            fixed: None,
         }));
+    }
+    for path in paths.iter_mut().filter(|_| item.has_written_rows) {
+        (path.cost, path.fixed) = (WRITTEN_SEARCH + path.cost * WRITTEN_FACTOR, None);
     }
     paths
 }
@@ -154,7 +164,7 @@ fn by_index(
     let path = AccessPath {
         access: Access::Index(index.clone()),
         cost,
-        fixed,
+        fixed: Some(fixed),
     };
     (path, leading().next().is_some())
 }

@@ -25,6 +25,7 @@ pub(crate) struct ItemModel {
     pub(super) relation: RelationId,
     /// `None` if its indexes cannot be chosen.
     pub(super) table: Option<Arc<TableStatistics>>,
+    pub(super) has_written_rows: bool,
     pub(super) whole: Estimate,
     /// The number of rows that its own terms keep.
     pub(super) selected: f64,
@@ -154,10 +155,10 @@ impl JoinAnalysis<'_> {
             }
             _ => None,
         });
-        let table = source.table.as_ref().filter(|_| source.has_indexes);
         ItemModel {
             relation: item.relation,
-            table: table.map(|it| it.1.clone()),
+            table: source.table.as_ref().map(|it| it.1.clone()),
+            has_written_rows: source.has_written_rows,
             whole: source.whole,
             selected: (source.whole.rows * self.estimator.all(&own)).max(1.0),
             follows: on.map(|on| on.iter().fold(0, |all, it| all | it.1) & !bit),

@@ -39,8 +39,8 @@ pub(crate) struct Source {
     pub(crate) table: Option<(Arc<Table>, Arc<TableStatistics>)>,
     /// Its rows, and for a subquery their cost.
     pub(crate) whole: Estimate,
-    /// Whether all its rows are in the B-trees of its table.
-    pub(crate) has_indexes: bool,
+    /// Whether it includes rows of the transaction, which are in no B-tree.
+    pub(crate) has_written_rows: bool,
 }
 
 /// Estimates for one SELECT. Columns of outer queries count as unknown constants.
