@@ -14,13 +14,13 @@ mod logging;
 mod manual;
 mod node;
 mod original;
+mod quantities;
 mod recover;
 mod rest;
 pub mod run;
 mod sandbox;
 mod secret;
 mod status;
-mod times;
 mod tls;
 
 use std::process::ExitCode;

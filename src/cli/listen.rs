@@ -12,7 +12,7 @@ use pyql_manager::retention::{LogRetention, RETAINED_BYTES};
 use pyql_node::{AUTHENTICATION_TIMEOUT, NodeConfig, SESSIONS_MAX};
 use pyql_session::LoggedStatements;
 
-use super::times::duration;
+use super::quantities::{bytes, duration};
 use super::tls::ServerFlags;
 
 #[derive(Args)]
@@ -35,11 +35,11 @@ pub(super) struct Listen {
     /// The memory in bytes for the written rows of an open transaction. A
     /// transaction that writes more locks whole tables and stores its rows on
     /// disk
-    #[arg(long, env = "PYQL_TRANSACTION_MEMORY", default_value_t = TRANSACTION_BYTES)]
+    #[arg(long, env = "PYQL_TRANSACTION_MEMORY", default_value_t = TRANSACTION_BYTES, value_parser = bytes)]
     transaction_memory: usize,
-    /// The memory in bytes for all statements together; without it 60 % of what
+    /// The memory for all statements together, such as 256MB; without it 60 % of what
     /// the machine or container has
-    #[arg(long, env = "PYQL_MEMORY", value_name = "BYTES")]
+    #[arg(long, env = "PYQL_MEMORY", value_name = "BYTES", value_parser = bytes)]
     memory: Option<usize>,
     /// Keeps the log for this time, such as 12h or 2d, so that `pyql restore --at` can
     /// reach the moments between two backups. Give all nodes the same

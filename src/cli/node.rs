@@ -16,9 +16,9 @@ use pyql_node::{Bootstrap, GroupConfig, Node as Running};
 use pyql_peer::joining::JoinCredentials;
 
 use super::listen::{Listen, address};
+use super::quantities::duration;
 use super::run::{print, until_stopped, wait_for_signal};
 use super::secret::secret;
-use super::times::duration;
 use super::tls::{ClientFlags, Hangups};
 
 /// The interval at which a node that has started warns that it knows no leader.

@@ -21,8 +21,8 @@ use pyql_backup::format::{DAMAGED, shown_time};
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
 
+use super::quantities::duration;
 use super::run::print;
-use super::times::duration;
 
 use meter::{plain, say};
 use node::NodeFlags;

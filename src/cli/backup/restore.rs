@@ -15,7 +15,7 @@ use super::parts::PartSource;
 use super::s3::S3Flags;
 use super::shelf;
 use super::store::{BackupStore, STANDARD};
-use crate::times::moment;
+use crate::quantities::moment;
 
 const EXAMPLES: &str = "\
 Examples:

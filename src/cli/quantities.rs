@@ -1,10 +1,20 @@
-//! Durations and moments on the command line. They are written as in SQL.
+//! Sizes, durations and moments on the command line. They are written as in SQL.
 
 use std::time::Duration;
 
 use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value, text};
+
+/// Parses a number of bytes, or a size with one of PostgreSQL's units, such as `256MB`.
+pub(super) fn bytes(given: &str) -> Result<usize, String> {
+    let mut units = ["kB", "MB", "GB", "TB"].into_iter().zip(1..);
+    let scaled = units.find_map(|(unit, power)| Some((given.strip_suffix(unit)?, power)));
+    let (number, power) = scaled.unwrap_or((given, 0));
+    let number = number.trim_end().parse::<usize>().ok();
+    let bytes = number.and_then(|it| it.checked_mul(1024_usize.checked_pow(power)?));
+    bytes.ok_or_else(|| "expected a number of bytes, or a size such as 256MB or 2GB".to_owned())
+}
 
 /// Parses a positive interval, such as `90s`, `6h` or `2 days`.
 pub(super) fn duration(given: &str) -> Result<Duration, String> {
@@ -34,6 +44,17 @@ pub(super) fn moment(given: &str) -> Result<i64, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sizes_are_read() {
+        assert_eq!(bytes("1000"), Ok(1000));
+        assert_eq!(bytes("256MB"), Ok(256 << 20));
+        assert!(
+            ["MB", "-1", "1mb", "99999999999TB"]
+                .iter()
+                .all(|it| bytes(it).is_err())
+        );
+    }
 
     #[test]
     fn durations_and_moments_are_read() {
