@@ -67,7 +67,9 @@ impl Renderer<'_> {
         let total = plan.steps.last()?.joined;
         let is_worth_it =
             plan.presorted == 0 && total.cost - total.startup >= SHARED_COST_MIN.max(total.startup);
-        let has_ranges = table.columns[key].ty.is_integer();
+        // The ranges lie between the stored keys, and written rows may have others.
+        let has_ranges =
+            table.columns[key].ty.is_integer() && !self.overlaid.contains_key(&table.id);
         (is_worth_it && has_ranges && !restricts_key).then(|| Divided {
             relation: *relation,
             table: table.clone(),

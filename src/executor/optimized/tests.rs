@@ -514,7 +514,8 @@ fn compare_random_queries(seed: u64) {
 
 #[test]
 fn random_indexes_and_statistics_change_no_answer() {
-    (0..50).for_each(compare_random_queries);
+    // The last seed has divided the scan of a written table.
+    (0..50).chain([169]).for_each(compare_random_queries);
 }
 
 #[test]
