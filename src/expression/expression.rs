@@ -291,6 +291,24 @@ impl Expression {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RelationId(pub u32);
 
+/// The steps that add relations to a bound query. Each numbers its own.
+#[derive(Clone, Copy)]
+pub enum AddedBy {
+    OldTables = 1,
+    Extremes,
+    Unions,
+    Entries,
+    Partitions,
+    Dialect,
+}
+
+impl RelationId {
+    /// The id of an added relation, which neither the binder nor another step uses.
+    pub const fn added(by: AddedBy, number: u32) -> RelationId {
+        RelationId(((by as u32) << 28) + number)
+    }
+}
+
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct Query {
     pub with: Vec<CommonTable>,

@@ -172,6 +172,15 @@ pub fn subqueries_mut(query: &mut Query, visit: &mut dyn FnMut(&mut Query)) {
     own_expressions_mut(query, &mut |part| inside_mut(part, visit));
 }
 
+/// Calls `visit` with an item and with all that are joined in it.
+pub fn each_item_mut(item: &mut From, visit: &mut dyn FnMut(&mut From)) {
+    if let From::Join { left, right, .. } = item {
+        each_item_mut(left, visit);
+        each_item_mut(right, visit);
+    }
+    visit(item);
+}
+
 /// Calls `visit` with the queries in WITH and FROM and the operands of a set
 /// operation.
 fn queries_beside_mut(query: &mut Query, visit: &mut dyn FnMut(&mut Query)) {
@@ -206,7 +215,7 @@ pub fn each_part_mut(expression: &mut Expression, visit: &mut dyn FnMut(&mut Exp
 }
 
 /// Calls `visit` with the outermost expressions of this query only.
-fn own_expressions_mut(query: &mut Query, visit: &mut dyn FnMut(&mut Expression)) {
+pub fn own_expressions_mut(query: &mut Query, visit: &mut dyn FnMut(&mut Expression)) {
     match &mut query.body {
         Body::Select(select) => {
             if let Distinct::On(keys) = &mut select.distinct {

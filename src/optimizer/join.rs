@@ -96,15 +96,6 @@ pub(crate) fn leaves<'s>(from: impl IntoIterator<Item = &'s From>) -> Vec<&'s Fr
     from.into_iter().flat_map(of_item).collect()
 }
 
-/// Calls `visit` with an item and with all that are joined in it.
-pub(crate) fn each_item_mut(item: &mut From, visit: &mut dyn FnMut(&mut From)) {
-    if let From::Join { left, right, .. } = item {
-        each_item_mut(left, visit);
-        each_item_mut(right, visit);
-    }
-    visit(item);
-}
-
 /// The relation of an item; `None` for a join.
 pub fn relation_of(item: &From) -> Option<RelationId> {
     match item {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_catalog::schema::Table;
-use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::expression::{AddedBy, Expression, ExpressionKind};
 use pyql_expression::function::Intrinsic;
 use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select, SortBy, SortKey};
 use pyql_expression::visit;
@@ -18,16 +18,13 @@ use pyql_types::{Type, Value};
 
 use crate::cost::item::searched_operands;
 use crate::entries::{has_entry_tables, set_operation};
-use crate::join::{Join, each_item_mut, leaves, relation_of};
+use crate::join::{Join, leaves, relation_of};
 use crate::plan::{TablePart, TableParts};
 use crate::planning::{has_part, is_window, only_extreme, sort_keys};
 use crate::rewrite::subqueries::only_filters;
 use crate::statistics::Statistics;
 use crate::terms::{all_of, as_column, boolean, conjuncts, mentioned, relations};
 use crate::values::KnownValues;
-
-/// The relations that are added get ids from here on, which no other layer uses.
-const FIRST_RELATION: u32 = u32::MAX / 16;
 
 /// The maximum number of expression nodes that are copied for one query.
 const COPIED_PARTS_MAX: usize = 8192;
@@ -183,7 +180,7 @@ impl Distribution<'_, '_> {
     /// Replaces the only item of a SELECT, a written table, by the union of its parts.
     fn split(&mut self, query: &mut Query, relation: RelationId, table: &Arc<Table>) {
         let [unchanged, written] = [TablePart::Unchanged, TablePart::Written].map(|part| {
-            let own = RelationId(FIRST_RELATION + self.parts.len() as u32);
+            let own = RelationId::added(AddedBy::Unions, self.parts.len() as u32);
             self.parts.insert(own, part);
             of_select(plain(
                 whole_row(table, own),
@@ -297,7 +294,7 @@ fn each_operand_mut(query: &mut Query, of: RelationId, visit: &mut dyn FnMut(&mu
     }
     if let Body::Select(select) = &mut query.body {
         for item in &mut select.from {
-            each_item_mut(item, &mut |item| match item {
+            visit::each_item_mut(item, &mut |item| match item {
                 From::Subquery {
                     relation, query, ..
                 } if *relation == of => each(query, visit),

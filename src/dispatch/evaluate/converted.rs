@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use pyql_catalog::schema::Table;
 use pyql_executor::dialect::tables;
-use pyql_expression::expression::Expression;
+use pyql_expression::expression::{AddedBy, Expression};
 use pyql_expression::query::{Body, From, Query, RelationId};
 use pyql_expression::visit;
 use pyql_leader::conversion::SchemaChangeEffects;
@@ -18,9 +18,6 @@ use pyql_types::id::TableId;
 
 use super::evaluator::Evaluator;
 use crate::read::ClusterReadRequest;
-
-/// The relations of old tables get ids from here on, which no other layer uses.
-const FIRST_RELATION: u32 = u32::MAX / 32;
 
 impl Evaluator<'_> {
     /// Prepares for queries of these tables.
@@ -89,16 +86,17 @@ impl Evaluator<'_> {
             return request;
         }
         let mut query = Query::clone(&request.query);
-        let mut next = FIRST_RELATION;
-        each_table_mut(&mut query, &mut |item| {
-            next += 1;
+        let mut added = 0;
+        each_item_within(&mut query, &mut |item| {
+            added += 1;
             if let From::Table {
                 relation,
                 table,
                 alias,
             } = item
                 && is_old(table.id)
-                && let Some(rows) = self.old_rows(table, RelationId(next))
+                && let Some(rows) =
+                    self.old_rows(table, RelationId::added(AddedBy::OldTables, added))
             {
                 *item = From::Subquery {
                     relation: *relation,
@@ -149,19 +147,12 @@ impl Evaluator<'_> {
     }
 }
 
-/// Calls `visit` with each table in the FROM of a query, at any depth.
-fn each_table_mut(query: &mut Query, visit: &mut dyn FnMut(&mut From)) {
-    fn in_item(item: &mut From, visit: &mut dyn FnMut(&mut From)) {
-        match item {
-            From::Join { left, right, .. } => {
-                [left, right].into_iter().for_each(|it| in_item(it, visit))
-            }
-            From::Table { .. } => visit(item),
-            _ => {}
-        }
-    }
-    visit::subqueries_mut(query, &mut |it| each_table_mut(it, visit));
+/// Calls `visit` with each item in the FROM of a query, at any depth.
+fn each_item_within(query: &mut Query, visit: &mut dyn FnMut(&mut From)) {
+    visit::subqueries_mut(query, &mut |it| each_item_within(it, visit));
     if let Body::Select(select) = &mut query.body {
-        select.from.iter_mut().for_each(|it| in_item(it, visit));
+        for item in &mut select.from {
+            visit::each_item_mut(item, visit);
+        }
     }
 }

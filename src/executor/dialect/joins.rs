@@ -171,7 +171,7 @@ impl Renderer<'_> {
             return;
         };
         self.made += 1;
-        let inside = RelationId(u32::MAX / 2 + self.made);
+        let inside = self.last_made();
         let moved = |expression: &Expression| {
             let mut moved = expression.clone();
             rename(&mut moved, relation, inside);

@@ -16,7 +16,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use pyql_expression::evaluate::walk::each_child;
-use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::expression::{AddedBy, Expression, ExpressionKind};
 use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select, SortBy};
 use pyql_expression::visit;
 use pyql_optimizer::native::comparison;
@@ -95,8 +95,8 @@ impl Renderer<'_> {
         (split, self.last_made())
     }
 
-    fn last_made(&self) -> RelationId {
-        RelationId(u32::MAX / 2 + self.made)
+    pub(super) fn last_made(&self) -> RelationId {
+        RelationId::added(AddedBy::Dialect, self.made)
     }
 
     /// Moves the clauses of `level` into a subquery. `whole` are expressions

@@ -137,7 +137,7 @@ impl Renderer<'_> {
         // of FROM.
         while changed.projection.iter().any(has_set_call) {
             self.made += 1;
-            let relation = RelationId(u32::MAX / 2 + self.made);
+            let relation = self.last_made();
             let mut calls = Vec::new();
             for column in &mut changed.projection {
                 take_set_calls(column, relation, &mut calls);

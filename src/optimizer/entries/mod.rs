@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pyql_catalog::schema::Table;
-use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::expression::{AddedBy, Expression, ExpressionKind};
 use pyql_expression::query::{Body, From, Query, RelationId};
 use pyql_expression::visit;
 use pyql_parser::keywords::{JoinKind, SetOperator};
@@ -28,9 +28,6 @@ use crate::statistics::Statistics;
 use crate::terms::{all_of, boolean, conjuncts, is_among, prepend};
 use crate::values::KnownValues;
 use matching::IndexUse;
-
-/// The relations that are added get ids from here on, which no other layer uses.
-const FIRST_RELATION: u32 = u32::MAX / 8;
 
 /// The maximum number of indexes that are tried for the conditions of a query.
 const ATTEMPTS_MAX: usize = 256;
@@ -52,7 +49,7 @@ pub(crate) fn add_searches(
     let mut rewrite = EntrySearches {
         values,
         statistics,
-        next_relation: FIRST_RELATION,
+        added_relations: 0,
         attempts: 0,
         joined: BTreeSet::new(),
         function_values: BTreeMap::new(),
@@ -68,7 +65,7 @@ pub(crate) fn add_searches(
 struct EntrySearches<'a, 'v> {
     values: &'a mut KnownValues<'v>,
     statistics: &'a dyn Statistics,
-    next_relation: u32,
+    added_relations: u32,
     attempts: usize,
     /// The indexes that the current SELECT joins, with the relations of their tables.
     joined: BTreeSet<(RelationId, TableId)>,
@@ -273,8 +270,8 @@ impl EntrySearches<'_, '_> {
     }
 
     fn new_relation(&mut self) -> RelationId {
-        self.next_relation += 1;
-        RelationId(self.next_relation)
+        self.added_relations += 1;
+        RelationId::added(AddedBy::Entries, self.added_relations)
     }
 }
 

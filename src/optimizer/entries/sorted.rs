@@ -14,7 +14,7 @@ use pyql_types::{Type, Value};
 use super::matching::IndexUse;
 use super::{EntrySearches, TableItem, has_entry_tables};
 use crate::cost::item::{ItemSet, compared_with, searched_operands};
-use crate::join::{Join, each_item_mut, leaves, relation_of};
+use crate::join::{Join, leaves, relation_of};
 use crate::planning::sort_keys;
 use crate::rewrite;
 use crate::terms::{all_of, as_column, compare, conjuncts, mentioned};
@@ -100,7 +100,7 @@ impl EntrySearches<'_, '_> {
             }
         });
         for item in &mut select.from {
-            each_item_mut(item, &mut |item| {
+            visit::each_item_mut(item, &mut |item| {
                 if relation_of(item) == Some(index.relation) {
                     *item = From::Join {
                         kind: JoinKind::Inner,
@@ -254,7 +254,7 @@ fn each_inner_term(select: &mut Select, visit: &mut dyn FnMut(&mut Expression)) 
         }
     }
     for item in &mut select.from {
-        each_item_mut(item, &mut |item| {
+        visit::each_item_mut(item, &mut |item| {
             if let From::Join {
                 kind: JoinKind::Inner,
                 on: Some(on),

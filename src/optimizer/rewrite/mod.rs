@@ -12,7 +12,6 @@ use pyql_expression::query::{Body, From, Query};
 use pyql_expression::visit;
 use pyql_types::{Type, Value};
 
-use crate::join::each_item_mut;
 use crate::terms::sides;
 use crate::values::KnownValues;
 
@@ -33,7 +32,7 @@ pub(crate) fn conditions(query: &mut Query, values: &mut KnownValues<'_>) {
         return;
     };
     for item in &mut select.from {
-        each_item_mut(item, &mut |item| {
+        visit::each_item_mut(item, &mut |item| {
             if let From::Join { on: Some(on), .. } = item {
                 condition(on, values);
             }

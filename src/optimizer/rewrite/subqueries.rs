@@ -6,7 +6,7 @@ use pyql_expression::query::{Body, CommonTableId, Distinct, From, Query, Relatio
 use pyql_expression::visit;
 use pyql_parser::keywords::JoinKind;
 
-use crate::join::{Join, JoinItem, each_item_mut, relation_of};
+use crate::join::{Join, JoinItem, relation_of};
 use crate::terms::{prepend, relations};
 
 /// The maximum number of CTEs in a WITH that is inlined, and of items in a merged FROM.
@@ -50,7 +50,7 @@ fn count_uses(query: &mut Query, id: CommonTableId) -> usize {
     let mut uses = 0;
     if let Body::Select(select) = &mut query.body {
         for item in &mut select.from {
-            each_item_mut(item, &mut |it| uses += usize::from(is_use(it, id)));
+            visit::each_item_mut(item, &mut |it| uses += usize::from(is_use(it, id)));
         }
     }
     visit::subqueries_mut(query, &mut |it| uses += count_uses(it, id));
@@ -109,7 +109,7 @@ pub(super) fn pull_up(query: &mut Query) {
             on: None,
         });
         for item in &mut select.from {
-            each_item_mut(item, &mut |item| {
+            visit::each_item_mut(item, &mut |item| {
                 if let From::Join {
                     kind: JoinKind::Left,
                     right: nullable,
@@ -127,7 +127,7 @@ pub(super) fn pull_up(query: &mut Query) {
                     prepend(Vec::from_iter(filter.take()), on);
                 }
             });
-            each_item_mut(item, &mut |item| {
+            visit::each_item_mut(item, &mut |item| {
                 if let Some(joined) = joined.take_if(|_| relation_of(item) == Some(relation)) {
                     *item = joined;
                 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use pyql_base::error::Result;
 use pyql_catalog::schema::Table;
 use pyql_expression::context::Context;
-use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::expression::{AddedBy, Expression, ExpressionKind};
 use pyql_expression::query::{Body, From, Query, RelationId};
 use pyql_expression::visit;
 use pyql_parser::keywords::SetOperator;
@@ -20,9 +20,6 @@ use super::tree::{Leaf, Partitions};
 use crate::evaluation::{from_table, of_select, plain};
 use crate::point::{comparison, is_fixed, own_column};
 use crate::pushdown::{add_terms, terms_of_sides};
-
-/// The relations of partitions get ids from here on, which neither binders nor engines use.
-const FIRST_RELATION: u32 = u32::MAX / 4;
 
 /// A query in which partitions have replaced the partitioned tables.
 pub struct Expanded {
@@ -161,7 +158,7 @@ impl Expansion<'_> {
         (relation, whole): (RelationId, &Table),
         terms: &[&Expression],
     ) -> Query {
-        let own = RelationId(FIRST_RELATION + self.partitions.len() as u32);
+        let own = RelationId::added(AddedBy::Partitions, self.partitions.len() as u32);
         self.partitions.push((relation, leaf.table.id));
         let columns = whole.columns.iter().enumerate().map(|(at, column)| {
             let ty = column.ty.clone();
