@@ -18,9 +18,8 @@ use pyql_types::id::Incarnation;
 
 use super::read::{self, ClusterReadRequest};
 use super::route::{Attempt, Route, Routing};
-use super::run::{PlanCall, RunResult, query_rows, read_request};
+use super::run::{PlanCall, RunResult, query_request, query_rows, read_request};
 use super::{Dispatch, point};
-use crate::snapshots;
 
 /// The result of EXPLAIN so far.
 #[derive(Default)]
@@ -91,17 +90,8 @@ impl Dispatch {
                 }
                 Statement::Query(query) if query.locks.is_empty() => {
                     text.lines.push("Read on one replica".to_owned());
-                    let mut request =
-                        read_request(cluster, &inner, plan.shared_query(query)).await?;
-                    if let Some(transaction) = transaction.as_deref_mut() {
-                        request.overlay = transaction.overlay()?;
-                        request.snapshot =
-                            snapshots::snapshot_of(transaction, &call.schema).await?;
-                        request.schema = transaction.read_version(&call.schema, &plan.tables)?;
-                    }
-                    if plan.uses_temporary() {
-                        request.overlay.get_or_insert_default();
-                    }
+                    let request =
+                        query_request(cluster, &inner, query, transaction.as_deref_mut()).await?;
                     explain_read(cluster, &request, &mut text).await?;
                 }
                 Statement::Query(query) => {

@@ -230,8 +230,24 @@ pub(super) async fn query_rows(
     cluster: &Arc<DataCluster>,
     call: &PlanCall<'_>,
     query: &Query,
-    transaction: Option<&mut OpenTransaction>,
+    mut transaction: Option<&mut OpenTransaction>,
 ) -> Result<(ReplicaId, QueryRows), Refused> {
+    if let Some(transaction) = transaction.as_deref_mut()
+        && transaction.isolation == Isolation::Serializable
+    {
+        evaluator(call, transaction).note_reads(call.plan);
+    }
+    let request = query_request(cluster, call, query, transaction).await?;
+    read::read_from_any(cluster, &request).await
+}
+
+/// The request for a query that locks no rows, which also reads what its transaction has changed.
+pub(super) async fn query_request(
+    cluster: &Arc<DataCluster>,
+    call: &PlanCall<'_>,
+    query: &Query,
+    transaction: Option<&mut OpenTransaction>,
+) -> Result<ClusterReadRequest, Refused> {
     let shared = call.plan.shared_query(query);
     let Some(transaction) = transaction else {
         let mut request = read_request(cluster, call, shared).await?;
@@ -242,14 +258,11 @@ pub(super) async fn query_rows(
                 ..Overlay::default()
             }));
         }
-        return read::read_from_any(cluster, &request).await;
+        return Ok(request);
     };
     if !transaction.conversions.is_empty() {
         let mut evaluator = evaluator(call, transaction);
         Box::pin(evaluator.load_for_queries(&call.plan.tables)).await?;
-    }
-    if transaction.isolation == Isolation::Serializable {
-        evaluator(call, transaction).note_reads(call.plan);
     }
     let snapshot = snapshots::snapshot_of(transaction, &call.schema).await?;
     let mut request = read_request(cluster, call, shared).await?;
@@ -259,7 +272,7 @@ pub(super) async fn query_rows(
     if !transaction.conversions.is_empty() {
         request = evaluator(call, transaction).with_old_tables(request);
     }
-    read::read_from_any(cluster, &request).await
+    Ok(request)
 }
 
 /// Logs changes of sequences that were made without a write, so that their
