@@ -20,7 +20,7 @@ use pyql_types::{Row, Value};
 use super::dialect::{FunctionSource, Rendered};
 use super::join_table::JoinTable;
 use super::memo::Memo;
-use super::written_rows::{Selection, WrittenRows};
+use super::written_rows::WrittenRows;
 
 /// The maximum memory of a hash table, enough for some 500,000 groups or 3 million joined rows. A
 /// query that exceeds it restarts without hash tables.
@@ -171,13 +171,8 @@ pub(super) fn take_groups() -> Option<Vec<Row>> {
     GROUPS.take()
 }
 
-/// Searches the written rows of a table. `list` returns those of them that pass a test.
-pub(super) fn find_written(
-    table: TableId,
-    equal: &[(usize, Value)],
-    list: impl FnOnce(&dyn Fn(&Row) -> bool) -> Result<Vec<Row>>,
-) -> Result<Selection> {
-    WRITTEN.with_borrow_mut(|tables| tables.entry(table).or_default().find(equal, list))
+pub(super) fn with_written<T>(table: TableId, body: impl FnOnce(&mut WrittenRows) -> T) -> T {
+    WRITTEN.with_borrow_mut(|tables| body(tables.entry(table).or_default()))
 }
 
 pub(super) fn with_memo<T>(body: impl FnOnce(&mut Memo) -> T) -> T {

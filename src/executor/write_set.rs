@@ -15,7 +15,7 @@ use pyql_base::limits::sorted;
 use pyql_types::compare::compare_lists;
 use pyql_types::id::TableId;
 use pyql_types::overlay::{OverlayTable, Spilled};
-use pyql_types::{Row, Value, encode};
+use pyql_types::{Value, encode};
 use rusqlite::vtab::{Context, Filters, IndexConstraintOp, IndexInfo, VTabCursor};
 use rusqlite::{Connection, ffi};
 
@@ -142,10 +142,7 @@ unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
             }
             let overlay = execution.overlay.as_deref();
             if let Some(rows) = overlay.and_then(|overlay| overlay.memory_tables.get(table)) {
-                // The numbers of these rows tell them apart, so all are listed first.
-                let all = |_: &dyn Fn(&Row) -> bool| Ok(rows.to_vec());
-                execution::find_written(*table, &[], all)?;
-                let found = execution::find_written(*table, &equal, all)?;
+                let found = execution::with_written(*table, |it| it.find_among(rows, &equal))?;
                 return Ok((found, None, true));
             }
             let (rows, more) = rows(execution, *table, key, equal)?;
@@ -240,15 +237,17 @@ fn in_memory(
             let found = written.rows.get(&encode::encode_key(&key));
             Selection::all(Vec::from_iter(found.and_then(|row| row.row.clone())))
         }
-        None => execution::find_written(table, equal, |test| {
-            let live = written
-                .rows
-                .values()
-                .filter(|it| it.row.as_ref().is_some_and(test));
-            // This is the order in which SQLite returns stored rows, and many
-            // clients rely on it.
-            let live = sorted(live.collect(), |a, b| compare_lists(&a.key, &b.key))?;
-            Ok(live.into_iter().filter_map(|row| row.row.clone()).collect())
+        None => execution::with_written(table, |it| {
+            it.find(equal, |test| {
+                let live = written
+                    .rows
+                    .values()
+                    .filter(|it| it.row.as_ref().is_some_and(test));
+                // This is the order in which SQLite returns stored rows, and many
+                // clients rely on it.
+                let live = sorted(live.collect(), |a, b| compare_lists(&a.key, &b.key))?;
+                Ok(live.into_iter().filter_map(|row| row.row.clone()).collect())
+            })
         })?,
     })
 }

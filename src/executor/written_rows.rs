@@ -35,6 +35,16 @@ pub(super) struct Selection {
 }
 
 impl WrittenRows {
+    /// Like [`WrittenRows::find`], but the rows always have their numbers in `all`.
+    pub(super) fn find_among(
+        &mut self,
+        all: &[Row],
+        equal: &[(usize, Value)],
+    ) -> Result<Selection> {
+        self.was_searched = true;
+        self.find(equal, |_| Ok(all.to_vec()))
+    }
+
     /// Returns at least the rows in which SQLite finds these values at these positions. `list`
     /// returns the rows that pass a test.
     pub(super) fn find(
