@@ -11,6 +11,7 @@
 //! order of its rows where the query leaves that open.
 
 mod cost;
+mod early;
 mod entries;
 mod explain;
 pub mod join;
@@ -60,6 +61,7 @@ pub fn optimize(
     let mut parts = TableParts::new();
     if may_reorder {
         rewrite::structure(&mut query);
+        rewrite::extremes::separate(&mut query, &mut 0);
         parts = unions::distribute(&mut query, &mut values, statistics);
     }
     rewrite::conditions(&mut query, &mut values);

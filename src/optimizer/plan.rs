@@ -9,6 +9,7 @@ use pyql_expression::expression::Expression;
 use pyql_expression::query::{Query, RelationId, Select};
 use pyql_types::Value;
 
+use crate::early;
 use crate::join::{Join, JoinItem};
 use crate::statistics::StoredIndex;
 use crate::terms::{as_column, hash_key, mentioned, repeats_subquery};
@@ -54,6 +55,9 @@ pub struct Plans {
     pub(crate) joins: BTreeMap<RelationId, JoinPlan>,
     /// The subqueries in FROM into which SQLite may move conditions or a limit.
     pub(crate) merged: BTreeSet<RelationId>,
+    /// The subqueries in expressions and the set operations that begin before the first row of the
+    /// result, with all their operands.
+    pub(crate) early: BTreeSet<RelationId>,
     /// Whether the rows of each step are to be counted.
     pub is_measured: bool,
 }
@@ -144,6 +148,10 @@ pub struct Loop<'p, 's> {
 }
 
 impl Plans {
+    pub fn is_early(&self, query: &Query) -> bool {
+        early::first_relation(query).is_some_and(|it| self.early.contains(&it))
+    }
+
     pub fn is_merged(&self, subquery: RelationId) -> bool {
         self.merged.contains(&subquery)
     }

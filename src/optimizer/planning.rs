@@ -18,6 +18,7 @@ use pyql_types::Value;
 use crate::cost::item::{self, ItemSet};
 use crate::cost::order::{self, Demand};
 use crate::cost::selectivity::{Estimator, Source};
+use crate::early;
 use crate::entries::AddedRelations;
 use crate::join::{Join, leaves, relation_of};
 use crate::plan::{Estimate, JoinPlan, Methods, Plans, TablePart};
@@ -101,14 +102,20 @@ impl Planning<'_> {
             Body::Values(rows) => of_rows(rows.len() as f64),
             Body::SetOperation {
                 operator,
+                all,
                 left,
                 right,
-                ..
             } => {
-                let timing = timing.max(if wanted.is_some() {
-                    Timing::Merged
-                } else {
-                    Timing::Once
+                if timing == Timing::First
+                    && wanted.is_none()
+                    && !(*all && *operator == SetOperator::Union)
+                {
+                    self.note_early(query);
+                }
+                let timing = timing.max(match wanted {
+                    Some(_) => Timing::Merged,
+                    None if self.plans.is_early(query) => Timing::First,
+                    None => Timing::Once,
                 });
                 let [left, right] = [left, right].map(|it| self.query(it, timing, None));
                 let (left, right) = left.zip(right)?;
@@ -128,6 +135,14 @@ impl Planning<'_> {
         Some(estimate)
     }
 
+    fn note_early(&mut self, query: &Query) {
+        self.plans.early.extend(early::first_relation(query));
+        if let Body::SetOperation { left, right, .. } = &query.body {
+            self.note_early(left);
+            self.note_early(right);
+        }
+    }
+
     fn select(
         &mut self,
         query: &Query,
@@ -136,6 +151,17 @@ impl Planning<'_> {
         wanted: Option<f64>,
     ) -> Option<Estimate> {
         let join = Join::of(select).filter(|it| self.can_order(select, it));
+        if timing == Timing::First {
+            early::subqueries(select)
+                .into_iter()
+                .for_each(|it| self.note_early(it));
+            if let [From::Subquery { query, .. }] = &select.from[..]
+                && select.grouped
+                && matches!(query.body, Body::SetOperation { .. })
+            {
+                self.note_early(query);
+            }
+        }
         let mut estimator = Estimator {
             values: self.values,
             statistics: self.statistics,
@@ -211,6 +237,8 @@ impl Planning<'_> {
                 if let Some(inner) = visit::subquery(part) {
                     let own = if is_correlated(inner) {
                         Timing::PerRow
+                    } else if self.plans.is_early(inner) {
+                        Timing::First
                     } else {
                         Timing::Once
                     };
@@ -418,6 +446,11 @@ fn is_never_null(key: &Expression, select: &Select) -> bool {
 
 /// The function `min` or `max` and its argument, if the query has no other aggregate.
 pub(crate) fn only_extreme(query: &Query) -> Option<(Intrinsic, &Expression)> {
+    extremes(query).filter(|it| it.len() == 1)?.pop()
+}
+
+/// The aggregates of a query with their arguments, if all are `min` or `max`.
+pub(crate) fn extremes(query: &Query) -> Option<Vec<(Intrinsic, &Expression)>> {
     fn collect<'e>(part: &'e Expression, found: &mut Vec<Option<(Intrinsic, &'e Expression)>>) {
         match &part.kind {
             ExpressionKind::Aggregate(it) => {
@@ -437,7 +470,7 @@ pub(crate) fn only_extreme(query: &Query) -> Option<(Intrinsic, &Expression)> {
     let mut found = Vec::new();
     visit::own_expressions(query, &mut |it| collect(it, &mut found));
     found.dedup();
-    found.pop()?.filter(|_| found.is_empty())
+    found.into_iter().collect()
 }
 
 /// The number of rows after GROUP BY, HAVING and DISTINCT.

@@ -36,12 +36,12 @@ impl Renderer<'_> {
         Cow::Owned(query)
     }
 
-    /// Like [`Renderer::with_hashed_groups`], for a query in FROM or WITH. These are rewritten only
+    /// Like [`Renderer::with_hashed_groups`], for a query inside another. These are rewritten only
     /// in a query with plans.
     pub(super) fn with_inner_groups<'q>(&mut self, query: &'q Query) -> Cow<'q, Query> {
         match self.schedule {
             Schedule::First => self.with_hashed_groups(query),
-            Schedule::Later => Cow::Borrowed(query),
+            Schedule::Shared | Schedule::Later => Cow::Borrowed(query),
         }
     }
 
@@ -82,7 +82,11 @@ impl Renderer<'_> {
         let Body::Select(select) = &query.body else {
             return Err(Error::internal("only a SELECT has groups"));
         };
-        let (from, filter) = self.source_rows(select)?;
+        let divided = self.divided_table(query);
+        let schedule = divided
+            .as_ref()
+            .map_or(Schedule::First, |_| Schedule::Shared);
+        let (from, filter) = self.at(schedule, |it| it.source_rows(select))?;
         let mut carried: Vec<&Expression> = select.group_by.iter().collect();
         let is_other = |it: &&Expression| !walk::is_aggregate(it) && !select.group_by.contains(it);
         carried.extend(select.projection.iter().filter(is_other));
@@ -125,7 +129,7 @@ impl Renderer<'_> {
             aggregates,
         }));
         let grouped = call("pyql_group", number, &arguments);
-        let grouped = match self.divided_table(query) {
+        let grouped = match divided {
             Some(divided) => self.in_ranges(&divided, &grouped, &from, &filter)?,
             None => format!("SELECT {grouped}{from}{filter}"),
         };

@@ -270,6 +270,8 @@ enum Schedule {
     /// Once, and before the first row of the result. The query can then start again if its hash
     /// tables grow too large.
     First,
+    /// The same, but within a parallel scan, which must be the only hash aggregation of its threads.
+    Shared,
     Later,
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Table;
 use pyql_expression::expression::Expression;
-use pyql_expression::query::{From, RelationId, Select};
+use pyql_expression::query::{From, Query, RelationId, Select};
 use pyql_optimizer::join::{is_independent, relation_of};
 use pyql_optimizer::plan::{Access, JoinPlan, KEYS_MAX, Loop, Step, TablePart};
 use pyql_optimizer::terms::{all_of, conjuncts, hash_key, relations};
@@ -29,13 +29,22 @@ impl<'a> Renderer<'a> {
         rendered
     }
 
+    /// When a subquery in an expression or the operands of a set operation run.
+    pub(super) fn schedule_of(&self, query: &Query) -> Schedule {
+        if self.plans.is_some_and(|it| it.is_early(query)) {
+            Schedule::First
+        } else {
+            Schedule::Later
+        }
+    }
+
     /// The plan of a SELECT, if it has one that can be followed at this place.
     pub(super) fn plan_of<'s>(
         &self,
         select: &'s Select,
     ) -> Option<(&'a JoinPlan, Vec<Loop<'a, 's>>)> {
         let (plan, loops) = self.plans?.of(select)?;
-        (self.schedule == Schedule::First || !plan.steps.iter().any(|it| it.is_hashed))
+        (self.schedule < Schedule::Later || !plan.steps.iter().any(|it| it.is_hashed))
             .then_some((plan, loops))
     }
 

@@ -36,7 +36,9 @@ impl Renderer<'_> {
                 let values = self.values(rows, false)?;
                 values + &self.order_by(&query.order_by, query, None)?
             }
-            Body::SetOperation { .. } => self.at(Schedule::Later, |it| it.set_query(query))?,
+            Body::SetOperation { .. } => {
+                self.at(self.schedule_of(query), |it| it.set_query(query))?
+            }
         };
         if query.limit.iter().chain(&query.offset).any(is_correlated) {
             return Ok(with + &self.counted_rows(query, &body)?);

@@ -24,7 +24,9 @@ const KEY_COLUMNS_MAX: usize = 16;
 
 impl Renderer<'_> {
     pub(super) fn subquery(&mut self, expression: &Expression) -> Result<String> {
-        self.at(Schedule::Later, |it| it.subquery_here(expression))
+        let schedule =
+            visit::subquery(expression).map_or(Schedule::Later, |it| self.schedule_of(it));
+        self.at(schedule, |it| it.subquery_here(expression))
     }
 
     fn subquery_here(&mut self, expression: &Expression) -> Result<String> {
@@ -69,6 +71,11 @@ impl Renderer<'_> {
         ))
     }
 
+    fn inner_query(&mut self, query: &Query) -> Result<String> {
+        let query = self.with_inner_groups(query);
+        self.query(&query)
+    }
+
     fn search(&mut self, query: &Query, negated: bool) -> Result<String> {
         let inner = self.query(without_values(query).as_ref().unwrap_or(query))?;
         let word = if negated { "NOT EXISTS" } else { "EXISTS" };
@@ -78,7 +85,7 @@ impl Renderer<'_> {
     /// Renders a scalar subquery. Several rows are an error, as in PostgreSQL; SQLite would use
     /// the first.
     fn scalar(&mut self, query: &Query) -> Result<String> {
-        let inner = self.query(query)?;
+        let inner = self.inner_query(query)?;
         let sql = if has_at_most_one_row(query) {
             format!("({inner})")
         } else {
@@ -146,7 +153,7 @@ impl Renderer<'_> {
             [one] => one.clone(),
             many => format!("({})", many.join(", ")),
         };
-        let inner = self.query(query)?;
+        let inner = self.inner_query(query)?;
         // SQLite copies `(a, b) IN (query)` to use an index, and compiles both. If
         // they nest, this doubles the work with each level. It does not copy the
         // operand of a unary plus.
@@ -187,7 +194,7 @@ impl Renderer<'_> {
     ) -> Result<String> {
         let inner = self.query(query)?;
         self.made += 1;
-        let relation = RelationId(u32::MAX / 2 + self.made);
+        let relation = self.last_made();
         self.relations.insert(relation, ColumnNaming::Derived);
         let condition = Expression {
             kind: ExpressionKind::Call {

@@ -3,6 +3,7 @@
 mod bounds;
 pub(crate) mod disjunctions;
 mod equalities;
+pub(crate) mod extremes;
 mod outer_joins;
 pub(crate) mod subqueries;
 

@@ -1,0 +1,53 @@
+//! Finds the subqueries that run before their SELECT returns a row. Only these may have hash tables.
+
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::{Body, Query, RelationId, Select};
+use pyql_expression::visit;
+
+use crate::join::{leaves, relation_of};
+use crate::terms::{conjuncts, is_correlated};
+
+/// The uncorrelated subqueries in the expressions of a SELECT that run before its first row or never.
+/// EXISTS is left out, since it needs only one row.
+pub(crate) fn subqueries(select: &Select) -> Vec<&Query> {
+    let clauses = select.filter.iter().chain(&select.having);
+    let mut found = Vec::new();
+    if select.from.is_empty() || select.grouped && select.group_by.is_empty() {
+        let parts = clauses.chain(&select.projection);
+        parts.for_each(|it| collect(it, &|_| true, &mut found));
+    } else {
+        let terms = clauses.flat_map(conjuncts);
+        terms.for_each(|it| collect(it, &evaluates_all_operands, &mut found));
+    }
+    found
+}
+
+fn collect<'q>(
+    part: &'q Expression,
+    enters: &dyn Fn(&Expression) -> bool,
+    found: &mut Vec<&'q Query>,
+) {
+    match visit::subquery(part) {
+        Some(_) if matches!(part.kind, ExpressionKind::Exists { .. }) => {}
+        Some(query) => found.extend((!is_correlated(query)).then_some(query)),
+        None if enters(part) => visit::children(part, &mut |it| collect(it, enters, found)),
+        None => {}
+    }
+}
+
+fn evaluates_all_operands(part: &Expression) -> bool {
+    match &part.kind {
+        ExpressionKind::Call { .. } | ExpressionKind::Cast { .. } => true,
+        ExpressionKind::Not(operand) => visit::subquery(operand).is_some(),
+        _ => false,
+    }
+}
+
+/// What identifies a query in its copies: the first relation of its first SELECT.
+pub(crate) fn first_relation(query: &Query) -> Option<RelationId> {
+    match &query.body {
+        Body::Select(select) => relation_of(leaves(&select.from).first()?),
+        Body::SetOperation { left, .. } => first_relation(left),
+        Body::Values(_) => None,
+    }
+}
