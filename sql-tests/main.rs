@@ -167,6 +167,7 @@ tests! {
         property::tables_match_the_models_of_the_clients(directory().path(), seed()).await,
     mixed_schema_and_row_changes_match_a_model:
         steps::mixed_schema_and_row_changes_match_a_model(directory().path(), seed()).await,
+    schema_changes_take_turns: steps::schema_changes_take_turns(directory().path()).await,
     kills_leave_no_partial_migration:
         steps::kills_leave_no_partial_migration(directory().path(), seed()).await,
     a_lost_log_is_reported: operate::a_lost_log_is_reported(directory().path()).await,

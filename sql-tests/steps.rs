@@ -515,3 +515,33 @@ pub(crate) async fn kills_leave_no_partial_migration(data: &Path, seed: u64) -> 
     wrong.extend(replicas::differences(data));
     wrong
 }
+
+/// Sessions change the schema without a pause, as parallel tests of an application do.
+pub(crate) async fn schema_changes_take_turns(data: &Path) -> Vec<String> {
+    let sandbox = Sandbox::on(data);
+    let change = async |session: usize| {
+        let client = sandbox.client().await;
+        let mut wrong = Vec::new();
+        for number in 0..15 {
+            let create = format!("CREATE TABLE turn_{session}_{number} (id int)");
+            let sql = match session % 3 {
+                0 => create,
+                1 => {
+                    format!("BEGIN; {create}; CREATE INDEX ON turn_{session}_{number} (id); COMMIT")
+                }
+                _ => format!("DO 'BEGIN {create}; DROP TABLE turn_{session}_{number}; END'"),
+            };
+            wrong.extend(
+                client
+                    .batch_execute(&sql)
+                    .await
+                    .err()
+                    .map(|it| format!("{sql}: {it:?}")),
+            );
+        }
+        wrong
+    };
+    futures::future::join_all((0..12).map(change))
+        .await
+        .concat()
+}

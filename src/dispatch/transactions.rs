@@ -35,8 +35,10 @@ fn of_cluster(cluster: &DataCluster, sessions: &[SessionView]) -> Vec<Transactio
     }
     let awaited = |wait: &Wait| match tables.get(&wait.key) {
         Some(table) => WaitTarget::Table(table.id, wait.mode),
+        None if [LockKey::schema(), LockKey::schema_turn()].contains(&wait.key) => {
+            WaitTarget::Schema
+        }
         None if wait.is_advisory => WaitTarget::Advisory,
-        None if wait.key == LockKey::schema() => WaitTarget::Schema,
         None => WaitTarget::Row,
     };
     let described = |wait: &Wait| match awaited(wait) {

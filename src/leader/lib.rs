@@ -39,6 +39,7 @@ pub mod recurring;
 pub mod refused;
 pub mod replica;
 pub mod schema_job;
+pub mod schema_turn;
 pub mod sequence;
 mod sequencer;
 pub mod statistics;

@@ -31,6 +31,11 @@ impl LockKey {
         LockKey::table(TableId(0))
     }
 
+    /// Returns the lock key for which sessions queue before they lock the schema.
+    pub fn schema_turn() -> LockKey {
+        LockKey::of(TableId(0), ObjectId(0), &[])
+    }
+
     /// Returns the key that SERIALIZABLE transactions mark as changed when they commit after
     /// reading a table.
     pub fn readers(table: TableId) -> LockKey {

@@ -169,6 +169,13 @@ impl LockManager {
         Vec::from_iter(holders.map(|it| it.0))
     }
 
+    /// Whether a session or its transaction has locked a key.
+    pub fn is_held_in_session(&self, session: Owner, key: LockKey) -> bool {
+        let state = self.state.lock();
+        let mut holders = state.slots.get(&key).into_iter().flat_map(|it| &it.holders);
+        holders.any(|it| overview::session_of(it.0, &state.owners) == session)
+    }
+
     /// Locks a key if that needs no waiting.
     pub fn try_acquire(&self, owner: Owner, key: LockKey, mode: Mode) -> bool {
         matches!(

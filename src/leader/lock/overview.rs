@@ -84,7 +84,7 @@ pub(super) fn blockers(
     named.map(|it| session_of(it, owners)).collect()
 }
 
-fn session_of(owner: Owner, owners: &HashMap<Owner, OwnerLocks>) -> Owner {
+pub(super) fn session_of(owner: Owner, owners: &HashMap<Owner, OwnerLocks>) -> Owner {
     let origin = owners.get(&owner).and_then(|it| it.origin);
     origin.map_or(owner, |it| it.0)
 }

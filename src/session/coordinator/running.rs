@@ -9,6 +9,7 @@ use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::schema::Schema;
 use pyql_dispatch::{PlanCall, RunResult};
 use pyql_leader::refused::Refused;
+use pyql_leader::schema_turn::SchemaTurn;
 use pyql_leader::transaction::OpenTransaction;
 use pyql_parser::command::Isolation;
 use pyql_planner::Plan;
@@ -57,6 +58,10 @@ impl Session {
         plan: &Arc<Plan>,
         parameters: Arc<[Value]>,
     ) -> Result<Reply> {
+        let _turn = match &plan.statement {
+            Statement::Schema(it) if !it.is_temporary() => Box::pin(self.schema_turn()).await?,
+            _ => None,
+        };
         let mut plan = plan.clone();
         for _ in 0..REPLANS_MAX {
             // The new plan may fire a trigger that the old one did not know.
@@ -86,11 +91,18 @@ impl Session {
         Err(Error::unavailable("the schema changes too fast"))
     }
 
+    async fn schema_turn(&mut self) -> Result<Option<SchemaTurn>> {
+        let transaction = self.env.block.transaction().map(|it| it.owner);
+        let (cluster, limits) = (self.env.database.cluster().clone(), self.env.wait_limits());
+        SchemaTurn::take(&cluster, transaction, &limits).await
+    }
+
     /// Runs the statement that `make` returns for the current schema.
     pub(crate) async fn change_schema(
         &mut self,
         make: impl Fn(&Environment, &Arc<Schema>) -> Result<SchemaStatement>,
     ) -> Result<()> {
+        let _turn = self.schema_turn().await?;
         for _ in 0..REPLANS_MAX {
             let schema = self.env.schema()?;
             let plan = Arc::new(Plan {
