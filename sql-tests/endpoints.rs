@@ -51,7 +51,7 @@ pub(crate) use fetched::first_rows_are_fetched;
 pub(crate) use files::{faults_of_files, files_join};
 pub(crate) use joining::databases_join;
 pub(crate) use journey::the_original_journey;
-pub(crate) use large::large_tables_are_copied;
+pub(crate) use large::{large_tables_are_copied, writers_pass_a_slow_index};
 pub(crate) use mixed::{clients_of_mixed, replicas_agree};
 pub(crate) use network::networks_lose_nothing;
 pub(crate) use objects::listings::{listings_match, pgadmin_works};

@@ -140,6 +140,7 @@ tests! {
     bad_networks_around_mysql_lose_nothing: endpoints::networks_lose_nothing(Engine::Mysql).await,
     schema_changes_survive_a_killed_mysql: endpoints::mysql::killed_at_each_step(seed()).await,
     an_application_moves_from_mysql_and_back: endpoints::mysql::move_and_return().await,
+    writers_do_not_wait_for_the_index_of_a_joined_database: endpoints::writers_pass_a_slow_index().await,
     sqlite_files_join_data_clusters: endpoints::files_join().await,
     faults_of_a_joined_file_lose_nothing: endpoints::faults_of_files().await,
     #[ignore = "long; runs with ./test all"]

@@ -434,7 +434,7 @@ pub enum Fault {
     #[error("it does not answer: {0}: it is paired with another group of nodes")]
     PairedElsewhere(String),
     /// The leader has stopped waiting for a delivery, and does not repeat it.
-    #[error("the database failed: {0}")]
+    #[error("{0}")]
     Abandoned(String),
     /// Another program holds a lock that this schema change, or other work, needs.
     #[error("{message}")]

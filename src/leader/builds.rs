@@ -1,5 +1,8 @@
 //! Has the replicas [build](pyql_sqlite::build) an index or a table before its schema change is
 //! logged.
+//!
+//! A joined database declines, and does that work when it applies the change. If that takes long,
+//! it is taken out of sync so that writes go on, and catches up afterwards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::cluster::DataCluster;
 use super::refused::cancelled;
+use super::replica::Member;
 
 /// The interval at which replicas are asked how far they are.
 const POLL_PERIOD: Duration = Duration::from_millis(25);
@@ -23,6 +27,23 @@ const FAILURES_MAX: u32 = 40;
 pub struct Build {
     calls: BuildCalls,
     _end: DropGuard,
+    _declined: Vec<DeclinedBuild>,
+}
+
+/// Counts a build in the status of a replica that has declined it.
+struct DeclinedBuild(Arc<Member>);
+
+impl DeclinedBuild {
+    fn new(member: Arc<Member>) -> DeclinedBuild {
+        member.update(|status| status.declined_builds += 1);
+        DeclinedBuild(member)
+    }
+}
+
+impl Drop for DeclinedBuild {
+    fn drop(&mut self) {
+        self.0.update(|status| status.declined_builds -= 1);
+    }
 }
 
 #[derive(Clone)]
@@ -40,8 +61,10 @@ impl Build {
             id: BuildId(cluster.runtime.random_u64()),
             planned: Arc::new(planned),
         };
-        let has_declined = |it: &Option<BuildState>| *it == Some(BuildState::Declined);
-        if calls.poll().await.iter().all(has_declined) {
+        let states = calls.poll().await.into_iter();
+        let (declined, building): (Vec<_>, Vec<_>) =
+            states.partition(|it| it.1 == Some(BuildState::Declined));
+        if building.is_empty() {
             return None;
         }
         let end = cluster.tasks.token().child_token();
@@ -49,6 +72,7 @@ impl Build {
         Some(Build {
             calls,
             _end: end.drop_guard(),
+            _declined: Vec::from_iter(declined.into_iter().map(|it| DeclinedBuild::new(it.0))),
         })
     }
 
@@ -73,8 +97,8 @@ impl Build {
 }
 
 impl BuildCalls {
-    /// The states of the replicas in sync; `None` for those whose call has failed.
-    async fn poll(&self) -> Vec<Option<BuildState>> {
+    /// The replicas in sync with their states; `None` for those whose call has failed.
+    async fn poll(&self) -> Vec<(Arc<Member>, Option<BuildState>)> {
         let replicas = &self.cluster.replicas;
         let definition = replicas.definition();
         let members = definition.iter().flat_map(|it| it.in_sync());
@@ -82,7 +106,7 @@ impl BuildCalls {
         let request = BuildRequest::Continue(self.id, self.planned.clone());
         let calls = members.iter();
         let states = join_all(calls.map(|it| it.endpoint.build_ahead(request.clone()))).await;
-        Vec::from_iter(states.into_iter().map(Result::ok))
+        Vec::from_iter(members.into_iter().zip(states.into_iter().map(Result::ok)))
     }
 
     async fn until_ready(&self) -> bool {
@@ -90,7 +114,7 @@ impl BuildCalls {
         let committed = cluster.replicas.evaluation_index();
         let mut failures = 0;
         loop {
-            let states = self.poll().await;
+            let states = Vec::from_iter(self.poll().await.into_iter().map(|it| it.1));
             failures = if states.contains(&None) {
                 failures + 1
             } else {

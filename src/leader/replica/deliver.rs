@@ -274,8 +274,8 @@ impl Replicas {
                 }
                 Err(fault) => {
                     // Each try may take long, for example to wait for a lock.
-                    let last = attempt >= TRIES_MAX
-                        || self.is_too_slow(member, last_entry(&request), began);
+                    let last =
+                        attempt >= TRIES_MAX || self.too_slow(member, &request, began).is_some();
                     if !self.is_transient(member, &fault) || last {
                         return self.give_up(member, &request, fault).await;
                     }
@@ -448,8 +448,8 @@ impl Replicas {
                 return Fault::Abandoned(SILENT.to_owned());
             }
             self.renew_lease(member).await;
-            if self.is_too_slow(member, last_entry(request), began) {
-                return Fault::Abandoned(SLOW.to_owned());
+            if let Some(reason) = self.too_slow(member, request, began) {
+                return Fault::Abandoned(reason.to_owned());
             }
         }
     }
@@ -646,12 +646,11 @@ impl Replicas {
 /// The index of the last entry in a delivery, which every replica that applies it reaches. The
 /// delivery's range may extend further over entries without writes, which an idle replica
 /// does not pass.
-fn last_entry(request: &Apply) -> Index {
+pub(super) fn last_entry(request: &Apply) -> Index {
     let last = request.entries.last();
     last.map_or(request.upto, |entry| entry.index)
 }
 
 const SILENT: &str = "it was silent for too long";
-const SLOW: &str = "it was much slower than the others";
 const LAGS: &str = "it is always much slower than the majority";
 const SKIPPED: &str = "it may have applied a transaction that was skipped";

@@ -8,16 +8,20 @@ use std::time::Duration;
 
 use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::{ReplicaLocation, ReplicaState};
-use pyql_endpoint::QueryMode;
+use pyql_endpoint::{Apply, Delivery, DeliveryContent, QueryMode};
 use pyql_types::id::Index;
 
-use super::deliver::SILENT_MAX;
+use super::deliver::{SILENT_MAX, last_entry};
 use super::{Member, Replicas};
 
 /// A delivery is abandoned if it takes longer than this and more than
 /// [`SLOWER_MAX`] times as long as on the fastest replica.
 const SLOW_MIN: Scaled = Scaled::from_secs(2);
 const SLOWER_MAX: f64 = 3.0;
+
+/// This replaces [`SLOW_MIN`] for a schema change that only the other replicas have
+/// [built ahead](crate::builds).
+const UNBUILT_MIN: Scaled = Scaled::from_millis(100);
 
 /// A delivery is late if it takes longer than this and more than [`LATER_MAX`] times as long as
 /// the last ones of a majority.
@@ -160,15 +164,34 @@ impl Replicas {
         }
     }
 
-    /// Whether writes wait for a replica whose delivery takes much longer than it
-    /// took on the fastest other one.
-    pub(super) fn is_too_slow(&self, member: &Member, upto: Index, began: Instant) -> bool {
+    /// Says why writes should no longer wait for a replica, if its delivery takes much longer
+    /// than it took on the fastest other one.
+    pub(super) fn too_slow(
+        &self,
+        member: &Member,
+        request: &Apply,
+        began: Instant,
+    ) -> Option<&'static str> {
+        let changes_schema = |it: &Delivery| {
+            matches!(
+                it.content,
+                DeliveryContent::Schema(_) | DeliveryContent::ChunkedSchema(..)
+            )
+        };
+        let builds =
+            member.status.lock().declined_builds > 0 && request.entries.iter().any(changes_schema);
+        let (least, reason) = if builds {
+            (UNBUILT_MIN, BUILDS)
+        } else {
+            (SLOW_MIN, SLOW)
+        };
         let elapsed = self.runtime.now().since(began);
         let replica = self.replica(member.id);
         let counts = replica.is_some_and(|replica| replica.state == ReplicaState::InSync);
-        if !counts || elapsed < SLOW_MIN.get() {
-            return false;
+        if !counts || elapsed < least.get() {
+            return None;
         }
+        let upto = last_entry(request);
         let others = self.members();
         let others = others.iter().filter(|other| other.id != member.id);
         let fastest = others
@@ -183,7 +206,10 @@ impl Replicas {
                     .filter(|_| done)
                     .map(|moved| moved.since(began))
             })
-            .min();
-        fastest.is_some_and(|fastest| elapsed.as_secs_f64() > SLOWER_MAX * fastest.as_secs_f64())
+            .min()?;
+        (elapsed.as_secs_f64() > SLOWER_MAX * fastest.as_secs_f64()).then_some(reason)
     }
 }
+
+const SLOW: &str = "it was much slower than the others";
+const BUILDS: &str = "it builds an index or a table that the others already have";

@@ -62,6 +62,8 @@ pub struct ReplicaStatus {
     pub failed_copies: u32,
     /// Whether its deliveries are always slow.
     pub lag: Lag,
+    /// The number of [builds](crate::builds) under way that it has left until their schema change.
+    pub declined_builds: u32,
 }
 
 /// The comparison of a replica's rows with those of the replicas in sync.
