@@ -9,6 +9,7 @@
 //! The file is used by one transaction and deleted with it. It does not have to
 //! survive a crash.
 
+mod appended;
 mod layout;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::offload_if_large;
 use pyql_catalog::schema::Table;
 use pyql_executor::{collations, values};
 use pyql_types::id::TableId;
@@ -28,6 +30,7 @@ use rusqlite::{Connection, params_from_iter};
 
 use super::file::beside;
 
+use appended::{AppendedRows, CREATE_BLOCKS};
 pub use layout::ScratchLayout;
 
 /// The page cache of the connection that writes, in KiB.
@@ -58,9 +61,10 @@ pub struct Scratch {
     /// Only the transaction uses this connection. The lock is needed because
     /// `Scratch` must be `Sync`.
     writer: Mutex<Connection>,
-    /// Whether a database transaction is open, whose changes views cannot see
-    /// yet.
-    dirty: bool,
+    /// The tables whose rows have only been appended so far.
+    appended: Mutex<BTreeMap<TableId, AppendedRows>>,
+    /// Why appended rows were lost. Nothing can be read after that.
+    failure: Mutex<Option<Error>>,
     tables: BTreeMap<TableId, Arc<ScratchLayout>>,
     /// Layouts that were replaced, with the step in which that happened.
     replaced: Vec<(usize, Arc<ScratchLayout>)>,
@@ -90,11 +94,11 @@ impl Scratch {
             .map_err(|error| failed(&format!("{}: {error}", directory.display())))?;
         let path = directory.join(name).with_extension(EXTENSION);
         let writer = connect(&path, WRITER_CACHE_KIB).map_err(broken)?;
-        let setup = writer.execute_batch(
-            "PRAGMA journal_mode = WAL;
+        let setup = writer.execute_batch(&format!(
+            "PRAGMA journal_mode = WAL; {CREATE_BLOCKS}
              CREATE TABLE uniques (lock BLOB, table_number INTEGER, key BLOB,
                  PRIMARY KEY (lock, table_number, key)) WITHOUT ROWID;",
-        );
+        ));
         let file = Arc::new(ScratchFile {
             path,
             readers: Mutex::default(),
@@ -103,7 +107,8 @@ impl Scratch {
         Ok(Scratch {
             file,
             writer: Mutex::new(writer),
-            dirty: false,
+            appended: Mutex::default(),
+            failure: Mutex::default(),
             tables: BTreeMap::new(),
             replaced: Vec::new(),
             layouts: 0,
@@ -138,6 +143,9 @@ impl Scratch {
             .execute_batch(&layout.create(searched))
             .map_err(broken)?;
         self.tables.insert(table.id, Arc::new(layout));
+        self.appended
+            .get_mut()
+            .insert(table.id, AppendedRows::default());
         Ok(())
     }
 
@@ -211,6 +219,12 @@ impl Scratch {
     /// there is one already.
     pub fn add(&mut self, table: TableId, row: &Row, number: u64) -> Result<bool> {
         self.begin()?;
+        let appended = self.appended.get_mut().get_mut(&table);
+        if let Some((rows, layout)) = appended.zip(self.tables.get(&table))
+            && rows.append(self.writer.get_mut(), layout, row, number)?
+        {
+            return Ok(true);
+        }
         let layout = self.layout(table)?;
         let writer = self.writer.lock();
         let mut statement = writer.prepare_cached(&layout.insert).map_err(broken)?;
@@ -281,9 +295,16 @@ impl Scratch {
         has: impl Fn(TableId) -> bool,
     ) -> Result<()> {
         self.begin()?;
+        let appended = self.appended.get_mut();
+        appended.retain(|table, _| has(*table));
+        let undone = appended.iter().filter(|it| it.1.last > number);
+        for table in Vec::from_iter(undone.map(|it| *it.0)) {
+            self.unpack(table, number)?;
+        }
         self.tables.retain(|table, _| has(*table));
         let kept = self.replaced.partition_point(|(made, _)| *made <= step);
         for (_, layout) in self.replaced.drain(kept..).rev() {
+            self.appended.get_mut().remove(&layout.table.id);
             self.tables.insert(layout.table.id, layout);
         }
         for layout in self.tables.values() {
@@ -310,7 +331,7 @@ impl Scratch {
         self.begin()?;
         let mut bytes = Vec::with_capacity(16);
         encode::encode_row(key, &mut bytes);
-        let table_number = self.layout(table)?.number;
+        let table_number = self.packed_layout(table)?.number;
         let sql = "INSERT OR IGNORE INTO uniques (lock, table_number, key) VALUES (?1, ?2, ?3)";
         let writer = self.writer.lock();
         let mut statement = writer.prepare_cached(sql).map_err(broken)?;
@@ -323,7 +344,7 @@ impl Scratch {
     /// The keys that were recorded for a unique value. Some of these rows may
     /// no longer have it.
     pub fn noted(&self, lock: u128, table: TableId) -> Result<Vec<Vec<Value>>> {
-        let table_number = self.layout(table)?.number;
+        let table_number = self.packed_layout(table)?.number;
         let sql = "SELECT key FROM uniques WHERE lock = ?1 AND table_number = ?2";
         let writer = self.writer.lock();
         let mut statement = writer.prepare_cached(sql).map_err(broken)?;
@@ -355,6 +376,9 @@ impl Scratch {
     /// Returns a view of the state after the change `number`, which any thread
     /// can read.
     pub fn view(&mut self, number: u64) -> Result<Arc<dyn SpilledRows>> {
+        self.tables
+            .keys()
+            .try_for_each(|it| self.unpack(*it, u64::MAX))?;
         self.commit()?;
         Ok(Arc::new(ScratchView {
             file: self.file.clone(),
@@ -366,23 +390,46 @@ impl Scratch {
     /// Commits the open database transaction, which frees the memory that it
     /// uses.
     pub fn commit(&mut self) -> Result<()> {
-        if std::mem::take(&mut self.dirty) {
-            self.writer.lock().execute_batch("COMMIT").map_err(broken)?;
+        let writer = self.writer.get_mut();
+        if !writer.is_autocommit() {
+            writer.execute_batch("COMMIT").map_err(broken)?;
         }
         Ok(())
     }
 
-    fn begin(&mut self) -> Result<()> {
-        if !self.dirty {
-            self.writer.lock().execute_batch("BEGIN").map_err(broken)?;
-            self.dirty = true;
+    fn begin(&self) -> Result<()> {
+        let writer = self.writer.lock();
+        if writer.is_autocommit() {
+            writer.execute_batch("BEGIN").map_err(broken)?;
         }
         Ok(())
     }
 
+    /// The layout of a table, with all its rows among the versions.
     fn layout(&self, table: TableId) -> Result<Arc<ScratchLayout>> {
+        self.unpack(table, u64::MAX)?;
+        self.packed_layout(table)
+    }
+
+    fn packed_layout(&self, table: TableId) -> Result<Arc<ScratchLayout>> {
         let layout = self.tables.get(&table).cloned();
         layout.ok_or_else(|| Error::internal(format!("no scratch rows of table {table}")))
+    }
+
+    /// Ends the appending to a table, and keeps its rows up to the change `upto`.
+    fn unpack(&self, table: TableId, upto: u64) -> Result<()> {
+        if let Some(error) = &*self.failure.lock() {
+            return Err(error.clone());
+        }
+        let Some(rows) = self.appended.lock().remove(&table) else {
+            return Ok(());
+        };
+        let layout = self.packed_layout(table)?;
+        self.begin()?;
+        let (name, bytes) = (self.file.path.to_string_lossy(), rows.stored_bytes);
+        let unpack = || rows.unpack(&self.writer.lock(), &layout, upto);
+        let unpacked = offload_if_large(&name, bytes, unpack).flatten();
+        unpacked.inspect_err(|error| *self.failure.lock() = Some(error.clone()))
     }
 }
 

@@ -124,3 +124,40 @@ fn a_long_view_comes_in_the_order_of_its_keys() {
     assert_eq!(seen(&after).iter().filter(|n| **n == 5000).count(), 500);
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 3);
 }
+
+#[test]
+fn appended_rows_are_like_others() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut table = Table::clone(&table());
+    table.columns[0].ty = Type::Int8;
+    let (table, row) = (Arc::new(table), |n: i64| vec![Value::Int(n); 2]);
+    let filled = |name: &str| {
+        let mut scratch = Scratch::create(directory.path(), name).unwrap();
+        scratch.add_table(&table, &[]).unwrap();
+        assert!((1..=9000).all(|n| scratch.add(T, &row(n), n as u64).unwrap()));
+        assert!(scratch.appended.lock()[&T].stored_bytes > 0);
+        scratch
+    };
+    assert_eq!(filled("count").count_rows(T).unwrap(), 9000);
+    assert_eq!(
+        filled("get")
+            .get(T, &[Value::Int(7)])
+            .unwrap()
+            .unwrap()
+            .number,
+        7
+    );
+    assert_eq!(
+        seen(&filled("view").view(8000).unwrap()),
+        Vec::from_iter(1..=8000)
+    );
+    for duplicate in [1, 9000] {
+        assert!(!filled("twice").add(T, &row(duplicate), 9001).unwrap());
+    }
+    for mark in [0, 5000, 8999, 9000] {
+        let mut scratch = filled("undo");
+        scratch.return_to(mark, 0, |_| true).unwrap();
+        assert_eq!(scratch.add(T, &row(9000), mark + 1).unwrap(), mark < 9000);
+        assert_eq!(scratch.count_rows(T).unwrap(), (mark + 1).min(9000));
+    }
+}
