@@ -17,6 +17,7 @@ mod entries;
 mod expression;
 mod foreign;
 mod partial;
+mod postponed;
 mod read_set;
 mod rows;
 mod searches;
@@ -52,6 +53,7 @@ pub(super) use entries::StoredEntries;
 pub use expression::TypeConversion;
 use foreign::{CheckTime, WrittenRow};
 pub use partial::{EntryChanges, PartialReplica, TableChanges};
+use postponed::PostponedIndexes;
 pub use searches::Search;
 pub use side::SideEntries;
 pub(super) use side::{SideLookup, fill as fill_side_table};
@@ -414,8 +416,11 @@ impl<'a> TransactionApplier<'a> {
     /// Reads one chunk at a time, so that only one is in memory.
     fn writes(&mut self, whole: TransactionWrites<'_>, rows: &mut Vec<u64>) -> StepResult<()> {
         if let Some(chunks) = whole.chunks {
-            for position in whole.positions {
+            let mut postponed = PostponedIndexes::default();
+            let schema = self.tables.schema().clone();
+            for position in whole.positions.clone() {
                 let writes = chunks.read(position).map_err(WriteError::Storage)?;
+                let small = postponed.before(self.database, &schema, &writes)?;
                 writes.iter().for_each(&mut *whole.note);
                 // Store one number for each chunk, since there may be very many
                 // writes.
@@ -423,7 +428,12 @@ impl<'a> TransactionApplier<'a> {
                 self.some(&writes, &mut changed)?;
                 rows.push(changed.iter().sum());
                 self.forget_touched();
+                if whole.positions.end - position > postponed::CHUNKS_MIN {
+                    let mut tables = small.iter().filter_map(|it| schema.table(*it));
+                    tables.try_for_each(|it| postponed.postpone(self.database, it))?;
+                }
             }
+            postponed.build(self.database)?;
         }
         self.some(whole.writes, rows)
     }

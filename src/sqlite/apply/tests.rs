@@ -154,16 +154,19 @@ struct Replica {
 impl Replica {
     /// A new file that contains the tables, at index 1.
     fn new() -> Replica {
+        Replica::with(&tables())
+    }
+
+    fn with(changes: &[SchemaChange]) -> Replica {
         let directory = tempfile::tempdir().unwrap();
         let writer = Writer::open(&directory.path().join("r.db"), Index(0)).unwrap();
         let mut replica = Replica {
             writer,
             _directory: directory,
         };
-        let changes = tables();
         let entry = ApplyEntry {
             index: Index(1),
-            content: testing::first_schema(&changes),
+            content: testing::first_schema(changes),
             skip: &[],
         };
         let outcomes = replica.deliver(0, 1, vec![entry]).unwrap();

@@ -71,3 +71,41 @@ fn chunks_apply_as_one_transaction_with_what_follows_them() {
     assert!(replica.deliver(4, 5, vec![entry]).is_err());
     assert_eq!(replica.rows("p").len(), 4);
 }
+
+#[test]
+fn postponed_indexes_exist_after_any_outcome() {
+    let mut changes = tables();
+    if let SchemaChange::CreateTable(parent) = &mut changes[0] {
+        (parent.indexes[0].unique, parent.indexes[0].constraint) = (false, false);
+    }
+    let ends = [
+        (insert(PARENT, parent(0, "last")), 41),
+        (delete(PARENT, 5), 39),
+        (insert(PARENT, parent(5, "twice")), 0),
+    ];
+    for (end, expected) in ends {
+        let mut replica = Replica::with(&changes);
+        let chunks = (1..=40).map(|id| vec![insert(PARENT, parent(id, "name"))]);
+        let chunks = Listed(chunks.chain([vec![end]]).collect());
+        let last = [transaction(1, Vec::new())];
+        let entry = ApplyEntry {
+            content: ApplyContent::Transactions {
+                schema: SchemaVersion(1),
+                transactions: &last,
+                chunks: Some(&chunks),
+            },
+            ..batch(2, &last)
+        };
+        replica.deliver(1, 2, vec![entry]).unwrap();
+        assert_eq!(
+            replica
+                .rows("p INDEXED BY _pyql_index_21 WHERE name > ''")
+                .len(),
+            expected
+        );
+        let file = rusqlite::Connection::open(replica.writer.path()).unwrap();
+        let newest = "SELECT name FROM sqlite_schema ORDER BY rowid DESC";
+        let newest: String = file.query_row(newest, [], |row| row.get(0)).unwrap();
+        assert_eq!(newest == "_pyql_index_21", expected > 0);
+    }
+}
