@@ -23,8 +23,12 @@ pub(super) fn tables(answer: &str) -> serde_json::Result<String> {
         let rows = answer.get(relation).and_then(Json::as_array);
         rows.into_iter().flatten()
     };
-    let nodes =
-        rows("nodes").map(|row| ["id", "address", "state", "behind"].map(|it| cell(row, it)));
+    let has_places = rows("nodes").any(|row| !place(row).is_empty());
+    let nodes = rows("nodes").map(|row| {
+        let [id, address, state, behind] =
+            ["id", "address", "state", "behind"].map(|it| cell(row, it));
+        [id, address, state, behind, place(row)]
+    });
     // The system's own data cluster has no replicas.
     let clusters = rows("clusters").filter(|row| cell(row, "replicas") != "0");
     let clusters = clusters.map(|row| {
@@ -53,7 +57,16 @@ pub(super) fn tables(answer: &str) -> serde_json::Result<String> {
     let mut tables = vec![
         warning.unwrap_or_default(),
         table(["LEADER", "TERM", "VOTERS REACHED", "LOG"], quorum),
-        table(["NODE", "ADDRESS", "STATE", "BEHIND"], nodes),
+        table(
+            [
+                "NODE",
+                "ADDRESS",
+                "STATE",
+                "BEHIND",
+                if has_places { "ZONE AND LABELS" } else { "" },
+            ],
+            nodes,
+        ),
         table(
             [
                 "CLUSTER",
@@ -79,6 +92,14 @@ pub(super) fn tables(answer: &str) -> serde_json::Result<String> {
     ];
     tables.retain(|it| !it.is_empty());
     Ok(tables.join("\n"))
+}
+
+fn place(node: &Json) -> String {
+    ["zone", "labels"]
+        .map(|it| cell(node, it))
+        .join(" ")
+        .trim()
+        .to_owned()
 }
 
 fn cluster(row: &Json, member: Option<&Json>) -> [String; 6] {
@@ -207,7 +228,8 @@ mod tests {
     fn columns_fit_their_values() {
         let answer = r#"{
             "nodes": [
-                {"id": 1, "name": "a", "address": "node1:8080", "state": "leader", "behind": 0},
+                {"id": 1, "name": "a", "address": "node1:8080", "state": "leader", "behind": 0,
+                 "zone": "east", "labels": ["disk=ssd", "rack=7"]},
                 {"id": 2, "name": "b", "address": "n2:8080", "state": "missing", "behind": null}],
             "clusters": [
                 {"id": "x", "name": "pyql", "owner": null, "replicas": 0, "in_sync": 0},
@@ -222,8 +244,8 @@ mod tests {
                  "rows_total": 20, "rows_per_second": 2.4, "seconds_left": 6.2,
                  "reason": "it is new"}]}"#;
         let expected = "\
-NODE  ADDRESS     STATE    BEHIND
-1     node1:8080  leader   0
+NODE  ADDRESS     STATE    BEHIND  ZONE AND LABELS
+1     node1:8080  leader   0       east disk=ssd,rack=7
 2     n2:8080     missing
 
 CLUSTER  OWNER  IN SYNC  LEADER  NODES  LAST CHANGE
