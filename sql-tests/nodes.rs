@@ -6,6 +6,7 @@ mod changes;
 pub(crate) mod encodings;
 pub(crate) mod failover;
 mod fences;
+mod labelled;
 pub(crate) mod members;
 mod monitoring;
 mod online;

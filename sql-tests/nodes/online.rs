@@ -3,7 +3,7 @@
 use tokio_postgres::Client;
 
 use super::changes::shows;
-use super::shards::Nodes;
+use super::labelled::Nodes;
 use super::values;
 
 /// Runs a statement while a transaction that has made `write` is open, and another client inserts.
