@@ -35,21 +35,7 @@ pub(super) fn tables(answer: &str) -> serde_json::Result<String> {
         let member = rows("members").find(|it| it["cluster_id"] == row["id"]);
         cluster(row, member)
     });
-    let replicas = rows("replicas").map(|row| {
-        let [cluster, id, engine, address, state, behind] =
-            ["cluster", "id", "engine", "address", "state", "behind"].map(|it| cell(row, it));
-        let lease = seconds(row, "lease_seconds");
-        [
-            cluster,
-            id,
-            engine,
-            address,
-            state,
-            behind,
-            lease,
-            note(row),
-        ]
-    });
+    let replicas = rows("replicas").map(replica);
     let quorum = rows("quorum").map(quorum);
     let warning = answer.get("node").and_then(Json::as_u64).map(|node| {
         format!("The leader does not answer. What node {node} knows may be out of date:\n")
@@ -118,6 +104,22 @@ fn cluster(row: &Json, member: Option<&Json>) -> [String; 6] {
         leader
     };
     [name, owner, in_sync, leader, nodes, reason]
+}
+
+fn replica(row: &Json) -> [String; 8] {
+    let [cluster, id, engine, address, state, behind] =
+        ["cluster", "id", "engine", "address", "state", "behind"].map(|it| cell(row, it));
+    let lease = seconds(row, "lease_seconds");
+    [
+        cluster,
+        id,
+        engine,
+        address,
+        state,
+        behind,
+        lease,
+        note(row),
+    ]
 }
 
 fn quorum(row: &Json) -> [String; 4] {
