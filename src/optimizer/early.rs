@@ -1,14 +1,14 @@
 //! Finds the subqueries that run before their SELECT returns a row. Only these may have hash tables.
 
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::{Body, Query, RelationId, Select};
+use pyql_expression::query::{Body, From, Query, RelationId, Select};
 use pyql_expression::visit;
 
 use crate::join::{leaves, relation_of};
 use crate::terms::{conjuncts, is_correlated};
 
 /// The uncorrelated subqueries in the expressions of a SELECT that run before its first row or never.
-/// EXISTS is left out, since it needs only one row.
+/// EXISTS is left out, since it needs only one row. A set operation whose rows are aggregated counts too.
 pub(crate) fn subqueries(select: &Select) -> Vec<&Query> {
     let clauses = select.filter.iter().chain(&select.having);
     let mut found = Vec::new();
@@ -18,6 +18,12 @@ pub(crate) fn subqueries(select: &Select) -> Vec<&Query> {
     } else {
         let terms = clauses.flat_map(conjuncts);
         terms.for_each(|it| collect(it, &evaluates_all_operands, &mut found));
+    }
+    if let [From::Subquery { query, .. }] = &select.from[..]
+        && select.grouped
+        && matches!(query.body, Body::SetOperation { .. })
+    {
+        found.push(query);
     }
     found
 }

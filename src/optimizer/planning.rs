@@ -155,12 +155,6 @@ impl Planning<'_> {
             early::subqueries(select)
                 .into_iter()
                 .for_each(|it| self.note_early(it));
-            if let [From::Subquery { query, .. }] = &select.from[..]
-                && select.grouped
-                && matches!(query.body, Body::SetOperation { .. })
-            {
-                self.note_early(query);
-            }
         }
         let mut estimator = Estimator {
             values: self.values,
