@@ -51,6 +51,15 @@ pub(crate) async fn writers_pass_a_slow_index() -> Vec<String> {
         Err(report) => return vec![report],
     };
     let mut wrong = testbed.differences("slow", &["facts"]).await;
+    let long = "INSERT INTO facts VALUES (0, repeat('x', 3000))";
+    let too_large = [
+        (long, ""),
+        ("CREATE INDEX ON facts (name)", "54000"),
+        ("CREATE INDEX ON facts (name) WHERE id > 7", "54000"),
+        ("CREATE UNIQUE INDEX ON facts (lower(name))", "54000"),
+        ("DELETE FROM facts WHERE id = 0", ""),
+    ];
+    check(&client, &too_large, &mut wrong).await;
     run(&database, SLOW_INDEXES).await;
     run(&client, "CREATE UNIQUE INDEX by_name ON facts (name)").await;
     let builds =

@@ -8,12 +8,18 @@ use pyql_leader::refused::Refused;
 use pyql_types::id::TableId;
 
 use super::evaluator::Evaluator;
+use super::online::PassedChecks;
 
 impl Evaluator<'_> {
     /// Fails with 54000 if an existing row needs too large an index entry after these changes.
-    pub(super) async fn check_entries(&mut self, changes: &[SchemaChange]) -> Result<(), Refused> {
+    pub(super) async fn check_entries(
+        &mut self,
+        changes: &[SchemaChange],
+        passed: &PassedChecks,
+    ) -> Result<(), Refused> {
         let mut limited = BTreeMap::new();
-        for (id, keys) in changes.iter().filter_map(reindexed_keys) {
+        let unchecked = changes.iter().filter(|it| !passed.has_index_of(it));
+        for (id, keys) in unchecked.filter_map(reindexed_keys) {
             // A table that arrives had its indexes before.
             if !id.is_temporary()
                 && !self.schema.is_importing(id.0)

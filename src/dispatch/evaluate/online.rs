@@ -20,6 +20,11 @@ use super::evaluator::Evaluator;
 pub(super) struct PassedChecks(BTreeSet<(TableId, String)>);
 
 impl PassedChecks {
+    /// Whether a change adds an index that a replica has found valid.
+    pub(super) fn has_index_of(&self, change: &SchemaChange) -> bool {
+        matches!(change, SchemaChange::AddIndex { table, index } if self.0.contains(&(*table, index.name.clone())))
+    }
+
     pub(super) fn others<'a>(&self, checks: &'a [SchemaCheck]) -> Vec<&'a SchemaCheck> {
         let has_passed = |(table, name): (TableId, &str)| self.0.contains(&(table, name.into()));
         let is_open = |check: &&SchemaCheck| !subject(check).is_some_and(has_passed);

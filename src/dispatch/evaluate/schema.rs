@@ -79,7 +79,7 @@ impl Evaluator<'_> {
             }
             self.check_rows(check).await?;
         }
-        Box::pin(self.check_entries(&statement.changes)).await?;
+        Box::pin(self.check_entries(&statement.changes, &passed)).await?;
         if let Some(table) = statement.emptied {
             self.truncate(&[table]).await?;
         }

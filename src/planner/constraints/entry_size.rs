@@ -89,8 +89,17 @@ impl EntrySizes {
     }
 }
 
+/// Whether an entry with these values is small enough.
+pub fn fits<'a>(values: impl Iterator<Item = &'a Value>) -> bool {
+    entry_bytes(values) <= ENTRY_BYTES_MAX
+}
+
+fn entry_bytes<'a>(values: impl Iterator<Item = &'a Value>) -> usize {
+    HEADER_BYTES + values.map(size).sum::<usize>()
+}
+
 fn check<'a>(index: &str, values: impl Iterator<Item = &'a Value>) -> Result<()> {
-    let bytes = HEADER_BYTES + values.map(size).sum::<usize>();
+    let bytes = entry_bytes(values);
     if bytes <= ENTRY_BYTES_MAX {
         return Ok(());
     }

@@ -229,10 +229,11 @@ impl Build {
                 Some(marker) if change(&marker)? => continue,
                 _ => part.stored_records(row),
             };
-            for record in records.map_err(StorageError::of)? {
-                if part.is_marker(&record) {
-                    self.progress.has_markers.store(true, Ordering::Relaxed);
-                }
+            let records = records.map_err(StorageError::of)?;
+            if is_added && part.is_doubtful(row, &records) {
+                self.progress.has_doubts.store(true, Ordering::Relaxed);
+            }
+            for record in records {
                 if !change(&record)? {
                     return Err(StorageError::failed("a new index lacks a record"));
                 }
@@ -261,7 +262,7 @@ impl Build {
         let counts_duplicates = self.trees.iter().any(|it| it.tree.unique_columns > 0);
         let is_valid = (counts_duplicates || self.planned.index().is_some_and(|it| !it.unique))
             && !self.has_duplicates()
-            && !self.progress.has_markers.load(Ordering::Relaxed);
+            && !self.progress.has_doubts.load(Ordering::Relaxed);
         Ok(BuildState::Ready { applied, is_valid })
     }
 

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result};
 use pyql_base::limits::Limits;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::{Index, Schema, Table};
+use pyql_catalog::schema::{Index, IndexKey, Schema, Table};
 use pyql_executor::layout::has_side_table;
+use pyql_planner::constraints::entry_size;
 use pyql_planner::entry_table::EntryTable;
 use pyql_types::id::ColumnId;
 use pyql_types::{Row, Value};
@@ -27,6 +28,8 @@ pub(super) enum RecordSource {
 pub(super) struct IndexPart {
     pub(super) source: RecordSource,
     pub(super) trees: Vec<Tree>,
+    /// The positions of the index's plain columns in a row.
+    columns: Vec<usize>,
 }
 
 /// Makes the rows of a table that is written again from those before the change.
@@ -80,6 +83,7 @@ impl IndexPart {
         let mut parts = vec![IndexPart {
             source: RecordSource::Row,
             trees: vec![Tree::of_table(table, schema)],
+            columns: Vec::new(),
         }];
         for index in &table.indexes {
             parts.extend(IndexPart::of_index(table, index, schema)?);
@@ -89,7 +93,17 @@ impl IndexPart {
 
     fn of_index(table: &Arc<Table>, index: &Index, schema: &Arc<Schema>) -> Result<Vec<IndexPart>> {
         let mut parts = Vec::new();
-        let mut add = |source, trees| parts.push(IndexPart { source, trees });
+        let columns = Vec::from_iter(index.columns.iter().filter_map(|part| match part.key {
+            IndexKey::Column(id) if index.is_built() => table.position(id),
+            _ => None,
+        }));
+        let mut add = |source, trees| {
+            parts.push(IndexPart {
+                source,
+                trees,
+                columns: columns.clone(),
+            })
+        };
         if let Some(tree) = Tree::of_index(table, index) {
             add(RecordSource::Row, vec![tree]);
         }
@@ -140,7 +154,17 @@ impl IndexPart {
         }
     }
 
-    pub(super) fn is_marker(&self, record: &[Value]) -> bool {
+    /// Whether a row with these records may violate the index: an expression has failed, or an
+    /// entry may be [too large](entry_size) for a joined database.
+    pub(super) fn is_doubtful(&self, row: &Row, records: &[Row]) -> bool {
+        // No value has more than three times the size of its encoding.
+        let fits = |record: &Row| entry_size::fits([&record[0]; 3].into_iter());
+        records.first().is_some_and(|it| self.is_marker(it))
+            || !entry_size::fits(self.columns.iter().map(|at| &row[*at]))
+            || matches!(self.source, RecordSource::Side(..)) && !records.iter().all(fits)
+    }
+
+    fn is_marker(&self, record: &[Value]) -> bool {
         matches!(&self.source, RecordSource::Entries(it) if record[0] == it.definition.marker())
     }
 

@@ -55,8 +55,8 @@ pub enum BuildState {
     /// The trees match the rows after the entry `applied`.
     Ready {
         applied: Index,
-        /// Whether it is certain that the expressions of an index fail for no row, and that it has
-        /// no duplicates if it is unique.
+        /// Whether it is certain that the expressions of an index fail for no row, that no entry is
+        /// too large for a joined database, and that it has no duplicates if it is unique.
         is_valid: bool,
     },
 }

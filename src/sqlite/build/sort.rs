@@ -34,7 +34,7 @@ const STEPS_PER_CHECK: i32 = 10_000;
 pub(super) struct SortProgress {
     pub(super) rows: AtomicU64,
     pub(super) records: AtomicU64,
-    pub(super) has_markers: AtomicBool,
+    pub(super) has_doubts: AtomicBool,
     pub(super) is_cancelled: AtomicBool,
 }
 
@@ -125,8 +125,8 @@ impl Sort {
         let mut count = 0;
         for part in &*self.parts {
             let records = part.records(row).map_err(StorageError::of)?;
-            if records.first().is_some_and(|it| part.is_marker(it)) {
-                self.progress.has_markers.store(true, Ordering::Relaxed);
+            if part.is_doubtful(row, &records) {
+                self.progress.has_doubts.store(true, Ordering::Relaxed);
             }
             for (tree, insert) in part.trees.iter().zip(&mut inserts) {
                 for record in &records {
