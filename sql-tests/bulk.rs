@@ -82,6 +82,7 @@ pub(crate) async fn large_transactions(data: &Path) -> Vec<String> {
     if all {
         refused(&client, &mut findings).await;
         statements(&client, &mut findings).await;
+        joins(&client, &mut findings).await;
         chunks_are_deleted(data, &client, &mut findings).await;
     }
     killed(&mut sandbox, &mut findings).await;
@@ -274,6 +275,29 @@ async fn statements(client: &Client, findings: &mut Findings) {
     findings.expect(sum, one(client, sum).await, "30010");
     let sum = "SELECT sum(n)::bigint FROM copied";
     findings.expect(sum, one(client, sum).await, "90000");
+}
+
+/// A table whose rows are all in the scratch file is joined by other columns and by ranges.
+async fn joins(client: &Client, findings: &mut Findings) {
+    let joined = "BEGIN; ALTER TABLE made ADD next int; UPDATE made SET next = id + 1";
+    findings.expect(joined, run(client, joined).await, "done");
+    for (sql, expected) in [
+        (
+            "SELECT count(*) FROM made a JOIN made b ON b.next = a.next + 1",
+            "29999",
+        ),
+        (
+            "SELECT count(*) FROM made a WHERE EXISTS (SELECT FROM made b WHERE b.next = a.id AND b.n > a.n)",
+            "1",
+        ),
+        (
+            "SELECT count(*) FROM made a JOIN made b ON b.id > a.id AND b.id <= a.id + 300 WHERE a.id < 11",
+            "3000",
+        ),
+    ] {
+        findings.expect(sql, one(client, sql).await, expected);
+    }
+    findings.expect("rollback", run(client, "ROLLBACK").await, "done");
 }
 
 /// The log deletes the chunks of a transaction that was rolled back.

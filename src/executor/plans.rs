@@ -11,7 +11,7 @@ use pyql_expression::query::Query;
 use pyql_types::overlay::Overlay;
 use quick_cache::sync::Cache;
 
-use super::dialect::{self, Overlaid, Rendered};
+use super::dialect::{self, Overlaid, OverlaidTable, Rendered};
 
 /// The maximum number of cached queries for each replica.
 const MAX_PLANS: usize = 2048;
@@ -102,6 +102,19 @@ pub(super) fn overlaid(query: &Query, overlay: Option<&Overlay>) -> Overlaid {
     };
     dialect::tables(query)
         .into_iter()
-        .filter_map(|id| overlay.table(id).map(|truncated| (id, truncated)))
+        .filter_map(|id| {
+            let is_whole = overlay.table(id)?;
+            let is_spilled = overlay
+                .spilled
+                .as_ref()
+                .is_some_and(|it| it.tables.contains_key(&id));
+            Some((
+                id,
+                OverlaidTable {
+                    is_whole,
+                    is_spilled,
+                },
+            ))
+        })
         .collect()
 }

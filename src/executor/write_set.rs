@@ -3,9 +3,9 @@
 //! passed in the overlay.
 //!
 //! Its first argument is the index of a [`FunctionSource::Overlay`] of the running
-//! query. Conditions of the form `column = value` reduce the rows that are
-//! read. SQLite checks the conditions again, so returning too many rows is
-//! harmless.
+//! query. Conditions of the form `column = value`, and bounds of an integer with which the key
+//! begins, reduce the rows that are read.
+//! SQLite checks the conditions again, so returning too many rows is harmless.
 
 use std::ffi::c_int;
 use std::sync::Arc;
@@ -14,8 +14,9 @@ use pyql_base::error::Result;
 use pyql_base::limits::sorted;
 use pyql_types::compare::compare_lists;
 use pyql_types::id::TableId;
-use pyql_types::overlay::{OverlayTable, Spilled};
+use pyql_types::overlay::{KeyRange, OverlayTable, Spilled};
 use pyql_types::{Value, encode};
+use rusqlite::types::ValueRef;
 use rusqlite::vtab::{Context, Filters, IndexConstraintOp, IndexInfo, VTabCursor};
 use rusqlite::{Connection, ffi};
 
@@ -48,10 +49,16 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for WriteSetCursor<WIDTH> {
     fn best_index(info: &mut IndexInfo) -> rusqlite::Result<bool> {
         let mut source = None;
         let mut equal = Vec::new();
+        let mut bounds = Vec::new();
         for (position, constraint) in info.constraints().enumerate() {
             let Ok(column) = usize::try_from(constraint.column()) else {
                 continue;
             };
+            if let Some(sign) = bound_sign(constraint.operator())
+                .filter(|_| constraint.is_usable() && column < WIDTH)
+            {
+                bounds.push((position, format!("{sign}{column}")));
+            }
             let usable = constraint.is_usable()
                 && constraint.operator() == IndexConstraintOp::SQLITE_INDEX_CONSTRAINT_EQ;
             match (column == WIDTH, usable) {
@@ -60,7 +67,7 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for WriteSetCursor<WIDTH> {
                 // With other collations, values that are not identical may be
                 // equal.
                 (false, true) if info.collation(position)? == "BINARY" => {
-                    equal.push((position, column))
+                    equal.push((position, format!("={column}")))
                 }
                 _ => {}
             }
@@ -71,19 +78,28 @@ impl<const WIDTH: usize> TableFunction<WIDTH> for WriteSetCursor<WIDTH> {
         let mut usage = info.constraint_usage(source);
         usage.set_argv_index(1);
         usage.set_omit(true);
-        for ((position, _), argument) in equal.iter().zip(2..) {
+        let used = || equal.iter().chain(&bounds);
+        for ((position, _), argument) in used().zip(2..) {
             info.constraint_usage(*position).set_argv_index(argument);
         }
-        let columns: Vec<String> = equal.iter().map(|(_, column)| column.to_string()).collect();
-        info.set_idx_str(&columns.join(","));
+        info.set_idx_str(&Vec::from_iter(used().map(|it| &*it.1)).join(","));
         let rows = if equal.is_empty() {
-            ESTIMATED_ROWS
+            ESTIMATED_ROWS >> bounds.len().min(2)
         } else {
             ESTIMATED_FOUND
         };
         info.set_estimated_rows(rows);
         info.set_estimated_cost(rows as f64);
         Ok(true)
+    }
+}
+
+fn bound_sign(operator: IndexConstraintOp) -> Option<char> {
+    use IndexConstraintOp as Op;
+    match operator {
+        Op::SQLITE_INDEX_CONSTRAINT_GT | Op::SQLITE_INDEX_CONSTRAINT_GE => Some('>'),
+        Op::SQLITE_INDEX_CONSTRAINT_LT | Op::SQLITE_INDEX_CONSTRAINT_LE => Some('<'),
+        _ => None,
     }
 }
 
@@ -106,6 +122,7 @@ struct More {
     spilled: Spilled,
     table: TableId,
     equal: Vec<(usize, Value)>,
+    keys: Option<KeyRange>,
 }
 
 // SAFETY: the struct is repr(C) and begins with SQLite's struct, as the trait
@@ -126,12 +143,24 @@ unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
                 return Err(missing());
             };
             let columns = columns.unwrap_or_default().split(',');
-            let columns = columns.filter_map(|column| column.parse::<usize>().ok());
-            let mut equal = Vec::new();
-            for (column, value) in columns.zip(given) {
+            let columns = columns.filter_map(|it| {
+                let (sign, column) = it.split_at_checked(1)?;
+                Some((sign, column.parse::<usize>().ok()?))
+            });
+            let (mut equal, mut keys) = (Vec::new(), None);
+            for ((sign, column), value) in columns.zip(given) {
                 let Some(ty) = types.get(column) else {
                     continue;
                 };
+                if sign != "=" {
+                    if let ValueRef::Integer(end) = value
+                        && ty.is_integer()
+                        && key.first() == Some(&column)
+                    {
+                        keys.get_or_insert([i64::MIN, i64::MAX])[usize::from(sign == "<")] = end;
+                    }
+                    continue;
+                }
                 // If the column's type does not allow the value, SQLite checks
                 // the condition itself.
                 if let Ok(value) = values::decode(value, ty)
@@ -145,7 +174,7 @@ unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
                 let found = execution::with_written(*table, |it| it.find_among(rows, &equal))?;
                 return Ok((found, None, true));
             }
-            let (rows, more) = rows(execution, *table, key, equal)?;
+            let (rows, more) = rows(execution, *table, key, equal, keys)?;
             Ok((rows, more, false))
         })?;
         Ok(())
@@ -160,7 +189,10 @@ unsafe impl<const WIDTH: usize> VTabCursor for WriteSetCursor<WIDTH> {
             return Ok(());
         };
         let last = self.rows.get(self.position - 1).map(|it| it.1);
-        let next = more.spilled.rows.rows(more.table, &more.equal, last);
+        let next = more
+            .spilled
+            .rows
+            .rows(more.table, &more.equal, more.keys, last);
         self.rows = Selection::all(next.map_err(execution::fail)?);
         self.position = 0;
         Ok(())
@@ -202,22 +234,28 @@ fn rows(
     table: TableId,
     key: &[usize],
     equal: Vec<(usize, Value)>,
+    keys: Option<KeyRange>,
 ) -> Result<(Selection, Option<More>)> {
     let Some(overlay) = execution.overlay.as_deref() else {
         return Ok(Default::default());
     };
     if let Some(spilled) = &overlay.spilled {
-        let first = spilled.rows.rows(table, &equal, None)?;
+        let first = spilled.rows.rows(table, &equal, keys, None)?;
         let more = More {
             spilled: spilled.clone(),
             table,
             equal,
+            keys,
         };
         return Ok((Selection::all(first), Some(more)));
     }
     let rows = overlay.tables.get(&table);
     let rows = rows.map(|written| in_memory(table, written, key, &equal));
-    Ok((rows.transpose()?.unwrap_or_default(), None))
+    let rows = rows.transpose()?.unwrap_or_default();
+    Ok(match keys {
+        Some(range) => (rows.within(key[0], range), None),
+        None => (rows, None),
+    })
 }
 
 /// Returns the matching rows in key order.

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use pyql_base::error::Result;
 use pyql_base::limits;
+use pyql_types::overlay::KeyRange;
 use pyql_types::{Row, Value};
 use rusqlite::types::{ToSqlOutput, ValueRef};
 
@@ -90,6 +91,18 @@ impl Selection {
             rows: Rc::new(rows),
             numbers: None,
         }
+    }
+
+    /// Keeps the rows with an integer in `range` at a position, by which the list must be sorted.
+    pub(super) fn within(mut self, position: usize, [least, most]: KeyRange) -> Selection {
+        if self.numbers.is_none() {
+            let is_below =
+                |row: &Row, end| matches!(row[position], Value::Int(it) if i128::from(it) < end);
+            let [start, end] = [least.into(), i128::from(most) + 1]
+                .map(|end| self.rows.partition_point(|row| is_below(row, end)));
+            self.numbers = Some(Rc::new(Vec::from_iter(start..end)));
+        }
+        self
     }
 
     /// The selected row at a position, and its number in the list.

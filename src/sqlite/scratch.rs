@@ -17,12 +17,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, Result};
 use pyql_base::limits::offload_if_large;
 use pyql_catalog::schema::Table;
 use pyql_executor::{collations, values};
 use pyql_types::id::TableId;
-use pyql_types::overlay::SpilledRows;
+use pyql_types::overlay::{KeyRange, SpilledRows};
 use pyql_types::value::estimated_bytes;
 use pyql_types::{Row, Value, encode};
 use rusqlite::types::{ToSqlOutput, Value as SqlValue};
@@ -31,7 +31,8 @@ use rusqlite::{Connection, params_from_iter};
 use super::file::beside;
 
 use appended::{AppendedRows, CREATE_BLOCKS};
-pub use layout::ScratchLayout;
+pub use layout::{ScratchLayout, ScratchVersion};
+use layout::{VIEW_BYTES, broken, broken_ref, failed};
 
 /// The page cache of the connection that writes, in KiB.
 const WRITER_CACHE_KIB: i64 = 16_384;
@@ -44,9 +45,6 @@ const READERS_IDLE: usize = 4;
 
 /// The number of rows that a view returns at a time.
 const VIEW_ROWS: usize = 256;
-
-/// The size in bytes at which a view ends a page of rows.
-const VIEW_BYTES: usize = 4 << 20;
 
 /// The number of prepared statements that are cached.
 const STATEMENT_CACHE: usize = 256;
@@ -70,15 +68,6 @@ pub struct Scratch {
     replaced: Vec<(usize, Arc<ScratchLayout>)>,
     /// The number of layouts created so far, which makes their names unique.
     layouts: i64,
-}
-
-/// A version of a row in a scratch file.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ScratchVersion {
-    /// `None` if the row was deleted.
-    pub row: Option<Row>,
-    /// The number of the change that wrote this version.
-    pub number: u64,
 }
 
 /// The file, which is deleted with its last user.
@@ -359,7 +348,7 @@ impl Scratch {
     /// All rows that are not deleted and have these values in these columns.
     pub fn rows_with(&self, table: TableId, equal: &[(usize, Value)]) -> Result<Vec<Row>> {
         let layout = self.layout(table)?;
-        layout.select(&self.writer.lock(), equal, None, u64::MAX, None)
+        layout.select(&self.writer.lock(), (equal, None), None, u64::MAX, None)
     }
 
     pub fn count_rows(&self, table: TableId) -> Result<u64> {
@@ -459,13 +448,20 @@ impl SpilledRows for ScratchView {
         &self,
         table: TableId,
         equal: &[(usize, Value)],
+        keys: Option<KeyRange>,
         after: Option<&Row>,
     ) -> Result<Vec<Row>> {
         let Some(layout) = self.tables.get(&table) else {
             return Ok(Vec::new());
         };
         self.file.read(|connection| {
-            layout.select(connection, equal, after, self.number, Some(VIEW_ROWS))
+            layout.select(
+                connection,
+                (equal, keys),
+                after,
+                self.number,
+                Some(VIEW_ROWS),
+            )
         })
     }
 }
@@ -504,22 +500,6 @@ fn connect(path: &Path, cache_kib: i64) -> rusqlite::Result<Connection> {
     connection.set_prepared_statement_cache_capacity(STATEMENT_CACHE);
     collations::register(&connection)?;
     Ok(connection)
-}
-
-fn broken(error: rusqlite::Error) -> Error {
-    broken_ref(&error)
-}
-
-fn broken_ref(error: &rusqlite::Error) -> Error {
-    failed(&super::describe(error))
-}
-
-fn failed(message: &str) -> Error {
-    Error::of_engine(
-        SqlState::IO_ERROR,
-        "the transaction's rows cannot be kept",
-        message,
-    )
 }
 
 #[cfg(test)]

@@ -69,6 +69,9 @@ pub struct Spilled {
     pub rows: Arc<dyn SpilledRows>,
 }
 
+/// The least and the greatest integer with which a key may begin.
+pub type KeyRange = [i64; 2];
+
 /// Access to a snapshot of written rows. Later writes of the transaction do not
 /// change it.
 pub trait SpilledRows: Send + Sync {
@@ -77,11 +80,13 @@ pub trait SpilledRows: Send + Sync {
 
     /// Returns the next rows that are not deleted, in key order: those after
     /// the row `after` that have the values `equal` in these columns (by
-    /// position). An empty result means that there are no more.
+    /// position), and whose key begins with an integer in `keys` if that is given. An
+    /// empty result means that there are no more.
     fn rows(
         &self,
         table: TableId,
         equal: &[(usize, Value)],
+        keys: Option<KeyRange>,
         after: Option<&Row>,
     ) -> Result<Vec<Row>>;
 }

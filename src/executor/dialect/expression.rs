@@ -178,6 +178,12 @@ impl Renderer<'_> {
             },
             Some(ColumnNaming::Derived) => format!("c{column}"),
             Some(ColumnNaming::Hashed) => format!("c{}", self.hashed_column(relation, column)),
+            Some(ColumnNaming::Written) => return Ok(format!("{}w.c{column}", alias(relation))),
+            Some(ColumnNaming::Either(table)) => {
+                let either = super::written::either(relation, table, column);
+                return either
+                    .ok_or_else(|| Error::internal("a plan names a column that is not there"));
+            }
             None => {
                 return Err(Error::internal(
                     "a plan names a relation that is not in FROM",
@@ -293,10 +299,8 @@ impl Renderer<'_> {
         match &expression.kind {
             ExpressionKind::Constant(_) | ExpressionKind::Parameter(_) => true,
             ExpressionKind::Column { relation, .. } => {
-                matches!(
-                    self.relations.get(relation),
-                    Some(ColumnNaming::Table(_) | ColumnNaming::Hashed)
-                )
+                let naming = self.relations.get(relation);
+                naming.is_some_and(|it| !matches!(it, ColumnNaming::Derived))
             }
             ExpressionKind::Cast { operand, .. } => {
                 matches!(
@@ -443,7 +447,7 @@ impl Renderer<'_> {
             (Some("<>"), true) => true,
             _ => return self.computed(expression),
         };
-        if !walk::is_fixed(array) || keeps_blanks(operand) {
+        if !(walk::is_fixed(array) || runs_once(array)) || keeps_blanks(operand) {
             return self.computed(expression);
         }
         let number = self.out.sources.len();
@@ -458,6 +462,12 @@ impl Renderer<'_> {
             not(negated)
         ))
     }
+}
+
+/// Whether an expression is a subquery that SQLite runs only once.
+fn runs_once(expression: &Expression) -> bool {
+    let is_alone = |it| !visit::depends_on_outside(it) && !visit::is_volatile_query(it);
+    visit::subquery(expression).is_some_and(is_alone)
 }
 
 /// The value that a condition of a simple CASE compares the operand with, if

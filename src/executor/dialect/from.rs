@@ -200,12 +200,12 @@ impl Renderer<'_> {
     ) -> Result<String> {
         let sql = match self.overlaid.get(&table.id).copied() {
             None => format!("{} AS {}{hint}", stored_name(table), alias(relation)),
-            Some(truncated) => {
+            Some(overlaid) => {
                 let part = self
                     .parts
                     .get(&relation)
                     .copied()
-                    .or(truncated.then_some(TablePart::Written));
+                    .or(overlaid.is_whole.then_some(TablePart::Written));
                 format!(
                     "{} AS {}",
                     self.overlaid_rows(table, part, hint)?,
@@ -231,19 +231,10 @@ impl Renderer<'_> {
             .map(|c| quoted(&c.storage_name()))
             .collect();
         let key_positions = table.key_positions();
-        let number = self.source(FunctionSource::Overlay {
-            table: table.id,
-            types: table.columns.iter().map(|c| c.ty.clone()).collect(),
-            key: key_positions.clone(),
-        });
+        let (number, rows) = self.written_function(table)?;
         if table.id.is_temporary() {
             return Ok(temporary_rows(table, number));
         }
-        let rows = match names.len() {
-            columns if columns <= NARROW_COLUMNS => format!("_pyql_written({number})"),
-            columns if columns <= WIDE_COLUMNS => format!("_pyql_written_wide({number})"),
-            _ => return Err(Error::unsupported("rows of so many columns")),
-        };
         let renamed: Vec<String> = names
             .iter()
             .enumerate()
@@ -265,6 +256,21 @@ impl Renderer<'_> {
             Some(_) => format!("({unchanged})"),
             None => format!("({unchanged} UNION ALL {written})"),
         })
+    }
+
+    /// The number of a new source with the written rows of a table, and the call that returns them.
+    pub(super) fn written_function(&mut self, table: &Table) -> Result<(usize, String)> {
+        let number = self.source(FunctionSource::Overlay {
+            table: table.id,
+            types: table.columns.iter().map(|c| c.ty.clone()).collect(),
+            key: table.key_positions(),
+        });
+        let name = match table.columns.len() {
+            columns if columns <= NARROW_COLUMNS => "_pyql_written",
+            columns if columns <= WIDE_COLUMNS || table.id.is_temporary() => "_pyql_written_wide",
+            _ => return Err(Error::unsupported("rows of so many columns")),
+        };
+        Ok((number, format!("{name}({number})")))
     }
 
     pub(super) fn source(&mut self, source: FunctionSource) -> usize {
@@ -307,7 +313,7 @@ impl Renderer<'_> {
     }
 
     /// The table function with the rows of a SELECT whose columns are `c0`, `c1` and so on.
-    pub(super) fn gathered_rows(&mut self, inner: &str, types: Vec<Type>) -> Result<String> {
+    fn gathered_rows(&mut self, inner: &str, types: Vec<Type>) -> Result<String> {
         let names: Vec<String> = (0..types.len()).map(|n| format!("c{n}")).collect();
         let aggregate = self.out.aggregates.len();
         self.out.aggregates.push(AggregateCall {

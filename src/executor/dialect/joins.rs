@@ -8,7 +8,7 @@
 //! the query around it.
 //!
 //! SQLite also makes no index on a table for a correlated subquery, but would scan it each time. In an
-//! optimized query such a table becomes a subquery too.
+//! optimized query such a table becomes a subquery too, and so does a joined one in a scratch file.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -69,11 +69,13 @@ impl Renderer<'_> {
         let scanned = self
             .plans
             .and_then(|_| scanned_each_time(&select, &equalities, &leaves));
-        if slow.is_empty() && scanned.is_none() {
+        let mut scanned = BTreeSet::from_iter(scanned);
+        scanned.extend(self.searched_spilled(&select, &equalities, &leaves));
+        if slow.is_empty() && scanned.is_empty() {
             return select;
         }
         let mut changed = select.clone().into_owned();
-        let mut stored = Vec::from_iter(scanned.map(|relation| MaterializedItem {
+        let mut stored = Vec::from_iter(scanned.into_iter().map(|relation| MaterializedItem {
             relation,
             keys: Vec::new(),
         }));
@@ -87,6 +89,34 @@ impl Renderer<'_> {
             self.store(item, &leaves, &stored, &filters);
         }
         Cow::Owned(changed)
+    }
+
+    /// The tables whose rows are all in a scratch file, and which are joined but not by their key.
+    fn searched_spilled(
+        &self,
+        select: &Select,
+        equalities: &[&Expression],
+        leaves: &[JoinLeaf],
+    ) -> BTreeSet<RelationId> {
+        let (mut joined, mut by_key) = (BTreeSet::new(), BTreeSet::new());
+        let pairs = equalities.iter().filter_map(|it| sides(it));
+        for [side, other] in pairs.flat_map(|[a, b]| [[a, b], [b, a]]) {
+            if let Some((table, position)) = walk::stored_column(side, &select.from)
+                && self
+                    .overlaid
+                    .get(&table.id)
+                    .is_some_and(|it| it.is_whole && it.is_spilled)
+                && let Some((_, leaf)) = leaf_of(side, leaves).filter(|it| it.1.movable)
+                && let Some(used) = relations(other).filter(|it| !it.contains(&leaf.relation))
+            {
+                if table.key_positions().first() == Some(&position) {
+                    by_key.insert(leaf.relation);
+                } else if !used.is_empty() {
+                    joined.insert(leaf.relation);
+                }
+            }
+        }
+        &joined - &by_key
     }
 
     fn leaves(&self, item: &From, inner: bool, leaves: &mut Vec<JoinLeaf>) {
@@ -189,6 +219,9 @@ impl Renderer<'_> {
             kind: ExpressionKind::And(own),
             ty: Type::Bool,
         });
+        if matches!(item, From::Table { table, .. } if self.overlaid.contains_key(&table.id)) {
+            self.untyped.insert(inside);
+        }
         let mut from = item.clone();
         set_relation(&mut from, inside);
         let query = Query {

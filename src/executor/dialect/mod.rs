@@ -35,6 +35,7 @@ mod set;
 mod subquery;
 mod walk;
 mod window;
+mod written;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -65,9 +66,16 @@ const PART_UNITS: usize = 32;
 /// The maximum number of queries that may be copied while one is rendered.
 const MAX_COPIES: usize = 100_000;
 
-/// The tables for which the transaction has written rows, and whether it has
-/// truncated them.
-pub type Overlaid = BTreeMap<TableId, bool>;
+/// The tables for which the transaction has written rows.
+pub type Overlaid = BTreeMap<TableId, OverlaidTable>;
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub struct OverlaidTable {
+    /// Whether the overlay has all rows of the table.
+    pub is_whole: bool,
+    /// Whether they are in a scratch file, which finds them only by their key.
+    pub is_spilled: bool,
+}
 
 /// A query as SQL for SQLite, and the data that its function calls refer to.
 #[derive(Debug, Default)]
@@ -287,6 +295,7 @@ fn render_as(
         parameters: HashMap::new(),
         side_by_side: HashMap::new(),
         hashed: BTreeSet::new(),
+        untyped: BTreeSet::new(),
         schedule: if form.hashes && form.plans.is_some() {
             Schedule::First
         } else {
@@ -341,6 +350,9 @@ struct Renderer<'a> {
     side_by_side: HashMap<RelationId, Vec<Expression>>,
     /// The subqueries whose groups are kept in a hash table.
     hashed: BTreeSet<RelationId>,
+    /// The written tables that are stored for a join. Their integers need a declared type, without
+    /// which SQLite makes no index for a comparison with a stored integer.
+    untyped: BTreeSet<RelationId>,
     schedule: Schedule,
     plans: Option<&'a Plans>,
     parts: &'a TableParts,
@@ -376,6 +388,10 @@ enum ColumnNaming {
     Derived,
     /// By their order in a list of those that the query uses.
     Hashed,
+    /// Those of the written rows in a [search](written) of a written table.
+    Written,
+    /// Those of its stored or written row.
+    Either(Arc<Table>),
 }
 
 impl Renderer<'_> {

@@ -4,20 +4,18 @@
 //! `pyql_hash` collects the rows of an item, and `_pyql_hashed` finds the matching ones.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
-use pyql_catalog::schema::Table;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{From, Query, RelationId, Select};
 use pyql_optimizer::join::{is_independent, relation_of};
-use pyql_optimizer::plan::{Access, JoinPlan, KEYS_MAX, Loop, Step, TablePart};
-use pyql_optimizer::terms::{all_of, conjuncts, hash_key, relations};
+use pyql_optimizer::plan::{Access, JoinPlan, KEYS_MAX, Loop};
+use pyql_optimizer::terms::{all_of, conjuncts, hash_key};
 use pyql_parser::keywords::JoinKind;
 
 use super::compute::call;
 use super::from::{NARROW_COLUMNS, WIDE_COLUMNS};
-use super::{ColumnNaming, FunctionSource, Renderer, Schedule, alias, quoted};
+use super::{ColumnNaming, FunctionSource, Renderer, Schedule, alias, quoted, written};
 
 impl<'a> Renderer<'a> {
     /// Renders a part of the query that runs no earlier than `schedule` says.
@@ -55,6 +53,7 @@ impl<'a> Renderer<'a> {
         loops: &[Loop<'_, '_>],
     ) -> Result<(String, String)> {
         let mut from = String::new();
+        let mut first = String::new();
         let mut terms = Vec::new();
         let mut postponed = Vec::new();
         for (position, current) in loops.iter().enumerate() {
@@ -68,11 +67,17 @@ impl<'a> Renderer<'a> {
             } = current;
             let mut matching = own.clone();
             let mut joining = joining.clone();
+            let mut is_outer = item.on.is_some();
             let mut rows = match item.from {
-                From::Table { table, .. } if self.is_searched_with_written_rows(current, table) => {
-                    let terms =
-                        [std::mem::take(&mut matching), std::mem::take(&mut joining)].concat();
-                    self.written_table_search(step, table, &terms)?
+                From::Table { table, .. }
+                    if loops.len() <= written::LOOPS_MAX
+                        && self.is_searched_with_written_rows(current, table) =>
+                {
+                    let (rows, is_real) =
+                        self.written_table_search(current, table, &hint(&step.access))?;
+                    (matching, joining, is_outer) = (Vec::new(), Vec::new(), false);
+                    first += &format!("{is_real} AND ");
+                    rows
                 }
                 From::Table { table, .. } => {
                     self.table(item.relation, table, &hint(&step.access))?
@@ -93,7 +98,7 @@ impl<'a> Renderer<'a> {
                 );
             }
             matching.extend(joining);
-            if item.on.is_some() {
+            if is_outer {
                 from += &format!(" LEFT JOIN {rows} ON {}", self.conjunction(&matching)?);
             } else {
                 from += &format!(
@@ -116,64 +121,17 @@ impl<'a> Renderer<'a> {
             }
             postponed.push(self.measuring_term(item.relation, false)?);
         }
-        if terms.is_empty() && postponed.iter().all(String::is_empty) {
+        if first.is_empty() && terms.is_empty() && postponed.iter().all(String::is_empty) {
             return Ok((from, String::new()));
         }
         Ok((
             from,
-            format!(" WHERE {}{}", self.conjunction(&terms)?, postponed.concat()),
+            format!(
+                " WHERE {first}{}{}",
+                self.conjunction(&terms)?,
+                postponed.concat()
+            ),
         ))
-    }
-
-    /// Whether a loop searches a table that the transaction has written by values of other relations.
-    /// SQLite would move no such term into the union of the table's parts.
-    fn is_searched_with_written_rows(&self, current: &Loop<'_, '_>, table: &Table) -> bool {
-        let Loop {
-            step, own, joining, ..
-        } = current;
-        let mut used = own
-            .iter()
-            .chain(joining)
-            .filter_map(|it| relations(it))
-            .flatten();
-        self.overlaid.get(&table.id) == Some(&false)
-            && !self.parts.contains_key(&step.relation)
-            && !step.is_hashed
-            && matches!(step.access, Access::Index(_) | Access::SeveralIndexes)
-            && used.any(|it| it != step.relation)
-    }
-
-    /// Renders such a search like LATERAL, with the terms in each part.
-    fn written_table_search(
-        &mut self,
-        step: &Step,
-        table: &Arc<Table>,
-        terms: &[&Expression],
-    ) -> Result<String> {
-        let (relation, name) = (step.relation, alias(step.relation));
-        self.relations
-            .insert(relation, ColumnNaming::Table(table.clone()));
-        let used = self
-            .hashed_columns
-            .get(&relation)
-            .cloned()
-            .unwrap_or_default();
-        let mut columns = String::new();
-        for (number, position) in used.iter().enumerate() {
-            columns += &format!("{} AS c{number}, ", self.column(relation, *position)?);
-        }
-        let condition = self.conjunction(terms)?;
-        let mut parts = Vec::new();
-        for part in [TablePart::Unchanged, TablePart::Written] {
-            let rows = self.overlaid_rows(table, Some(part), &hint(&step.access))?;
-            parts.push(format!(
-                "SELECT {columns}NULL FROM {rows} AS {name} WHERE {condition}"
-            ));
-        }
-        self.relations.insert(relation, ColumnNaming::Hashed);
-        let types = used.iter().map(|it| table.columns[*it].ty.clone());
-        let rows = self.gathered_rows(&parts.join(" UNION ALL "), types.collect())?;
-        Ok(format!("{rows} AS {name}"))
     }
 
     /// Under EXPLAIN ANALYZE, a further term that counts the rows of an item. SQLite evaluates a
@@ -283,7 +241,7 @@ impl<'a> Renderer<'a> {
             })
     }
 
-    fn conjunction(&mut self, terms: &[&Expression]) -> Result<String> {
+    pub(super) fn conjunction(&mut self, terms: &[&Expression]) -> Result<String> {
         if terms.is_empty() {
             return Ok("1".to_owned());
         }

@@ -13,6 +13,7 @@ use super::expression::UNPADDED;
 use super::from::names;
 use super::recursion::is_correlated;
 use super::{ColumnNaming, Renderer, Schedule, joins, walk};
+use crate::layout::storage_type;
 use crate::values::collation;
 
 /// The maximum number of CTEs in one WITH. SQLite compares each with
@@ -196,6 +197,11 @@ impl Renderer<'_> {
             } else {
                 render(self)?
             };
+            if matches!(column.kind, ExpressionKind::Column { relation, .. } if self.untyped.contains(&relation))
+                && storage_type(&column.ty) == "INTEGER"
+            {
+                sql = format!("CAST({sql} AS INTEGER)");
+            }
             if position == 0 && has_implicit_group(select) {
                 sql = format!("CASE WHEN count(*) >= 0 THEN {sql} END");
             }

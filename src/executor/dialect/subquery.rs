@@ -204,7 +204,8 @@ impl Renderer<'_> {
             ty: Type::Bool,
         };
         // The aggregates below must all use the same value of `b`.
-        let fence = if visit::is_volatile(&condition) {
+        let is_volatile = visit::is_volatile(&condition);
+        let fence = if is_volatile {
             " LIMIT -1 OFFSET 0"
         } else {
             ""
@@ -213,9 +214,21 @@ impl Renderer<'_> {
         // If the query does not refer to the row around it, SQLite runs it only
         // once.
         let rows = alias(relation);
-        let each = format!(
-            "WITH {rows}(c0) AS MATERIALIZED ({inner}) SELECT {condition} AS b FROM {rows}{fence}"
-        );
+        let with = format!("WITH {rows}(c0) AS MATERIALIZED ({inner})");
+        // This form ends at the first row that decides. It has each part twice, so it must not nest.
+        let mut is_subquery = |it: &Expression| visit::subquery(it).is_some();
+        if !is_volatile
+            && !visit::depends_on_outside(query)
+            && !visit::any(operand, &mut is_subquery)
+            && !visit::any_within(query, &mut is_subquery)
+        {
+            let (decided, otherwise) = (u8::from(!all), u8::from(all));
+            let some = format!("EXISTS (SELECT 1 FROM {rows} WHERE ({condition}) IS");
+            return Ok(format!(
+                "({with} SELECT CASE WHEN {some} {decided}) THEN {decided} WHEN {some} NULL) THEN NULL ELSE {otherwise} END)"
+            ));
+        }
+        let each = format!("{with} SELECT {condition} AS b FROM {rows}{fence}");
         let (decided, otherwise) = if all {
             ("min(b) = 0", 1)
         } else {

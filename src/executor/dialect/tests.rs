@@ -27,8 +27,8 @@ fn run(query: &Query) -> Result<Vec<Row>, String> {
 }
 
 fn run_over(query: &Query, overlay: pyql_types::overlay::Overlay) -> Result<Vec<Row>, String> {
-    let overlaid = overlay.tables.iter().map(|(id, t)| (*id, t.truncated));
-    let rendered = render(query, &overlaid.collect()).map_err(|e| format!("{e:?}"))?;
+    let overlaid = crate::plans::overlaid(query, Some(&overlay));
+    let rendered = render(query, &overlaid).map_err(|e| format!("{e:?}"))?;
     let sql = rendered.sql.clone();
     let execution = Arc::new(Execution {
         rendered: Arc::new(rendered),

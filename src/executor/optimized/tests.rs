@@ -365,6 +365,7 @@ impl Dice {
              # IS NOT NULL | coalesce(#, ?) = # | NOT # ~ ? | # IS NOT DISTINCT FROM # | # = ANY (ARRAY[?, ?]) | (#, #) ~ (?, ?) |
              (r0.a = r0.b AND # = ? OR r0.b = r0.a AND # ~ ?) | # IN (SELECT a FROM t1 WHERE b ~ ?) | # NOT IN (SELECT id FROM t2 WHERE a = #) |
              EXISTS (SELECT FROM t0 WHERE a = # AND b ~ #) | NOT EXISTS (SELECT FROM t2 WHERE b = #) | # ~ (SELECT max(a) FROM t1 WHERE id ~ #) |
+             # ~ ANY (SELECT a FROM t2 WHERE b ~ ?) | # ~ (SELECT sum(t0.b) FROM t0 JOIN t1 ON t1.a = t0.b) | # IN (SELECT t2.a FROM t2 JOIN t1 USING (b) GROUP BY 1 HAVING count(*) ~ ?) |
              # ~ (SELECT count(*) FROM t2 WHERE b = # AND a ~ ?) | # = (SELECT t1.b FROM t0, t1 WHERE t0.a = # AND t1.id = t0.b ORDER BY 1 LIMIT 1)",
         );
         self.complete(form, last)
@@ -411,7 +412,7 @@ impl Dice {
         };
         let form = self.pick(
             "# id, # a, # b $ | # id, # a, # b $ | # + 1 id, coalesce(#, ?) a, ? b $ | DISTINCT # id, # a, # b $ | # id, count(*)::int a, max(#) b $ GROUP BY 1 |
-             min(#) id, sum(#)::int a, count(#)::int b $ | max(#) id, ? a, ? b $ | min(#) id, ? a, ? b $ | # id, # a, # b $ ORDER BY 1 DESC, 2, 3 LIMIT ? | # + 1 id, # a, # b $ ORDER BY 1, 2, 3 LIMIT ? | # id, # a, # b $ UNION ALL TABLE t1",
+             min(#) id, sum(#)::int a, count(#)::int b $ | max(#) id, ? a, ? b $ | min(#) id, ? a, ? b $ | min(#) id, max(#) a, ? b $ | # id, # a, # b $ ORDER BY 1 DESC, 2, 3 LIMIT ? | # + 1 id, # a, # b $ ORDER BY 1, 2, 3 LIMIT ? | # id, # a, # b $ UNION ALL TABLE t1 | # id, # a, # b $ EXCEPT TABLE t1",
         );
         format!(
             "SELECT {}",

@@ -319,7 +319,9 @@ impl SpilledWrites {
     /// keys.
     pub fn next_rows(&mut self, table: TableId, after: Option<&Row>) -> Result<Vec<Row>> {
         if self.rules.contains_key(&table) {
-            self.scratch.view(self.number)?.rows(table, &[], after)
+            self.scratch
+                .view(self.number)?
+                .rows(table, &[], None, after)
         } else {
             Ok(Vec::new())
         }

@@ -7,7 +7,7 @@ use pyql_base::error::{Error, Result};
 use pyql_types::{Row, Value, encode};
 use rusqlite::{Connection, params};
 
-use super::{ScratchLayout, broken};
+use super::layout::{ScratchLayout, broken};
 
 /// The size from which rows are written as a block, in bytes. Each table has one in memory.
 const BLOCK_BYTES: usize = 64 << 10;

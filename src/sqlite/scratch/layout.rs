@@ -4,18 +4,30 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::Result;
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Table;
 use pyql_executor::layout::storage_type;
 use pyql_executor::values;
 use pyql_types::name::quote;
+use pyql_types::overlay::KeyRange;
 use pyql_types::value::estimated_bytes;
 use pyql_types::{Row, Value};
 use rusqlite::types::{ToSql, ToSqlOutput, Value as SqlValue};
 use rusqlite::{Connection, Statement, params_from_iter};
 
-use super::{ScratchVersion, VIEW_BYTES, broken};
 use crate::stored_row;
+
+/// The size in bytes at which a view ends a page of rows.
+pub(super) const VIEW_BYTES: usize = 4 << 20;
+
+/// A version of a row in a scratch file.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ScratchVersion {
+    /// `None` if the row was deleted.
+    pub row: Option<Row>,
+    /// The number of the change that wrote this version.
+    pub number: u64,
+}
 
 /// The tables and statements for one table of the schema.
 pub struct ScratchLayout {
@@ -164,7 +176,7 @@ impl ScratchLayout {
     pub(super) fn select(
         &self,
         connection: &Connection,
-        equal: &[(usize, Value)],
+        (equal, keys): (&[(usize, Value)], Option<KeyRange>),
         after: Option<&Row>,
         number: u64,
         limit: Option<usize>,
@@ -176,6 +188,14 @@ impl ScratchLayout {
         for (position, value) in equal {
             bound.push(values::encode(value));
             conditions.push_str(&format!(" AND {} = ?{}", self.name(*position), bound.len()));
+        }
+        if let Some((range, first)) = keys.zip(self.key.first()) {
+            // With two lower bounds, SQLite might begin each page at the start of the range.
+            let bounds = [">=", "<="].into_iter().zip(range);
+            for (operator, end) in bounds.skip(usize::from(after.is_some())) {
+                bound.push(end.into());
+                conditions += &format!(" AND {} {operator} ?{}", self.name(*first), bound.len());
+            }
         }
         if let Some(after) = after {
             let first = bound.len() + 1;
@@ -237,4 +257,20 @@ pub(super) fn bind<'a>(
             .map_err(broken)?;
     }
     Ok(())
+}
+
+pub(super) fn broken(error: rusqlite::Error) -> Error {
+    broken_ref(&error)
+}
+
+pub(super) fn broken_ref(error: &rusqlite::Error) -> Error {
+    failed(&crate::describe(error))
+}
+
+pub(super) fn failed(message: &str) -> Error {
+    Error::of_engine(
+        SqlState::IO_ERROR,
+        "the transaction's rows cannot be kept",
+        message,
+    )
 }

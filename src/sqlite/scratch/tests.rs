@@ -45,7 +45,7 @@ fn seen(view: &Arc<dyn SpilledRows>) -> Vec<i64> {
     let mut numbers = Vec::new();
     let mut after: Option<Row> = None;
     loop {
-        let rows = view.rows(T, &[], after.as_ref()).unwrap();
+        let rows = view.rows(T, &[], None, after.as_ref()).unwrap();
         let Some(last) = rows.last() else {
             return numbers;
         };
@@ -77,8 +77,18 @@ fn a_view_stays_and_a_return_takes_back() {
     assert!(late.holds(T, &key("3.00")).unwrap());
     assert!(!early.holds(T, &key("3")).unwrap());
     assert!(early.holds(T, &key("2")).unwrap());
-    assert_eq!(late.rows(T, &[(1, Value::Int(12))], None).unwrap().len(), 1);
-    assert_eq!(late.rows(T, &[(1, Value::Int(10))], None).unwrap().len(), 0);
+    assert_eq!(
+        late.rows(T, &[(1, Value::Int(12))], None, None)
+            .unwrap()
+            .len(),
+        1
+    );
+    assert_eq!(
+        late.rows(T, &[(1, Value::Int(10))], None, None)
+            .unwrap()
+            .len(),
+        0
+    );
     scratch.empty(T, 6).unwrap();
     scratch.add(T, &row("4", 40), 7).unwrap();
     assert_eq!(seen(&scratch.view(7).unwrap()), [40]);
@@ -151,6 +161,10 @@ fn appended_rows_are_like_others() {
         seen(&filled("view").view(8000).unwrap()),
         Vec::from_iter(1..=8000)
     );
+    let view = filled("range").view(9000).unwrap();
+    let page = |after| view.rows(T, &[], Some([7, 9]), after).unwrap();
+    assert_eq!(page(None), [7, 8, 9].map(row));
+    assert_eq!(page(Some(&row(8))), [row(9)]);
     for duplicate in [1, 9000] {
         assert!(!filled("twice").add(T, &row(duplicate), 9001).unwrap());
     }
