@@ -33,6 +33,10 @@ const POLL_MAX: Scaled = Scaled::from_millis(200);
 /// cut off. This also happens briefly during an election.
 const BYPASSED_MAX: Scaled = Scaled::from_millis(200);
 
+/// The time without a leader after which even a retired member campaigns. Its log may be longer than
+/// those of all others, which then cannot win until it has led and replicated its entries.
+const VACANCY_MAX: Scaled = Scaled::from_secs(3);
+
 /// The interval at which a candidate checks whether openraft has ignored its campaign.
 const CAMPAIGN_LOOK: Duration = Duration::from_millis(200);
 
@@ -48,6 +52,8 @@ struct Watcher {
     trusted: Option<(Term, NodeMark)>,
     /// When this member campaigns, unless it finds a leader before.
     campaign_at: Option<Instant>,
+    /// Since when it has found no leader.
+    vacant_since: Option<Instant>,
     bypassed_since: Option<Instant>,
     /// On the leader, the marks that the nodes of the other members had at its last look.
     marks: Vec<Option<NodeMark>>,
@@ -60,6 +66,7 @@ impl Log {
             log: self.clone(),
             trusted: None,
             campaign_at: None,
+            vacant_since: None,
             bypassed_since: None,
             marks: Vec::new(),
         };
@@ -196,7 +203,7 @@ impl Watcher {
         if found.is_none() {
             return Some(self.consider_campaign(&poll).await);
         }
-        self.campaign_at = None;
+        (self.campaign_at, self.vacant_since) = (None, None);
         (self.trusted.is_none() || minority.is_some()).then_some(POLL_MAX.get())
     }
 
@@ -216,7 +223,7 @@ impl Watcher {
             .map(|it| log.node.neighbours.mark(it.node))
             .collect();
         let has_changed = std::mem::replace(&mut self.marks, marks) != self.marks;
-        self.campaign_at = None;
+        (self.campaign_at, self.vacant_since) = (None, None);
         if log
             .election
             .requests
@@ -259,6 +266,7 @@ impl Watcher {
         // A node that would refuse writes lets the others go first.
         let delay = random + SUPPORT.get() * u32::from(log.node.has_full_disk(log.node()));
         let supported = SUPPORT.get().saturating_sub(log.election.silence());
+        let vacancy = now.since(*self.vacant_since.get_or_insert(now));
         let due = *self.campaign_at.get_or_insert(now + supported + delay);
         if now < due {
             return due.since(now).min(POLL_MAX.get());
@@ -266,7 +274,7 @@ impl Watcher {
         let is_able = log.is_voter()
             && supported.is_zero()
             && !log.election.yields()
-            && !log.is_retired()
+            && (!log.is_retired() || vacancy >= VACANCY_MAX.get())
             && !log.node.witness.is_barred(log.member.number);
         // A leader that has answered without saying that it leads has resigned.
         let is_in_favour = |pulse: &&Pulse| match pulse {

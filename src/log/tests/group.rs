@@ -209,6 +209,26 @@ fn a_node_that_was_cut_off_does_not_disturb_the_others() {
     });
 }
 
+/// The pods of a StatefulSet that shrinks to one are retired, and vote until they are removed.
+#[test]
+fn retired_nodes_pass_their_entries_on_to_the_one_that_stays() {
+    simulate(3, async |mut group| {
+        let leader = group.leader().await;
+        let old = leader.node().0;
+        let stays = old % 3 + 1;
+        group.links.lock().isolated.insert(stays);
+        let done = leader.propose(write(1)).await.expect("it has a majority");
+        drop(leader);
+        group.logs[&(stays % 3 + 1)].node.retire_from_system();
+        group.stop(old).await;
+        group.links.lock().isolated.clear();
+        group.wait_for(stays, done.index).await;
+        group.leader().await.hand_over(None).await;
+        assert_eq!(group.leader().await.node().0, stays);
+        group.end().await;
+    });
+}
+
 /// A node that has missed a proof campaigns at once, as it does if its poll was delayed.
 #[test]
 fn nobody_is_elected_while_a_proof_is_valid() {
