@@ -12,7 +12,7 @@ session a
   nested INSERT INTO one VALUES (10, (SELECT max(c) FROM (SELECT count(*) AS c FROM two) AS inside))
   limit INSERT INTO one SELECT 10, 0 LIMIT (SELECT count(*) FROM two)
   set UPDATE one SET n = (SELECT count(*) FROM two) WHERE id = 1
-  from UPDATE one SET n = two.n + 1 FROM two WHERE one.id = two.id AND two.id = 1
+  from UPDATE one SET n = two.n + 1 FROM two WHERE one.id = two.id AND one.id = 1
   where DELETE FROM one WHERE n = (SELECT min(n) FROM two) AND id = 1
   returned INSERT INTO one VALUES (10, 0) RETURNING (SELECT count(*) FROM two)
   deleted DELETE FROM one WHERE id = 1 RETURNING (SELECT count(*) FROM two)

@@ -18,9 +18,9 @@ session a
 session b
   b1 BEGIN ISOLATION LEVEL {level}
   b2 SELECT n FROM item WHERE id = 10000
-  far UPDATE item SET n = 2 WHERE id = 19000
-  gone DELETE FROM item WHERE id = 19002
-  new INSERT INTO item VALUES (19001, 'k1900', 2)
+  far UPDATE item SET n = 2 WHERE id = 7000
+  gone DELETE FROM item WHERE id = 7002
+  new INSERT INTO item VALUES (7001, 'k700', 2)
   change UPDATE item SET n = 2 WHERE id = 20
   delete DELETE FROM item WHERE id = 20
   insert INSERT INTO item VALUES (21, 'k2', 2)

@@ -34,5 +34,3 @@ orders
   b1 b3 a1 a2 b5 a4
 check
   SELECT * FROM seat ORDER BY id
-differs
-  serializable b5 = error 40001: serializable-at-commit

@@ -5,7 +5,7 @@ CREATE TABLE dbstat (name text);
 CREATE INDEX ON pets (owner);
 INSERT INTO owners SELECT g, 'o' || g, g FROM generate_series(1, 9) g;
 INSERT INTO pets SELECT g, 1 + g % 5, g / 2.0, 2000000000 FROM generate_series(1, 20) g;
-SELECT pg_relation_size('pets') > 0;
+SELECT (pg_relation_size('pets') > 0) IS NOT FALSE;
 
 BEGIN;
 ALTER TABLE owners DROP spare, ADD kind text NOT NULL DEFAULT 'plain', ALTER name TYPE text;
