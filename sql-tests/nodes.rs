@@ -16,6 +16,7 @@ pub(crate) mod repeats;
 mod rest_reads;
 mod shards;
 pub(crate) mod signals;
+mod statistics;
 pub(crate) mod transactions;
 mod upgrades;
 

@@ -41,6 +41,10 @@ impl CallHandler<'_> {
             EndpointRequest::Renew(grant) => replica.renew(grant).await.map(EndpointAnswer::Stamp),
             EndpointRequest::Revoke => replica.revoke().await.map(|()| EndpointAnswer::Done),
             EndpointRequest::Check => replica.check().await.map(|()| EndpointAnswer::Done),
+            EndpointRequest::ForgetSamples => replica
+                .forget_samples()
+                .await
+                .map(|()| EndpointAnswer::Done),
             EndpointRequest::Hash(request) => {
                 replica.table_hash(request).await.map(EndpointAnswer::Hash)
             }

@@ -635,6 +635,11 @@ impl Endpoint for Embedded {
         self.ask(|reply| WriterJob::Build(request, reply)).await
     }
 
+    async fn forget_samples(&self) -> Result<(), Fault> {
+        self.reader.forget_samples();
+        Ok(())
+    }
+
     async fn check(&self) -> Result<(), Fault> {
         self.ask(WriterJob::Check).await
     }

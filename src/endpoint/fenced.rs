@@ -185,6 +185,10 @@ impl Endpoint for Fenced {
         self.admitted()?.build_ahead(request).await
     }
 
+    async fn forget_samples(&self) -> Result<(), Fault> {
+        self.admitted()?.forget_samples().await
+    }
+
     async fn check(&self) -> Result<(), Fault> {
         self.admitted()?.check().await
     }

@@ -246,6 +246,11 @@ pub trait Endpoint: Send + Sync {
     /// the index, and with [`Fault::Tampered`] when its rows cannot be read.
     async fn table_hash(&self, request: HashRequest) -> Result<TableHash, Fault>;
 
+    /// Drops the optimizer's samples. Database servers keep their own statistics.
+    async fn forget_samples(&self) -> Result<(), Fault> {
+        Ok(())
+    }
+
     /// Builds an index or a table while writes go on, before its schema change is logged.
     async fn build_ahead(&self, _: BuildRequest) -> Result<BuildState, Fault> {
         Ok(BuildState::Declined)

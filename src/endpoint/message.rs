@@ -93,6 +93,7 @@ pub enum EndpointRequest {
     Check,
     Hash(HashRequest),
     Build(BuildRequest),
+    ForgetSamples,
     /// Reads rows of a new snapshot.
     Fetch(Fetch),
     /// Reads the next rows of a snapshot from which not all were returned.

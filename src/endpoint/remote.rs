@@ -644,6 +644,14 @@ impl Endpoint for Remote {
         }
     }
 
+    async fn forget_samples(&self) -> Result<(), Fault> {
+        if self.calls.transport.has_log() {
+            self.ask_within(SHORT_MAX.get(), EndpointRequest::ForgetSamples)
+                .await?;
+        }
+        Ok(())
+    }
+
     async fn check(&self) -> Result<(), Fault> {
         self.ask_within(SHORT_MAX.get(), EndpointRequest::Check)
             .await

@@ -187,6 +187,11 @@ impl Reader {
         self.connections.file_changed();
     }
 
+    /// Makes the next queries sample their tables again.
+    pub fn forget_samples(&self) {
+        self.samples.clear();
+    }
+
     /// Runs a query on a snapshot that `admit` accepts.
     pub async fn read(
         &self,

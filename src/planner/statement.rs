@@ -120,6 +120,8 @@ pub enum Statement {
         tag: &'static str,
         /// Whether PostgreSQL refuses it in a transaction block.
         needs_own_transaction: bool,
+        /// Whether the optimizer's statistics are to be taken again.
+        analyzes: bool,
     },
     /// A statement with nothing to do, for example because of IF NOT EXISTS or
     /// IF EXISTS.

@@ -1,9 +1,10 @@
-//! Repairs that an operator requests. Necessary repairs also start
+//! Repairs and fresh statistics that an operator requests. Both also come
 //! automatically.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::ReplicaState;
 use pyql_log::command::Command;
@@ -16,6 +17,15 @@ use super::Replicas;
 const COMPARE_MAX: Duration = Duration::from_secs(20);
 
 impl Replicas {
+    /// Has the replicas in sync sample their tables again. One that does not answer does so a
+    /// minute later by itself.
+    pub async fn forget_samples(&self) {
+        let definition = self.definition();
+        let in_sync = definition.iter().flat_map(|it| it.in_sync());
+        let members = Vec::from_iter(in_sync.filter_map(|it| self.member(it.id)));
+        join_all(members.iter().map(|it| it.endpoint.forget_samples())).await;
+    }
+
     /// Starts the repair of a replica. An in-sync replica is taken out of sync
     /// first, and a quarantined replica is admitted again. `copy` requests a new
     /// copy even if the log would suffice. Fails with 55000 if this is the last

@@ -1,5 +1,5 @@
-//! VACUUM, ANALYZE, REINDEX and CLUSTER. Replicas need no such maintenance, so these statements
-//! only check the objects that they name. CLUSTER also records its index.
+//! VACUUM, ANALYZE, REINDEX and CLUSTER. They check the objects that they name. VACUUM and ANALYZE
+//! renew the statistics, and CLUSTER records its index. Replicas need no other maintenance.
 
 use std::sync::Arc;
 
@@ -62,6 +62,7 @@ impl Binder<'_> {
         let planned = Planned::Maintenance {
             tag,
             needs_own_transaction: has_several || *concurrently,
+            analyzes: matches!(target, Maintained::Tables(_)),
         };
         Ok((planned, Vec::new()))
     }

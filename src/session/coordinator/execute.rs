@@ -196,7 +196,16 @@ impl Session {
             Statement::Maintenance {
                 tag,
                 needs_own_transaction,
-            } => maintain(&self.env, tag, *needs_own_transaction),
+                analyzes,
+            } => {
+                Box::pin(maintain(
+                    &mut self.env,
+                    tag,
+                    *needs_own_transaction,
+                    *analyzes,
+                ))
+                .await
+            }
             Statement::Nothing { tag, notice } => Ok(self.nothing(plan, tag, notice.as_ref())),
             Statement::Empty => Ok(Reply::Empty),
             Statement::Copy(copy) if copy.is_in() => self.begin_copy(copy),
@@ -237,12 +246,20 @@ async fn log_sequences(env: &mut Environment) -> Result<()> {
     }
 }
 
-/// Answers VACUUM and similar statements, which have nothing to do.
-fn maintain(env: &Environment, tag: &'static str, needs_own_transaction: bool) -> Result<Reply> {
+/// Answers VACUUM and similar statements.
+async fn maintain(
+    env: &mut Environment,
+    tag: &'static str,
+    needs_own_transaction: bool,
+    analyzes: bool,
+) -> Result<Reply> {
     // PostgreSQL allows some of the others in a pipeline, which is an implicit block here.
     let in_block = env.block.is_explicit() || tag == "VACUUM" && env.block.is_open();
     if needs_own_transaction && in_block {
         return Err(not_in_block(tag));
+    }
+    if analyzes {
+        env.database.cluster().replicas.forget_samples().await;
     }
     Ok(done(tag))
 }
