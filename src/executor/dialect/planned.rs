@@ -57,16 +57,8 @@ impl<'a> Renderer<'a> {
         let mut terms = Vec::new();
         let mut postponed = Vec::new();
         for (position, current) in loops.iter().enumerate() {
-            let Loop {
-                step,
-                item,
-                own,
-                keys,
-                joining,
-                after,
-            } = current;
-            let mut matching = own.clone();
-            let mut joining = joining.clone();
+            let (step, item) = (current.step, &current.item);
+            let (mut matching, mut joining) = (current.own.clone(), current.joining.clone());
             let mut is_outer = item.on.is_some();
             let mut rows = match item.from {
                 From::Table { table, .. }
@@ -90,12 +82,10 @@ impl<'a> Renderer<'a> {
                     self.conjunction(&std::mem::take(&mut matching))?,
                     self.measuring_term(item.relation, true)?
                 );
-                let (function, table, probes) = self.hash_table(item.relation, &source, keys)?;
-                rows = format!(
-                    "{function}({table}, {}) AS {}",
-                    probes.join(", "),
-                    alias(item.relation)
-                );
+                let (function, table, probes) =
+                    self.hash_table(item.relation, &source, &current.keys)?;
+                let (probes, name) = (probes.join(", "), alias(item.relation));
+                rows = format!("{function}({table}, {probes}) AS {name}");
             }
             matching.extend(joining);
             if is_outer {
@@ -107,7 +97,7 @@ impl<'a> Renderer<'a> {
                 );
                 terms.extend(matching);
             }
-            for term in after {
+            for term in &current.after {
                 if plan.steps_of(term).last().is_some_and(|it| *it < position) {
                     // SQLite evaluates a term in the last loop that it mentions.
                     let anchor = self.column(item.relation, 0)?;
@@ -124,14 +114,8 @@ impl<'a> Renderer<'a> {
         if first.is_empty() && terms.is_empty() && postponed.iter().all(String::is_empty) {
             return Ok((from, String::new()));
         }
-        Ok((
-            from,
-            format!(
-                " WHERE {first}{}{}",
-                self.conjunction(&terms)?,
-                postponed.concat()
-            ),
-        ))
+        let (terms, postponed) = (self.conjunction(&terms)?, postponed.concat());
+        Ok((from, format!(" WHERE {first}{terms}{postponed}")))
     }
 
     /// Under EXPLAIN ANALYZE, a further term that counts the rows of an item. SQLite evaluates a
