@@ -11,6 +11,9 @@ use super::arguments::text;
 use super::definition::{Definition, scalar};
 use super::string::{lower, padded};
 
+/// The number of bytes whose search for one byte counts as a unit of work.
+const SKIPPED_BYTES_PER_UNIT: usize = 64;
+
 /// Defines the four operators of LIKE and ILIKE for one type of the left
 /// operand, and the corresponding functions.
 #[rustfmt::skip]
@@ -109,6 +112,7 @@ fn matches(source: &[u8], pattern: &[u8], characters: bool) -> Result<bool> {
                 if p == pattern.len() {
                     return Ok(true);
                 }
+                s = next_start(source, s, pattern[p])?;
                 retry = Some((s, p));
                 continue;
             }
@@ -140,12 +144,27 @@ fn matches(source: &[u8], pattern: &[u8], characters: bool) -> Result<bool> {
         match &mut retry {
             Some((from, after)) if *from < source.len() => {
                 spend(1 + (p - *after) / 4)?;
-                *from += width(source[*from], characters);
+                let next = *from + width(source[*from], characters);
+                *from = next_start(source, next, pattern[*after])?;
                 (s, p) = (*from, *after);
             }
             _ => return Ok(false),
         }
     }
+}
+
+/// The first position from `from` on where the rest of a pattern can match, judged by its first
+/// byte. In UTF-8 the first byte of a character never occurs inside another one.
+fn next_start(source: &[u8], from: usize, first: u8) -> Result<usize> {
+    if matches!(first, b'%' | b'_' | b'\\') {
+        return Ok(from);
+    }
+    let rest = source.get(from..).unwrap_or_default();
+    let skipped = memchr::memchr(first, rest).unwrap_or(rest.len());
+    if skipped >= SKIPPED_BYTES_PER_UNIT {
+        spend(skipped / SKIPPED_BYTES_PER_UNIT)?;
+    }
+    Ok(from + skipped)
 }
 
 /// Rewrites a pattern with a custom escape character to one that uses `\`.
@@ -207,5 +226,46 @@ mod tests {
             assert_eq!(found.ok(), Some(expected), "{source} LIKE {pattern}");
         }
         assert!(matches(b"ab", b"a\\", true).is_err());
+    }
+
+    /// The definition of LIKE, without escapes.
+    fn by_definition(source: &[char], pattern: &[char]) -> bool {
+        match (source, pattern) {
+            (_, []) => source.is_empty(),
+            (_, ['%', rest @ ..]) => {
+                (0..=source.len()).any(|at| by_definition(&source[at..], rest))
+            }
+            ([first, tail @ ..], [wanted, rest @ ..]) => {
+                (*wanted == '_' || wanted == first) && by_definition(tail, rest)
+            }
+            ([], _) => false,
+        }
+    }
+
+    /// All words of up to four of these letters.
+    fn words(letters: &str) -> Vec<Vec<char>> {
+        let mut all = vec![Vec::new()];
+        let mut at = 0;
+        while all[at].len() < 4 {
+            let word = all[at].clone();
+            all.extend(letters.chars().map(|it| [&word[..], &[it]].concat()));
+            at += 1;
+        }
+        all
+    }
+
+    #[test]
+    fn skipping_to_a_letter_loses_no_match() {
+        // The two umlauts have the same first byte.
+        let sources = words("aäö");
+        for pattern in words("aäö%_") {
+            let written = String::from_iter(&pattern);
+            for source in &sources {
+                let text = String::from_iter(source);
+                let found = matches(text.as_bytes(), written.as_bytes(), true);
+                let expected = by_definition(source, &pattern);
+                assert_eq!(found.ok(), Some(expected), "{text} LIKE {written}");
+            }
+        }
     }
 }
