@@ -214,6 +214,14 @@ pub fn each_part_mut(expression: &mut Expression, visit: &mut dyn FnMut(&mut Exp
     walk::each_child(expression, &mut |child| each_part_mut(child, visit));
 }
 
+/// Makes the columns of one relation in an expression those of another, without entering subqueries.
+pub fn rename_relation(expression: &mut Expression, from: RelationId, to: RelationId) {
+    each_part_mut(expression, &mut |part| match &mut part.kind {
+        ExpressionKind::Column { relation, .. } if *relation == from => *relation = to,
+        _ => {}
+    });
+}
+
 /// Calls `visit` with the outermost expressions of this query only.
 pub fn own_expressions_mut(query: &mut Query, visit: &mut dyn FnMut(&mut Expression)) {
     match &mut query.body {

@@ -231,10 +231,11 @@ impl Renderer<'_> {
             .map(|c| quoted(&c.storage_name()))
             .collect();
         let key_positions = table.key_positions();
-        let (number, rows) = self.written_function(table)?;
+        let number = self.written_source(table);
         if table.id.is_temporary() {
             return Ok(temporary_rows(table, number));
         }
+        let rows = written_call(table, number)?;
         let renamed: Vec<String> = names
             .iter()
             .enumerate()
@@ -258,19 +259,13 @@ impl Renderer<'_> {
         })
     }
 
-    /// The number of a new source with the written rows of a table, and the call that returns them.
-    pub(super) fn written_function(&mut self, table: &Table) -> Result<(usize, String)> {
-        let number = self.source(FunctionSource::Overlay {
+    /// Adds a source with the written rows of a table, and returns its number.
+    pub(super) fn written_source(&mut self, table: &Table) -> usize {
+        self.source(FunctionSource::Overlay {
             table: table.id,
             types: table.columns.iter().map(|c| c.ty.clone()).collect(),
             key: table.key_positions(),
-        });
-        let name = match table.columns.len() {
-            columns if columns <= NARROW_COLUMNS => "_pyql_written",
-            columns if columns <= WIDE_COLUMNS || table.id.is_temporary() => "_pyql_written_wide",
-            _ => return Err(Error::unsupported("rows of so many columns")),
-        };
-        Ok((number, format!("{name}({number})")))
+        })
     }
 
     pub(super) fn source(&mut self, source: FunctionSource) -> usize {
@@ -329,6 +324,16 @@ impl Renderer<'_> {
         let array = format!("(SELECT {gathered} FROM ({inner}))");
         rows_call(number, &[array], columns)
     }
+}
+
+/// The call that returns the rows of a [`Renderer::written_source`].
+pub(super) fn written_call(table: &Table, source: usize) -> Result<String> {
+    let name = match table.columns.len() {
+        columns if columns <= NARROW_COLUMNS => "_pyql_written",
+        columns if columns <= WIDE_COLUMNS => "_pyql_written_wide",
+        _ => return Err(Error::unsupported("rows of so many columns")),
+    };
+    Ok(format!("{name}({source})"))
 }
 
 /// Renders the scan of a temporary table. `number` is the index of its source.

@@ -13,7 +13,6 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use pyql_expression::evaluate::walk::each_child;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select};
 use pyql_expression::visit;
@@ -99,8 +98,7 @@ impl Renderer<'_> {
         leaves: &[JoinLeaf],
     ) -> BTreeSet<RelationId> {
         let (mut joined, mut by_key) = (BTreeSet::new(), BTreeSet::new());
-        let pairs = equalities.iter().filter_map(|it| sides(it));
-        for [side, other] in pairs.flat_map(|[a, b]| [[a, b], [b, a]]) {
+        for [side, other] in both_ways(equalities) {
             if let Some((table, position)) = walk::stored_column(side, &select.from)
                 && self
                     .overlaid
@@ -204,7 +202,7 @@ impl Renderer<'_> {
         let inside = self.last_made();
         let moved = |expression: &Expression| {
             let mut moved = expression.clone();
-            rename(&mut moved, relation, inside);
+            visit::rename_relation(&mut moved, relation, inside);
             moved
         };
         let columns = leaf.columns.iter().enumerate();
@@ -238,6 +236,12 @@ impl Renderer<'_> {
     }
 }
 
+/// The sides of each equality, in both orders.
+fn both_ways<'e>(equalities: &[&'e Expression]) -> Vec<[&'e Expression; 2]> {
+    let pairs = equalities.iter().filter_map(|it| sides(it));
+    Vec::from_iter(pairs.flat_map(|[a, b]| [[a, b], [b, a]]))
+}
+
 /// Whether WHERE compares a column of an outer query.
 fn is_correlated(select: &Select) -> bool {
     let own = visit::relations_of(&select.from);
@@ -255,8 +259,7 @@ fn scanned_each_time(
     leaves: &[JoinLeaf],
 ) -> Option<RelationId> {
     let own = visit::relations_of(&select.from);
-    let pairs = equalities.iter().filter_map(|it| sides(it));
-    let pairs = Vec::from_iter(pairs.flat_map(|[a, b]| [[a, b], [b, a]]));
+    let pairs = both_ways(equalities);
     let is_outer = |side| relations(side).is_some_and(|it| !it.is_empty() && it.is_disjoint(&own));
     let mut scanned = None;
     for [side, _] in pairs.iter().filter(|it| is_outer(it[1])) {
@@ -490,15 +493,6 @@ fn use_column(condition: &mut Expression, leaves: &[JoinLeaf], stored: &mut Vec<
 /// Builds a query that selects from this item only.
 fn alone(item: &From) -> Query {
     of_select(plain(Vec::new(), vec![item.clone()], None))
-}
-
-fn rename(expression: &mut Expression, from: RelationId, to: RelationId) {
-    if let ExpressionKind::Column { relation, .. } = &mut expression.kind
-        && *relation == from
-    {
-        *relation = to;
-    }
-    each_child(expression, &mut |child| rename(child, from, to));
 }
 
 fn set_relation(item: &mut From, to: RelationId) {

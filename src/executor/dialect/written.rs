@@ -12,6 +12,7 @@ use pyql_expression::query::RelationId;
 use pyql_optimizer::plan::{Access, Loop, TablePart};
 use pyql_optimizer::terms::relations;
 
+use super::from::written_call;
 use super::{ColumnNaming, Renderer, alias, quoted};
 
 /// The maximum number of loops in a join with such searches. Each takes three of SQLite's 64.
@@ -50,7 +51,7 @@ impl Renderer<'_> {
         let (relation, name) = (current.step.relation, alias(current.step.relation));
         let terms: Vec<&Expression> = [&current.own[..], &current.joining].concat();
         let stored = self.overlaid_rows(table, Some(TablePart::Unchanged), hint)?;
-        let written = self.written_function(table)?.1;
+        let written = written_call(table, self.written_source(table))?;
         self.relations
             .insert(relation, ColumnNaming::Table(table.clone()));
         let is_stored = self.conjunction(&terms)?;

@@ -44,9 +44,8 @@ pub(crate) fn separate(query: &mut Query, added: &mut u32) {
         );
         single.grouped = true;
         let mut single = of_select(single);
-        visit::each_expression_mut(&mut single, &mut |it| match &mut it.kind {
-            ExpressionKind::Column { relation: of, .. } if *of == relation => *of = own,
-            _ => {}
+        visit::own_expressions_mut(&mut single, &mut |it| {
+            visit::rename_relation(it, relation, own)
         });
         part.kind = ExpressionKind::Scalar(Box::new(single));
     };
