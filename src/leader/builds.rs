@@ -99,10 +99,7 @@ impl Build {
 impl BuildCalls {
     /// The replicas in sync with their states; `None` for those whose call has failed.
     async fn poll(&self) -> Vec<(Arc<Member>, Option<BuildState>)> {
-        let replicas = &self.cluster.replicas;
-        let definition = replicas.definition();
-        let members = definition.iter().flat_map(|it| it.in_sync());
-        let members = Vec::from_iter(members.filter_map(|it| replicas.member(it.id)));
+        let members = self.cluster.replicas.members_in_sync();
         let request = BuildRequest::Continue(self.id, self.planned.clone());
         let calls = members.iter();
         let states = join_all(calls.map(|it| it.endpoint.build_ahead(request.clone()))).await;

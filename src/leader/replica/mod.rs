@@ -232,6 +232,13 @@ impl Replicas {
         self.members.load().values().cloned().collect()
     }
 
+    /// The replicas that are in sync according to the log.
+    pub fn members_in_sync(&self) -> Vec<Arc<Member>> {
+        let definition = self.definition();
+        let in_sync = definition.iter().flat_map(|it| it.in_sync());
+        Vec::from_iter(in_sync.filter_map(|it| self.member(it.id)))
+    }
+
     pub fn member(&self, id: ReplicaId) -> Option<Arc<Member>> {
         self.members.load().get(&id).cloned()
     }

@@ -20,9 +20,7 @@ impl Replicas {
     /// Has the replicas in sync sample their tables again. One that does not answer does so a
     /// minute later by itself.
     pub async fn forget_samples(&self) {
-        let definition = self.definition();
-        let in_sync = definition.iter().flat_map(|it| it.in_sync());
-        let members = Vec::from_iter(in_sync.filter_map(|it| self.member(it.id)));
+        let members = self.members_in_sync();
         join_all(members.iter().map(|it| it.endpoint.forget_samples())).await;
     }
 
