@@ -166,13 +166,14 @@ impl LocalNode {
         }
     }
 
-    /// Keeps this node from being elected, because it is about to stop.
+    /// Lets other nodes win the elections, because this one is about to stop. It campaigns only in
+    /// a group that stays without a leader, whose longest log it may have.
     pub fn retire(&self) {
         self.condition.is_retired.store(true, Ordering::Relaxed);
     }
 
-    /// Keeps this node from being elected in the system group, because it is about to be removed. It
-    /// still leads data clusters, which need a leader to move.
+    /// Like [`Self::retire`] for the system group alone, because this node is about to be removed.
+    /// It still leads data clusters, which need a leader to move.
     pub fn retire_from_system(&self) {
         self.condition
             .is_retired_from_system

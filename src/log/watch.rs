@@ -127,7 +127,7 @@ impl Log {
             .map(drop)
     }
 
-    /// Whether this member begins no further term, because its node is about to stop.
+    /// Whether this member leaves the next term to others, because its node is about to stop.
     pub fn is_retired(&self) -> bool {
         let condition = &self.node.condition;
         condition.is_retired.load(Ordering::Relaxed)
