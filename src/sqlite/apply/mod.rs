@@ -420,7 +420,8 @@ impl<'a> TransactionApplier<'a> {
             let schema = self.tables.schema().clone();
             for position in whole.positions.clone() {
                 let writes = chunks.read(position).map_err(WriteError::Storage)?;
-                let small = postponed.before(self.database, &schema, &writes)?;
+                let left = whole.positions.end - position;
+                let small = postponed.before(self.database, &schema, &writes, left)?;
                 writes.iter().for_each(&mut *whole.note);
                 // Store one number for each chunk, since there may be very many
                 // writes.
@@ -428,10 +429,8 @@ impl<'a> TransactionApplier<'a> {
                 self.some(&writes, &mut changed)?;
                 rows.push(changed.iter().sum());
                 self.forget_touched();
-                if whole.positions.end - position > postponed::CHUNKS_MIN {
-                    let mut tables = small.iter().filter_map(|it| schema.table(*it));
-                    tables.try_for_each(|it| postponed.postpone(self.database, it))?;
-                }
+                let mut tables = small.iter().filter_map(|it| schema.table(*it));
+                tables.try_for_each(|it| postponed.postpone(self.database, it))?;
             }
             postponed.build(self.database)?;
         }

@@ -12,7 +12,7 @@ use super::database::ApplyConnection;
 use crate::loose;
 
 /// The number of chunks that must still follow for that to be worth it.
-pub(super) const CHUNKS_MIN: usize = 16;
+const CHUNKS_MIN: usize = 16;
 
 /// The indexes that the open transaction has dropped. Its rollback also restores them.
 #[derive(Default)]
@@ -22,18 +22,21 @@ pub(super) struct PostponedIndexes {
 }
 
 impl PostponedIndexes {
-    /// Must precede each chunk. Returns the small tables that it is the first to insert into.
+    /// Must precede each chunk. Returns the small tables that it is the first to insert into, if
+    /// enough are left with it.
     pub(super) fn before(
         &mut self,
         database: &ApplyConnection,
         schema: &Schema,
         writes: &[Write],
+        chunks_left: usize,
     ) -> rusqlite::Result<Vec<TableId>> {
         let mut small = Vec::new();
         for write in writes.iter().filter(|_| database.is_embedded()) {
             match write {
                 Write::Insert { table, rows } => {
                     if let Some(stored) = schema.table(*table).filter(|it| !it.indexes.is_empty())
+                        && chunks_left > CHUNKS_MIN
                         && !rows.is_empty()
                         && self.seen.insert(*table)
                         && !loose::is_large(database, stored)?
