@@ -1,9 +1,9 @@
 //! Gives our SQL functions access to the query that calls them.
 //!
 //! A query runs on one thread from its first step to its last. During this
-//! time, its [`Execution`] is in a thread-local variable. SQLite transports
-//! only the message of an error, so the complete error of a function is stored
-//! in another variable until the step has failed.
+//! time, its [`Execution`] is in a thread-local variable. SQLite cannot transport
+//! our errors, so that of a function is stored in another variable until the step
+//! has failed.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,6 +16,7 @@ use pyql_expression::context::Context;
 use pyql_types::id::TableId;
 use pyql_types::overlay::Overlay;
 use pyql_types::{Row, Value};
+use rusqlite::ffi;
 
 use super::dialect::{FunctionSource, Rendered};
 use super::join_table::JoinTable;
@@ -146,11 +147,11 @@ pub(super) fn with<T>(body: impl FnOnce(&Arc<Execution>) -> Result<T>) -> rusqli
     outcome.map_err(fail)
 }
 
-/// Stores the error and returns the one for SQLite.
+/// Stores the error and returns the one for SQLite. That has no message, since SQLite may be refused
+/// the memory for it.
 pub(super) fn fail(error: Error) -> rusqlite::Error {
-    let told = rusqlite::Error::UserFunctionError(error.message().into());
     FAILURE.set(Some(error));
-    told
+    rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_ERROR), None)
 }
 
 /// The error of a function that ended the last step, if there was one.

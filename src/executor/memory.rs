@@ -3,14 +3,19 @@
 //! `SQLITE_NOMEM`, and other statements are not affected.
 
 use std::alloc::{Layout, alloc, dealloc, realloc};
+use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::sync::OnceLock;
 
-use pyql_base::limits::scope::may_allocate;
+use pyql_base::limits::scope;
 use rusqlite::ffi::{self, sqlite3_mem_methods};
 
 /// The number of bytes before each allocation, which store its size.
 const HEAD: usize = size_of::<usize>();
+
+thread_local! {
+    static MAY_REFUSE: Cell<bool> = const { Cell::new(true) };
+}
 
 /// Makes SQLite allocate through this program, and wraps its page cache. Must be called before SQLite is
 /// first used; later it has no effect.
@@ -41,6 +46,19 @@ pub fn install() {
             tracing::warn!(?codes, "SQLite's memory is not counted");
         }
     });
+}
+
+/// Runs a step of a virtual table, in which rusqlite ends the process if an allocation fails.
+/// Its allocations still count, so the statement ends soon afterwards.
+pub(super) fn without_refusals<T>(step: impl FnOnce() -> T) -> T {
+    let before = MAY_REFUSE.replace(false);
+    let result = step();
+    MAY_REFUSE.set(before);
+    result
+}
+
+fn may_allocate(bytes: usize) -> bool {
+    scope::may_allocate(bytes) || !MAY_REFUSE.get()
 }
 
 fn layout(size: usize) -> Option<Layout> {

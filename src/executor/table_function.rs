@@ -7,12 +7,15 @@ use std::ffi::{CStr, CString, c_int};
 use std::marker::PhantomData;
 
 use rusqlite::types::ValueRef;
-use rusqlite::vtab::{IndexConstraintOp, IndexInfo, Module, VTab, VTabConnection, VTabCursor};
+use rusqlite::vtab::{
+    Context, Filters, IndexConstraintOp, IndexInfo, Module, VTab, VTabConnection, VTabCursor,
+};
 use rusqlite::{Connection, ffi};
 
 use super::dialect::FunctionSource;
 use super::dialect::from::{NARROW_COLUMNS, WIDE_COLUMNS};
 use super::execution::Execution;
+use super::memory::without_refusals;
 
 /// The cursor of a table-valued function with `WIDTH` columns.
 pub(super) trait TableFunction<const WIDTH: usize>: VTabCursor + Default + 'static {
@@ -48,7 +51,7 @@ unsafe impl<'vtab, F: TableFunction<WIDTH>, const WIDTH: usize> VTab<'vtab>
     for VirtualTable<F, WIDTH>
 {
     type Aux = ();
-    type Cursor = F;
+    type Cursor = GuardedCursor<F>;
 
     fn connect(
         _: &mut VTabConnection,
@@ -70,11 +73,44 @@ unsafe impl<'vtab, F: TableFunction<WIDTH>, const WIDTH: usize> VTab<'vtab>
     }
 
     fn best_index(&self, info: &mut IndexInfo) -> rusqlite::Result<bool> {
-        F::best_index(info)
+        without_refusals(|| F::best_index(info))
     }
 
-    fn open(&'vtab mut self) -> rusqlite::Result<F> {
-        Ok(F::default())
+    fn open(&'vtab mut self) -> rusqlite::Result<GuardedCursor<F>> {
+        Ok(GuardedCursor(F::default()))
+    }
+}
+
+/// A cursor whose arguments can always be read. SQLite may copy a text when it is first read.
+#[repr(transparent)]
+struct GuardedCursor<F>(F);
+
+// SAFETY: it has the layout of the cursor in it.
+unsafe impl<F: VTabCursor> VTabCursor for GuardedCursor<F> {
+    fn filter(
+        &mut self,
+        plan: c_int,
+        text: Option<&str>,
+        call: &Filters<'_>,
+    ) -> rusqlite::Result<()> {
+        without_refusals(|| call.iter().for_each(drop));
+        self.0.filter(plan, text, call)
+    }
+
+    fn next(&mut self) -> rusqlite::Result<()> {
+        self.0.next()
+    }
+
+    fn eof(&self) -> bool {
+        self.0.eof()
+    }
+
+    fn column(&self, answer: &mut Context, column: c_int) -> rusqlite::Result<()> {
+        self.0.column(answer, column)
+    }
+
+    fn rowid(&self) -> rusqlite::Result<i64> {
+        self.0.rowid()
     }
 }
 

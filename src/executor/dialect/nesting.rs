@@ -49,6 +49,21 @@ fn cases_in_a_fresh_process() {
     memory::install();
     let thread = std::thread::Builder::new().stack_size(pyql_base::runtime::STACK_BYTES);
     thread.spawn(try_cases).unwrap().join().unwrap();
+    refuse_each_allocation();
+}
+
+/// The compilation of a query over virtual tables may end at any allocation.
+fn refuse_each_allocation() {
+    let connection = fixture().connection;
+    let sql = "SELECT 1 FROM _pyql_written(0) AS a JOIN _pyql_temporary(1) AS b ON b.c0 = a.c0
+        WHERE a.c1 = 1";
+    let is_enough = |units: usize| {
+        let _entered = scope::enter_brief(units);
+        scope::counting_allocations(|| connection.prepare(sql).is_ok())
+    };
+    assert!(is_enough(scope::BRIEF_UNITS));
+    let needed = (0..scope::BRIEF_UNITS).step_by(32).position(is_enough);
+    assert!(needed > Some(0));
 }
 
 /// Each case is a statement with its innermost part in quotation marks, and a line
