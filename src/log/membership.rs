@@ -122,11 +122,20 @@ impl Log {
             .await
     }
 
-    /// Makes a voter a learner. The leader must hand over before it is demoted.
-    pub async fn demote(&self, member: MemberId) -> Result<()> {
-        debug_assert_ne!(member, self.member, "a leader is a voter");
-        self.change(ChangeMembers::RemoveVoters([raft_id(member)].into()))
+    /// Makes voters learners, in one joint change. The leader must hand over before it is demoted.
+    pub async fn demote(&self, members: &[MemberId]) -> Result<()> {
+        debug_assert!(!members.contains(&self.member), "a leader is a voter");
+        let ids = members.iter().copied().map(raft_id);
+        self.change(ChangeMembers::RemoveVoters(ids.collect()))
             .await
+    }
+
+    /// Whether a majority of the voters that `stays` selects has answered this node's last call. A
+    /// change of the voters cannot be taken back, so it must not rely on a node that was just lost.
+    pub fn has_majority_among(&self, stays: impl Fn(NodeId) -> bool) -> bool {
+        let rest = Vec::from_iter(self.voters().into_iter().filter(|it| stays(*it)));
+        let answers = |it: &&NodeId| **it == self.node() || self.node.neighbours.answers(**it);
+        rest.iter().filter(answers).count() > rest.len() / 2
     }
 
     /// Records the age of this node's oldest transaction of the data cluster, which the removal of a

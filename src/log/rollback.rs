@@ -32,7 +32,7 @@ impl Log {
                     .nodes
                     .get(&member.node)
                     .map_or(0, |it| it.barred_below);
-                self.demote(member).await?;
+                self.demote(&[member]).await?;
                 // Otherwise openraft would rely on the entries that the node has acknowledged.
                 self.remove_learner(member).await?;
                 self.node.witness.readmit(node, boot, barred_below);

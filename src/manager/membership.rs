@@ -205,15 +205,35 @@ impl Membership {
                 self.open.remove_replica(replica.id).await?;
             }
         }
+        self.remove_members().await
+    }
+
+    /// Takes all unwanted votes at once, and then the log from those that are no longer assigned. One
+    /// vote after the other could leave a lost node as half of the voters.
+    async fn remove_members(&self) -> Result<()> {
+        let log = &self.group.log;
         let state = self.cluster.definition()?;
+        let assigned = &state.assignment.members;
+        // Its replica needs the log until it is removed.
+        let has_replica = |member: &MemberId| {
+            state.assignment.on(member.node).is_none()
+                && replicas_on(&state, member.node).next().is_some()
+        };
+        let unwanted = log.members().into_iter().filter(|(member, role)| {
+            *role == MemberRole::Voter && assigned.get(member) != Some(role)
+        });
+        let unwanted = Vec::from_iter(unwanted.map(|it| it.0));
+        if !unwanted.is_empty()
+            && !unwanted
+                .iter()
+                .any(|it| has_replica(it) || *it == log.member())
+            && log.has_majority_among(|node| state.assignment.voters().contains(&node))
+        {
+            log.demote(&unwanted).await?;
+        }
         for (member, role) in log.members() {
-            // Its replica needs the log until it is removed.
-            let has_replica = state.assignment.on(member.node).is_none()
-                && replicas_on(&state, member.node).next().is_some();
-            if role == MemberRole::Voter && !is_voter(&member) && !has_replica {
-                log.demote(member).await?;
-            }
-            if !assigned.contains_key(&member) && !has_replica {
+            if role != MemberRole::Voter && !assigned.contains_key(&member) && !has_replica(&member)
+            {
                 log.remove_learner(member).await?;
             }
         }

@@ -173,7 +173,7 @@ impl NodeManager {
         if voters.len() > VOTERS_MAX && weakest == self.group.node {
             self.group.leave_to(None);
         } else if voters.len() > VOTERS_MAX {
-            log.demote(MemberId::of_system(weakest)).await?;
+            log.demote(&[MemberId::of_system(weakest)]).await?;
         } else if let Some(learner) = system_voters::better(&catalog, &health, &voters, weakest) {
             let member = MemberId::of_system(learner);
             let caught_up = self
@@ -200,12 +200,12 @@ impl NodeManager {
 
     async fn continue_removal(&self, id: NodeId) -> Result<()> {
         self.check_majority(id, |it| it != id)?;
-        let catalog = self.group.catalog();
+        let (log, catalog) = (&self.group.log, self.group.catalog());
         let mut members = catalog.clusters.values().flat_map(|it| it.group.members());
         if id == self.group.node {
             self.group.leave_to(None);
-        } else if members.all(|member| member.node != id) {
-            self.group.log.demote(MemberId::of_system(id)).await?;
+        } else if members.all(|member| member.node != id) && log.has_majority_among(|it| it != id) {
+            log.demote(&[MemberId::of_system(id)]).await?;
             self.group.agree(CatalogCommand::RemoveNode(id)).await?;
             tracing::warn!(node = %id, "a node was removed");
         }

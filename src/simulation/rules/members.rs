@@ -1,12 +1,16 @@
 //! The scenarios in which members and leaders move, and data clusters are closed.
 
+use std::sync::Arc;
+
 use pyql_base::runtime::Rule;
+use pyql_catalog::placement::Placement;
 use pyql_log::StoppedLogs;
 use pyql_log::command::CatalogCommand;
 use pyql_types::id::NodeId;
 
 use super::{needs, require, write};
-use crate::simulate;
+use crate::world::World;
+use crate::{Verdict, simulate};
 
 /// A transfer bypasses the voters' support, so the last proof of the old leader must have ended.
 #[test]
@@ -199,4 +203,29 @@ fn a_move_to_a_lost_node_can_be_undone() {
         world.judge().await
     });
     assert_eq!(run.verdict, Ok(()));
+}
+
+async fn shrink_after_losing(world: Arc<World>, lost: u64) -> Verdict {
+    world.found(3).await?;
+    let log = world.serving(1).unwrap().log.clone();
+    let shrinking = CatalogCommand::SetPlacement {
+        cluster: world.cluster,
+        placement: Placement {
+            voters: 1,
+            ..Placement::default()
+        },
+    };
+    world.crash(lost);
+    world.change(1, shrinking).await.unwrap().unwrap();
+    let is_alone = || log.members().len() == 1 && log.has_settled_members();
+    world.until("one member", is_alone).await?;
+    write(&world, 1).await
+}
+
+/// If the living voter left first, the lost one would be needed for a majority.
+#[test]
+fn a_group_shrinks_past_a_voter_that_was_just_lost() {
+    let second = simulate(0, None, |world| shrink_after_losing(world, 2));
+    let third = simulate(0, None, |world| shrink_after_losing(world, 3));
+    assert_eq!([second.verdict, third.verdict], [Ok(()), Ok(())]);
 }
