@@ -12,7 +12,7 @@ use pyql_base::runtime::Scaled;
 use pyql_catalog::Catalog;
 use pyql_catalog::group::Format;
 use pyql_dispatch::groups::Groups;
-use pyql_log::Log;
+use pyql_log::{Log, Logs};
 use pyql_manager::NodeParts;
 use pyql_peer::{Peers, Roster, Service, says_removed};
 use pyql_types::id::NodeId;
@@ -33,7 +33,7 @@ const SETTLED_EXCHANGE_EVERY: Duration = Duration::from_secs(30);
 const ANSWER_MAX: Scaled = Scaled::from_secs(2);
 
 /// The time limit for a node that stops to be removed. It is extended while its data clusters
-/// move, until Kubernetes ends the process.
+/// move or the system group needs its vote, until Kubernetes ends the process.
 const LEAVE_MAX: Duration = Duration::from_secs(30);
 
 impl GroupMembership {
@@ -152,16 +152,10 @@ impl GroupMembership {
         let mut reason = "its data clusters have not moved yet".to_owned();
         while !logs.node.removed().is_cancelled() {
             if runtime.now() >= deadline {
-                let can_move = |log: &Arc<Log>| {
-                    log.cluster().is_some() && log.isolation().borrow().check().is_ok()
-                };
-                let is_moving = logs.node.lease.is_valid()
-                    && logs.node.catalog().is_leaving(self.node)
-                    && logs.all().iter().any(can_move);
-                if !is_moving {
+                let Some(why) = self.reason_to_stay(logs) else {
                     return tracing::error!(reason, "this node stops before it was removed");
-                }
-                tracing::warn!("this node does not stop yet: its data clusters are moving");
+                };
+                tracing::warn!(reason, "this node does not stop yet: {why}");
                 deadline = runtime.now() + LEAVE_MAX;
             }
             logs.system.hand_over(None).await;
@@ -174,5 +168,25 @@ impl GroupMembership {
             }
             runtime.sleep(POLL_PERIOD).await;
         }
+    }
+
+    /// Why a node that is not removed yet should keep running.
+    fn reason_to_stay(&self, logs: &Logs) -> Option<&'static str> {
+        let catalog = logs.node.catalog();
+        let is_in_quorum = |log: &Arc<Log>| log.isolation().borrow().check().is_ok();
+        let can_move = |log: &Arc<Log>| log.cluster().is_some() && is_in_quorum(log);
+        if logs.node.lease.is_valid()
+            && catalog.is_leaving(self.node)
+            && logs.all().iter().any(can_move)
+        {
+            return Some("its data clusters are moving");
+        }
+        // Other nodes that leave may give up at the same moment.
+        let voters = logs.system.voters();
+        let remaining = voters.iter().filter(|it| {
+            **it != self.node && !catalog.is_leaving(**it) && !logs.node.neighbours.is_quiet(**it)
+        });
+        let is_needed = voters.contains(&self.node) && remaining.count() <= voters.len() / 2;
+        (is_needed && is_in_quorum(&logs.system)).then_some("the others would be no majority")
     }
 }
