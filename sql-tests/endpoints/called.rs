@@ -149,6 +149,18 @@ async fn large_entries(client: &Client) -> Vec<String> {
         ("ALTER TABLE long DROP CONSTRAINT long_pkey", ""),
         (long, ""),
         ("CREATE INDEX ON long (b)", ""),
+        ("CREATE TABLE short (id int PRIMARY KEY, a text)", ""),
+        ("CREATE INDEX ON short (a)", ""),
+        ("INSERT INTO short VALUES (1, 'a')", ""),
+        (
+            "UPDATE short SET a = repeat('x', 3000) WHERE id = 1",
+            "54000",
+        ),
+        (
+            "UPDATE short SET a = a || repeat('x', 3000) WHERE id = 1",
+            "54000",
+        ),
+        ("DROP TABLE short", ""),
         ("CREATE INDEX ON long USING hash (a)", ""),
         ("CREATE INDEX ON long (a)", "54000"),
         ("CREATE UNIQUE INDEX ON long (upper(a))", "54000"),

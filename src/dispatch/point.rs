@@ -342,7 +342,7 @@ fn replicas_can_check(update: &Update, rules: &Rules) -> bool {
     let mut assigned = update.set.iter().map(|(position, _)| *position);
     let is_computed_with =
         |position| rules.generated.involves(position) || rules.is_in_entry_table(position);
-    !assigned.any(|position| concerns_key(rules, position) || is_computed_with(position))
+    !assigned.any(|it| concerns_key(rules, it) || is_computed_with(it) || rules.limits_size_at(it))
         && rules.checks_cost <= COST_MAX
         && rules.checks.iter().all(|it| is_immutable(&it.expression))
 }

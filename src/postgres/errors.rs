@@ -31,8 +31,9 @@ pub(crate) fn storage_error(error: tokio_postgres::Error) -> StorageError {
     // changed the tables.
     match code.get(..2) {
         Some("0A" | "23" | "3F" | "42") => StorageError::Tampered(message),
-        // PostgreSQL 13 has no infinite numerics. It would refuse the write for ever.
-        _ if code == "22P03" => StorageError::Tampered(message),
+        // The server would refuse the write for ever: PostgreSQL 13 has no infinite numerics, and
+        // none indexes very large values.
+        _ if matches!(code, "22P03" | "54000") => StorageError::Tampered(message),
         _ if code == "55P03" => StorageError::Locked {
             message,
             change: None,

@@ -296,9 +296,13 @@ impl Rules {
             IndexKey::Expression(..) => None,
         };
         let mut parts = self.uniques.iter().flat_map(|it| &it.parts);
-        self.sizes.applies()
-            && (position.is_some_and(|it| self.sizes.covers(it))
-                || parts.any(|it| matches!(it, KeyPart::Expression(..))))
+        position.is_some_and(|it| self.limits_size_at(it))
+            || self.sizes.applies() && parts.any(|it| matches!(it, KeyPart::Expression(..)))
+    }
+
+    /// Whether a value of the column at this position may be too large for an index.
+    pub fn limits_size_at(&self, position: usize) -> bool {
+        self.sizes.applies() && self.sizes.covers(position)
     }
 
     /// Checks only the sizes of a row's index entries.
