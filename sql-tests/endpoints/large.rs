@@ -57,6 +57,11 @@ pub(crate) async fn writers_pass_a_slow_index() -> Vec<String> {
         ("CREATE INDEX ON facts (name)", "54000"),
         ("CREATE INDEX ON facts (name) WHERE id > 7", "54000"),
         ("CREATE UNIQUE INDEX ON facts (lower(name))", "54000"),
+        ("UPDATE facts SET name = repeat('x', 175) WHERE id = 0", ""),
+        (
+            "CREATE UNIQUE INDEX ON facts (array_fill(true, ARRAY[length(name)])) WHERE id = 0",
+            "54000",
+        ),
         ("DELETE FROM facts WHERE id = 0", ""),
     ];
     check(&client, &too_large, &mut wrong).await;

@@ -11,6 +11,7 @@ use pyql_base::error::Result;
 use pyql_base::limits::Limits;
 use pyql_catalog::schema::{Index, Schema, Table};
 use pyql_executor::layout::{all_names, has_side_table, side_table_name};
+use pyql_planner::constraints::entry_size;
 use pyql_types::Value;
 use pyql_types::encode::encode_key;
 use pyql_types::name::quote;
@@ -89,21 +90,32 @@ impl SideEntries {
     /// not in the index.
     pub fn of(&self, row: &[Value]) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
         let values = self.unique.values(row)?;
-        let owner = || self.key.iter().map(|position| row[*position].clone());
-        Ok(values.map(|values| {
-            let owner: Vec<Value> = owner().collect();
-            (encode_key(&values), encode_key(&owner))
+        Ok(values.map(|values| self.encoded(&values, row)))
+    }
+
+    /// The row of the side table for a row that is in the index, and whether its entry is
+    /// [small enough](entry_size) for a joined database.
+    pub(crate) fn measured(&self, row: &[Value]) -> Result<Option<(Vec<Value>, bool)>> {
+        Ok(self.unique.values(row)?.map(|values| {
+            let stored = side_row(self.encoded(&values, row));
+            (stored, entry_size::fits(values.iter()))
         }))
+    }
+
+    fn encoded(&self, values: &[Value], row: &[Value]) -> (Vec<u8>, Vec<u8>) {
+        let owner = Vec::from_iter(self.key.iter().map(|position| row[*position].clone()));
+        (encode_key(values), encode_key(&owner))
     }
 
     /// The entries of rows with their owners, as rows of the side table.
     pub fn of_all(&self, rows: &[Vec<Value>]) -> Result<Vec<Vec<Value>>> {
         let found = rows.iter().filter_map(|row| self.of(row).transpose());
-        let bytes = |bytes: Vec<u8>| Value::Bytes(bytes.into());
-        found
-            .map(|it| it.map(|(entry, owner)| vec![bytes(entry), bytes(owner)]))
-            .collect()
+        found.map(|it| it.map(side_row)).collect()
     }
+}
+
+fn side_row((entry, owner): (Vec<u8>, Vec<u8>)) -> Vec<Value> {
+    vec![Value::Bytes(entry.into()), Value::Bytes(owner.into())]
 }
 
 /// Fills a side table with the entries of all existing rows. Rows that no node has seen before

@@ -225,15 +225,15 @@ impl Build {
                 })
             };
             let records = match part.marker(row) {
-                _ if is_added => part.records(row),
+                _ if is_added => part.records(row).map(|records| {
+                    let has_doubts = &self.progress.has_doubts;
+                    has_doubts.fetch_or(records.is_doubtful, Ordering::Relaxed);
+                    records.rows
+                }),
                 Some(marker) if change(&marker)? => continue,
                 _ => part.stored_records(row),
             };
-            let records = records.map_err(StorageError::of)?;
-            if is_added && part.is_doubtful(row, &records) {
-                self.progress.has_doubts.store(true, Ordering::Relaxed);
-            }
-            for record in records {
+            for record in records.map_err(StorageError::of)? {
                 if !change(&record)? {
                     return Err(StorageError::failed("a new index lacks a record"));
                 }

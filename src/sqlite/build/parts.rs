@@ -9,8 +9,8 @@ use pyql_catalog::schema::{Index, IndexKey, Schema, Table};
 use pyql_executor::layout::has_side_table;
 use pyql_planner::constraints::entry_size;
 use pyql_planner::entry_table::EntryTable;
+use pyql_types::Row;
 use pyql_types::id::ColumnId;
-use pyql_types::{Row, Value};
 
 use super::request::PlannedChange;
 use super::tree::Tree;
@@ -30,6 +30,14 @@ pub(super) struct IndexPart {
     pub(super) trees: Vec<Tree>,
     /// The positions of the index's plain columns in a row.
     columns: Vec<usize>,
+}
+
+/// What a row has in the trees of an [`IndexPart`].
+pub(super) struct Records {
+    pub(super) rows: Vec<Row>,
+    /// Whether the row may violate the index: an expression has failed, or an entry is
+    /// [too large](entry_size) for a joined database.
+    pub(super) is_doubtful: bool,
 }
 
 /// Makes the rows of a table that is written again from those before the change.
@@ -136,14 +144,22 @@ impl IndexPart {
     }
 
     /// The records to store for a row.
-    pub(super) fn records(&self, row: &Row) -> Result<Vec<Row>> {
-        match &self.source {
-            RecordSource::Row => Ok(vec![row.clone()]),
-            RecordSource::Side(entries, limits) => {
-                limits.run(|| entries.of_all(std::slice::from_ref(row)))
+    pub(super) fn records(&self, row: &Row) -> Result<Records> {
+        let (rows, is_sound) = match &self.source {
+            RecordSource::Row => (vec![row.clone()], true),
+            RecordSource::Side(entries, limits) => match limits.run(|| entries.measured(row))? {
+                Some((record, fits)) => (vec![record], fits),
+                None => (Vec::new(), true),
+            },
+            RecordSource::Entries(entries) => {
+                let rows = entries.of(row);
+                let is_marker = |it: &Row| it[0] == entries.definition.marker();
+                let has_failed = rows.first().is_some_and(is_marker);
+                (rows, !has_failed)
             }
-            RecordSource::Entries(entries) => Ok(entries.of(row)),
-        }
+        };
+        let is_doubtful = !is_sound || !entry_size::fits(self.columns.iter().map(|at| &row[*at]));
+        Ok(Records { rows, is_doubtful })
     }
 
     /// The record that a row has if its entries could not be computed.
@@ -154,26 +170,12 @@ impl IndexPart {
         }
     }
 
-    /// Whether a row with these records may violate the index: an expression has failed, or an
-    /// entry may be [too large](entry_size) for a joined database.
-    pub(super) fn is_doubtful(&self, row: &Row, records: &[Row]) -> bool {
-        // No value has more than three times the size of its encoding.
-        let fits = |record: &Row| entry_size::fits([&record[0]; 3].into_iter());
-        records.first().is_some_and(|it| self.is_marker(it))
-            || !entry_size::fits(self.columns.iter().map(|at| &row[*at]))
-            || matches!(self.source, RecordSource::Side(..)) && !records.iter().all(fits)
-    }
-
-    fn is_marker(&self, record: &[Value]) -> bool {
-        matches!(&self.source, RecordSource::Entries(it) if record[0] == it.definition.marker())
-    }
-
     /// The records that were stored for a row without a marker.
     pub(super) fn stored_records(&self, row: &Row) -> Result<Vec<Row>> {
         match &self.source {
             RecordSource::Entries(entries) => (entries.computed_before(row))
                 .ok_or_else(|| Error::internal("the entries of a row cannot be computed again")),
-            _ => self.records(row),
+            _ => self.records(row).map(|it| it.rows),
         }
     }
 }

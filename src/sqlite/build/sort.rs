@@ -125,11 +125,11 @@ impl Sort {
         let mut count = 0;
         for part in &*self.parts {
             let records = part.records(row).map_err(StorageError::of)?;
-            if part.is_doubtful(row, &records) {
+            if records.is_doubtful {
                 self.progress.has_doubts.store(true, Ordering::Relaxed);
             }
             for (tree, insert) in part.trees.iter().zip(&mut inserts) {
-                for record in &records {
+                for record in &records.rows {
                     let values = tree.positions.iter().map(|at| values::encode(&record[*at]));
                     count += insert.execute(params_from_iter(values))? as u64;
                 }
