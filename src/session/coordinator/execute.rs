@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_parser::command::TransactionStatement;
@@ -259,7 +260,9 @@ async fn maintain(
         return Err(not_in_block(tag));
     }
     if analyzes {
-        env.database.cluster().replicas.forget_samples().await;
+        let cluster = env.database.cluster();
+        let forgotten = cluster.replicas.forget_samples().map(Ok);
+        env.wait_limits().wait(cluster, forgotten).await?;
     }
     Ok(done(tag))
 }
