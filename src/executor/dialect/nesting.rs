@@ -58,8 +58,9 @@ fn refuse_each_allocation() {
     let sql = "SELECT 1 FROM _pyql_written(0) AS a JOIN _pyql_temporary(1) AS b ON b.c0 = a.c0
         WHERE a.c1 = 1";
     let is_enough = |units: usize| {
-        let _entered = scope::enter_brief(units);
-        scope::counting_allocations(|| connection.prepare(sql).is_ok())
+        let entered = scope::enter_brief(units);
+        let prepared = scope::counting_allocations(|| connection.prepare(sql));
+        prepared.is_ok() && entered.ended().is_none()
     };
     assert!(is_enough(scope::BRIEF_UNITS));
     let needed = (0..scope::BRIEF_UNITS).step_by(32).position(is_enough);
