@@ -283,6 +283,10 @@ impl Stage {
                     theirs,
                 }));
             }
+            // Only PostgreSQL has evaluated an invalid constant, so the tables may differ now.
+            if case.kind == Kind::Writes && ours.error.is_none() && theirs.error.is_some() {
+                return Ok(None);
+            }
         }
         Ok((failed == [false, true]).then(|| Difference {
             kind: "both commit".to_owned(),
