@@ -19,12 +19,12 @@ mod joining;
 mod journey;
 mod large;
 mod mixed;
+pub(crate) mod moves;
 pub(crate) mod mysql;
 mod network;
 mod objects;
 mod pooled;
 mod proxy;
-mod resume;
 mod spread;
 mod tpch;
 mod typed;
@@ -56,7 +56,6 @@ pub(crate) use mixed::{clients_of_mixed, replicas_agree};
 pub(crate) use network::networks_lose_nothing;
 pub(crate) use objects::listings::{listings_match, pgadmin_works};
 pub(crate) use objects::objects_match;
-pub(crate) use resume::joins_resume;
 pub(crate) use spread::{followers_read_joined_databases, long_reads_spread};
 pub(crate) use tpch::postgres_runs_whole_queries;
 pub(crate) use typed::types_are_imported;
@@ -168,6 +167,28 @@ impl Testbed {
             extra,
         )
         .await
+    }
+
+    /// Creates a data cluster with the objects of a script.
+    async fn create_cluster(&self, name: &str, sql: &str) {
+        run(
+            &self.client("pyql").await,
+            &format!("CREATE DATABASE {name}"),
+        )
+        .await;
+        run(&self.client(name).await, sql).await;
+    }
+
+    /// Creates a data cluster with the objects of a script, and fills a new database with them.
+    async fn fill(&self, name: &str, sql: &str) -> Agent {
+        self.create_cluster(name, sql).await;
+        match self.engine {
+            Engine::Postgres => drop(self.create(name, "").await),
+            Engine::Mysql => self.mysql().create(name, ""),
+        }
+        let agent = self.join(name, &[]).await.expect("it can join");
+        self.is_in_sync(name).await.expect("it is filled");
+        agent
     }
 
     /// Runs statements in a database directly.

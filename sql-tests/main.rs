@@ -50,6 +50,7 @@ mod verify;
 mod wire;
 
 use cluster::Sandbox;
+use endpoints::moves::{self, Kind};
 use endpoints::{Engine, Joined};
 use harness::{directory, left_out, program, report, seed, tests};
 use isolation::postgres::Postgres;
@@ -80,6 +81,25 @@ tests! {
         dump::random_definitions(&Sandbox::start(), directory().path(), seed()),
 }
 
+// Databases that join with their tables, and keep them.
+tests! {
+    a_move_of_postgresql_leaves_it_as_it_was: moves::round_trip(Kind::Postgres).await,
+    a_move_of_mysql_leaves_it_as_it_was: moves::round_trip(Kind::Mysql).await,
+    a_move_of_a_file_leaves_it_as_it_was: moves::round_trip(Kind::File).await,
+    a_move_keeps_the_rules_of_postgresql: moves::rules_of_postgres().await,
+    a_move_keeps_the_rules_of_mysql: moves::rules_of_mysql().await,
+    a_move_can_end_without_pyql: moves::endings().await,
+    a_move_of_postgresql_follows_random_writes: moves::random_writes(Kind::Postgres, seed()).await,
+    a_move_of_mysql_follows_random_writes: moves::random_writes(Kind::Mysql, seed()).await,
+    a_move_of_a_bank_on_postgresql_survives_kills: moves::bank(Kind::Postgres, seed(), 6).await,
+    a_move_of_a_bank_on_mysql_survives_kills: moves::bank(Kind::Mysql, seed(), 6).await,
+    a_move_of_a_bank_in_a_file_survives_kills: moves::bank(Kind::File, seed(), 4).await,
+    #[ignore = "long; runs with ./test all"]
+    many_moves_of_a_bank_on_postgresql: moves::bank(Kind::Postgres, seed() + 1, 60).await,
+    #[ignore = "long; runs with ./test all"]
+    many_moves_of_a_bank_on_mysql: moves::bank(Kind::Mysql, seed() + 1, 60).await,
+}
+
 // Joined databases.
 tests! {
     the_agent_over_sqlite: standalone::over_sqlite().await,
@@ -88,7 +108,6 @@ tests! {
     a_mysql_database_leaves_and_returns: endpoints::mysql::leave_and_return().await,
     databases_join_data_clusters: endpoints::databases_join().await,
     databases_join_again: endpoints::databases_join_again().await,
-    interrupted_joins_resume: endpoints::joins_resume().await,
     postgres_runs_whole_queries: endpoints::postgres_runs_whole_queries().await,
     types_are_imported: endpoints::types_are_imported().await,
     faults_of_the_original: endpoints::faults_of_the_original().await,

@@ -73,12 +73,13 @@
 //! | `cli`, `node`, `rest` | the commands, and what each starts and stops |
 //! | `frontend-pg`, `frontend-http`, `frontend` | the protocols of clients |
 //! | `backup`, `session` | backups and restores; a client's settings, cursors and transaction |
+//! | `migration` | imports and follows a source, and moves the writes between it and its data cluster |
 //! | `dispatch` | runs a plan; opens the node's members, and finds leaders |
 //! | `manager` | nodes and users, where data clusters and replicas are, how much log is kept |
 //! | `leader` | one data cluster: locks, the order of writes, their delivery, and repairs |
 //! | `host`, `endpoint` | a node's own replicas; one replica, in this process or in another |
 //! | `system` | `pg_catalog`, `information_schema` and the schema `pyql` |
-//! | `postgres`, `mysql`, `db-server`, `sqlite` | the engines, which apply writes |
+//! | `postgres`, `mysql`, `source`, `db-server`, `sqlite` | the engines, which apply writes; the agent's side of a source |
 //! | `existing` | the description of tables that other programs have made |
 //! | `executor`, `optimizer` | runs queries, on SQLite; chooses the indexes and joins of long ones |
 //! | `planner`, `expression`, `parser` | from SQL or JSON to a plan; functions and the evaluator |
@@ -112,6 +113,8 @@
 //!   *demand* of a client or of another member opens it again.
 //! - **constant folding**: evaluating the parts of an expression that refer to no column. For a
 //!   point write it includes volatile functions, so that all replicas receive the same values.
+//! - **cutover**: the step after which a data cluster accepts the writes instead of its source. The
+//!   *cutback* is its reverse.
 //! - **data cluster**: a named set of tables of which each replica has a full
 //!   copy. SQL clients see it as a database.
 //! - **deparse**: to print as SQL. `expression::deparse` prints plans, and
@@ -131,6 +134,7 @@
 //! - **follower**: a member that does not lead. It answers reads and relays all else.
 //! - **group**: the members that agree on one log through Raft. One of them leads. Each data
 //!   cluster has a group, and all nodes are in the *system group*.
+//! - **guard**: the triggers with which a joined database refuses the writes of other programs.
 //! - **guarded plan**: one with row policies, a security barrier or rows of system relations. It
 //!   is never sent whole.
 //! - **handover**: the message with which a follower passes an open transaction that has only read,
@@ -139,8 +143,7 @@
 //!   whoever leads.
 //! - **idempotency record**: the request id and the results that the log stores with a
 //!   transaction, so that a resent request is answered and not applied again.
-//! - **import**: the copying of a joining database's own tables into a data
-//!   cluster.
+//! - **import**: the copying of a source's definitions and rows into its data cluster.
 //! - **in sync**: the state of a replica that may answer reads, and for which writes wait. Any
 //!   other is *out of sync*, and is repaired.
 //! - **incarnation**: a random number that an endpoint draws when it starts,
@@ -193,6 +196,8 @@
 //! - **settled**: the running checksum on which the replicas in sync agreed at an index.
 //! - **skipped transaction**: a logged transaction that no replica can apply. A later
 //!   entry tells all replicas to skip it.
+//! - **source**: a joined database that has brought its own tables, and keeps them as they are. It is
+//!   *followed* through its *change stream* while it accepts the writes, and otherwise a replica *in place*.
 //! - **speculatively applied**: applied by a replica in a transaction that stays open
 //!   until the log entry is committed. It is not visible, and is rolled back if another
 //!   entry is committed.

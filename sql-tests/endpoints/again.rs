@@ -22,8 +22,6 @@ pub(crate) async fn databases_join_again() -> Result<Vec<String>, String> {
                 .await?;
             testbed.is_in_sync(name).await.map(|_| agent)
         };
-        join(&testbed, "--tables=t").await?;
-        // Its foreign key has followed the old table.
         join(&testbed, "--tables=t,u").await?;
         check(&testbed.client(name).await, &BOTH, &mut wrong).await;
         check(
@@ -48,57 +46,33 @@ pub(crate) async fn databases_join_again() -> Result<Vec<String>, String> {
     Ok(wrong)
 }
 
-/// Of two tables, one has a name of the data cluster's. The other refers to it.
+/// The database has tables with the names of the data cluster's, and one that it lacks.
 async fn replaces(testbed: &Testbed) -> Result<Vec<String>, String> {
-    run(&testbed.client("pyql").await, "CREATE DATABASE clash").await;
-    let client = testbed.client("clash").await;
     let mut wrong = Vec::new();
-    run(
-        &client,
-        "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (2)",
-    )
-    .await;
-    let database = testbed.create("clash", TABLES).await;
-    let user = "REVOKE CREATE ON SCHEMA public FROM public; CREATE USER weak;
-        GRANT ALL ON DATABASE clash TO weak; GRANT ALL ON t, u TO weak";
-    let weak = format!("postgres://weak@127.0.0.1:{}/clash", testbed.port());
-    let flags = ["--action=init", "--replace"];
-    let create = "GRANT CREATE ON SCHEMA public TO weak";
-    for (grant, advice) in [(user, create), (create, "GRANT test TO weak")] {
-        run(&database, grant).await;
-        let report = testbed.join_at(&weak, "clash", "clash", &flags).await.err();
-        if !report.as_ref().is_some_and(|it| it.contains(advice)) {
-            wrong.push(format!("no advice to {advice}: {report:?}"));
-        }
+    testbed.create_cluster("clash", TABLES).await;
+    let database = testbed
+        .create("clash", &format!("{TABLES}; CREATE TABLE own (a int)"))
+        .await;
+    let report = testbed
+        .join("clash", &["--action=init", "--replace"])
+        .await
+        .err();
+    if !report
+        .as_ref()
+        .is_some_and(|it| it.contains("table own cannot be imported"))
+    {
+        wrong.push(format!(
+            "a table for a data cluster that has others: {report:?}"
+        ));
     }
-    // This row has no parent in the data cluster, which is found when all rows are there.
     run(
         &database,
-        "INSERT INTO u VALUES (6, 1); CREATE SEQUENCE tickets",
+        "CREATE USER reader; GRANT SELECT ON t, u TO reader",
     )
     .await;
-    let report = testbed
-        .join("clash", &flags)
-        .await
-        .err()
-        .unwrap_or_default();
-    if !report.contains("violates foreign key") {
-        wrong.push(format!("a row without a parent: {report}"));
-    }
-    let all = "SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace ORDER BY 1";
-    check(&client, &[(all, "t t_pkey")], &mut wrong).await;
-    run(&database, "DELETE FROM u WHERE id = 6; INSERT INTO u SELECT generate_series(10, 200); SELECT setval('tickets', 4)").await;
-    let _agent = testbed.join("clash", &flags).await?;
-    let next = ("SELECT count(*), nextval('tickets') FROM u", "192 5");
-    check(
-        &client,
-        &[(all, "t t_pkey tickets u u_pkey"), next],
-        &mut wrong,
-    )
-    .await;
-    check(&client, &BOTH, &mut wrong).await;
+    let _agent = testbed.join("clash", &["--replace"]).await?;
     wrong.extend(testbed.differences("clash", &["t", "u"]).await);
-    let granted = "SELECT has_table_privilege('weak', 't', 'SELECT'), has_table_privilege('weak', 'u', 'SELECT')";
+    let granted = "SELECT has_table_privilege('reader', 't', 'SELECT'), has_table_privilege('reader', 'u', 'SELECT')";
     check(&database, &[(granted, "t t")], &mut wrong).await;
     Ok(wrong)
 }

@@ -67,9 +67,6 @@ const STATEMENTS: &[&str] = &[
     "EXPLAIN SELECT * FROM nothing",
 ];
 
-/// The flags with which a database founds a data cluster without others.
-const FOUNDS: [&str; 3] = ["--action", "init", "--no-embedded"];
-
 /// A kind of joined database.
 #[derive(Clone, Copy)]
 pub(crate) enum Joined {
@@ -131,11 +128,10 @@ pub(super) async fn print_share(client: &Client) {
 
 pub(crate) async fn databases_alone() -> Vec<String> {
     let testbed = Testbed::start().await;
-    testbed.create("solo", TABLES).await;
-    let first = match testbed.join("solo", &FOUNDS).await {
-        Ok(agent) => agent,
-        Err(report) => return vec![report],
-    };
+    let first = Joined::Server(Engine::Postgres)
+        .join(&testbed, "solo", &["--no-embedded"])
+        .await;
+    run(&testbed.client("solo").await, TABLES).await;
     run(&testbed.client("pyql").await, "CREATE DATABASE embedded").await;
     let alone = testbed.client("solo").await;
     let embedded = testbed.client("embedded").await;
@@ -166,6 +162,24 @@ pub(crate) async fn databases_alone() -> Vec<String> {
         ));
     }
     wrong
+}
+
+/// So does one whose only replica is a source, in its own tables.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_serves_a_data_cluster_alone() {
+    let testbed = Testbed::start().await;
+    testbed.create("solo", TABLES).await;
+    let _agent = testbed
+        .join("solo", &["--action=init", "--no-embedded"])
+        .await
+        .expect("it joins");
+    testbed.create_cluster("embedded", TABLES).await;
+    let alone = testbed.client("solo").await;
+    assert_eq!(
+        compare(&alone, &testbed.client("embedded").await).await,
+        [""; 0]
+    );
+    assert_eq!(look_ups(&testbed, &alone).await, [""; 0]);
 }
 
 /// A data cluster that lives on a SQLite file alone gives the same answers, too.

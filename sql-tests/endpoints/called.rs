@@ -12,7 +12,7 @@ use super::proxy::Proxy;
 use super::{Testbed, answer, becomes, check, run};
 use crate::cluster;
 
-/// The tables that are imported from the PostgreSQL database.
+/// The tables of the data cluster.
 const TABLES: &str = "
 CREATE TABLE items (id serial PRIMARY KEY, name text);
 CREATE TABLE prices (item int REFERENCES items, price numeric(8, 2));
@@ -85,9 +85,9 @@ impl Served {
 
 pub(crate) async fn databases_join_over_sql() -> Vec<String> {
     let testbed = Testbed::start().await;
-    testbed.create("called", TABLES).await;
+    testbed.create("called", "").await;
+    testbed.create_cluster("called", TABLES).await;
     let admin = testbed.client("pyql").await;
-    run(&admin, "CREATE DATABASE called").await;
     run(&admin, "CREATE USER ann PASSWORD 'ann12345'").await;
     run(&admin, "GRANT SHARE ON DATABASE called TO ann").await;
     let url = format!("postgres://test@127.0.0.1:{}/called", testbed.port());
@@ -222,12 +222,12 @@ async fn file(testbed: &Testbed, client: &Client) -> Vec<String> {
     let url = format!("sqlite:{}", path.display());
     let file = Served::start(testbed, &url, "called-file").await;
     let mut wrong = Vec::new();
-    let call = file.call("");
-    let replaces = file.call(", replace => true");
+    let (imports, call) = (file.call(""), file.call(", tables => '{}'"));
+    let replaces = file.call(", tables => '{}', replace => true");
     let expected = [
+        (imports.as_str(), "55000"),
         (call.as_str(), "42P07"),
         (replaces.as_str(), ""),
-        ("SELECT note FROM notes ORDER BY id", "one two"),
         ("SELECT count(*) FROM items", "300"),
     ];
     check(client, &expected, &mut wrong).await;

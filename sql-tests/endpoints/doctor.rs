@@ -7,48 +7,42 @@ use super::{Engine, Testbed, answer, run};
 const INIT: &str = "--action=init";
 
 /// Parts of the report about `doctor/carried.sql`.
-const NOTED: [&str; 14] = [
+const NOTED: [&str; 11] = [
     "table Numbers (ID bigint, tiny smallint, medium integer, filled bigint, huge numeric(20,0), flag boolean, level smallint,",
-    "\"tiny\" BETWEEN -128 AND 127",
     "column size of table texts is limited: the enum type texts_size",
-    "column changed of table times is altered: ON UPDATE CURRENT_TIMESTAMP",
+    "the collation latin1_swedish_ci of latin in table texts is not carried",
     "column zero of table times is altered: NULL takes the place",
-    "index PRIMARY of table texts is altered: 'a' and 'A'",
     "index name of table texts is altered: it is named texts_name",
     "index words of table texts is ignored",
-    "table keyless is altered: InnoDB",
+    "table keyless is limited: MyISAM",
     "table digits is altered: its partitions",
     "column made of table times is altered: its default is in each client's TimeZone",
     "table copies (file numeric(20,0))",
-    "view few is ignored",
-    "procedure idle is ignored",
+    "procedure idle is not carried",
 ];
 
 /// A part of each refusal of `doctor/refused.sql`.
-const REFUSED: [&str; 22] = [
-    "index whole of table links: it has entries of more than 2704 bytes (1 row)",
-    "column choice of table dated: it has values",
-    "column day of table dated: it has dates",
-    "constraint spelled of table children: rows differ",
-    "constraint lost of table children: rows have no parent (1 row)",
-    "constraint loose of table children: the columns",
-    "constraint gone of table children: the table",
-    "column day of table bad: it has dates",
-    "column nul of table bad: it has the character NUL",
-    "column choice of table bad: it has values",
+const REFUSED: [&str; 4] = [
     "column faces of table bad: it has values",
-    "column hashed of table bad: its default",
-    "column half of table bad: its expression",
-    "column shout of table bad: its expression",
-    "column is_new of table bad: a data cluster would compute",
-    "of table bad: its condition",
-    "constraint known of table bad: it is violated",
-    "name a_name_with_sixty_four",
-    "trigger audit of table bad",
-    "column n of table grouped: AUTO_INCREMENT",
     "table merged: its engine",
     "table special: it",
+    "name a_name_with_sixty_four",
 ];
+
+/// What else it says of that file.
+const LEFT_OUT: [&str; 6] = [
+    "default of column hashed of table bad is not carried",
+    "constraint mail of table bad is not carried",
+    "constraint loose of table children is not carried",
+    "constraint gone of table children: only one of its two tables",
+    "AUTO_INCREMENT of column n of table grouped",
+    "trigger audit of table bad is removed from the source",
+];
+
+/// Mends what the report has no statement for.
+const BY_HAND: &str =
+    "SET sql_mode = 'ALLOW_INVALID_DATES'; ALTER TABLE children DROP FOREIGN KEY gone;
+    ALTER TABLE bad DROP a_name_with_sixty_four_characters_which_is_one_more_than_allowed";
 
 /// Statements for the data cluster, and their answers.
 const ANSWERS: [(&str, &str); 15] = [
@@ -77,10 +71,10 @@ const ANSWERS: [(&str, &str); 15] = [
         "é€ ü  a\\b b,c {\"a\": 1} a é'",
     ),
     (
-        "INSERT INTO texts (code) VALUES ('A') RETURNING said, lower(word), size, tags, fixed, raw, doc, length(token)",
+        "INSERT INTO texts (code) VALUES ('C') RETURNING said, lower(word), size, tags, fixed, raw, doc, length(token)",
         "it's \\ é😀 null small a,c \\x610000 \\xff00 [] 36",
     ),
-    ("SELECT code FROM texts ORDER BY size", "A b a"),
+    ("SELECT code FROM texts ORDER BY size", "C b a"),
     (
         "SELECT day, zero IS NULL, exact, changed, clock, span FROM times",
         "2024-02-29 t 9999-12-31 23:59:59.999999 2024-01-01 10:00:00+00 23:59:59.5 -838:59:59",
@@ -95,11 +89,8 @@ const ANSWERS: [(&str, &str); 15] = [
     ),
     ("SELECT count(*), sum(n) FROM keyless", "10000 45000"),
     ("SELECT count(*) FROM merged", "10000"),
-    (
-        "SELECT day IS NULL, nul, faces, half, is_new FROM bad",
-        "t éb 😀 2 1",
-    ),
-    ("SELECT max(spelled) FROM children", "abc"),
+    ("SELECT day IS NULL, nul, faces FROM bad", "t é␀b 😀"),
+    ("SELECT lower(max(spelled)) FROM children", "abc"),
 ];
 
 /// Changes that the data cluster refuses, and their SQLSTATEs.
@@ -111,7 +102,7 @@ const VIOLATIONS: [(&str, &str); 14] = [
     ("\"Numbers\" SET price = -1", "23514"),
     ("\"Numbers\" SET tiny = 6", "23514"),
     ("texts SET three = repeat('é', 128)", "23514"),
-    ("texts SET word = 'longer'", "22001"),
+    ("texts SET word = 'longer'", "23514"),
     ("texts SET raw = 'longer'", "23514"),
     ("texts SET size = 'other'", "22P02"),
     ("texts SET tags = 'a,d'", "23514"),
@@ -139,7 +130,7 @@ fn refusals(report: &str) -> Vec<&str> {
 fn statements(report: &str) -> Vec<&str> {
     refusals(report)
         .iter()
-        .map(|it| it.split_once(" Run: ").expect(it).1)
+        .filter_map(|it| Some(it.split_once(" Run: ")?.1))
         .collect()
 }
 
@@ -161,8 +152,7 @@ async fn mysql_schemas_are_mended_and_imported() {
     server.run("shop", include_str!("doctor/refused.sql"));
     let report = doctor(&url, 1);
     assert_has(&report, &REFUSED);
-    // Only MySQL fails without this mode.
-    assert_has(&report, &["ALLOW_INVALID_DATES'; ALTER TABLE `dated`"]);
+    assert_has(&report, &LEFT_OUT);
     assert_eq!(refusals(&report).len(), REFUSED.len(), "{report}");
     let said = testbed
         .join("shop", &[INIT])
@@ -173,29 +163,24 @@ async fn mysql_schemas_are_mended_and_imported() {
     for sql in statements(&report) {
         server.run("shop", sql);
     }
+    server.run("shop", BY_HAND);
     doctor(&url, 0);
-
-    let mut agent = testbed.join("shop", &[INIT]).await.expect("it joins");
+    let mut agent = testbed
+        .join("shop", &[INIT, "--set-aside"])
+        .await
+        .expect("it joins");
     agent
         .says(NOTED[3])
         .await
         .expect("the join reports the same");
     let client = testbed.client("shop").await;
     run(&client, "SET timezone = 'UTC'").await;
-    for (sql, expected) in ANSWERS {
-        assert_eq!(answer(&client, sql).await, expected, "{sql}");
-    }
+    let mut wrong = Vec::new();
+    super::check(&client, &ANSWERS, &mut wrong).await;
     for (change, state) in VIOLATIONS {
-        let error = client
-            .simple_query(&format!("UPDATE {change}"))
-            .await
-            .expect_err(change);
-        assert_eq!(
-            error.code().map(|it| it.code()),
-            Some(state),
-            "{change}: {error:?}"
-        );
+        super::check(&client, &[(&format!("UPDATE {change}"), state)], &mut wrong).await;
     }
+    assert!(wrong.is_empty(), "{wrong:#?}");
     testbed
         .is_in_sync("shop")
         .await
@@ -203,21 +188,18 @@ async fn mysql_schemas_are_mended_and_imported() {
     assert_eq!(
         server.run(
             "shop",
-            "SELECT count(*) FROM _pyql_kept_texts; SELECT count(*) FROM few"
+            "SELECT count(*) FROM texts; SELECT count(*) FROM few"
         ),
-        "2 3"
+        "3 3"
     );
-    assert_has(&doctor(&url, 0), &["In its data cluster already"]);
 
     no_write_is_lost(&testbed).await;
     requirements_are_mended(&testbed);
 }
 
-/// A program writes until its table is moved. Its child table is imported by a later join.
+/// A program writes until the guard refuses it.
 async fn no_write_is_lost(testbed: &Testbed) {
     let tables = "CREATE TABLE visits (id int AUTO_INCREMENT PRIMARY KEY);
-        CREATE TABLE later (id int, FOREIGN KEY (id) REFERENCES visits (id));
-        INSERT INTO visits VALUES (1); INSERT INTO later VALUES (1);
         DELIMITER //
         CREATE PROCEDURE visit() LOOP INSERT INTO visits VALUES (NULL); DO sleep(0.001); END LOOP//";
     let server = testbed.mysql();
@@ -227,32 +209,9 @@ async fn no_write_is_lost(testbed: &Testbed) {
         .args(["busy", "-e", "CALL visit"])
         .spawn()
         .expect("the client starts");
-    let agent = testbed
-        .join("busy", &[INIT, "--tables", "visits"])
-        .await
-        .expect("it joins");
+    let _agent = testbed.join("busy", &[INIT]).await.expect("it joins");
     assert!(!writer.wait().expect("it ends").success());
-    let written = server.run("busy", "SELECT count(*) FROM _pyql_kept_visits");
-    let client = testbed.client("busy").await;
-    assert_eq!(
-        answer(&client, "SELECT count(*) FROM visits").await,
-        written
-    );
-    testbed
-        .is_in_sync("busy")
-        .await
-        .expect("it becomes a replica");
-    drop(agent);
-    let _agent = testbed
-        .join("busy", &[INIT, "--tables", "later"])
-        .await
-        .expect("another table is imported");
-    let parent = "SELECT confrelid::regclass, id FROM pg_constraint, later WHERE contype = 'f'";
-    assert_eq!(answer(&client, parent).await, "visits 1");
-    assert_eq!(
-        testbed.differences("busy", &["visits", "later"]).await,
-        [""; 0]
-    );
+    assert_eq!(testbed.differences("busy", &["visits"]).await, [""; 0]);
 }
 
 fn requirements_are_mended(testbed: &Testbed) {
@@ -285,8 +244,23 @@ async fn postgresql_and_sqlite_are_mended() {
         CREATE RULE r AS ON DELETE TO u DO INSTEAD NOTHING";
     let database = testbed.create("old", tables).await;
     let url = Engine::Postgres.url(testbed.port(), "old");
-    run(&database, &statements(&doctor(&url, 1)).concat()).await;
-    assert_has(&doctor(&url, 0), &["table T (a integer, p text)"]);
+    let report = doctor(&url, 1);
+    assert_has(
+        &report,
+        &[
+            "table heir: it inherits",
+            "rule r of table u is not carried",
+            "table T is not followed",
+        ],
+    );
+    run(&database, &statements(&report).concat()).await;
+    assert_has(&doctor(&url, 0), &["table o.child"]);
+    run(
+        &database,
+        "CREATE TABLE huge AS SELECT repeat('x', 40000000) AS a",
+    )
+    .await;
+    assert_has(&doctor(&url, 1), &["table huge: it has a row of more than"]);
 
     let path = testbed.directory.path().join("file.db");
     let url = format!("sqlite:{}", path.display());
@@ -299,17 +273,18 @@ async fn postgresql_and_sqlite_are_mended() {
         CREATE TABLE timers (interval INT CHECK (interval > 0));
         CREATE UNIQUE INDEX i ON t (a) WHERE a > 0; CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END",
     );
-    change(&statements(&doctor(&url, 1)).concat());
-    change("PRAGMA foreign_keys = OFF; INSERT INTO t VALUES (5, 'x')");
+    change("INSERT INTO t VALUES (5, 5)");
     assert_has(
-        &doctor(&url, 1),
-        &["one of its values is \"x\"", "rows have no parent"],
+        &doctor(&url, 0),
+        &[
+            "generated column c of table t is not carried",
+            "trigger g of table t is not carried",
+        ],
     );
-    change("UPDATE t SET d = 5");
     drop(file);
     doctor(&url, 0);
     let _agent = testbed
-        .join_at(&url, "file", "file", &[INIT])
+        .join_at(&url, "file", "file", &[INIT, "--set-aside"])
         .await
         .expect("it joins");
     let client = testbed.client("file").await;

@@ -29,9 +29,6 @@ CREATE TABLE counters (id int PRIMARY KEY, v bigint);
 CREATE TABLE idle (id int PRIMARY KEY, v text);
 INSERT INTO idle WITH RECURSIVE n (i) AS (SELECT 1 UNION SELECT i + 1 FROM n WHERE i < 500) SELECT i, concat('v', i) FROM n;";
 
-/// The flags with which a database founds a data cluster.
-const FOUNDS: [&str; 2] = ["--action", "init"];
-
 const WRITERS: i64 = 2;
 
 /// The time for which clients write before a fault.
@@ -201,21 +198,26 @@ impl Written {
     }
 }
 
-/// Creates a database with the tables that a [`Load`] needs.
+/// Creates a data cluster with the tables, and an empty database.
 pub(super) async fn create(testbed: &Testbed, name: &str) {
+    testbed.create_cluster(name, tables(testbed)).await;
     match testbed.engine {
-        Engine::Postgres => drop(testbed.create(name, TABLES).await),
-        Engine::Mysql => testbed.mysql().create(name, MYSQL_TABLES),
+        Engine::Postgres => drop(testbed.create(name, "").await),
+        Engine::Mysql => testbed.mysql().create(name, ""),
     }
 }
 
-/// Founds a data cluster with a new database.
+fn tables(testbed: &Testbed) -> &'static str {
+    if testbed.engine == Engine::Mysql {
+        MYSQL_TABLES
+    } else {
+        TABLES
+    }
+}
+
+/// Creates a data cluster, and fills a new database with its tables.
 pub(super) async fn found(testbed: &Testbed, cluster: &str) -> Agent {
-    create(testbed, cluster).await;
-    let agent = testbed.join(cluster, &FOUNDS).await;
-    let agent = agent.expect("the database can join");
-    testbed.is_in_sync(cluster).await.expect("it is repaired");
-    agent
+    testbed.fill(cluster, tables(testbed)).await
 }
 
 /// Waits for the repair while clients write, ends them, and compares all rows.
@@ -278,7 +280,7 @@ pub(super) async fn killed(testbed: &Testbed) -> Vec<String> {
     agent.signal("-KILL");
     leaves(testbed, "killed").await;
     drop(agent);
-    match testbed.join("killed", &FOUNDS).await {
+    match testbed.join("killed", &[]).await {
         Ok(_agent) => repaired(testbed, "killed", load).await,
         Err(report) => vec![report],
     }
@@ -453,8 +455,8 @@ async fn full(testbed: &Testbed) -> Vec<String> {
     )
     .await;
     run(&server, "CREATE DATABASE filled TABLESPACE small").await;
-    run(&testbed.database("filled").await, TABLES).await;
-    let agent = testbed.join("filled", &FOUNDS).await.expect("it can join");
+    testbed.create_cluster("filled", TABLES).await;
+    let agent = testbed.join("filled", &[]).await.expect("it can join");
     testbed.is_in_sync("filled").await.expect("it is filled");
     let load = Load::start(testbed, "filled", 0).await;
     fill(&directory.path().join("filling"));

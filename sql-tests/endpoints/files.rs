@@ -41,7 +41,7 @@ const SHOPPING: &[(&str, &str)] = &[
     ),
     (
         "INSERT INTO customers (name) VALUES ('new') RETURNING id, balance, since",
-        "1501 0 2020-02-29",
+        "1501 0.00 2020-02-29",
     ),
     ("INSERT INTO orders (customer) VALUES (99999)", "23503"),
     ("SELECT count(*) FROM loose", "2"),
@@ -59,9 +59,9 @@ const SHOPPING: &[(&str, &str)] = &[
 /// What a data cluster cannot have, each with a word of the report.
 const FOREIGN: &str = "
 CREATE TABLE people (id INTEGER PRIMARY KEY, twice INT GENERATED ALWAYS AS (id << 1), odd MONEY);
-CREATE TRIGGER watch AFTER INSERT ON people BEGIN SELECT 1; END;
+CREATE TRIGGER watch AFTER INSERT ON people BEGIN SELECT hex(1); END;
 INSERT INTO people (id) VALUES (1);";
-const REPORTED: [&str; 3] = ["column odd", "column twice", "trigger watch"];
+const REPORTED: [&str; 2] = ["--set-aside", "trigger watch"];
 
 impl Testbed {
     pub(super) fn file(&self, name: &str) -> PathBuf {
@@ -190,8 +190,7 @@ async fn founds_and_leaves(testbed: &Testbed) -> Vec<String> {
     }
     let file = testbed.file("shop");
     let began = Instant::now();
-    while value(&file, "SELECT count(*) FROM _pyql_position") == "1" && began.elapsed() < REACH_MAX
-    {
+    while value(&file, "SELECT count(*) FROM _pyql_guard") == "1" && began.elapsed() < REACH_MAX {
         tokio::time::sleep(LOOK_EVERY).await;
     }
     let ordinary = [
@@ -203,8 +202,7 @@ async fn founds_and_leaves(testbed: &Testbed) -> Vec<String> {
             "SELECT count(*) || ' ' || max(paid) FROM orders",
             "1498 12345678901234567890.5",
         ),
-        ("SELECT at FROM later", "2024-01-31 08:00:00+00"),
-        ("SELECT count(*) FROM _pyql_kept_customers", "1499"),
+        ("SELECT at FROM later", "2024-01-31 08:00:00"),
         ("SELECT count(*) FROM names", "1499"),
         (
             "INSERT INTO customers (name) VALUES ('own') RETURNING id",
@@ -277,11 +275,11 @@ pub(crate) async fn faults_of_files() -> Vec<String> {
     let testbed = Testbed::start().await;
     let sql = "CREATE TABLE marks (id BIGINT PRIMARY KEY); CREATE TABLE idle (id INT PRIMARY KEY, v TEXT);
         CREATE TABLE counters (id INT PRIMARY KEY, v BIGINT); INSERT INTO idle VALUES (1, 'one'), (2, 'two')";
-    testbed.create_file("files", sql);
+    testbed.create_cluster("files", sql).await;
     let mut wrong = Vec::new();
     let file = testbed.file("files");
     let older = testbed.file("older");
-    let mut agent = match testbed.join_file("files", &["--action", "init"]).await {
+    let mut agent = match testbed.join_file("files", &[]).await {
         Ok(agent) => agent,
         Err(report) => return vec![report],
     };
@@ -295,7 +293,7 @@ pub(crate) async fn faults_of_files() -> Vec<String> {
                 agent.signal("-KILL");
                 leaves(&testbed, "files").await;
                 drop(agent);
-                agent = match testbed.join_file("files", &["--action", "init"]).await {
+                agent = match testbed.join_file("files", &[]).await {
                     Ok(agent) => agent,
                     Err(report) => return vec![report],
                 };

@@ -200,14 +200,7 @@ const LATER: &str = "CREATE TABLE later AS SELECT 1 AS a; ALTER TABLE later ALTE
 async fn direct_writes_to_servers_are_refused() {
     for engine in [Engine::Postgres, Engine::Mysql] {
         let testbed = Testbed::with(engine).await;
-        match engine {
-            Engine::Postgres => drop(testbed.create("shop", TABLE).await),
-            Engine::Mysql => testbed.mysql().create("shop", TABLE),
-        }
-        let _agent = testbed
-            .join("shop", &["--action=init"])
-            .await
-            .expect("it joins");
+        let _agent = testbed.fill("shop", TABLE).await;
         run(&testbed.client("shop").await, LATER).await;
         testbed.is_in_sync("shop").await.expect("it is filled");
         let special = match engine {
@@ -248,11 +241,9 @@ async fn direct_writes_to_servers_are_refused() {
 #[tokio::test]
 async fn direct_writes_to_files_are_refused() {
     let testbed = Testbed::start().await;
-    testbed.create_file("shop", TABLE);
+    testbed.create_cluster("shop", TABLE).await;
     let url = format!("sqlite:{}", testbed.file("shop").display());
-    let joined = testbed
-        .join_at(&url, "shop", "shop", &["--action=init"])
-        .await;
+    let joined = testbed.join_at(&url, "shop", "shop", &[]).await;
     let _agent = joined.expect("it joins");
     run(&testbed.client("shop").await, LATER).await;
     testbed.is_in_sync("shop").await.expect("it is filled");
@@ -263,18 +254,22 @@ async fn direct_writes_to_files_are_refused() {
 }
 
 #[tokio::test]
-async fn a_join_without_tables_in_public_is_refused() {
+async fn tables_outside_public_are_imported() {
     let testbed = Testbed::start().await;
     testbed
-        .create("away", "CREATE SCHEMA app; CREATE TABLE app.t (a int)")
+        .create(
+            "away",
+            "CREATE SCHEMA app; CREATE TABLE app.t AS SELECT 7 AS a",
+        )
         .await;
-    let report = testbed.join("away", &["--action=init"]).await.err();
-    let report = report.expect("it is refused");
-    assert!(
-        report.contains("ALTER TABLE app.t SET SCHEMA public"),
-        "{report}"
+    let _agent = testbed
+        .join("away", &["--action=init"])
+        .await
+        .expect("it joins");
+    assert_eq!(
+        super::answer(&testbed.client("away").await, "TABLE app.t").await,
+        "7"
     );
-    super::doctor::doctor(&Engine::Postgres.url(testbed.port(), "away"), 1);
 }
 
 #[tokio::test]

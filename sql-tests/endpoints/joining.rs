@@ -129,11 +129,10 @@ const LEFT: &[(&str, &str)] = &[
 /// What a data cluster cannot have, each with a word of the report.
 const FOREIGN: &str = "
 CREATE SCHEMA o; CREATE TYPE o.mood AS ENUM ('good', 'bad');
-CREATE FUNCTION nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
 CREATE TABLE people (id int PRIMARY KEY, feels o.mood, twice int GENERATED ALWAYS AS (id * 2) STORED);
-CREATE TRIGGER watch BEFORE INSERT ON people FOR EACH ROW EXECUTE FUNCTION nothing();
+CREATE RULE watch AS ON DELETE TO people DO INSTEAD NOTHING;
 INSERT INTO people VALUES (1, 'good');";
-const REPORTED: [&str; 2] = ["column feels", "trigger watch"];
+const REPORTED: [&str; 2] = ["--set-aside", "rule watch"];
 
 /// The tables of a data cluster that a database joins.
 const LIBRARY: &str = "
@@ -213,16 +212,10 @@ async fn founds(testbed: &Testbed) -> Vec<String> {
 
 /// When its data cluster is dropped, the tables of a database are its owner's
 /// again, and can found another one.
-async fn founds_again(testbed: &Testbed, database: &Client, mut agent: Agent) -> Vec<String> {
-    run(database, "BEGIN; SELECT FROM customers LIMIT 1").await;
+async fn founds_again(testbed: &Testbed, database: &Client, agent: Agent) -> Vec<String> {
     run(&testbed.client("pyql").await, "DROP DATABASE shop (FORCE)").await;
-    agent
-        .says("not released yet")
-        .await
-        .expect("it waits for the reader");
-    run(database, "COMMIT").await;
     let began = Instant::now();
-    while answer(database, "SELECT to_regclass('pyql.position')").await != "NULL" {
+    while answer(database, "SELECT to_regnamespace('pyql')").await != "NULL" {
         assert!(began.elapsed() < REACH_MAX, "the database is released");
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -273,7 +266,7 @@ async fn receives(testbed: &Testbed) -> Vec<String> {
         wrong.push(format!("a table in the way: {report}"));
     }
     check(&database, &[("SELECT * FROM authors", "1")], &mut wrong).await;
-    let _agent = match testbed.join("library", &["--replace"]).await {
+    let mut agent = match testbed.join("library", &["--replace"]).await {
         Ok(agent) => agent,
         Err(report) => return vec![report],
     };
@@ -298,5 +291,17 @@ async fn receives(testbed: &Testbed) -> Vec<String> {
     if answer(&database, left).await != "60 0" {
         wrong.push("rows are left after DELETE or TRUNCATE".to_owned());
     }
+    run(&database, "BEGIN; SELECT FROM authors LIMIT 1").await;
+    run(
+        &testbed.client("pyql").await,
+        "DROP DATABASE library (FORCE)",
+    )
+    .await;
+    agent
+        .says("not released yet")
+        .await
+        .expect("it waits for the reader");
+    run(&database, "COMMIT").await;
+    super::becomes(&database, "SELECT to_regclass('pyql.position')", "NULL").await;
     wrong
 }

@@ -17,14 +17,9 @@ pub(super) struct Proxied {
     pub(super) behind: Arc<Proxy>,
 }
 
-/// Lets a new database join over SQL, with its tables.
+/// Lets a new database join a data cluster over SQL.
 pub(super) async fn found(testbed: &Testbed, cluster: &str, embedded: bool) -> Proxied {
     create(testbed, cluster).await;
-    run(
-        &testbed.client("pyql").await,
-        &format!("CREATE DATABASE {cluster}"),
-    )
-    .await;
     let behind = Proxy::to(testbed.port_of(testbed.engine)).await;
     let database = testbed.engine.url(behind.port, cluster);
     let mut served = Served::start(testbed, &database, cluster).await;

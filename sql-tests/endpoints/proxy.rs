@@ -21,14 +21,9 @@ pub(super) struct Proxy {
     pub(super) losses: AtomicU64,
     /// When it grows, the open connections stay open and pass nothing on.
     pub(super) silences: AtomicU64,
-    /// After so many requests with a word, the next one is never passed on. This is then
-    /// reset.
-    pub(super) stall: parking_lot::Mutex<Option<(u32, &'static str)>>,
     /// Is told when so many further requests have been passed on. No answer to the last one
     /// arrives, and its connection ends when the server's does.
     pub(super) countdown: parking_lot::Mutex<Option<(u64, oneshot::Sender<()>)>>,
-    /// The size of all answers.
-    pub(super) answered_bytes: AtomicU64,
     /// Unless it is `None`, all bytes of both directions are appended.
     pub(super) recorded: parking_lot::Mutex<Option<Vec<u8>>>,
     /// Unless it is 0, new connections go to this port instead.
@@ -75,14 +70,6 @@ impl Proxy {
         proxy
     }
 
-    fn stalls(&self, request: &[u8]) -> bool {
-        let is_next = |(before, word): &mut (u32, &str)| {
-            memchr::memmem::find(request, word.as_bytes()).is_some()
-                && std::mem::replace(before, before.saturating_sub(1)) == 0
-        };
-        self.stall.lock().take_if(is_next).is_some()
-    }
-
     async fn connect(self: Arc<Self>, client: TcpStream, target: u16) -> std::io::Result<()> {
         let target = match self.diverted.load(SeqCst) {
             0 => target,
@@ -127,9 +114,6 @@ impl Proxy {
                 });
             }
             if is_request {
-                if self.stalls(&up[..length]) {
-                    return std::future::pending().await;
-                }
                 has_rows |= up[..length].windows(5).any(|it| it == b"Batch");
                 tokio::time::sleep(Duration::from_millis(self.delay.load(SeqCst))).await;
                 // An agent that is paired with the nodes would refuse the proxy.
@@ -151,7 +135,6 @@ impl Proxy {
             if std::mem::take(&mut has_rows) && lose().is_ok() {
                 return Ok(());
             }
-            self.answered_bytes.fetch_add(length as u64, SeqCst);
             if self.hides_format.load(SeqCst) {
                 hide_header(&mut down[..length], "pyql-format");
             }

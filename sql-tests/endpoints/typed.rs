@@ -1,6 +1,6 @@
 //! A database's own types are imported. It leaves with them, and joins another data cluster.
 
-use super::{Testbed, answer, becomes, check, run, said};
+use super::{Testbed, answer, becomes, check, run};
 
 const TABLES: &str = r#"
 CREATE EXTENSION citext; CREATE EXTENSION hstore;
@@ -23,13 +23,6 @@ ALTER TABLE t ADD ip inet DEFAULT '10.1.2.3/8' CHECK (ip << '0/0'),
 CREATE INDEX ON t USING gin (words);
 CREATE TABLE later (m mood PRIMARY KEY); INSERT INTO later VALUES ('bad');
 CREATE SCHEMA more; CREATE TABLE more.aside (a int)"#;
-
-const NOTES: [&str; 4] = [
-    "imported: aside",
-    "type unused is ignored",
-    "index wide lacks",
-    "column twice",
-];
 
 /// What the database and the data clusters must answer alike.
 const STATE: &str = "SELECT * FROM t ORDER BY m, id; SELECT id FROM t WHERE mail = 'ann@x';
@@ -68,16 +61,7 @@ pub(crate) async fn types_are_imported() -> Result<Vec<String>, String> {
     // Only an agent that joins nothing says this.
     tried.says("No user can log in yet").await?;
     drop(tried);
-    let agent = testbed
-        .join("typed", &["--action=init", "--tables=t"])
-        .await?;
-    let missing = NOTES.iter().filter(|it| !said(&agent.log).contains(**it));
-    wrong.extend(missing.map(|it| format!("no word of {it}")));
-    testbed.is_in_sync("typed").await?;
-    drop(agent);
-    let agent = testbed
-        .join("typed", &["--action=init", "--tables=later"])
-        .await?;
+    let agent = testbed.join("typed", &["--action=init"]).await?;
     let client = testbed.client("typed").await;
     check(&client, &[(STATE, &state)], &mut wrong).await;
     check(&client, &WRITES, &mut wrong).await;
@@ -89,30 +73,17 @@ pub(crate) async fn types_are_imported() -> Result<Vec<String>, String> {
     )
     .await;
     run(&client, &format!("CALL pyql.remove('{endpoint}')")).await;
-    becomes(&database, "SELECT to_regclass('pyql.position')", "NULL").await;
+    becomes(&database, "SELECT to_regnamespace('pyql')", "NULL").await;
     check(&database, &[(STATE, &state)], &mut wrong).await;
     drop(agent);
-    run(&testbed.client("pyql").await, "CREATE DATABASE second").await;
-    let second = testbed.client("second").await;
-    run(&second, "CREATE TYPE mood AS ENUM ('sad')").await;
-    let report = testbed
-        .join_as("typed", "second", &["--action=init"])
-        .await
-        .err()
-        .unwrap_or_default();
-    if !report.contains("type mood: the data cluster has another") {
-        wrong.push(format!("a type of the same name: {report}"));
-    }
-    // The labels are the same now, but their ranks are not.
-    run(
-        &second,
-        "ALTER TYPE mood ADD VALUE 'bad' BEFORE 'sad'; ALTER TYPE mood ADD VALUE 'new';
-        ALTER TYPE mood ADD VALUE 'it''s ok' AFTER 'sad'",
-    )
-    .await;
     let _agent = testbed
         .join_as("typed", "second", &["--action=init"])
         .await?;
-    check(&second, &[(STATE, &state)], &mut wrong).await;
+    check(
+        &testbed.client("second").await,
+        &[(STATE, &state)],
+        &mut wrong,
+    )
+    .await;
     Ok(wrong)
 }

@@ -101,6 +101,7 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
         next_temporary: _,
         extends: _,
         imports: _,
+        source: _,
     } = schema;
     let mut changes = Vec::from_iter(
         created_namespaces

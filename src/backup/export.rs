@@ -106,6 +106,13 @@ async fn snapshot(job: &Job, cluster: &DataCluster) -> Result<(CopyFile, Head, D
         }
     })
     .await?;
+    if copy.schema.source.as_ref().is_some_and(|it| it.hides_all()) {
+        let message = "the data cluster has no tables to back up until its source is imported";
+        return Err(Error::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            message,
+        ));
+    }
     let schema = copy.schema.without_imports();
     let head = Head {
         format: catalog.common_format(),

@@ -69,7 +69,7 @@ pub(super) fn check_reach(log: &Log, head: &Head, at: i64, now: i64) -> Result<I
     } else if head.group != log.node.group() || !is_in_log || head.index > state.applied {
         unreachable("the backup was not made from the log of this group of nodes")
     } else if head.lacks_imports {
-        unreachable("the backup was made while tables were being imported")
+        unreachable("the backup was made while a source was imported or followed")
     } else if is_unchanged {
         return Ok(state.applied);
     } else if head.index.0 + 1 < log.first_index().0 {

@@ -13,7 +13,7 @@ use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{ClusterState, EngineKind, ReplicaState, SequenceValue};
 use pyql_expression::context::constant_context;
-use pyql_leader::chunks::{ENTRY_BYTES_MAX, abandon, log_chunk};
+use pyql_leader::chunks::{ENTRY_BYTES_MAX, abandon, log_chunk_within};
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::lock::{Contended, LockKey, Mode};
 use pyql_leader::order::{CommitContent, CommitRequest};
@@ -245,9 +245,9 @@ async fn growth(job: &Job, cluster: &DataCluster, staged: &StagedRestore) -> Res
 
 /// The entry that turns one schema into another, without its chunks.
 fn entry(cluster: &DataCluster, old: &Schema, new: &Schema) -> Result<SchemaEntry> {
-    if !old.imports.is_empty() {
-        let message = "cannot restore in place while tables are being imported";
-        let hint = "Wait for the join. If it was interrupted, pyql.remove ends it.";
+    if !old.imports.is_empty() || old.source.is_some() {
+        let message = "cannot restore in place while the data cluster has a source";
+        let hint = "Restore under another name, or remove the source with pyql.remove.";
         return Err(Error::new(SqlState::OBJECT_IN_USE, message).hint(hint));
     }
     let entry = SchemaEntry {
@@ -311,8 +311,15 @@ async fn log_rows(
                 let size = estimated_bytes(&row);
                 if bytes > 0 && bytes + size > ENTRY_BYTES_MAX {
                     job.check_client()?;
-                    list.chunks
-                        .push(log_chunk(&cluster.log, cluster.id, list.of, &writes).await?);
+                    list.chunks.push(
+                        log_chunk_within(
+                            pyql_log::MAX_CHUNK_BYTES,
+                            &cluster.log,
+                            (cluster.id, list.of),
+                            &writes,
+                        )
+                        .await?,
+                    );
                     (writes, bytes) = (Vec::new(), 0);
                 }
                 bytes += size;
@@ -328,8 +335,15 @@ async fn log_rows(
         }
     }
     if !writes.is_empty() {
-        list.chunks
-            .push(log_chunk(&cluster.log, cluster.id, list.of, &writes).await?);
+        list.chunks.push(
+            log_chunk_within(
+                pyql_log::MAX_CHUNK_BYTES,
+                &cluster.log,
+                (cluster.id, list.of),
+                &writes,
+            )
+            .await?,
+        );
     }
     Ok(list)
 }

@@ -101,11 +101,12 @@ impl Schema {
                 self.put_remark(*on, remark);
                 Ok(())
             }
+            SchemaChange::Source(source) => {
+                self.source.clone_from(source);
+                Ok(())
+            }
             SchemaChange::Import { database, state } => {
-                match state {
-                    Some(state) => self.imports.insert(*database, state.clone()),
-                    None => self.imports.remove(database),
-                };
+                self.put_import(*database, state.as_ref());
                 Ok(())
             }
             other => self.namespace_step(other),

@@ -197,7 +197,9 @@ pub enum SchemaChange {
         partitioning: Partitioning,
     },
     Privileges(PrivilegeChange),
-    /// Records the progress of importing a database's tables; `None` ends the import.
+    /// Replaces the state of the source; `None` detaches it.
+    Source(Option<std::sync::Arc<super::source::Source>>),
+    /// Records the progress of an import of version 0.3.0; `None` ends it.
     #[serde(rename = "Arrival")]
     Import {
         database: uuid::Uuid,
@@ -320,6 +322,7 @@ impl SchemaChange {
             | SchemaChange::DropSequence(_)
             | SchemaChange::CreateNamespace(_)
             | SchemaChange::DropNamespace(_)
+            | SchemaChange::Source(_)
             | SchemaChange::Import { .. }
             | SchemaChange::Privileges(_)
             | SchemaChange::Extension { .. }

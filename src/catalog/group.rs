@@ -24,8 +24,10 @@ impl Format {
     /// The oldest format whose directories, nodes and agents this version accepts: that of 0.3.0.
     pub const OLDEST: Format = Format(12);
 
+    /// The first format in which a data cluster can have a [source](super::source).
+    pub const SOURCES: Format = Format(13);
     /// The format of this version.
-    const LATEST: Format = Format(12);
+    const LATEST: Format = Format::SOURCES;
 
     /// The format of an imaginary next release, with which tests rehearse a rolling upgrade.
     pub const SIMULATED: Format = Format(Format::LATEST.0 + 1);

@@ -1,98 +1,86 @@
-//! The schema changes that import the tables of a database into a data cluster.
-//!
-//! Tables, indexes and sequences are created under hidden names, so that they take no name
-//! from clients or from the database's old tables while they are filled.
+//! What a source means for a schema: the objects that clients do not see, and whether they may write.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use pyql_types::id::{ObjectId, TableId};
+use super::source::Phase;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::id::ObjectId;
+use pyql_types::id::TableId;
 use uuid::Uuid;
 
 use super::change::SchemaChange;
-use super::schema::{ImportState, PrimaryKey, Schema, Sequence, Table};
-
-/// Names of tables, indexes and sequences.
-pub type Names = BTreeMap<ObjectId, String>;
-
-/// The name of a relation while it is being imported.
-pub fn hidden_name(oid: u32) -> String {
-    format!("_pyql_arriving_{oid}")
-}
+use super::schema::{ImportState, Schema};
 
 impl Schema {
-    /// The relations that were created since an earlier version.
-    pub fn created_since(&self, earlier: &Schema) -> Names {
-        let new = self.relations().filter(|it| it.oid >= earlier.next_object);
-        new.map(|it| (ObjectId(it.oid), it.name.to_owned()))
-            .collect()
+    /// Whether the replica at this endpoint is the source.
+    pub fn is_source(&self, endpoint: uuid::Uuid) -> bool {
+        let source = self.source.as_deref();
+        source.is_some_and(|it| it.database == endpoint && it.phase != Phase::HandedOver)
     }
 
-    /// Returns the changes that create, under hidden names, the objects that `defined` has and
-    /// this schema lacks.
-    pub fn create_hidden(
-        &self,
-        defined: &Schema,
-        database: Uuid,
-        definition: u64,
-    ) -> Vec<SchemaChange> {
-        let relations: BTreeSet<ObjectId> = defined.created_since(self).into_keys().collect();
-        let mut changes = Vec::new();
-        for sequence in relations.iter().filter_map(|id| defined.sequences.get(id)) {
-            let name = hidden_name(sequence.id.0);
-            changes.push(SchemaChange::CreateSequence(Sequence {
-                name,
-                ..Sequence::clone(sequence)
-            }));
-        }
-        for table in relations
-            .iter()
-            .filter_map(|id| defined.table(TableId(id.0)))
-        {
-            let mut table = Table::clone(table);
-            table.name = hidden_name(table.id.0);
-            if let PrimaryKey::Declared { id, name, .. } = &mut table.key {
-                *name = hidden_name(id.0);
-            }
-            for index in &mut table.indexes {
-                index.name = hidden_name(index.id.0);
-            }
-            changes.push(SchemaChange::CreateTable(table));
-        }
-        let state = Some(ImportState::Hidden {
-            definition,
-            relations,
-        });
-        changes.push(SchemaChange::Import { database, state });
-        changes
+    /// Whether clients may not write, because another database accepts the writes.
+    pub fn is_closed(&self) -> bool {
+        self.source
+            .as_ref()
+            .is_some_and(|it| it.phase != Phase::Serving)
     }
 
-    /// The changes that give hidden relations their names. Tables come first, because the
-    /// old tables that they displace take their indexes with them.
-    pub fn reveal(&self, names: &Names) -> Vec<SchemaChange> {
-        let mut tables = Vec::new();
-        let mut others = Vec::new();
-        for (id, name) in names {
-            let name = name.clone();
-            if let Some(sequence) = self.sequences.get(id) {
-                others.push(SchemaChange::AlterSequence(Sequence {
-                    name,
-                    ..Sequence::clone(sequence)
-                }));
-            } else if let Some(found) = self.table(TableId(id.0)) {
-                let table = found.id;
-                tables.push(SchemaChange::RenameTable { table, name });
-                others.extend(found.relations().skip(1).filter_map(|index| {
-                    let index = ObjectId(index.oid);
-                    let name = names.get(&index)?.clone();
-                    Some(SchemaChange::RenameIndex { table, index, name })
-                }));
-            }
-        }
-        tables.extend(others);
-        tables
+    /// Fails with 25006 if the data cluster [is closed](Schema::is_closed).
+    pub fn check_open(&self) -> Result<()> {
+        let Some(source) = self.source.as_ref().filter(|_| self.is_closed()) else {
+            return Ok(());
+        };
+        let message = format!("this database is read-only: write to {}", source.location);
+        let hint = match source.phase {
+            Phase::HandedOver => "The data cluster was handed over to that database.",
+            Phase::CuttingOver | Phase::CuttingBack => "The two are just changing roles.",
+            _ => "CALL pyql.cutover() makes the data cluster accept the writes.",
+        };
+        Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message).hint(hint))
     }
 
-    /// The changes that end the join of a database and drop what is still hidden.
+    pub fn is_progress_table(&self, oid: u32) -> bool {
+        let table = self.source.as_ref().and_then(|it| it.progress_table);
+        table == Some(TableId(oid))
+    }
+
+    /// Whether a table, index or sequence is hidden from clients because of an import.
+    pub fn is_importing(&self, oid: u32) -> bool {
+        self.source.as_ref().is_some_and(|it| it.hides_all()) || self.is_internal(oid)
+    }
+
+    /// Whether an import has created a relation for its own use.
+    pub fn is_internal(&self, oid: u32) -> bool {
+        self.is_progress_table(oid) ||
+        self.imports.values().any(|import| {
+            matches!(import, ImportState::Hidden { relations, .. } if relations.contains(&ObjectId(oid)))
+        })
+    }
+
+    /// The schema as clients see it, and as a backup has it: without a source.
+    pub fn without_imports(&self) -> Schema {
+        if self.source.as_ref().is_some_and(|it| it.hides_all()) {
+            return Schema {
+                version: self.version,
+                next_object: self.next_object,
+                extends: self.extends.clone(),
+                ..Schema::empty()
+            };
+        }
+        let mut visible = self.clone();
+        visible.tables.retain(|id| !self.is_importing(id.0));
+        visible.sequences.retain(|id| !self.is_importing(id.0));
+        visible.imports.clear();
+        visible.source = None;
+        visible
+    }
+
+    pub(crate) fn put_import(&mut self, database: Uuid, state: Option<&ImportState>) {
+        match state {
+            Some(state) => self.imports.insert(database, state.clone()),
+            None => self.imports.remove(&database),
+        };
+    }
+
+    /// The changes that drop what an import of version 0.3.0 has left.
     pub fn end_import(&self, database: Uuid) -> Vec<SchemaChange> {
         let mut changes = Vec::new();
         if let Some(ImportState::Hidden { relations, .. }) = self.imports.get(&database) {
@@ -110,14 +98,5 @@ impl Schema {
             state: None,
         });
         changes
-    }
-
-    /// The schema as clients see it.
-    pub fn without_imports(&self) -> Schema {
-        let mut visible = self.clone();
-        visible.tables.retain(|id| !self.is_importing(id.0));
-        visible.sequences.retain(|id| !self.is_importing(id.0));
-        visible.imports.clear();
-        visible
     }
 }

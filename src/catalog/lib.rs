@@ -42,6 +42,7 @@ mod row_type;
 pub mod schema;
 mod search;
 mod shared_map;
+pub mod source;
 mod storage_name;
 pub mod stored_sql;
 pub mod temporary;

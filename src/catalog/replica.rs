@@ -113,11 +113,18 @@ pub enum ReplicaState {
     InSync,
     /// Failed or removed. Its repair starts when it answers again.
     OutOfSync,
-    /// Diverged three times within an hour: out of sync until an operator admits it again.
+    /// Out of sync until an operator admits it again: it has diverged three times within an hour,
+    /// or it is a source that only a repair of its rows could bring back.
     Quarantined,
+    /// The data cluster's source, while it is the side that accepts writes. It gets no entries.
+    Followed,
 }
 
 impl ReplicaState {
+    pub fn needs_repair(self) -> bool {
+        !matches!(self, ReplicaState::InSync | ReplicaState::Followed)
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             ReplicaState::New => "new",
@@ -126,6 +133,7 @@ impl ReplicaState {
             ReplicaState::InSync => "in_sync",
             ReplicaState::OutOfSync => "out_of_sync",
             ReplicaState::Quarantined => "quarantined",
+            ReplicaState::Followed => "followed",
         }
     }
 }

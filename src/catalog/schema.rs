@@ -55,9 +55,12 @@ pub struct Schema {
     pub comments: SharedMap<CommentTarget, String>,
     /// The properties of the objects that have other than the default ones.
     pub properties: SharedMap<CommentTarget, Properties>,
-    /// The unfinished imports of tables, by the uuid of their source database.
+    /// The imports that version 0.3.0 has left unfinished, by the uuid of their database.
     #[serde(rename = "arrivals")]
     pub imports: BTreeMap<uuid::Uuid, ImportState>,
+    /// The database from which the tables were imported, as long as it is attached.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<Arc<super::source::Source>>,
     /// The extensions that users have created, by name.
     pub extensions: BTreeMap<String, Extension>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -81,7 +84,7 @@ pub struct Schema {
     pub authors: SharedMap<u32, Authors>,
 }
 
-/// The state of an import of tables from a joining database; see [`super::import`].
+/// The state in which version 0.3.0 has left an import; see [`super::import`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ImportState {
     /// The tables are being filled, and clients do not see them.
@@ -454,13 +457,6 @@ impl Schema {
 
     pub fn table(&self, id: TableId) -> Option<&Arc<Table>> {
         self.tables.get(&id)
-    }
-
-    /// Whether a table, index or sequence is hidden because it is still being imported.
-    pub fn is_importing(&self, oid: u32) -> bool {
-        self.imports.values().any(|import| {
-            matches!(import, ImportState::Hidden { relations, .. } if relations.contains(&ObjectId(oid)))
-        })
     }
 
     /// The tables that clients see.

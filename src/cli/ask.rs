@@ -29,6 +29,8 @@ pub(super) struct Nodes {
     pub(super) urls: Vec<String>,
     pub(super) client: Client,
     runtime: Runtime,
+    /// The time limit for the answer to a POST.
+    pub(super) post_max: Duration,
 }
 
 impl Nodes {
@@ -46,6 +48,7 @@ impl Nodes {
             urls: urls.collect(),
             client: client.map_err(|error| Error::internal(error.to_string()))?,
             runtime: runtime.clone(),
+            post_max: ANSWER_MAX,
         })
     }
 
@@ -109,7 +112,11 @@ impl Nodes {
             Some(body) => self.client.post(format!("{url}{path}")).json(body),
             None => self.client.get(format!("{url}{path}")),
         };
-        let mut request = request.timeout(ANSWER_MAX);
+        let mut request = request.timeout(if body.is_some() {
+            self.post_max
+        } else {
+            ANSWER_MAX
+        });
         if let Some((user, password)) = login {
             request = request.basic_auth(user, Some(password));
         }

@@ -1,21 +1,15 @@
 //! `pyql doctor`: checks a running group, or tells what would become of a database's tables in a
 //! data cluster.
 
+mod database;
 mod findings;
 mod group;
 mod machines;
 mod replicas;
 
-use std::io::Write;
-
 use clap::Args;
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::Result;
 use pyql_base::runtime::Runtime;
-use pyql_catalog::schema::Schema;
-use pyql_endpoint::user_database::room_needed;
-use pyql_existing::{Existing, Table};
-use pyql_rest::DatabaseLocation;
-use pyql_sqlite::StorageError;
 
 use super::ask::{Nodes, URL};
 use super::original::variable;
@@ -45,6 +39,9 @@ pub(super) struct Doctor {
     /// mysql://user@host:3306/name
     #[arg(long, env = "PYQL_DB", value_name = "URL", hide_env_values = true)]
     db: Option<String>,
+    /// The tables of that database to examine, with commas in between [default: all]
+    #[arg(long, value_name = "TABLES", value_delimiter = ',', requires = "db")]
+    tables: Vec<String>,
 }
 
 impl Doctor {
@@ -60,7 +57,7 @@ impl Doctor {
                 let nodes = Nodes::new(&self.url, self.trust.roots()?, &runtime)?;
                 free = group::free_disk(&nodes, &login).await?;
             }
-            return examine_database(&url, free, &runtime).await;
+            return database::examine(&url, &self.tables, free, &runtime).await;
         }
         if self.url.is_empty() {
             self.url.push(URL.to_owned());
@@ -69,113 +66,4 @@ impl Doctor {
         let login = self.login.required()?;
         group::examine(&nodes, &login, &runtime).await
     }
-}
-
-/// Prints what an import would do with a database's tables. `free` is the disk space of the nodes
-/// in bytes, if it is known.
-async fn examine_database(url: &str, free: Option<u64>, runtime: &Runtime) -> Result<()> {
-    let database = DatabaseLocation::parse(url)?.user_database()?;
-    let unread = |error: StorageError| {
-        Error::new(
-            SqlState::CONNECTION_FAILURE,
-            format!("the database cannot be examined: {error}"),
-        )
-    };
-    database.refuse_pooler(runtime).await.map_err(unread)?;
-    let replica = database.replica_schema(runtime).await.map_err(unread)?;
-    let known = replica.map_or_else(|| Schema::empty().into(), |(_, schema)| schema);
-    let own: Vec<String> = known
-        .tables
-        .values()
-        .map(|it| it.flat_name().into_owned())
-        .collect();
-    let mut found = database.examine(&own, runtime).await.map_err(unread)?;
-    found.leave_out_sequences_of(&known);
-    found.leave_out_types_of(&known);
-    let names: Vec<String> = found
-        .tables
-        .iter()
-        .map(|table| table.name.clone())
-        .collect();
-    let needed = room_needed(
-        database
-            .sizes(&names, runtime)
-            .await
-            .map_err(unread)?
-            .values(),
-    );
-    if free.is_none() && needed >> 20 > 0 {
-        found.notes.push(format!(
-            "the join is refused unless the nodes have {} MiB of disk space free",
-            needed >> 20
-        ));
-    }
-    let mut refused: Vec<String> = found
-        .refusals_beside(&known)
-        .iter()
-        .map(ToString::to_string)
-        .collect();
-    if let Some(free) = free.filter(|free| *free < needed) {
-        refused.push(format!(
-            "the tables: they need about {} MiB on each node, and one has {} MiB free. Add disk space.",
-            needed >> 20,
-            free >> 20
-        ));
-    }
-    if let Err(unmet) = database.describe(runtime).await {
-        refused.extend(
-            unmet
-                .to_string()
-                .lines()
-                .map(|it| format!("the database: {it}")),
-        );
-    }
-    // The exit code tells the outcome even if nobody reads the report.
-    let _ = std::io::stdout().write_all(report(&own, &found, &refused).as_bytes());
-    match refused.len() {
-        0 => Ok(()),
-        count => Err(Error::new(
-            SqlState::FEATURE_NOT_SUPPORTED,
-            format!("the database cannot join as it is: {count} refused"),
-        )),
-    }
-}
-
-fn report(own: &[String], found: &Existing, refused: &[String]) -> String {
-    let tables: Vec<String> = found.tables.iter().map(describe_table).collect();
-    let sections = [
-        ("In its data cluster already", own),
-        (
-            if refused.is_empty() {
-                "Carried"
-            } else {
-                "Carried, once nothing is refused"
-            },
-            &tables,
-        ),
-        ("Limited, altered or ignored", &found.notes),
-        ("Refused", refused),
-    ];
-    let sections = sections.iter().filter(|(_, lines)| !lines.is_empty());
-    let text: String = sections
-        .map(|(title, lines)| format!("{title}:\n  {}\n\n", lines.join("\n  ")))
-        .collect();
-    text + if refused.is_empty() {
-        "Nothing is refused.\n"
-    } else {
-        ""
-    }
-}
-
-/// A table with the types that its columns will have.
-fn describe_table(table: &Table) -> String {
-    let columns = table.columns.iter().map(|column| match &column.ty {
-        Some(ty) => format!("{} {ty}", column.name),
-        None => format!("{} {}", column.name, column.declared),
-    });
-    format!(
-        "table {} ({})",
-        table.name,
-        columns.collect::<Vec<_>>().join(", ")
-    )
 }

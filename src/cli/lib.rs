@@ -12,6 +12,7 @@ mod k8s;
 mod listen;
 mod logging;
 mod manual;
+mod moving;
 mod node;
 mod original;
 mod quantities;
@@ -97,6 +98,11 @@ enum Command {
     /// limit, alter or refuse of that database. It changes nothing. The exit code is 0 if nothing
     /// needs attention, and otherwise 1.
     Doctor(doctor::Doctor),
+    /// Leads through the move of an existing database: verify, cut over, cut back, finish.
+    ///
+    /// Without a step it says where the move stands, and what comes next. A move begins with
+    /// "pyql rest --action follow".
+    Move(moving::Move),
     /// Copies a data cluster to a directory, to S3 or to standard output, while clients work.
     Backup(backup::Backup),
     /// Restores a backup, under a new name or in place of a data cluster.
@@ -139,6 +145,7 @@ pub fn run() -> ExitCode {
                 Command::Node(node) => node.run(runtime).await,
                 Command::Rest(rest) => rest.run(runtime).await,
                 Command::Doctor(doctor) => doctor.run(runtime).await,
+                Command::Move(moving) => moving.run(runtime).await,
                 Command::Recover(recover) => recover.run(runtime).await,
                 Command::Backup(backup) => backup.run(runtime).await,
                 Command::Restore(restore) => restore.run(runtime).await,

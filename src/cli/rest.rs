@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
+use pyql_endpoint::agent::AgentOptions;
 use pyql_peer::joining::JoinCredentials;
 use pyql_rest::{Config, DatabaseLocation, JoinConfig, RunningAgent, TablesToImport};
 
@@ -52,14 +53,18 @@ pub(super) struct Rest {
     /// with the port of --http
     #[arg(long, env = "PYQL_ADVERTISE", value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// Makes the tables of a replica ordinary ones, if that was not done when the
-    /// replica was removed from its data cluster
+    /// Gives a replica's or a source's tables back to their owner, if that was not done when the
+    /// database was removed from its data cluster
     #[arg(long, conflicts_with = "cluster_svc")]
     release: bool,
     /// Lets a MariaDB or MySQL database join whose user may not create triggers. Writes of
     /// other programs are then not refused, and a repair erases them
     #[arg(long, env = "PYQL_ALLOW_UNGUARDED")]
     allow_unguarded: bool,
+    /// The write-ahead log that a PostgreSQL source may keep while it is not followed. Beyond
+    /// that its slot is dropped, and all tables are imported again
+    #[arg(long, env = "PYQL_RETAINED_MAX", value_name = "SIZE", default_value = "10GB", value_parser = super::quantities::bytes)]
+    retained_max: usize,
     #[command(flatten)]
     tls: ServerFlags,
     #[command(flatten)]
@@ -102,8 +107,9 @@ struct Cluster {
         requires = "cluster_svc"
     )]
     join_token_file: Option<PathBuf>,
-    /// Whether the data cluster imports the database's tables (init), or the database
-    /// only receives tables (join). With test it is served, but joins nothing
+    /// With follow, the data cluster imports the database's tables and follows their changes.
+    /// With init it also cuts over. With join the database only receives tables. With test it is
+    /// served, but joins nothing
     #[arg(long, env = "PYQL_CLUSTER_ACTION", value_enum, default_value_t = Action::Join)]
     action: Action,
     /// The tables to import: ALL, or names with commas in between
@@ -118,6 +124,9 @@ struct Cluster {
     /// pyql_kept, or renames them in SQLite and MySQL, instead of refusing to join
     #[arg(long)]
     replace: bool,
+    /// Lets init cut over although triggers of the database have to be set aside until the cutback
+    #[arg(long, env = "PYQL_SET_ASIDE")]
+    set_aside: bool,
     /// The data cluster lives on joined databases alone: nodes keep no copies of its
     /// tables
     #[arg(long, env = "PYQL_NO_EMBEDDED")]
@@ -127,6 +136,7 @@ struct Cluster {
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
 enum Action {
     Init,
+    Follow,
     Join,
     Test,
 }
@@ -147,8 +157,8 @@ impl Cluster {
         })?;
         let tables = match (self.action, self.tables.as_str()) {
             (Action::Join | Action::Test, _) => TablesToImport::None,
-            (Action::Init, "ALL") => TablesToImport::All,
-            (Action::Init, names) => {
+            (Action::Init | Action::Follow, "ALL") => TablesToImport::All,
+            (Action::Init | Action::Follow, names) => {
                 TablesToImport::Some(names.split(',').map(|it| it.trim().to_owned()).collect())
             }
         };
@@ -160,6 +170,8 @@ impl Cluster {
             address: String::new(),
             tables,
             replace: self.replace,
+            follow: self.action == Action::Follow,
+            set_aside: self.set_aside,
             embedded: self.no_embedded.then_some(false),
         }))
     }
@@ -183,7 +195,10 @@ impl Rest {
             tls: self.tls.config(),
             data: self.data,
             user: user.clone(),
-            allow_unguarded: self.allow_unguarded,
+            options: AgentOptions {
+                allows_unguarded: self.allow_unguarded,
+                retained_bytes_max: self.retained_max as u64,
+            },
         };
         let mut joining = self.cluster.joining(user)?;
         let agent = RunningAgent::start(config, &runtime).await?;
@@ -212,15 +227,7 @@ impl Rest {
         let joined = async {
             if let Some(joining) = &mut joining {
                 joining.address.clone_from(&reached);
-                let cluster = &joining.cluster;
-                let service = &joining.service;
-                let has_joined = tokio::select! {
-                    has_joined = agent.join(joining, &runtime) => has_joined?,
-                    never = point_to_progress(service, &runtime) => match never {},
-                };
-                if has_joined {
-                    print(&format!("It joined data cluster {cluster} at {service}.\n"));
-                }
+                join(&agent, joining, &runtime).await?;
             }
             std::future::pending().await
         };
@@ -232,6 +239,26 @@ impl Rest {
         agent.stop().await;
         stopped
     }
+}
+
+async fn join(agent: &RunningAgent, joining: &JoinConfig, runtime: &Runtime) -> Result<()> {
+    let JoinConfig {
+        cluster, service, ..
+    } = joining;
+    let notes = tokio::select! {
+        notes = agent.join(joining, runtime) => notes?,
+        never = point_to_progress(service, runtime) => match never {},
+    };
+    if let Some(notes) = notes {
+        let notes = notes
+            .iter()
+            .map(|it| format!("Note: {}\n", it.replace(char::is_control, " ")));
+        print(&format!(
+            "{}It joined data cluster {cluster} at {service}.\n",
+            String::from_iter(notes)
+        ));
+    }
+    Ok(())
 }
 
 /// Tells where the progress of a join is shown, if it takes long.

@@ -1,6 +1,6 @@
 //! The command `pyql status`.
 
-mod table;
+pub(super) mod table;
 
 use std::io::IsTerminal;
 use std::time::Duration;

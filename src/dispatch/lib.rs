@@ -129,6 +129,17 @@ impl NodeServices {
         self.leading.borrow().get(&group)?.upgrade()
     }
 
+    /// Calls `begin` with the dispatches of all groups that this node leads, whenever these change.
+    pub async fn watch_terms(&self, begin: impl Fn(Arc<Dispatch>)) {
+        let mut leading = self.leading.subscribe();
+        loop {
+            self.all_leading().into_iter().for_each(&begin);
+            if leading.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// The dispatches of all groups that this node leads.
     pub fn all_leading(&self) -> Vec<Arc<Dispatch>> {
         self.leading

@@ -298,6 +298,7 @@ async fn autocommit(cluster: &Arc<DataCluster>, call: &PlanCall<'_>) -> Result<R
         user: call.user.id,
     };
     if !call.read_only
+        && !needs_leader_checks(call)
         && !call.plan.uses_temporary()
         && (call.uncommitted.is_none() || !returns_many_values(call.plan))
         && let Some(point) = caller.recognise(&call.plan.statement)?
@@ -318,6 +319,17 @@ async fn autocommit(cluster: &Arc<DataCluster>, call: &PlanCall<'_>) -> Result<R
         }
     }
     write_and_commit(cluster, call).await
+}
+
+/// Whether a source keeps a write from being decided by the replicas: it is refused, or the source
+/// does not have all of the unique indexes.
+fn needs_leader_checks(call: &PlanCall<'_>) -> bool {
+    let schema = &call.schema;
+    let tables = call.plan.tables.iter().filter_map(|id| schema.table(*id));
+    let mut uniques = tables.flat_map(|it| &it.indexes).filter(|it| it.unique);
+    schema.source.is_some()
+        && (schema.is_closed()
+            || uniques.any(|it| it.predicate.is_some() || it.plain_columns().is_none()))
 }
 
 fn write_and_commit<'a>(
@@ -375,6 +387,10 @@ fn write<'a>(
                 verb(&call.plan.statement)
             );
             return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message).into());
+        }
+        let only_reads = matches!(call.plan.statement, Statement::Query(_)) && !call.plan.locking;
+        if !call.plan.writes_only_temporary() && !is_copy && !only_reads {
+            call.schema.check_open()?;
         }
         transaction.has_evaluated |= call.plan.tables.iter().any(|it| !it.is_temporary());
         let mut evaluator = evaluator(call, transaction);

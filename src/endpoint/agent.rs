@@ -5,8 +5,8 @@
 //! The agent has no log. Large transactions come in chunks, which are stored
 //! in files until the delivery that needs them.
 
-mod import;
 mod query;
+mod source;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use pyql_base::runtime::{Disk, Runtime, TaskSet};
 use pyql_catalog::SequenceValues;
 use pyql_catalog::group::Version;
 use pyql_log::command::ChunkList;
+use pyql_source::service::SourceService;
 use pyql_sqlite::{StorageError, copy};
 use pyql_types::chunk;
 use pyql_types::chunk::ChunkReader;
@@ -34,9 +35,7 @@ use super::message::{
 };
 use super::running::RunningCopies;
 use super::user_database::{OpenReplica, UserDatabase};
-use super::{Apply, Delivery, DeliveryContent, Endpoint, Fault};
-
-use import::ImportServer;
+use super::{Apply, CopyProgress, Delivery, DeliveryContent, Endpoint, Fault};
 
 /// The maximum number of calls that run or wait. The leader has few at a time,
 /// and gives up waiting when the database does not respond.
@@ -72,9 +71,28 @@ pub struct AgentReplica {
     serves: AtomicBool,
     /// Whether the replica was released since [`AgentReplica::take_release`] was last called.
     was_released: AtomicBool,
-    import_server: ImportServer,
-    /// Whether the database may join although it cannot refuse the writes of other programs.
+    /// Whether the database was given back without its identity, which is not to be stored again.
+    has_left: AtomicBool,
+    source: SourceService,
     allows_unguarded: bool,
+}
+
+/// What the owner of a database permits.
+#[derive(Clone, Copy)]
+pub struct AgentOptions {
+    /// Whether the database may join although it cannot refuse the writes of other programs.
+    pub allows_unguarded: bool,
+    /// The bytes of its log that a source's server may keep for the change stream.
+    pub retained_bytes_max: u64,
+}
+
+impl Default for AgentOptions {
+    fn default() -> AgentOptions {
+        AgentOptions {
+            allows_unguarded: false,
+            retained_bytes_max: pyql_source::service::RETAINED_BYTES_MAX,
+        }
+    }
 }
 
 impl AgentReplica {
@@ -85,7 +103,7 @@ impl AgentReplica {
         database: Box<dyn UserDatabase>,
         uuid: uuid::Uuid,
         directory: PathBuf,
-        allows_unguarded: bool,
+        options: AgentOptions,
     ) -> ErrorResult<Arc<AgentReplica>> {
         let disk = runtime.disk();
         let chunks = chunks(&directory);
@@ -96,7 +114,10 @@ impl AgentReplica {
         copy::remove_leftovers(&copies(&directory)).map_err(storage)?;
         // Only pyql can write to the tables of a replica, even if no node calls.
         let replica = database.replica_schema(runtime).await;
-        let is_replica = replica.map_err(storage)?.is_some();
+        let source =
+            SourceService::new(database.source(), uuid, options.retained_bytes_max, runtime);
+        let is_replica =
+            replica.map_err(storage)?.is_some() || source.claim().await.map_err(storage)?.is_some();
         Ok(Arc::new(AgentReplica {
             runtime: runtime.clone(),
             database,
@@ -111,8 +132,9 @@ impl AgentReplica {
             tasks: TaskSet::new(runtime),
             serves: AtomicBool::new(is_replica),
             was_released: AtomicBool::new(false),
-            import_server: ImportServer::new(runtime),
-            allows_unguarded,
+            has_left: AtomicBool::new(false),
+            source,
+            allows_unguarded: options.allows_unguarded,
         }))
     }
 
@@ -132,12 +154,13 @@ impl AgentReplica {
         matches!(
             self.database.describe(&self.runtime).await,
             Ok((Some(_), _))
-        )
+        ) || self.is_source().await.unwrap_or(false)
     }
 
     /// Records that the database is a replica, or is about to become one.
     pub fn expect_leader(&self) {
         self.serves.store(true, Ordering::Relaxed);
+        self.has_left.store(false, Ordering::Relaxed);
     }
 
     /// Answers a call of the leader. `None` if the bytes are not a valid call. Unless
@@ -228,18 +251,31 @@ impl AgentReplica {
             return Ok(self.running.progress(call));
         }
         let copy_progress = self.running.begin(call.id);
-        if let EndpointRequest::Import(id, request) = call.request {
-            return Box::pin(self.import_server.answer(&*self.database, id, request)).await;
+        match call.request {
+            EndpointRequest::Source(request) => Ok(EndpointAnswer::Source(
+                Box::pin(self.answer_as_source(call.cluster, request)).await,
+            )),
+            EndpointRequest::Describe => self.describe().await,
+            EndpointRequest::WriteTo(location) => {
+                let stored = self.database.set_write_to(&location, &self.runtime).await;
+                stored
+                    .map(|()| EndpointAnswer::Done)
+                    .map_err(|error| Fault::Failed(error.to_string()))
+            }
+            EndpointRequest::Release(ref values)
+                if self.release_source(Some(call.cluster), values).await? =>
+            {
+                Ok(EndpointAnswer::Done)
+            }
+            _ => self.serve_replica(call, copy_progress).await,
         }
-        if let EndpointRequest::Describe = call.request {
-            return self.describe().await;
-        }
-        if let EndpointRequest::WriteTo(location) = &call.request {
-            let stored = self.database.set_write_to(location, &self.runtime).await;
-            return stored
-                .map(|()| EndpointAnswer::Done)
-                .map_err(|error| Fault::Failed(error.to_string()));
-        }
+    }
+
+    async fn serve_replica(
+        &self,
+        call: EndpointCall,
+        copy_progress: Arc<CopyProgress>,
+    ) -> CallResult {
         let OpenReplica {
             replica,
             reads,
@@ -251,8 +287,9 @@ impl AgentReplica {
         match call.request {
             EndpointRequest::Release(sequence_values) => {
                 queries.close().await;
-                self.end(&*replica, sequence_values).await;
-                Ok(EndpointAnswer::Done)
+                self.end(&*replica, sequence_values)
+                    .await
+                    .map(|()| EndpointAnswer::Done)
             }
             request @ (EndpointRequest::Fetch(_)
             | EndpointRequest::FetchMore(_)
@@ -264,7 +301,6 @@ impl AgentReplica {
                 self.expect_leader();
                 // Reads need not wait until the delivery is applied.
                 replica.stable_at(order.stable);
-                self.import_server.make_room_for(&contents, self.uuid).await;
                 let apply = self.delivered(call.cluster, order, contents)?;
                 let stored: Vec<(Index, usize)> = apply.entries.iter().filter_map(stored).collect();
                 let applied = replica.apply(apply).await?;
@@ -298,27 +334,41 @@ impl AgentReplica {
             let message = format!("the tables are still those of a replica: {reason}");
             Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
         };
-        let cluster = async || {
-            let described = self.database.describe(&self.runtime).await;
-            described.map(|(cluster, _)| cluster)
-        };
-        let found = cluster().await.map_err(|error| failed(error.to_string()))?;
+        let as_source = self.release_source(None, &SequenceValues::default()).await;
+        if as_source.map_err(|fault| failed(fault.to_string()))? {
+            tracing::warn!(
+                "the source accepts writes again. If its data cluster still serves, remove the source there: the two differ from now on"
+            );
+            return Ok(());
+        }
+        let described = self.database.describe(&self.runtime).await;
+        let (found, _) = described.map_err(|error| failed(error.to_string()))?;
         let Some(cluster_id) = found else {
             return Ok(());
         };
         let replica = self.replica(cluster_id).await;
         let opened = replica.map_err(|fault| failed(fault.to_string()))?;
-        self.end(&*opened.replica, SequenceValues::default()).await;
-        match cluster().await {
-            Ok(None) => Ok(()),
-            Ok(Some(_)) => Err(failed("see the messages before".to_owned())),
-            Err(error) => Err(failed(error.to_string())),
-        }
+        let ended = self.end(&*opened.replica, SequenceValues::default()).await;
+        ended.map_err(|fault| failed(fault.to_string()))
     }
 
-    async fn end(&self, replica: &dyn Endpoint, sequence_values: SequenceValues) {
-        replica.release(sequence_values).await;
+    async fn end(
+        &self,
+        replica: &dyn Endpoint,
+        sequence_values: SequenceValues,
+    ) -> Result<(), Fault> {
+        let is_released = replica.release(sequence_values).await;
         self.close().await;
+        self.note_release();
+        if is_released && self.source.take_leaves_no_trace() {
+            self.forget_identity(&SequenceValues::default()).await?;
+        }
+        is_released
+            .then_some(())
+            .ok_or_else(|| Fault::Failed("the agent's log says why".to_owned()))
+    }
+
+    fn note_release(&self) {
         self.serves.store(false, Ordering::Relaxed);
         self.was_released.store(true, Ordering::Relaxed);
     }
@@ -337,6 +387,13 @@ impl AgentReplica {
         Ok(EndpointAnswer::Described(DatabaseDescription {
             sizes: sizes.map_err(failed)?,
             is_unguarded,
+            source_of: self
+                .source
+                .claim()
+                .await
+                .map_err(failed)?
+                .map(|it| it.cluster),
+            location: self.source.location(),
             engine: self.database.engine(),
             database: self.uuid,
             process: self.process,
@@ -350,12 +407,15 @@ impl AgentReplica {
         }))
     }
 
-    /// Unlocks tables and closes snapshots that are not read any more.
-    pub async fn forget_idle_reads(&self) {
+    /// Closes the snapshots that are not read any more, and does the same for a source as
+    /// [`SourceService::tend`].
+    pub async fn tend(&self) {
         if let Some((_, opened)) = &*self.open.lock().await {
             opened.reads.forget_idle();
         }
-        self.import_server.close_if_idle().await;
+        if let Err(setback) = self.source.tend().await {
+            tracing::debug!(reason = setback.reason(), "the source was not looked after");
+        }
     }
 
     fn replica(&self, cluster: ClusterId) -> BoxFuture<'_, Result<OpenReplica, Fault>> {
@@ -369,7 +429,11 @@ impl AgentReplica {
                 other.replica.close().await;
             }
             let copies = copies(&self.directory);
-            let opened = self.database.open(cluster, copies, &self.runtime).await?;
+            let opened = if self.is_source().await? {
+                OpenReplica::in_server(self.source.replica(), cluster, copies, &self.runtime)
+            } else {
+                self.database.open(cluster, copies, &self.runtime).await?
+            };
             *self.fetching.lock().await = None;
             *open = Some((cluster, opened.clone()));
             Ok(opened)
@@ -431,9 +495,13 @@ impl AgentReplica {
         }
     }
 
-    /// Ends the work of the replica, and unlocks tables.
+    /// Closes all connections to the database.
     pub async fn close(&self) {
-        self.import_server.close().await;
+        self.source.close().await;
+        self.close_replica().await;
+    }
+
+    async fn close_replica(&self) {
         *self.fetching.lock().await = None;
         if let Some((_, opened)) = self.open.lock().await.take() {
             opened.queries.close().await;
@@ -502,8 +570,13 @@ mod tests {
         let start = async || {
             let database = Box::new(SqliteFile::new(&path).unwrap());
             let runtime = Runtime::real();
-            let started =
-                AgentReplica::start(&runtime, database, uuid::Uuid::nil(), own.clone(), false);
+            let started = AgentReplica::start(
+                &runtime,
+                database,
+                uuid::Uuid::nil(),
+                own.clone(),
+                AgentOptions::default(),
+            );
             started.await.unwrap()
         };
         let agent = start().await;

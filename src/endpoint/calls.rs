@@ -44,7 +44,7 @@ impl ReplicaClient {
             EndpointRequest::ReadCopy { .. } | EndpointRequest::KeepDifferences(..) => PART_BYTES,
             EndpointRequest::Fetch(_)
             | EndpointRequest::FetchMore(_)
-            | EndpointRequest::Import(..) => PART_BYTES,
+            | EndpointRequest::Source(_) => PART_BYTES,
             _ => 0,
         };
         let call = self.encode(request, Some(id))?;

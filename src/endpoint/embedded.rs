@@ -645,12 +645,14 @@ impl Endpoint for Embedded {
     }
 
     /// Leaves the tables of a user's file to its owner.
-    async fn release(&self, _: SequenceValues) {
+    async fn release(&self, _: SequenceValues) -> bool {
         if self.user_copies.is_some()
             && let Err(fault) = self.ask(WriterJob::Release).await
         {
             tracing::warn!(%fault, "the file still has what belongs to a replica");
+            return false;
         }
+        true
     }
 
     async fn close(&self) {

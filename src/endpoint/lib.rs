@@ -43,6 +43,7 @@ use pyql_expression::context::Context;
 use pyql_expression::monitor::Stored;
 use pyql_expression::query::Query;
 use pyql_log::command::{Batch, SchemaEntry};
+use pyql_source::message::{Setback, SourceAnswer, SourceRequest};
 use pyql_sqlite::build::{BuildRequest, BuildState};
 use pyql_types::chunk::ChunkReader;
 use pyql_types::difference::{ChangedKeys, Difference};
@@ -74,6 +75,13 @@ pub trait Endpoint: Send + Sync {
     /// Only the process that hosts the replica can check this.
     fn admit(&self, _term: Term) -> Result<(), Fault> {
         Ok(())
+    }
+
+    /// Sends a request to the agent of a source.
+    async fn ask_source(&self, _: SourceRequest) -> Result<SourceAnswer, Setback> {
+        Err(Setback::Refused(
+            "the replica is in no database of a user".to_owned(),
+        ))
     }
 
     /// The position of the replica in the log, read from its own database.
@@ -183,8 +191,10 @@ pub trait Endpoint: Send + Sync {
 
     /// Ends a replica that was removed from the data cluster and leaves its tables to
     /// the owner of the database, with the positions of the sequences as far as they are
-    /// known. Nodes remove their own replicas themselves.
-    async fn release(&self, _: SequenceValues) {}
+    /// known. Nodes remove their own replicas themselves. Returns `false` after a failure.
+    async fn release(&self, _: SequenceValues) -> bool {
+        true
+    }
 
     /// Switches to a new address of the replica's agent.
     fn moved_to(&self, _: &Agent) {}

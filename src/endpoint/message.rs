@@ -14,10 +14,9 @@ use pyql_catalog::group::{Format, Version};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_log::command::{Batch, SchemaEntry};
+use pyql_source::message::{Setback, SourceAnswer, SourceRequest};
 use pyql_sqlite::build::{BuildRequest, BuildState};
-use pyql_types::Row;
 use pyql_types::difference::{ChangedKeys, Difference};
-use pyql_types::digest::Digest;
 use pyql_types::fetch::{FetchedRows, OutdatedRows, RowRequest};
 use pyql_types::id::{
     ClusterId, EntryId, Incarnation, Index, ReplicaId, SchemaVersion, TableId, Term, TransactionId,
@@ -86,8 +85,8 @@ pub enum EndpointRequest {
     Describe,
     /// Names the location to which other programs are sent when the database refuses their writes.
     WriteTo(String),
-    /// A step of the import that was opened under this id.
-    Import(ImportId, ImportRequest),
+    /// A request about a database that is, or is to become, the data cluster's source.
+    Source(SourceRequest),
     Renew(Option<LeaseGrant>),
     Revoke,
     Check,
@@ -138,7 +137,7 @@ impl EndpointRequest {
             EndpointRequest::CopyIn(_)
             | EndpointRequest::CopyOut(_)
             | EndpointRequest::KeepDifferences(..) => true,
-            EndpointRequest::Hash(_) => true,
+            EndpointRequest::Hash(_) | EndpointRequest::Source(_) => true,
             _ => false,
         }
     }
@@ -325,6 +324,12 @@ pub struct DatabaseDescription {
     /// Whether the database cannot refuse the writes of other programs, and its owner has not
     /// accepted that.
     pub is_unguarded: bool,
+    /// The data cluster whose source the database is.
+    #[serde(default)]
+    pub source_of: Option<ClusterId>,
+    /// The location of the database without the password.
+    #[serde(default)]
+    pub location: String,
 }
 
 /// The version, clock and disk space of an agent, for `pyql doctor`.
@@ -335,64 +340,6 @@ pub struct AgentInfo {
     pub time: i64,
     /// The free and the total bytes of the disk on which the agent stores copies.
     pub disk: Option<[u64; 2]>,
-}
-
-/// A random number that identifies one attempt to import tables.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ImportId(pub u64);
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum ImportRequest {
-    /// Locks and describes the tables with these names, or all, for a data cluster with
-    /// this schema. Ends an earlier attempt.
-    Open(Vec<String>, Arc<Schema>),
-    /// Starts to read the table at a position in [`ImportTables::names`]. Its first `skip` rows
-    /// are only hashed.
-    Begin {
-        position: usize,
-        skip: u64,
-    },
-    Read,
-    /// Keeps the tables locked while none is read.
-    Hold,
-    /// Confirms that the tables were locked all the time, and that they can be moved.
-    Seal,
-    /// Unlocks the tables. If `taken`, the data cluster has them now, and they are moved
-    /// out of the way.
-    Close {
-        taken: bool,
-    },
-}
-
-/// The next rows of a table that is being imported.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ImportPage {
-    pub rows: Vec<Row>,
-    /// The digest of the rows that were skipped so far.
-    pub skipped: Digest,
-    /// The digest of all rows so far, skipped or not.
-    pub read: Digest,
-    pub is_last: bool,
-}
-
-/// The definitions of the tables that are imported from a database.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct ImportTables {
-    /// The objects that cannot be imported, each with a reason and advice.
-    pub refusals: Vec<String>,
-    /// Notes on the objects that the import ignores or alters.
-    pub notes: Vec<String>,
-    /// Statements that create the extensions and types that the data cluster lacks.
-    pub types: Vec<String>,
-    /// Statements to run before the rows are copied.
-    pub before: Vec<String>,
-    pub names: Vec<String>,
-    /// Statements to run after the rows were copied.
-    pub after: Vec<String>,
-    /// The position of each sequence: its name, `last_value` and `is_called`.
-    pub positions: Vec<(String, i64, bool)>,
-    /// An estimate of the rows of all tables.
-    pub rows: Option<u64>,
 }
 
 /// The answer to a call. Each request has the answer of the same name, or
@@ -416,8 +363,7 @@ pub enum EndpointAnswer {
         added: u64,
     },
     Described(DatabaseDescription),
-    ImportOpened(ImportTables),
-    ImportPage(ImportPage),
+    Source(Result<SourceAnswer, Setback>),
     Copy(CopyHead),
     /// The number of rows that are done, and of all rows.
     Progress(u64, u64),

@@ -19,6 +19,7 @@ use pyql_base::runtime::{Runtime, Scaled};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Agent, EngineKind, SequenceValues};
 use pyql_executor::read::cancelled;
+use pyql_source::message::{Setback, SourceAnswer, SourceRequest};
 use pyql_sqlite::build::{BuildRequest, BuildState};
 use pyql_sqlite::transfer::CopyBounds;
 use pyql_sqlite::{copy, untrusted};
@@ -33,8 +34,7 @@ use tokio::sync::Notify;
 use super::calls::{ReplicaClient, unexpected};
 use super::message::{
     CallResult, CopyHead, CopyId, DatabaseDescription, DeliveryHeader, EndpointAnswer,
-    EndpointRequest, EntryChunk, EntryContent, ImportId, ImportRequest, OrderedEntry, PART_BYTES,
-    PinRequest,
+    EndpointRequest, EntryChunk, EntryContent, OrderedEntry, PART_BYTES, PinRequest,
 };
 use super::transport::Transport;
 use super::{
@@ -51,11 +51,8 @@ const SHORT_MAX: Scaled = Scaled::from_secs(2);
 /// The time limit for describing a database, which may have to be opened first.
 const DESCRIBE_MAX: Duration = Duration::from_secs(15);
 
-/// The time limit for locking tables and for reading some of their rows.
-const IMPORT_MAX: Duration = Duration::from_secs(60);
-
-/// The time limit for opening the tables of a MySQL database, all of whose rows are examined.
-const EXAMINE_MAX: Duration = Duration::from_secs(30 * 60);
+/// The time limit for a request to a source that does not read whole tables.
+const SOURCE_STEP_MAX: Duration = Duration::from_secs(600);
 
 /// The time limit for hashing a part of a table. The leader has a lower one, by the table's size.
 const HASH_MAX: Duration = Duration::from_secs(6 * 3600);
@@ -187,17 +184,6 @@ impl Remote {
         self.ask_within(DESCRIBE_MAX, EndpointRequest::WriteTo(location))
             .await
             .map(drop)
-    }
-
-    /// Sends a step of an import to the agent.
-    pub async fn import(&self, id: ImportId, request: ImportRequest) -> CallResult {
-        let limit = match (&request, self.engine) {
-            (ImportRequest::Open(..), EngineKind::Mysql) => EXAMINE_MAX,
-            _ => IMPORT_MAX,
-        };
-        self.calls
-            .ask_for_rows(limit, EndpointRequest::Import(id, request))
-            .await
     }
 
     /// Sends a delivery with the content of its entries.
@@ -381,6 +367,25 @@ fn order(apply: Apply) -> DeliveryHeader {
 
 #[async_trait]
 impl Endpoint for Remote {
+    async fn ask_source(&self, request: SourceRequest) -> Result<SourceAnswer, Setback> {
+        let limit = if request.reads_tables() {
+            HASH_MAX
+        } else {
+            SOURCE_STEP_MAX
+        };
+        match self
+            .calls
+            .ask_for_rows(limit, EndpointRequest::Source(request))
+            .await
+        {
+            Ok(EndpointAnswer::Source(answer)) => answer.map_err(Setback::shortened),
+            Ok(_) => Err(Setback::Failed(
+                "the agent has answered another request".to_owned(),
+            )),
+            Err(fault) => Err(Setback::Failed(fault.to_string())),
+        }
+    }
+
     async fn position(&self) -> Result<ReplicaPosition, Fault> {
         let asked = self.saved_rows.lock().is_some();
         if !asked
@@ -623,13 +628,14 @@ impl Endpoint for Remote {
 
     /// Leaves the tables to the owner of the agent's database. The replicas of
     /// nodes are removed by their nodes.
-    async fn release(&self, sequence_values: SequenceValues) {
+    async fn release(&self, sequence_values: SequenceValues) -> bool {
         if self.calls.transport.has_log() {
-            return;
+            return true;
         }
-        if let Err(fault) = self.ask(EndpointRequest::Release(sequence_values)).await {
-            tracing::warn!(%fault, "a removed replica was not told");
-        }
+        let released = self.ask(EndpointRequest::Release(sequence_values)).await;
+        released
+            .inspect_err(|fault| tracing::warn!(%fault, "a removed replica was not released"))
+            .is_ok()
     }
 
     /// Only the replicas of nodes build in advance.

@@ -552,7 +552,8 @@ impl Endpoint for ServerEndpoint {
     }
 
     /// Leaves the tables to the owner of the database.
-    async fn release(&self, sequence_values: SequenceValues) {
+    async fn release(&self, sequence_values: SequenceValues) -> bool {
+        let mut is_released = false;
         let mut state = self.state.lock().await;
         let state = &mut *state;
         for attempt in 1..=RELEASE_TRIES {
@@ -560,6 +561,7 @@ impl Endpoint for ServerEndpoint {
                 Ok(writer) => writer.release(&sequence_values).await.map_err(failed),
                 Err(fault) => Err(fault),
             };
+            is_released = released.is_ok();
             let Err(fault) = released else { break };
             if attempt == RELEASE_TRIES || !matches!(fault, Fault::Locked { .. }) {
                 tracing::error!(%fault, "the tables are still those of a replica; use --release");
@@ -569,5 +571,6 @@ impl Endpoint for ServerEndpoint {
         }
         state.writer = None;
         self.begin_incarnation(state);
+        is_released
     }
 }

@@ -10,9 +10,9 @@ use pyql_base::runtime::{FileLock, Runtime};
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Server;
-use pyql_existing::Existing;
+use pyql_source::engine::Engine;
+use pyql_source::sqlite::SourceFile;
 use pyql_sqlite::{StorageError, user_file};
-use pyql_types::Row;
 use pyql_types::id::{ClusterId, Index};
 
 use super::embedded::{Embedded, EmbeddedConfig};
@@ -64,17 +64,8 @@ pub trait UserDatabase: Send + Sync {
         runtime: &Runtime,
     ) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError>;
 
-    /// Describes all tables but the replica's `own` as [`UserDatabase::open_import`] would, without
-    /// locking or changing anything.
-    async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError>;
-
-    /// Locks the tables with these names, or all if there are no names, and
-    /// describes them.
-    async fn open_import(
-        &self,
-        names: &[String],
-        runtime: &Runtime,
-    ) -> Result<(Box<dyn ImportSource>, Existing), StorageError>;
+    /// The database as a source.
+    fn source(&self) -> Arc<dyn Engine>;
 }
 
 /// The bytes of tables, by their names.
@@ -114,33 +105,6 @@ impl OpenReplica {
 
 /// The data cluster whose rows a database has, and its other tables.
 pub type DatabaseContents = (Option<ClusterId>, Vec<String>);
-
-/// The locked tables of a database that are being imported. They are unlocked
-/// when it is dropped.
-#[async_trait]
-pub trait ImportSource: Send {
-    /// Estimates the rows of all tables without reading them.
-    fn rows(&self) -> Option<u64>;
-
-    /// Starts at the first row of the table with this position in the description.
-    async fn begin(&mut self, position: usize) -> Result<(), StorageError>;
-
-    /// Reads the next rows of that table. There are none at its end.
-    async fn next(&mut self) -> Result<Vec<Row>, StorageError>;
-
-    /// Makes sure that no other program can keep [`ImportSource::finish`] from succeeding.
-    async fn seal(&mut self) -> Result<(), StorageError> {
-        Ok(())
-    }
-
-    /// Whether the connection to the database has ended.
-    async fn is_lost(&mut self) -> bool {
-        false
-    }
-
-    /// Moves the tables out of the way, since the data cluster has them now.
-    async fn finish(self: Box<Self>) -> Result<(), StorageError>;
-}
 
 /// A SQLite file of a user.
 pub struct SqliteFile {
@@ -210,14 +174,6 @@ impl UserDatabase for SqliteFile {
             .await
     }
 
-    async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError> {
-        let path = self.path.clone();
-        let own = own.to_vec();
-        runtime
-            .blocking(move || user_file::examine(&path, &own))
-            .await
-    }
-
     async fn replica_schema(
         &self,
         runtime: &Runtime,
@@ -226,31 +182,7 @@ impl UserDatabase for SqliteFile {
         runtime.blocking(move || user_file::schema(&path)).await
     }
 
-    async fn open_import(
-        &self,
-        names: &[String],
-        runtime: &Runtime,
-    ) -> Result<(Box<dyn ImportSource>, Existing), StorageError> {
-        let (import, existing) = user_file::FileImport::open(&self.path, names, runtime).await?;
-        Ok((Box::new(import), existing))
-    }
-}
-
-#[async_trait]
-impl ImportSource for user_file::FileImport {
-    fn rows(&self) -> Option<u64> {
-        self.rows
-    }
-
-    async fn begin(&mut self, position: usize) -> Result<(), StorageError> {
-        user_file::FileImport::begin(self, position).await
-    }
-
-    async fn next(&mut self) -> Result<Vec<Row>, StorageError> {
-        user_file::FileImport::next(self).await
-    }
-
-    async fn finish(self: Box<Self>) -> Result<(), StorageError> {
-        user_file::FileImport::finish(*self).await
+    fn source(&self) -> Arc<dyn Engine> {
+        Arc::new(SourceFile(self.path.clone()))
     }
 }

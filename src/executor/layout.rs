@@ -58,7 +58,7 @@ pub fn check_storable(schema: &Schema, changed: impl Iterator<Item = TableId>) -
     {
         let folded = table.folded_name();
         let is_reserved = folded.starts_with("sqlite_") || folded.starts_with("_pyql_");
-        if is_reserved && !schema.is_importing(table.id.0) {
+        if is_reserved && !schema.is_internal(table.id.0) {
             return Err(Error::unsupported(format!("the table name {}", table.name)));
         }
         check_key_types(table)?;

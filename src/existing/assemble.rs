@@ -1,10 +1,10 @@
 //! Builds PostgreSQL definitions for engines whose databases print them in another dialect.
 
 use pyql_catalog::schema::Action;
-use pyql_types::Type;
 use pyql_types::name::{public, quote};
 
-use super::{Constraint, ConstraintKind, Identity, Index, Sequence};
+use super::definitions::Importance;
+use super::{Constraint, ConstraintKind, Index};
 
 impl Constraint {
     /// A primary key or a unique constraint.
@@ -27,6 +27,14 @@ impl Constraint {
             kind: ConstraintKind::Check,
             columns: Vec::new(),
             definition: format!("CHECK ({condition})"),
+        }
+    }
+
+    /// Builds a [limit](ConstraintKind::Limit).
+    pub fn limit(condition: &str) -> Constraint {
+        Constraint {
+            kind: ConstraintKind::Limit,
+            ..Constraint::check(condition)
         }
     }
 
@@ -76,41 +84,12 @@ impl Index {
             name,
             unique,
             columns: None,
+            importance: if unique {
+                Importance::Rule
+            } else {
+                Importance::Usable
+            },
             definition,
-        }
-    }
-}
-
-impl Identity {
-    /// Builds an identity that numbers a column from 1, or after `last`, unless a statement gives
-    /// a value.
-    pub fn counting(
-        name: String,
-        (table, column): (&str, &str),
-        ty: Type,
-        last: Option<i64>,
-    ) -> Identity {
-        let max = match ty {
-            Type::Int2 => i16::MAX.into(),
-            Type::Int4 => i32::MAX.into(),
-            _ => i64::MAX,
-        };
-        let last = last.filter(|last| *last > 0);
-        let sequence = Sequence {
-            name,
-            ty,
-            start: 1,
-            increment: 1,
-            min: 1,
-            max,
-            cycle: false,
-            last: last.unwrap_or(1).min(max),
-            called: last.is_some(),
-            owner: Some((table.to_owned(), column.to_owned())),
-        };
-        Identity {
-            always: false,
-            sequence,
         }
     }
 }

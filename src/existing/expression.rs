@@ -28,6 +28,11 @@ pub fn condition(sql: &str, dialect: Dialect, columns: &[Column]) -> Option<Stri
     Some(translate(sql, dialect, columns)?.truth()?.sql)
 }
 
+/// Translates an expression of any type.
+pub fn any_value(sql: &str, dialect: Dialect, columns: &[Column]) -> Option<String> {
+    Some(translate(sql, dialect, columns)?.sql)
+}
+
 /// Translates a default or the expression of a generated column of this type.
 pub fn value(sql: &str, dialect: Dialect, columns: &[Column], ty: &Type) -> Option<String> {
     let term = translate(sql, dialect, columns)?;

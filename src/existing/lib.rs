@@ -1,9 +1,9 @@
-//! The schema of a database whose tables were created by other programs.
+//! The definitions of a database whose tables were created by other programs.
 //!
-//! The engines read it (each in its module `existing`) into one
-//! plain form, from which the REST API describes tables, and [`Existing::ddl`]
-//! creates the same tables in a data cluster. [`Existing::refusals`] lists the features
-//! that a data cluster does not support.
+//! The engines read tables into one plain form, [`Existing`], from which the REST API describes
+//! them. An import needs [`definitions`]: PostgreSQL's engine takes them from its server, and for
+//! MySQL and SQLite [`Existing::examine`] translates them. A [`draft`] finds out which of them a data
+//! cluster accepts.
 //!
 //! [`database`] is how `pyql rest` uses such a database directly. This crate knows no driver.
 
@@ -11,39 +11,67 @@ mod assemble;
 mod catalog;
 pub mod database;
 mod ddl;
+pub mod definitions;
+pub mod draft;
 pub mod expression;
-mod types;
+pub mod planning;
+mod translate;
 
 use std::fmt;
 
-use pyql_catalog::schema::{Action, Namespace, Schema};
+use pyql_catalog::schema::Action;
 use pyql_types::Type;
-use pyql_types::name::quote;
+
+use crate::definitions::Importance;
 
 pub use catalog::unknown_type;
-pub use ddl::applied;
-pub use types::TypeDefinition;
 
 /// The maximum length of a name in PostgreSQL.
 pub const MAX_NAME_BYTES: usize = 63;
 
-/// The tables and sequences of a database, in the order of their names.
+/// The tables of a database, in the order of their names.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Existing {
     pub tables: Vec<Table>,
-    /// The extensions in the schema `public` that a data cluster can have.
-    pub extensions: Vec<String>,
-    /// Enums, domains and composite types. Only those that the tables need are created.
+    /// The enum types that columns need.
     pub types: Vec<TypeDefinition>,
-    /// All sequences except those of identity columns.
-    pub sequences: Vec<Sequence>,
+    pub views: Vec<ForeignView>,
+    pub triggers: Vec<ForeignTrigger>,
     /// The comments on the tables and their parts.
     pub comments: Vec<Comment>,
-    /// The unsupported objects that the engine found. See [`Existing::refusals`] for the complete
-    /// list.
     pub unsupported: Vec<Refusal>,
+    /// Sentences about the [rules](Importance::Rule) that are not carried.
+    pub omitted: Vec<String>,
     /// Sentences about what is limited, altered or ignored.
     pub notes: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct TypeDefinition {
+    pub name: String,
+    /// The name as columns spell it, such as `public.mood`.
+    pub declared: String,
+    /// The statement of PostgreSQL that creates it.
+    pub statement: String,
+}
+
+/// A view in the language of its database.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ForeignView {
+    pub name: String,
+    pub columns: Vec<String>,
+    pub query: String,
+}
+
+/// A trigger for each row, in the language of its database.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ForeignTrigger {
+    pub name: String,
+    pub table: String,
+    /// When it fires, as in PostgreSQL, such as `AFTER UPDATE OF a`.
+    pub head: String,
+    pub condition: Option<String>,
+    pub body: String,
 }
 
 /// An object that prevents a database from becoming part of a data cluster.
@@ -59,16 +87,6 @@ pub struct Refusal {
 /// Advice that ends with a statement for the database which removes the obstacle.
 pub fn advice_with_statement(advice: &str, statement: &str) -> String {
     format!("{advice} Run: {statement};")
-}
-
-impl Refusal {
-    fn long_name(name: &str, advice: String) -> Refusal {
-        Refusal {
-            object: format!("name {name}"),
-            reason: format!("it has more than {MAX_NAME_BYTES} bytes"),
-            advice,
-        }
-    }
 }
 
 impl fmt::Display for Refusal {
@@ -93,9 +111,14 @@ pub struct Table {
     pub constraints: Vec<Constraint>,
     /// The indexes that do not belong to a constraint.
     pub indexes: Vec<Index>,
+    /// How the rows are stored. If that changes, they are imported again.
+    pub version: String,
+    /// Estimates of the table's size.
+    pub rows: u64,
+    pub bytes: u64,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Column {
     pub name: String,
     /// `None` unless the type is built into data clusters. If the database or an extension
@@ -109,29 +132,18 @@ pub struct Column {
     pub identity: Option<Identity>,
     /// The PostgreSQL expression of a stored generated column.
     pub generated: Option<String>,
+    /// Whether the column has texts that are compared without regard to case.
+    pub ignores_case: bool,
+    /// The value that the column gets when an UPDATE changes others.
+    pub on_update: Option<String>,
+    /// The function of PostgreSQL that gives a value the form in which the database stores it.
+    pub normalization: Option<&'static str>,
 }
 
 /// The numbering of an identity column.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Identity {
     pub always: bool,
-    pub sequence: Sequence,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub struct Sequence {
-    pub name: String,
-    pub ty: Type,
-    pub start: i64,
-    pub increment: i64,
-    pub min: i64,
-    pub max: i64,
-    pub cycle: bool,
-    /// The last value that was allocated or, if `called` is false, the next one.
-    pub last: i64,
-    pub called: bool,
-    /// The table and column with which the sequence is dropped.
-    pub owner: Option<(String, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -151,6 +163,8 @@ pub enum ConstraintKind {
     PrimaryKey,
     Unique,
     Check,
+    /// A check that admits the values which the column's type in the database can hold.
+    Limit,
     ForeignKey {
         parent: String,
         parent_columns: Vec<String>,
@@ -167,18 +181,7 @@ pub struct Index {
     pub columns: Option<Vec<String>>,
     /// The complete CREATE INDEX statement of PostgreSQL.
     pub definition: String,
-}
-
-impl Sequence {
-    /// Whether the sequence belongs to a table, or one of its defaults uses it.
-    fn is_used_by(&self, table: &Table) -> bool {
-        let names = [&self.name, &quote(&self.name)];
-        let names = names.map(|name| format!("nextval('public.{}'", name.replace('\'', "''")));
-        let defaults = table.columns.iter().filter_map(|it| it.default.as_ref());
-        let mut defaults = defaults.filter(|it| names.iter().any(|name| it.contains(name)));
-        let owner = self.owner.as_ref();
-        owner.is_some_and(|(owner, _)| *owner == table.name) || defaults.next().is_some()
-    }
+    pub importance: Importance,
 }
 
 impl Table {
@@ -190,67 +193,15 @@ impl Table {
 }
 
 impl Existing {
-    /// Leaves out all tables but those with these names, with their sequences and
-    /// with what prevents them from becoming part of a data cluster.
-    pub fn choose(&mut self, names: &[String]) {
-        let (chosen, others): (Vec<Table>, Vec<Table>) = std::mem::take(&mut self.tables)
-            .into_iter()
-            .partition(|table| names.contains(&table.name));
-        let is_used = |sequence: &Sequence, tables: &[Table]| {
-            let mut tables = tables.iter();
-            tables.any(|table| sequence.is_used_by(table))
-        };
-        self.sequences
-            .retain(|sequence| is_used(sequence, &chosen) || !is_used(sequence, &others));
-        self.comments
-            .retain(|comment| names.contains(&comment.table));
-        self.tables = chosen;
-        self.unsupported.retain(|refusal| {
-            let object = &refusal.object;
-            let of = object.rsplit_once(" of table ").map(|(_, table)| table);
-            let table = object
-                .trim_start_matches("foreign ")
-                .strip_prefix("table ")
-                .or(of);
-            table.is_none_or(|table| names.iter().any(|name| name == table))
-        });
-    }
-
-    /// Leaves out the sequences that no table uses and that a data cluster has already.
-    pub fn leave_out_sequences_of(&mut self, known: &Schema) {
-        self.sequences.retain(|sequence| {
-            let is_used = self.tables.iter().any(|table| sequence.is_used_by(table));
-            is_used
-                || known
-                    .sequence_named(Namespace::Public, &sequence.name)
-                    .is_none()
-        });
-    }
-
-    /// Leaves out the tables with these names, which are those of a replica.
-    pub fn leave_out_tables(&mut self, names: &[String]) {
-        if !names.is_empty() {
-            let all = self.tables.iter().map(|it| it.name.clone());
-            self.choose(&all.filter(|it| !names.contains(it)).collect::<Vec<_>>());
-        }
-    }
-
     /// Says how an object is `limited` or `altered`, or why it is `ignored`.
     pub fn note(&mut self, object: &str, fate: &str, text: &str) {
         self.notes.push(format!("{object} is {fate}: {text}"));
     }
 
-    pub fn refuse_long_name(&mut self, name: &str, advice: String) {
-        self.unsupported.push(Refusal::long_name(name, advice));
-    }
-
-    pub fn refuse_trigger(&mut self, object: String, quoted: &str) {
-        let advice = "Drop it, and do its work in the programs that write.";
-        self.refuse(
-            object,
-            "it would change or refuse rows in this database only",
-            advice_with_statement(advice, &format!("DROP TRIGGER {quoted}")),
-        );
+    /// Records a [rule](Importance::Rule) that is not carried.
+    pub fn omit(&mut self, object: &str, reason: &str) {
+        self.omitted
+            .push(format!("{object} is not carried: {reason}"));
     }
 
     /// Records an object that cannot be imported.

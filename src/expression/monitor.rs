@@ -63,6 +63,8 @@ pub fn concerns_followers(name: &str) -> bool {
             | "nodes"
             | "pg_blocking_pids"
             | "replicas"
+            | "source"
+            | "source_notes"
             | "transactions"
     )
 }

@@ -31,6 +31,20 @@ pub enum Procedure {
     /// Moves the member of a data cluster from one node to another.
     MoveReplica,
     PauseBalancer,
+    /// Makes the data cluster accept the writes instead of its source.
+    Cutover,
+    /// Makes the source accept the writes again.
+    Cutback,
+    /// Compares all rows with those of the source.
+    Verify,
+    /// Waits for all that the source has committed.
+    CatchUp,
+    /// Imports tables of the source again.
+    Reimport,
+    /// Overwrites the rows in which the source differs.
+    RepairSource,
+    /// Leaves the tables to a joined database for good.
+    HandOver,
 }
 
 /// A parameter of a procedure.
@@ -45,7 +59,7 @@ pub struct Parameter {
 const FIRST_OID: u32 = 14_001;
 
 impl Procedure {
-    pub const ALL: [Procedure; 13] = [
+    pub const ALL: [Procedure; 20] = [
         Procedure::Join,
         Procedure::Remove,
         Procedure::SetEmbedded,
@@ -59,6 +73,13 @@ impl Procedure {
         Procedure::MoveLeader,
         Procedure::MoveReplica,
         Procedure::PauseBalancer,
+        Procedure::Cutover,
+        Procedure::Cutback,
+        Procedure::Verify,
+        Procedure::CatchUp,
+        Procedure::Reimport,
+        Procedure::RepairSource,
+        Procedure::HandOver,
     ];
 
     pub fn name(self) -> &'static str {
@@ -76,6 +97,13 @@ impl Procedure {
             Procedure::MoveLeader => "move_leader",
             Procedure::MoveReplica => "move_replica",
             Procedure::PauseBalancer => "pause_balancer",
+            Procedure::Cutover => "cutover",
+            Procedure::Cutback => "cutback",
+            Procedure::Verify => "verify",
+            Procedure::CatchUp => "catch_up",
+            Procedure::Reimport => "reimport",
+            Procedure::RepairSource => "repair_source",
+            Procedure::HandOver => "hand_over",
         }
     }
 
@@ -91,6 +119,7 @@ impl Procedure {
     pub fn parameters(self) -> Vec<Parameter> {
         let parameter = |name, ty, default| Parameter { name, ty, default };
         let texts = Type::Array(Box::new(Type::Text));
+        let option = |name| parameter(name, Type::Bool, Some(Value::Bool(false)));
         let database = parameter("database", Type::Text, Some(Value::Null));
         match self {
             Procedure::SetJoinUsers => vec![parameter("users", texts, None)],
@@ -101,8 +130,10 @@ impl Procedure {
                     parameter("address", Type::Text, None),
                     parameter("token", Type::Text, None),
                     parameter("tables", texts, Some(Value::Null)),
-                    parameter("replace", Type::Bool, Some(Value::Bool(false))),
+                    option("replace"),
                     parameter("embedded", Type::Bool, Some(Value::Null)),
+                    option("follow"),
+                    option("set_aside"),
                 ]
             }
             Procedure::SetLimit => vec![
@@ -129,7 +160,13 @@ impl Procedure {
             Procedure::PauseBalancer => {
                 vec![parameter("paused", Type::Bool, Some(Value::Bool(true)))]
             }
-            Procedure::Remove => vec![parameter("endpoint", Type::Uuid, None)],
+            Procedure::Cutover => vec![option("set_aside")],
+            Procedure::Cutback => vec![option("discard")],
+            Procedure::Verify | Procedure::CatchUp | Procedure::RepairSource => Vec::new(),
+            Procedure::Reimport => vec![parameter("tables", texts, Some(Value::Null))],
+            Procedure::Remove | Procedure::HandOver => {
+                vec![parameter("endpoint", Type::Uuid, None)]
+            }
             Procedure::RemoveNode => vec![parameter("id", Type::Int8, None)],
             Procedure::SetEmbedded => vec![parameter("embedded", Type::Bool, None)],
         }

@@ -23,8 +23,21 @@ use super::error::Failure;
 use super::request_id;
 
 /// The members of a body whose values are logged, at any depth. Any other may be a secret.
-const SHOWN: [&str; 11] = [
-    "address", "allow", "cluster", "embedded", "id", "in_sync", "name", "path", "replace", "state",
+const SHOWN: [&str; 15] = [
+    "address",
+    "allow",
+    "cluster",
+    "discard",
+    "embedded",
+    "endpoint",
+    "follow",
+    "id",
+    "in_sync",
+    "name",
+    "path",
+    "replace",
+    "set_aside",
+    "state",
     "username",
 ];
 

@@ -35,6 +35,8 @@ const JOIN_MEMBERS: &[&str] = &[
     "consistency",
     "replace",
     "embedded",
+    "follow",
+    "set_aside",
 ];
 
 pub(super) fn routes() -> Router {
@@ -94,13 +96,21 @@ async fn remove(
         return Err(missing());
     };
     let uuid = uuid::Uuid::parse_str(&endpoint).map_err(|_| missing())?;
-    let removed = joining::remove(&http.dispatch, &caller.user, &cluster.state, uuid).await;
-    let note = removed.map_err(|error| match error.state() {
+    let removed = joining::remove(&http.dispatch, &cluster.state, uuid).await;
+    let notes = removed.map_err(|error| match error.state() {
         SqlState::UNDEFINED_OBJECT => missing(),
         _ => Failure::request(&error),
     })?;
     let message = format!("endpoint {endpoint} removed from cluster {name}");
-    Ok(ok(&json!({ "message": note.unwrap_or(&message) })))
+    Ok(with_notes(&message, &notes))
+}
+
+/// An answer that has the member `notes` only if there are any, since the original has none.
+fn with_notes(message: &str, notes: &[String]) -> Response {
+    match notes {
+        [] => ok(&json!({ "message": message })),
+        _ => ok(&json!({ "message": message, "notes": notes })),
+    }
 }
 
 /// Sets the share of the reads of the replica at an endpoint.
@@ -136,7 +146,11 @@ fn no_endpoint(endpoint: &str, cluster: &str) -> Failure {
 
 /// Finds a data cluster whose replicas a user changes. Every write waits for these, so
 /// only its owner and admins can add or remove any.
-fn changed_cluster(http: &Http, caller: &RestCaller, name: &str) -> Result<NamedCluster, Failure> {
+pub(super) fn changed_cluster(
+    http: &Http,
+    caller: &RestCaller,
+    name: &str,
+) -> Result<NamedCluster, Failure> {
     let found = caller.home(http, name);
     match &found {
         Ok(NamedCluster::Data(cluster)) if !cluster.entry.is_administered_by(&caller.user) => {
@@ -246,22 +260,23 @@ async fn join(
             tables => Some(table_names(tables)?),
         },
         embedded: embedded(&body)?,
+        follow: matches!(body.get("follow"), Some(Json::Bool(true))),
+        set_aside: matches!(body.get("set_aside"), Some(Json::Bool(true))),
         cancel: CancellationToken::new(),
     };
-    match changed_cluster(&http, &caller, &name) {
+    let joined = match changed_cluster(&http, &caller, &name) {
         Ok(NamedCluster::Data(cluster)) => {
-            let joined = joining::join(&http.dispatch, &caller.user, &cluster.state, joining).await;
-            joined.map_err(|error| Failure::request(&error))?;
+            joining::join(&http.dispatch, &caller.user, &cluster.state, joining).await
         }
         Err(failure) if failure.status != StatusCode::NOT_FOUND => return Err(failure),
         _ => {
             let id = create_named(&http, &caller, &name, None, Some(http.dispatch.node())).await?;
-            let joined = join_new(&http, &caller, id, joining).await;
-            joined.map_err(|error| Failure::request(&error))?;
+            join_new(&http, &caller, id, joining).await
         }
-    }
+    };
+    let notes = joined.map_err(|error| Failure::request(&error))?;
     let message = format!("join cluster {name} for endpoint {endpoint} completed successfully");
-    Ok(ok(&json!({ "message": message })))
+    Ok(with_notes(&message, &notes))
 }
 
 /// Joins a data cluster that was created for this, and drops it again after a failure.
@@ -270,25 +285,32 @@ async fn join_new(
     caller: &RestCaller,
     id: ClusterId,
     joining: JoinOptions,
-) -> Result<(), Error> {
+) -> Result<Vec<String>, Error> {
     let first = http.dispatch.services.first_term(id).await?;
     let cluster = &first.manager()?.cluster;
     let joined = joining::join(&first, &caller.user, &*cluster.definition()?, joining).await;
     // If the join can be resumed, the data cluster has hidden tables.
     let is_unused = cluster
         .definition()
-        .is_ok_and(|it| it.schema.tables.is_empty());
+        .is_ok_and(|it| it.schema.tables.is_empty() && it.schema.source.is_none());
     if joined.is_err() && is_unused && first.group.prove_leadership().await.is_ok() {
         let _ = http.dispatch.admin().drop_cluster(id).await;
     }
-    joined.map(drop)
+    joined
 }
 
 /// Checks the members of a request to join that are not read one by one.
 fn check_join(body: &Json) -> Result<(), Error> {
     let wrong = |message| Err(Error::new(SqlState::SYNTAX_ERROR, message));
-    if !matches!(body.get("replace"), None | Some(Json::Null | Json::Bool(_))) {
-        return wrong("replace must be true or false");
+    let is_flag = |name| matches!(body.get(name), None | Some(Json::Null | Json::Bool(_)));
+    if let Some(name) = ["replace", "follow", "set_aside"]
+        .into_iter()
+        .find(|it| !is_flag(it))
+    {
+        return Err(Error::new(
+            SqlState::SYNTAX_ERROR,
+            format!("{name} must be true or false"),
+        ));
     }
     match body.get("consistency") {
         None | Some(Json::Null) => {}

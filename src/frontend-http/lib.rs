@@ -43,6 +43,7 @@ mod request_id;
 mod router;
 mod rows;
 pub mod server;
+mod source;
 mod stall;
 mod state;
 mod status;

@@ -11,6 +11,8 @@ use pyql_base::metrics::Metrics;
 use pyql_dispatch::{Dispatch, NodeParts};
 use pyql_log::{Log, Logs};
 use pyql_manager::Quorum;
+use pyql_system::ReplicaView;
+use pyql_system::source::SourceView;
 
 use super::Http;
 
@@ -231,6 +233,7 @@ fn lag(page: &mut MetricsPage, dispatch: &Dispatch) {
         .filter_map(|replica| Some((label("replica", replica.id?), replica.behind)));
     let help = "Log entries that a replica lacks";
     page.gauges("replica_lag_entries", help, lags);
+    sources(page, &replicas);
     let leases = replicas.iter().filter(|it| it.lease_seconds.is_some());
     page.gauge(
         "leases",
@@ -244,6 +247,55 @@ fn lag(page: &mut MetricsPage, dispatch: &Dispatch) {
         "clusters_stalled",
         "Data clusters whose last replica in sync fails",
         stalled.count(),
+    );
+}
+
+/// The state of the sources of the data clusters that this node leads, by the ids of their replicas.
+fn sources(page: &mut MetricsPage, replicas: &[ReplicaView]) {
+    let sources = replicas
+        .iter()
+        .filter_map(|it| Some((label("replica", it.id?), it.source.as_deref()?)));
+    let phases = sources
+        .clone()
+        .map(|(replica, it)| ([replica, label("phase", &it.phase)].concat(), 1));
+    page.gauges(
+        "source_phase",
+        "1 for the phase that a source is in",
+        phases,
+    );
+    let mut gauges = |name, help, value: fn(&SourceView) -> Option<f64>| {
+        page.gauges(
+            name,
+            help,
+            sources
+                .clone()
+                .filter_map(|(replica, it)| Some((replica, value(it)?))),
+        );
+    };
+    gauges(
+        "source_lag_seconds",
+        "How far a data cluster is behind the source that it follows",
+        |it| it.lag_seconds,
+    );
+    gauges(
+        "source_retained_bytes",
+        "The log that a source keeps for pyql",
+        |it| Some(it.retained_bytes? as f64),
+    );
+    gauges(
+        "source_imported_rows",
+        "Rows that the last import has copied",
+        |it| Some(it.rows?[0] as f64),
+    );
+    gauges(
+        "source_estimated_rows",
+        "Rows that it is expected to copy",
+        |it| Some(it.rows?[1] as f64),
+    );
+    gauges(
+        "source_failing",
+        "Whether the last step with a source has failed",
+        |it| Some(u8::from(it.error.is_some()).into()),
     );
 }
 

@@ -4,7 +4,9 @@ use axum::http::StatusCode;
 use axum::{Router, middleware};
 
 use super::server::around;
-use super::{backups, checkup, clusters, console, join, placement, rows, status, system, users};
+use super::{
+    backups, checkup, clusters, console, join, placement, rows, source, status, system, users,
+};
 
 /// Returns all routes with their common middleware.
 pub(super) fn router() -> Router {
@@ -21,6 +23,7 @@ fn routes() -> Router {
         .merge(checkup::routes())
         .merge(join::routes())
         .merge(placement::routes())
+        .merge(source::routes())
         .merge(system::routes())
         .merge(status::routes())
         .merge(console::routes())

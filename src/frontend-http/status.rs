@@ -19,12 +19,13 @@ use super::request::{KnownUser, RestCaller};
 use super::write::{RunningStatement, start};
 
 /// The relations of schema `pyql` that are returned.
-const SHOWN: [(&str, &str); 7] = [
+const SHOWN: [(&str, &str); 8] = [
     ("quorum", "term"),
     ("nodes", "id"),
     ("clusters", "name, id"),
     ("members", "cluster, node"),
     ("replicas", "cluster, id"),
+    ("source", "cluster"),
     ("transactions", "cluster, session"),
     ("jobs", "cluster, kind, replica"),
 ];

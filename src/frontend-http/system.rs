@@ -289,6 +289,7 @@ pub(super) fn state_name(state: ReplicaState) -> &'static str {
         ReplicaState::CatchingUp
         | ReplicaState::InSync
         | ReplicaState::OutOfSync
+        | ReplicaState::Followed
         | ReplicaState::Quarantined => "loaded",
     }
 }

@@ -4,9 +4,9 @@
 use std::slice;
 use std::sync::Arc;
 
-use pyql_base::error::Result;
-use pyql_log::Log;
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_log::command::{ChunkEntry, Command};
+use pyql_log::{Log, MAX_CHUNK_BYTES, MAX_COMMAND_BYTES};
 use pyql_types::chunk;
 use pyql_types::chunk::ChunkRef;
 use pyql_types::id::{ClusterId, TransactionId};
@@ -17,11 +17,33 @@ use pyql_types::write::{Assigned, Assignment, RowChange, Write};
 /// chunks.
 pub const ENTRY_BYTES_MAX: usize = 1 << 20;
 
-/// Logs a chunk of a large transaction. It has no effect yet.
+/// Logs a chunk of a large transaction. It has no effect yet. Fails with 54000 for a row of more than
+/// [`MAX_COMMAND_BYTES`], which a MySQL replica need not accept, unless the data cluster has a source.
 pub async fn log_chunk(
     log: &Log,
     cluster: ClusterId,
     of: TransactionId,
+    writes: &[Write],
+) -> Result<ChunkRef> {
+    let has_source = log.with_cluster(|it| it.schema.source.is_some()) == Some(true);
+    log_chunk_within(
+        if has_source {
+            MAX_CHUNK_BYTES
+        } else {
+            MAX_COMMAND_BYTES
+        },
+        log,
+        (cluster, of),
+        writes,
+    )
+    .await
+}
+
+/// Like [`log_chunk`], with a limit on its bytes.
+pub async fn log_chunk_within(
+    limit: usize,
+    log: &Log,
+    (cluster, of): (ClusterId, TransactionId),
     writes: &[Write],
 ) -> Result<ChunkRef> {
     let entry = ChunkEntry {
@@ -29,6 +51,12 @@ pub async fn log_chunk(
         of,
         bytes: chunk::pack(writes)?,
     };
+    if entry.bytes.len() > limit {
+        return Err(Error::new(
+            SqlState::PROGRAM_LIMIT_EXCEEDED,
+            format!("one log entry holds at most {limit} bytes"),
+        ));
+    }
     let proposed = log.propose(Command::Chunk(Arc::new(entry))).await?;
     proposed.answer.check()?;
     Ok(ChunkRef {

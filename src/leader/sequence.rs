@@ -258,6 +258,9 @@ impl SessionSequences {
             let message = format!("cannot execute {function}() in a read-only transaction");
             return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
         }
+        if !id.is_temporary() {
+            self.schema.check_open()?;
+        }
         self.sequence(id)
     }
 

@@ -58,6 +58,7 @@ pub struct Sequencer {
     replicas: Arc<Replicas>,
     pub storage: Arc<Storage>,
     pub(super) watchers: Watchers,
+    ordering: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Sequencer {
@@ -72,7 +73,9 @@ impl Sequencer {
         let stop = tasks.token().clone();
         let storage = Arc::<Storage>::default();
         let watchers = Watchers::default();
+        let ordering = Arc::<tokio::sync::Mutex<()>>::default();
         let worker = SequencerTask {
+            ordering: ordering.clone(),
             storage: storage.clone(),
             log,
             replicas: replicas.clone(),
@@ -85,10 +88,16 @@ impl Sequencer {
         tasks.spawn("sequence", worker.run(receiver, stop));
         Sequencer {
             queue: sender,
+            ordering,
             storage,
             watchers,
             replicas,
         }
+    }
+
+    /// Keeps transactions out of the log until the result is dropped.
+    pub async fn pause(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.ordering.lock().await
     }
 
     fn not_logged(&self) -> Error {
@@ -166,6 +175,8 @@ fn too_old() -> Error {
 }
 
 struct SequencerTask {
+    /// Held while entries are formed and proposed.
+    ordering: Arc<tokio::sync::Mutex<()>>,
     storage: Arc<Storage>,
     log: Arc<Log>,
     replicas: Arc<Replicas>,
@@ -182,6 +193,7 @@ impl SequencerTask {
         let mut waiting = Vec::new();
         let mut delay = GroupCommitDelay::default();
         let runtime = self.replicas.runtime.clone();
+        let ordering = self.ordering.clone();
         loop {
             tokio::select! {
                 biased;
@@ -190,6 +202,7 @@ impl SequencerTask {
             }
             self.wait_for_replicas(&stop).await;
             (delay.collect(&runtime, &mut queue, &mut waiting, BATCH_TRANSACTIONS_MAX)).await;
+            let _ordering = ordering.lock().await;
             let count = waiting.len();
             let began = runtime.now();
             self.order(std::mem::take(&mut waiting)).await;
@@ -335,6 +348,9 @@ impl SequencerTask {
             return Err(dropped().into());
         };
         if let Some(user) = order.user {
+            if !matches!(&order.content, CommitContent::Writes(writes) if writes.is_empty()) {
+                definition.schema.check_open()?;
+            }
             self.log
                 .node
                 .with_catalog(|catalog| match catalog.cluster(self.cluster) {

@@ -93,6 +93,13 @@ pub enum Command {
         #[serde(default)]
         is_imported: bool,
     },
+    /// Puts the followed source in sync, since it has the rows of the last write.
+    Adopt {
+        cluster: ClusterId,
+        replica: ReplicaId,
+        /// Whether the other replicas lack its rows. They are removed, and the nodes keep none.
+        is_alone: bool,
+    },
     /// Sets a replica's share of the reads.
     SetWeight {
         cluster: ClusterId,
@@ -117,6 +124,8 @@ impl Command {
     pub fn format(&self) -> Format {
         match self {
             Command::Catalog(change) => change.command.format(),
+            Command::Schema(entry) if entry.changes_source() => Format::SOURCES,
+            Command::Adopt { .. } => Format::SOURCES,
             _ => Format::OLDEST,
         }
     }
@@ -209,6 +218,12 @@ impl SchemaEntry {
     pub fn all_changes(&self) -> Vec<SchemaChange> {
         let then = self.then.iter().flat_map(|step| &step.changes);
         self.changes.iter().chain(then).cloned().collect()
+    }
+
+    fn changes_source(&self) -> bool {
+        let then = self.then.iter().flat_map(|step| &step.changes);
+        let mut changes = self.changes.iter().chain(then);
+        changes.any(|it| matches!(it, SchemaChange::Source(_)))
     }
 
     /// All writes that are in the entry itself, not in chunks.

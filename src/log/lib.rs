@@ -101,7 +101,10 @@ pub use start::LogConfig;
 
 /// The maximum size of a command: far more than a sequencer puts into one
 /// entry, but small enough for the memory of all nodes.
-const MAX_COMMAND_BYTES: usize = 8 << 20;
+pub const MAX_COMMAND_BYTES: usize = 8 << 20;
+
+/// The maximum size of a chunk, which only exceeds that of other commands for a single large row.
+pub const MAX_CHUNK_BYTES: usize = 32 << 20;
 
 /// The number of entries that a closed member may have to replay when it is opened.
 const REPLAYED_MAX: u64 = 32;
@@ -203,10 +206,16 @@ impl Log {
             let time = Some(self.runtime.unix_micros());
             let proposal = Proposal::new(command, self.fencing_index(), request, time);
             let proposal = proposal.map_err(|error| Error::internal(error.to_string()))?;
-            if proposal.size() > MAX_COMMAND_BYTES {
+            let is_chunk = matches!(*proposal.command, Command::Chunk(_));
+            let limit = if is_chunk {
+                MAX_CHUNK_BYTES
+            } else {
+                MAX_COMMAND_BYTES
+            };
+            if proposal.size() > limit {
                 return Err(Error::new(
                     SqlState::PROGRAM_LIMIT_EXCEEDED,
-                    format!("one log entry holds at most {MAX_COMMAND_BYTES} bytes"),
+                    format!("one log entry holds at most {limit} bytes"),
                 ));
             }
             let mut alone = None;

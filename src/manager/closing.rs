@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pyql_catalog::{ClusterState, Replica, ReplicaLocation, ReplicaState};
+use pyql_catalog::{ClusterState, Replica, ReplicaLocation};
 use pyql_leader::cluster::DataCluster;
 
 use super::compact::Compactor;
@@ -84,5 +84,5 @@ fn can_repair(group: &GroupHandle, state: &ClusterState) -> bool {
         ReplicaLocation::Remote(_) => false,
     };
     let mut replicas = state.replicas.values();
-    replicas.any(|it| it.state != ReplicaState::InSync && !is_away(it))
+    replicas.any(|it| it.state.needs_repair() && !is_away(it))
 }

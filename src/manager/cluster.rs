@@ -13,6 +13,7 @@ use super::group::GroupHandle;
 use super::joining::JoinManager;
 use super::membership::Membership;
 use super::open_cluster::OpenCluster;
+use super::source::SourceLink;
 use super::{budget, closing, handover, indirect_route, restoring};
 
 /// The parts with which a node manages a data cluster, for one term.
@@ -20,6 +21,7 @@ pub struct ClusterManager {
     pub(super) group: Arc<GroupHandle>,
     pub cluster: Arc<DataCluster>,
     pub joins: JoinManager,
+    pub source: SourceLink,
     pub compactor: Arc<Compactor>,
 }
 
@@ -39,6 +41,7 @@ impl ClusterManager {
             let manager = Arc::new(ClusterManager {
                 group: group.clone(),
                 joins: JoinManager::new(open),
+                source: SourceLink::default(),
                 compactor: Arc::new(Compactor::new(group, Some(replicas.clone()))),
                 cluster: cluster.clone(),
             });

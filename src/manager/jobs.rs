@@ -62,9 +62,7 @@ impl ClusterManager {
 /// The job that brings a replica in sync, if it needs one.
 fn job_of(replica: ReplicaView) -> Option<JobView> {
     let (kind, state) = match (replica.id, &*replica.state) {
-        (None, _) if replica.rows_done.is_some() => ("join", "running"),
-        (None, _) => ("join", "waiting"),
-        (_, "in_sync") => return None,
+        (None, _) | (_, "in_sync" | "followed") => return None,
         (_, "copying" | "catching_up") => ("repair", "running"),
         (_, "quarantined" | "lost") => ("repair", "waiting"),
         _ => ("repair", "queued"),

@@ -1,9 +1,9 @@
 //! Adds databases of other processes to data clusters, and removes them.
 
-use std::sync::{Arc, Weak};
+use pyql_endpoint::remote::Remote;
+use std::sync::Arc;
 use std::time::Duration;
 
-use dashmap::{DashMap, Entry};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::{Agent, ClusterState, EngineKind, Replica, ReplicaLocation, SequenceValues};
 use pyql_endpoint::message::DatabaseDescription;
@@ -15,10 +15,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::endpoints::{NO_REPLICA, ask_agent, to_agent};
 use super::group::GroupHandle;
-use super::import::{Import, cannot_join};
 use super::open_cluster::OpenCluster;
 
 /// An agent that asks to serve a replica, or for which a user asks.
+#[derive(Clone)]
 pub struct Applicant {
     /// The host and port of the agent's HTTP interface.
     pub address: String,
@@ -58,8 +58,6 @@ const UNREACHABLE_AFTER: Duration = CONNECT_MAX.saturating_add(Duration::from_mi
 pub struct JoinManager {
     group: Arc<GroupHandle>,
     open: Arc<OpenCluster>,
-    /// The running imports, by the uuid of their source database.
-    pub(super) imports: DashMap<uuid::Uuid, Weak<Import>>,
 }
 
 impl JoinManager {
@@ -67,7 +65,6 @@ impl JoinManager {
         JoinManager {
             group: open.group.clone(),
             open: open.clone(),
-            imports: DashMap::new(),
         }
     }
 
@@ -98,30 +95,35 @@ impl JoinManager {
     ) -> Result<()> {
         let mut agent = applicant.agent();
         agent.engine = found.engine;
-        if known_replica(cluster, found.database).is_none() && !applicant.replace {
-            refuse_clash(cluster, found)?;
+        let is_imported = cluster.schema.is_source(found.database);
+        if !is_imported {
+            if known_replica(cluster, found.database).is_none() && !applicant.replace {
+                refuse_clash(cluster, found)?;
+            }
+            self.tell_where_to_write(cluster, &agent).await?;
         }
-        self.tell_where_to_write(cluster, &agent).await?;
-        let is_imported = cluster.schema.imports.contains_key(&found.database);
         let location = ReplicaLocation::Remote(agent);
         self.open
             .add_replica(location, Some(found.database), is_imported)
             .await
     }
 
-    /// Sends an agent the error message with which its database refuses the writes of other
-    /// programs.
-    async fn tell_where_to_write(&self, cluster: &ClusterState, agent: &Agent) -> Result<()> {
+    /// Where clients write, for the error with which a database refuses other programs.
+    pub fn write_location(&self) -> Result<String> {
         let catalog = self.group.catalog();
         let address = catalog
             .nodes
             .get(&self.group.node)
             .map_or("", |node| &node.address);
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let location = format!(
+        Ok(format!(
             "database {} of pyql at {host}",
             self.open.get()?.entry()?.name
-        );
+        ))
+    }
+
+    async fn tell_where_to_write(&self, cluster: &ClusterState, agent: &Agent) -> Result<()> {
+        let location = self.write_location()?;
         let remote = to_agent(&self.group, agent.clone(), None, (cluster.id, NO_REPLICA))?;
         // The text only improves an error message, so the join does not depend on it.
         if let Err(fault) = remote.set_write_to(location).await {
@@ -211,12 +213,8 @@ impl JoinManager {
         }
     }
 
-    /// Releases a database's tables of an unknown data cluster to the owner of the database. Fails
-    /// with 42P07 unless they may be replaced.
+    /// Leaves a database's tables to its owner, if the data cluster that had them does not know it.
     pub async fn release_from(&self, other: ClusterId, applicant: &Applicant) -> Result<()> {
-        if !applicant.replace {
-            return Err(rows_of_another());
-        }
         let remote = to_agent(
             &self.group,
             applicant.agent(),
@@ -225,7 +223,7 @@ impl JoinManager {
         )?;
         remote.release(SequenceValues::default()).await;
         match remote.describe().await {
-            Ok(found) if found.cluster.is_none() => Ok(()),
+            Ok(found) if found.cluster.is_none() && found.source_of.is_none() => Ok(()),
             _ => Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 "the tables of another data cluster were not released; see the agent's log",
@@ -233,47 +231,38 @@ impl JoinManager {
         }
     }
 
-    /// Connects to a database to import its tables. Fails with 57P03 while an earlier result
-    /// for the same database is in use.
-    pub fn import(
-        &self,
-        cluster: &ClusterState,
-        applicant: &Applicant,
-        found: &DatabaseDescription,
-    ) -> Result<Arc<Import>> {
+    /// Connects to the agent of a database that need not be a replica.
+    pub fn connect(&self, applicant: &Applicant, found: &DatabaseDescription) -> Result<Remote> {
         let agent = Agent {
             engine: found.engine,
             ..applicant.agent()
         };
-        let remote = to_agent(
+        to_agent(
             &self.group,
-            agent.clone(),
-            Some(found.database),
-            (cluster.id, NO_REPLICA),
-        )?;
-        let import = Arc::new(Import::new(
-            remote,
             agent,
-            found.database,
-            &self.group.runtime,
-        ));
-        self.imports.retain(|_, import| import.strong_count() > 0);
-        match self.imports.entry(found.database) {
-            Entry::Occupied(_) => Err(Error::unavailable(
-                "the database's tables are being imported",
-            )),
-            Entry::Vacant(free) => {
-                free.insert(Arc::downgrade(&import));
-                Ok(import)
-            }
-        }
+            Some(found.database),
+            (self.open.get()?.id, NO_REPLICA),
+        )
     }
 
-    /// Whether a result of [`JoinManager::import`] is in use for a database.
-    pub fn has_running_import(&self, database: uuid::Uuid) -> bool {
-        self.imports
-            .get(&database)
-            .is_some_and(|import| import.strong_count() > 0)
+    /// Connects to the agent of a joined database.
+    pub fn connect_to_replica(
+        &self,
+        cluster: &ClusterState,
+        database: uuid::Uuid,
+    ) -> Result<Remote> {
+        match known_replica(cluster, database).map(|it| &it.location) {
+            Some(ReplicaLocation::Remote(agent)) => to_agent(
+                &self.group,
+                agent.clone(),
+                Some(database),
+                (cluster.id, NO_REPLICA),
+            ),
+            _ => Err(Error::new(
+                SqlState::UNDEFINED_OBJECT,
+                format!("no joined database has the endpoint {database}"),
+            )),
+        }
     }
 
     /// Sets whether nodes keep replicas of a data cluster. Existing ones are removed
@@ -412,4 +401,9 @@ pub fn rows_of_another() -> Error {
         "the database has the rows of another data cluster; with the option replace it leaves that \
          one, and the tables are its own again",
     )
+}
+
+fn cannot_join(agent: &Agent, fault: &Fault) -> Error {
+    let message = format!("endpoint {} cannot join: {fault}", agent.address);
+    Error::new(SqlState::CONNECTION_FAILURE, message)
 }

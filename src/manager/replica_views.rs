@@ -1,13 +1,14 @@
-//! Collects the state of replicas, and of databases that are about to become one.
+//! Collects the state of replicas.
 
 use std::sync::atomic::Ordering;
 
-use pyql_catalog::schema::ImportState;
 use pyql_catalog::{ClusterState, Replica, ReplicaState};
 use pyql_leader::replica::lease::LEASE;
 use pyql_system::ReplicaView;
+use pyql_system::source::SourceView;
 
 use super::cluster::ClusterManager;
+use crate::joining::known_replica;
 
 /// The state shown for the last replica in sync if it lacks log entries that no
 /// longer exist, so that an operator has to act.
@@ -19,23 +20,41 @@ impl ClusterManager {
         let (Ok(entry), Ok(definition)) = (self.cluster.entry(), self.cluster.definition()) else {
             return Vec::new();
         };
-        let imports = self.joins.imports.iter().filter_map(|it| it.upgrade());
-        let mut importing: Vec<ReplicaView> = imports.map(|it| it.view(&entry.name)).collect();
-        for (endpoint, import) in &definition.schema.imports {
-            let is_done = matches!(import, ImportState::Named(_))
-                && definition
-                    .replicas
-                    .values()
-                    .any(|it| it.endpoint == *endpoint);
-            if !is_done && importing.iter().all(|it| it.endpoint != *endpoint) {
-                importing.push(super::import::interrupted(&entry.name, *endpoint));
-            }
-        }
+        let is_replica = |database: &uuid::Uuid| known_replica(&definition, *database).is_some();
+        let interrupted = definition
+            .schema
+            .imports
+            .keys()
+            .filter(|it| !is_replica(it));
+        let interrupted = interrupted.map(|endpoint| ReplicaView {
+            cluster: entry.name.clone(),
+            endpoint: *endpoint,
+            state: "interrupted".into(),
+            reason: Some(
+                "version 0.3.0 has left its import unfinished; pyql.remove drops it".to_owned(),
+            ),
+            ..ReplicaView::default()
+        });
         let replicas = definition.replicas.values();
-        replicas
-            .map(|replica| self.replica_view(&entry.name, &definition, replica))
-            .chain(importing)
-            .collect()
+        let replicas = replicas.map(|replica| self.replica_view(&entry.name, &definition, replica));
+        replicas.chain(interrupted).collect()
+    }
+
+    /// Returns the state of the source, if there is one.
+    pub fn source_view(&self) -> Option<SourceView> {
+        let definition = self.cluster.definition().ok()?;
+        let source = definition.schema.source.as_ref()?;
+        let status = self.source.status.lock().clone();
+        let out_of_sync =
+            known_replica(&definition, source.database).and_then(|it| it.reason.clone());
+        let verified = source.verification.as_ref();
+        Some(SourceView {
+            phase: source.phase.name().to_owned(),
+            location: source.location.clone(),
+            verified: verified.map(|it| (it.time, it.unequal().count() as u64)),
+            error: status.error.clone().or(out_of_sync),
+            ..status
+        })
     }
 
     fn replica_view(
@@ -61,6 +80,10 @@ impl ClusterManager {
             granted.and_then(|at| LEASE.get().checked_sub(self.group.runtime.now().since(at)));
         let reads = self.group.parts.metrics.reads.of_all_nodes(replica.id.0);
         ReplicaView {
+            source: self
+                .source_view()
+                .filter(|_| definition.schema.is_source(replica.endpoint))
+                .map(Box::new),
             weight: Some(replica.weight),
             reads: reads.whole + reads.fetched,
             whole_reads: reads.whole,
@@ -76,7 +99,10 @@ impl ClusterManager {
             lease_seconds: lease.map(|it| it.as_secs_f64()),
             applied: reached,
             durable: position.as_ref().map_or(0, |position| position.durable.0),
-            behind: definition.last_write.0.saturating_sub(last_known),
+            behind: match replica.state {
+                ReplicaState::Followed => 0,
+                _ => definition.last_write.0.saturating_sub(last_known),
+            },
             in_flight: member.map_or(0, |member| member.in_flight.load(Ordering::Relaxed) as u64),
             phase: status.progress.map(|progress| progress.phase.name().into()),
             rows_done: pace.rows,

@@ -59,6 +59,7 @@ pub(super) struct SessionDirectory {
     pub(super) abandoned: Mutex<VecDeque<SessionName>>,
     /// Shared while a snapshot is opened, and exclusive while tables are changed.
     pub(super) tables: RwLock<()>,
+    pub(super) prepared: Mutex<super::xa::PreparedTransactions>,
     /// Whether the log already says that triggers cannot be created.
     pub(super) has_warned_of_triggers: AtomicBool,
     /// Whether the server had no TLS at the last attempt. The driver learns that only by giving up

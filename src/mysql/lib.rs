@@ -11,7 +11,7 @@
 //! Queries run whole in the server if all that they use is exact there ([`query`]).
 //!
 //! Tables of other programs are left alone unless they have the name of one of pyql's; see
-//! [`room`].
+//! [`room`]. A database that keeps its own tables is a [`pyql_source`].
 //!
 //! No other crate uses the driver of MySQL. This one knows nothing of nodes or the log.
 
@@ -22,9 +22,8 @@ pub mod database;
 mod edits;
 mod entries;
 mod errors;
-pub mod existing;
+mod existing;
 mod fetch;
-pub mod import;
 mod layout;
 mod names;
 mod native;
@@ -38,6 +37,7 @@ mod requirements;
 pub mod room;
 mod rows;
 pub mod session;
+mod source;
 mod stage;
 mod switch;
 #[cfg(test)]
@@ -45,6 +45,7 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod writing;
+mod xa;
 
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;

@@ -79,20 +79,7 @@ pub async fn can_guard(session: &mut Session) -> Result<bool> {
     Ok(!is_denied(session, TRIGGER).await?)
 }
 
-/// A note if the user may not create triggers.
-pub(super) async fn warning(session: &mut Session) -> Result<Option<String>> {
-    if can_guard(session).await? {
-        return Ok(None);
-    }
-    Ok(Some(format!(
-        "the user may not create triggers: the join needs --allow-unguarded, those of the tables may go \
-         unnoticed, and writes of other programs are not refused but erased. It needs {}, and with a binary log \
-         log_bin_trust_function_creators = ON",
-        grant(session, "TRIGGER").await?
-    )))
-}
-
-async fn is_denied(session: &mut Session, sql: &str) -> Result<bool> {
+pub(crate) async fn is_denied(session: &mut Session, sql: &str) -> Result<bool> {
     match session.run(sql).await {
         Err(error) if session.is_closed() => Err(error),
         Err(error) => Ok(is_among(&error, &DENIED)),

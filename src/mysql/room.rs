@@ -58,17 +58,6 @@ fn numbered(name: &str, number: u64) -> String {
     kept
 }
 
-/// Whether a table has a name that [`kept_name`] gives for the other.
-pub(super) fn is_kept_name(kept: &str, name: &str) -> bool {
-    kept.strip_prefix(KEPT_PREFIX).is_some_and(|rest| {
-        let number = rest.split('_').next().and_then(|it| it.parse().ok());
-        number
-            .into_iter()
-            .chain([1])
-            .any(|number| numbered(name, number) == kept)
-    })
-}
-
 /// Returns a new name for a table that is in the way, and adds it to those that are `taken`.
 pub(super) fn kept_name(name: &str, taken: &mut Vec<String>) -> String {
     let names = (1_u64..).map(|number| numbered(name, number));

@@ -47,7 +47,7 @@ const PAGE_ROWS: usize = 4096;
 const PAGE_BYTES: usize = 4 << 20;
 
 /// Settings of every session. Locks are waited for two seconds.
-const SETTINGS: &str = "SET NAMES utf8mb4; SET \
+pub(super) const SETTINGS: &str = "SET NAMES utf8mb4; SET \
     sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_BACKSLASH_ESCAPES,ANSI_QUOTES,NO_ENGINE_SUBSTITUTION', \
     time_zone = '+00:00', autocommit = 1, completion_type = 'NO_CHAIN', sql_auto_is_null = 0, \
     sql_safe_updates = 0, sql_big_selects = 1, sql_select_limit = 18446744073709551615, \
@@ -164,6 +164,25 @@ impl Session {
     /// Runs statements after the queued ones.
     pub(super) async fn run(&mut self, sql: &str) -> Result<()> {
         self.fetch(sql).await.map(drop)
+    }
+
+    /// Runs statements, and returns the number of rows that they have found to write.
+    pub(super) async fn write(&mut self, sql: &str) -> Result<u64> {
+        let mut connection = self.connection.take().ok_or_else(closed)?;
+        let counted = async {
+            let (mut answer, mut written) = (connection.query_iter(sql).await?, 0);
+            while let Some(columns) = answer.columns() {
+                written += if columns.is_empty() {
+                    answer.affected_rows()
+                } else {
+                    0
+                };
+                while answer.next().await?.is_some() {}
+            }
+            answer.drop_result().await.map(|()| written)
+        };
+        let answer = self.wait(sql.len(), counted).await?;
+        self.keep(connection, answer)
     }
 
     /// Runs a query after the queued statements, and returns its rows.
@@ -301,6 +320,11 @@ impl Record {
     /// Returns a field as text; `None` for NULL and for invalid UTF-8.
     pub(super) fn text(&self, position: usize) -> Option<&str> {
         std::str::from_utf8(self.bytes(position)?).ok()
+    }
+
+    /// Returns a field as text, which is empty for NULL.
+    pub(super) fn string(&self, position: usize) -> String {
+        String::from_utf8_lossy(self.bytes(position).unwrap_or_default()).into_owned()
     }
 
     pub(super) fn parsed<T: FromStr>(&self, position: usize) -> Result<T> {

@@ -123,6 +123,7 @@ impl Node {
             let groups = Groups::start(parts.clone(), &tasks, move |it| {
                 Box::pin(register(it, own.clone()))
             });
+            pyql_migration::start(&groups.services, &tasks);
             let leaders = Leaders::start(&groups);
             let node = Node {
                 groups,

@@ -202,6 +202,7 @@ impl ServerSchemaChange<'_> {
             | SchemaChange::DropView(_)
             | SchemaChange::AlterSequence(_)
             | SchemaChange::DropSequence(_)
+            | SchemaChange::Source(_)
             | SchemaChange::Import { .. }
             | SchemaChange::Extension { .. }
             | SchemaChange::Comment { .. } => Ok(()),

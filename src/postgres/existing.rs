@@ -1,28 +1,15 @@
-//! Reads the tables of a PostgreSQL database that other programs have created.
-//!
-//! Only the schema `public` is read. Definitions are taken from the server's
-//! own functions, which print them with qualified names because the session has
-//! an empty `search_path`.
-
-mod types;
-mod unsupported;
+//! Reads the tables of the schema `public` for the REST API of an agent.
 
 use futures::future::BoxFuture;
 use pyql_catalog::schema::Action;
-use pyql_existing::{
-    Column, Comment, Constraint, ConstraintKind, Existing, Identity, Index, Sequence, Table,
-    advice_with_statement,
-};
+use pyql_existing::definitions::Importance;
+use pyql_existing::{Column, Constraint, ConstraintKind, Existing, Identity, Index, Table};
 use pyql_sqlite::StorageError;
 use pyql_types::Type;
-use pyql_types::name::{public, quote};
 use tokio_postgres::Row;
 
+use super::errors::RowFields;
 use super::session::Session;
-use crate::errors::RowFields;
-
-pub(super) use types::read_types;
-use unsupported::find_unsupported;
 
 /// Tables and their columns. Those of extensions are not read, and neither are
 /// the parts of partitioned tables.
@@ -39,27 +26,10 @@ WHERE c.relnamespace = 'public'::regnamespace AND c.relkind IN ('r', 'p')
         AND e.objid = c.oid AND e.deptype = 'e')
 ORDER BY c.relname, a.attnum";
 
-/// The sequences that the user may read, with the columns that own them.
-const SEQUENCES: &str = "
-SELECT c.relname::text, s.seqtypid::int8, s.seqstart, s.seqincrement, s.seqmin, s.seqmax,
-    s.seqcycle, t.relname::text, a.attname::text, coalesce(d.deptype = 'i', false)
-FROM pg_sequence s
-JOIN pg_class c ON c.oid = s.seqrelid
-LEFT JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid
-    AND d.refclassid = 'pg_class'::regclass AND d.refobjsubid > 0 AND d.deptype IN ('a', 'i')
-LEFT JOIN pg_class t ON t.oid = d.refobjid
-LEFT JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
-WHERE c.relnamespace = 'public'::regnamespace
-    AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = 'pg_class'::regclass
-        AND e.objid = c.oid AND e.deptype = 'e')
-    AND has_sequence_privilege(s.seqrelid, 'SELECT')
-ORDER BY c.relname";
-
 /// Constraints, except exclusions, with their columns and those of the parent.
-/// A foreign key that has followed a kept table refers to the one that has replaced it.
 const CONSTRAINTS: &str = "
 SELECT t.relname::text, k.conname::text, k.contype::text,
-    regexp_replace(pg_get_constraintdef(k.oid), '^(FOREIGN KEY .* REFERENCES )pyql_kept[.]', '\\1public.'),
+    pg_get_constraintdef(k.oid),
     ARRAY(SELECT a.attname::text FROM unnest(k.conkey) WITH ORDINALITY AS n (number, place)
         JOIN pg_attribute a ON a.attrelid = k.conrelid AND a.attnum = n.number ORDER BY n.place),
     p.relname::text,
@@ -88,43 +58,8 @@ WHERE t.relnamespace = 'public'::regnamespace AND x.indisvalid
         AND k.contype IN ('p', 'u', 'x'))
 ORDER BY t.relname, i.relname";
 
-/// Comments on tables, columns, constraints and indexes, with the names of indexes.
-const COMMENTS: &str = "
-SELECT c.relname::text, CASE d.objsubid WHEN 0 THEN format('TABLE public.%I', c.relname)
-    ELSE format('COLUMN public.%I.%I', c.relname, a.attname) END, NULL, d.description
-FROM pg_description d
-JOIN pg_class c ON c.oid = d.objoid AND c.relkind = 'r'
-LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = d.objsubid
-WHERE d.classoid = 'pg_class'::regclass AND c.relnamespace = 'public'::regnamespace
-UNION ALL
-SELECT c.relname::text, format('CONSTRAINT %I ON public.%I', k.conname, c.relname), NULL,
-    d.description
-FROM pg_description d
-JOIN pg_constraint k ON k.oid = d.objoid AND k.contype IN ('p', 'u', 'c', 'f')
-JOIN pg_class c ON c.oid = k.conrelid AND c.relkind = 'r'
-WHERE d.classoid = 'pg_constraint'::regclass AND c.relnamespace = 'public'::regnamespace
-UNION ALL
-SELECT c.relname::text, format('INDEX public.%I', i.relname), i.relname::text, d.description
-FROM pg_description d
-JOIN pg_index x ON x.indexrelid = d.objoid
-JOIN pg_class i ON i.oid = x.indexrelid
-JOIN pg_class c ON c.oid = x.indrelid AND c.relkind = 'r'
-WHERE d.classoid = 'pg_class'::regclass AND c.relnamespace = 'public'::regnamespace
-ORDER BY 1, 2";
-
-/// The access methods whose indexes a data cluster has. The others cannot be
-/// unique and only make searches faster.
-const INDEX_METHODS: [&str; 2] = ["btree", "hash"];
-
 /// Reads all tables in one snapshot.
-///
-/// ```text
-/// let mut session = Session::connect(&config, &runtime).await?;
-/// let found = existing::read(&mut session).await?;
-/// let refusals = found.refusals();
-/// let statements = found.ddl();
-/// ```
-pub fn read(session: &mut Session) -> BoxFuture<'_, Result<Existing, StorageError>> {
+pub(super) fn read(session: &mut Session) -> BoxFuture<'_, Result<Existing, StorageError>> {
     Box::pin(async move {
         session
             .run("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY")
@@ -138,38 +73,26 @@ pub fn read(session: &mut Session) -> BoxFuture<'_, Result<Existing, StorageErro
 }
 
 /// Reads all tables in the open transaction.
-pub(super) async fn read_snapshot(session: &mut Session) -> Result<Existing, StorageError> {
-    let mut found = read_types(session).await?;
-    let columns = session.fetch(COLUMNS, Vec::new()).await?;
-    let sequences = read_sequences(session).await?;
-    for row in &columns {
-        add_column(&mut found, row, &sequences)?;
+async fn read_snapshot(session: &mut Session) -> Result<Existing, StorageError> {
+    let mut found = Existing::default();
+    for row in session.fetch(COLUMNS, Vec::new()).await? {
+        add_column(&mut found, &row)?;
     }
-    let free = sequences.into_iter().filter(|(_, identity)| !identity);
-    found.sequences = free.map(|(sequence, _)| sequence).collect();
     for row in session.fetch(CONSTRAINTS, Vec::new()).await? {
         add_constraint(&mut found, &row)?;
     }
     for row in session.fetch(INDEXES, Vec::new()).await? {
         add_index(&mut found, &row)?;
     }
-    for row in session.fetch(COMMENTS, Vec::new()).await? {
-        add_comment(&mut found, &row)?;
-    }
-    find_unsupported(session, &mut found).await?;
     Ok(found)
 }
 
 /// Reads a column, or a table that has none.
-fn add_column(
-    found: &mut Existing,
-    row: &Row,
-    sequences: &[(Sequence, bool)],
-) -> Result<(), StorageError> {
+fn add_column(found: &mut Existing, row: &Row) -> Result<(), StorageError> {
     let table: String = row.field(0)?;
     if found.tables.last().is_none_or(|last| last.name != table) {
         found.tables.push(Table {
-            name: table.clone(),
+            name: table,
             ..Table::default()
         });
     }
@@ -177,44 +100,18 @@ fn add_column(
         return Ok(());
     };
     let declared: String = row.field(4)?;
-    let ty = stored_type(row.field(2)?, row.field(3)?, &declared);
-    if ty.is_none() && !found.defines(&declared) {
-        found.refuse(
-            format!("column {name} of table {table}"),
-            format!("a data cluster does not have the type {declared}"),
-            advice_with_statement(
-                "Drop it, or change its type.",
-                &format!(
-                    "ALTER TABLE {} ALTER COLUMN {} TYPE text",
-                    public(&table),
-                    quote(&name)
-                ),
-            ),
-        );
-    }
+    let numbering: &str = row.field(6)?;
     let (generation, expression): (&str, Option<String>) = (row.field(7)?, row.field(8)?);
-    if generation == "v" {
-        found.refuse(
-            format!("column {name} of table {table}"),
-            "it is a virtual generated column",
-            "Replace it by a stored one.",
-        );
-    }
-    let numbering: String = row.field(6)?;
-    let owner = Some((table, name.clone()));
-    let mut identities = sequences.iter().filter(|(_, identity)| *identity);
-    let sequence = identities.find(|(sequence, _)| sequence.owner == owner);
     let column = Column {
-        ty,
+        name,
+        ty: stored_type(row.field(2)?, row.field(3)?, &declared),
         declared,
         not_null: row.field(5)?,
-        default: expression.clone().filter(|_| generation.is_empty()),
-        generated: expression.filter(|_| !generation.is_empty()),
-        identity: sequence.map(|(sequence, _)| Identity {
+        default: expression.filter(|_| generation.is_empty()),
+        identity: (!numbering.is_empty()).then_some(Identity {
             always: numbering == "a",
-            sequence: sequence.clone(),
         }),
-        name,
+        ..Column::default()
     };
     if let Some(table) = found.tables.last_mut() {
         table.columns.push(column);
@@ -261,40 +158,6 @@ pub(super) fn with_modifier(ty: Type, modifier: i32) -> Type {
     }
 }
 
-/// Reads the sequences, and whether each belongs to an identity column.
-async fn read_sequences(session: &mut Session) -> Result<Vec<(Sequence, bool)>, StorageError> {
-    let mut sequences = Vec::new();
-    for row in session.fetch(SEQUENCES, Vec::new()).await? {
-        let ty = u32::try_from(row.field::<i64>(1)?).unwrap_or(0);
-        let (table, column): (Option<String>, Option<String>) = (row.field(7)?, row.field(8)?);
-        let sequence = Sequence {
-            name: row.field(0)?,
-            ty: Type::from_oid(ty).unwrap_or(Type::Int8),
-            start: row.field(2)?,
-            increment: row.field(3)?,
-            min: row.field(4)?,
-            max: row.field(5)?,
-            cycle: row.field(6)?,
-            last: 0,
-            called: false,
-            owner: table.zip(column),
-        };
-        sequences.push((sequence, row.field(9)?));
-    }
-    // The catalog does not have the exact position.
-    for (sequence, _) in &mut sequences {
-        let name = quote(&sequence.name);
-        let sql = format!("SELECT last_value, is_called FROM public.{name}");
-        session.queue(&sql, Vec::new()).await?;
-    }
-    for ((sequence, _), rows) in sequences.iter_mut().zip(session.send().await?) {
-        if let Some(row) = rows.first() {
-            (sequence.last, sequence.called) = (row.field(0)?, row.field(1)?);
-        }
-    }
-    Ok(sequences)
-}
-
 fn add_constraint(found: &mut Existing, row: &Row) -> Result<(), StorageError> {
     let (table, name): (String, String) = (row.field(0)?, row.field(1)?);
     let kind = match row.field::<&str>(2)? {
@@ -333,18 +196,7 @@ fn action(letter: &str) -> Action {
 
 fn add_index(found: &mut Existing, row: &Row) -> Result<(), StorageError> {
     let (table, name): (String, String) = (row.field(0)?, row.field(1)?);
-    let method: String = row.field(3)?;
-    if !INDEX_METHODS.contains(&method.as_str()) {
-        let note = format!("index {name} of table {table} is ignored: its method is {method}");
-        found.notes.push(note);
-        return Ok(());
-    }
     let (unique, definition): (bool, String) = (row.field(2)?, row.field(4)?);
-    if !unique && definition.contains(" COLLATE ") {
-        let note = format!("index {name} of table {table} is ignored: it has a collation");
-        found.notes.push(note);
-        return Ok(());
-    }
     let complex: bool = row.field(5)?;
     let columns: Vec<String> = row.field(6)?;
     let mut tables = found.tables.iter_mut();
@@ -354,49 +206,8 @@ fn add_index(found: &mut Existing, row: &Row) -> Result<(), StorageError> {
             unique,
             columns: (!complex).then_some(columns),
             definition,
+            importance: Importance::Usable,
         });
     }
     Ok(())
-}
-
-fn add_comment(found: &mut Existing, row: &Row) -> Result<(), StorageError> {
-    let comment = Comment {
-        table: row.field(0)?,
-        object: row.field(1)?,
-        text: row.field(3)?,
-    };
-    let index: Option<String> = row.field(2)?;
-    let mut tables = found.tables.iter();
-    let table = tables.find(|table| table.name == comment.table);
-    let has =
-        |index: &String| table.is_some_and(|it| it.indexes.iter().any(|it| it.name == *index));
-    // Some indexes are left out.
-    if table.is_some() && index.as_ref().is_none_or(has) {
-        found.comments.push(comment);
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn modifiers_are_read_as_they_are_written() {
-        let types = [
-            Type::Text,
-            Type::Numeric(Some((10, 2))),
-            Type::Numeric(Some((3, -2))),
-            Type::NUMERIC,
-            Type::Varchar(Some(20)),
-            Type::Char(Some(1)),
-            Type::Timestamp(Some(3)),
-            Type::Interval(Some(2)),
-            Type::INTERVAL,
-        ];
-        for ty in types {
-            let bare = Type::from_oid(ty.oid()).unwrap();
-            assert_eq!(with_modifier(bare, ty.modifier()), ty);
-        }
-    }
 }

@@ -7,7 +7,7 @@
 //! PostgreSQL as in pyql are translated, and run there whole.
 //!
 //! Tables of other programs are left alone unless they have the name of one of
-//! pyql's; see [`room`].
+//! pyql's; see [`room`]. A database that keeps its own tables is a [`pyql_source`].
 //!
 //! No other crate uses the driver of PostgreSQL. This one knows nothing of nodes or the log.
 
@@ -19,10 +19,10 @@ mod copy;
 pub mod database;
 mod edits;
 mod errors;
-pub mod existing;
+mod existing;
 mod fetch;
-pub mod import;
 mod locks;
+mod objects;
 mod pooler;
 mod position;
 mod privileges;
@@ -35,6 +35,7 @@ mod rows;
 mod running;
 mod schema;
 pub mod session;
+mod source;
 mod statistics;
 mod stored;
 #[cfg(test)]
@@ -51,6 +52,7 @@ use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_db_server::connection::{QueryConnection, Result, Server, WriteConnection, failed};
 use pyql_types::id::Index;
+use tokio_postgres::config::Host;
 
 pub use config::Config;
 pub use edits::set_write_to;
@@ -65,14 +67,18 @@ impl Server for Config {
     }
 
     fn location(&self) -> String {
-        let hosts: Vec<String> = self
+        let host = match self.driver.get_hosts().first() {
+            Some(Host::Tcp(name)) => name.clone(),
+            Some(Host::Unix(path)) => path.display().to_string(),
+            None => String::new(),
+        };
+        let port = self.driver.get_ports().first().unwrap_or(&5432);
+        let database = self
             .driver
-            .get_hosts()
-            .iter()
-            .map(|host| format!("{host:?}"))
-            .collect();
-        let database = self.driver.get_dbname().unwrap_or_default();
-        format!("PostgreSQL database {database} at {}", hosts.join(", "))
+            .get_dbname()
+            .or(self.driver.get_user())
+            .unwrap_or_default();
+        format!("PostgreSQL database {database} at {host}:{port}")
     }
 
     async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>> {

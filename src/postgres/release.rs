@@ -13,7 +13,6 @@ use pyql_catalog::SequenceValues;
 use pyql_catalog::schema::{CommentTarget, IndexKey, PrimaryKey, Schema, Sequence, Table};
 use pyql_catalog::stored_sql::ObjectRef;
 use pyql_executor::layout::has_side_table;
-use pyql_existing::Existing;
 use pyql_expression::context::{Context, constant_context};
 use pyql_expression::function::string::quote_literal;
 use pyql_expression::function::{definitions, deparse_stored};
@@ -22,10 +21,10 @@ use pyql_types::id::ObjectId;
 use pyql_types::name::quote;
 
 use super::change::{drop_entries, drop_table};
-use super::existing::read_types;
+use super::release_types::{self, OwnType};
 use super::schema::{create_index, drop_folded_key, names};
 use super::session::Session;
-use super::{edits, privileges, release_partitions};
+use super::{edits, objects, privileges, release_partitions};
 
 /// Ends the replica in a database.
 pub(super) async fn release(
@@ -33,7 +32,7 @@ pub(super) async fn release(
     schema: &Arc<Schema>,
     sequence_values: &SequenceValues,
 ) -> Result<(), StorageError> {
-    let own = read_types(session).await?;
+    let own = release_types::read(session).await?;
     // Definitions name tables and sequences without their schema.
     session.run("BEGIN; SET LOCAL search_path = public").await?;
     session.exclude_snapshots(&[]).await?;
@@ -81,21 +80,19 @@ pub(super) async fn release(
 fn completion(
     schema: &Arc<Schema>,
     sequence_values: &SequenceValues,
-    own: &Existing,
+    own: &[OwnType],
 ) -> Vec<String> {
     let context = constant_context(schema);
     let mut statements = Vec::new();
-    let mut path = vec!["public".to_owned()];
     for (name, extension) in &schema.extensions {
         let name = quote(name);
         let namespace = quote(extension.namespace.name());
         statements.push(format!(
             "CREATE EXTENSION IF NOT EXISTS {name} SCHEMA {namespace}"
         ));
-        path.push(namespace);
     }
     // Stored texts name the objects of extensions without their schema.
-    statements.push(format!("SET LOCAL search_path = {}", path.join(", ")));
+    statements.push(objects::settings(schema));
     let sequences = Vec::from_iter(schema.sequences.values().filter(|it| !it.hidden));
     for sequence in &sequences {
         let is_used =
@@ -108,7 +105,15 @@ fn completion(
             statements.push(format!("{create} {name} AS {ty} {}", options(sequence)));
         }
     }
-    statements.extend(super::release_types::statements(&context, own));
+    statements.extend(release_types::statements(&context, own));
+    // Defaults, checks and indexes may call routines, and routines may need views.
+    let routines = Vec::from_iter(
+        schema
+            .routines
+            .values()
+            .map(|it| objects::create_routine(it, &context)),
+    );
+    statements.extend(routines.iter().cloned());
     for table in schema.tables.values() {
         match release_partitions::replacement(table, &context) {
             Some(replacement) => statements.extend(replacement),
@@ -139,11 +144,38 @@ fn completion(
         statements.extend(position(sequence, schema));
     }
     add_views(schema, &context, &mut statements);
+    statements.extend(routines);
+    add_triggers_and_policies(schema, &context, &mut statements);
     statements.extend(schema.comments.iter().filter_map(|(target, text)| {
         let object = commented(*target, schema)?;
         Some(format!("COMMENT ON {object} IS {}", quote_literal(text)))
     }));
     statements
+}
+
+/// A table gets all its policies or none, so that it shows no more rows than before.
+fn add_triggers_and_policies(schema: &Schema, context: &Context, statements: &mut Vec<String>) {
+    let is_own = |table: &Table, id| !schema.partitioning_of(table.id).inherited.contains_key(&id);
+    let triggers = schema
+        .all_triggers()
+        .filter(|(table, it)| is_own(table, it.id));
+    statements.extend(triggers.map(|(table, it)| objects::create_trigger(it, table, context)));
+    for table in schema.tables.values() {
+        let privileges = schema.privileges_of(table.id.0);
+        if privileges.has_row_security {
+            statements.push(objects::row_security(table, privileges));
+        }
+        let policies = privileges
+            .policies
+            .iter()
+            .map(|it| objects::create_policy(it, table, context));
+        statements.extend(
+            policies
+                .collect::<Option<Vec<_>>>()
+                .filter(|it| !it.is_empty())
+                .map(|it| it.join("; ")),
+        );
+    }
 }
 
 /// Adds the foreign keys, and attaches the partitions.
@@ -283,7 +315,7 @@ fn add_constraint(
     }
 }
 
-fn options(sequence: &Sequence) -> String {
+pub(crate) fn options(sequence: &Sequence) -> String {
     format!(
         "START WITH {} INCREMENT BY {} MINVALUE {} MAXVALUE {}{}",
         sequence.start,
@@ -295,7 +327,7 @@ fn options(sequence: &Sequence) -> String {
 }
 
 /// Whether a sequence belongs to an identity column, which creates it.
-fn is_of_identity(sequence: &Sequence, schema: &Schema) -> bool {
+pub(crate) fn is_of_identity(sequence: &Sequence, schema: &Schema) -> bool {
     let mut columns = schema.tables.values().flat_map(|table| &table.columns);
     columns.any(|column| { column.identity.as_ref() }.is_some_and(|it| it.sequence == sequence.id))
 }
@@ -336,7 +368,7 @@ fn position(sequence: &Sequence, schema: &Schema) -> Option<String> {
 }
 
 /// The object of a comment as COMMENT ON names it. `None` if the database has none.
-fn commented(target: CommentTarget, schema: &Schema) -> Option<String> {
+pub(crate) fn commented(target: CommentTarget, schema: &Schema) -> Option<String> {
     let mut tables = schema.tables.values();
     match target {
         CommentTarget::Relation(id) => {

@@ -2,37 +2,45 @@
 
 use std::sync::Arc;
 
-use pyql_catalog::schema::Namespace;
-use pyql_catalog::user_type::UserType;
-use pyql_existing::Existing;
+use pyql_catalog::user_type::{DomainCheck, UserType};
 use pyql_expression::context::Context;
 use pyql_expression::function::deparse_stored;
 use pyql_expression::function::string::quote_literal;
+use pyql_sqlite::StorageError;
 use pyql_types::label;
 use pyql_types::name::{joined, quote};
 use pyql_types::ty::Shape;
 
+use super::errors::RowFields;
+use super::session::Session;
 use super::stored;
 
 /// The statements that create the types and convert their columns, which hold texts.
 ///
-/// The database still has the types that were `imported`. They are used again, or renamed if the
-/// data cluster has changed them. They stay in their schema, since other tables may use them.
-pub(super) fn statements(context: &Context, imported: &Existing) -> Vec<String> {
+/// Types that the database has, too, are used again if they are alike, and otherwise renamed.
+/// They stay in their schema, since other tables may use them.
+pub(super) fn statements(context: &Context, own: &[OwnType]) -> Vec<String> {
     let schema = &context.schema;
     let (mut types, mut statements): (Vec<_>, _) = (schema.types.values().collect(), Vec::new());
-    for own in &imported.types {
-        match imported.is_alike(own, schema) {
-            Some(true) => {
-                types.retain(|it| it.namespace != Namespace::Public || it.defined.name != own.name)
-            }
-            Some(false) => {
-                let kept = quote(&format!("kept_{}_{}", schema.version.0, own.name));
-                statements.push(format!("ALTER TYPE {} RENAME TO {kept}", own.declared));
-            }
-            None => {}
+    types.retain(|it| {
+        let is_same =
+            |own: &&OwnType| own.namespace == it.namespace.name() && own.name == it.defined.name;
+        let Some(own) = own.iter().find(is_same) else {
+            return true;
+        };
+        let labels = it.defined.labels().iter().map(|it| label::text(&it.value));
+        let is_alike = labels
+            .chain(it.defined.attributes().map(|(_, name, _)| name))
+            .eq(own.parts.iter().map(String::as_str));
+        if !is_alike {
+            let kept = quote(&format!("kept_{}_{}", schema.version.0, own.name));
+            statements.push(format!(
+                "ALTER TYPE {} RENAME TO {kept}",
+                it.namespace.qualify(&own.name)
+            ));
         }
-    }
+        !is_alike
+    });
     // A type contains more types than any of its parts.
     types.sort_by_cached_key(|it| {
         schema
@@ -67,24 +75,28 @@ fn checks(
     not_valid: bool,
     context: &Context,
 ) -> impl Iterator<Item = String> {
-    let end = if not_valid { " NOT VALID" } else { "" };
     types.iter().flat_map(move |user| {
         let checks = user
             .checks
             .iter()
             .filter(move |it| it.not_valid == not_valid);
-        checks.map(move |it| {
-            let ty = user.ty();
-            let name = quote(&it.name);
-            let table = user.value_table();
-            let condition =
-                deparse_stored::definition(&it.expression, Some(&table), context, false).text;
-            format!("ALTER DOMAIN {ty} ADD CONSTRAINT {name} CHECK ({condition}){end}")
-        })
+        checks.map(move |it| add_check(user, it, context))
     })
 }
 
-fn create(user: &UserType, context: &Context) -> String {
+pub(crate) fn add_check(user: &UserType, check: &DomainCheck, context: &Context) -> String {
+    let condition =
+        deparse_stored::definition(&check.expression, Some(&user.value_table()), context, false)
+            .text;
+    let end = if check.not_valid { " NOT VALID" } else { "" };
+    format!(
+        "ALTER DOMAIN {} ADD CONSTRAINT {} CHECK ({condition}){end}",
+        user.ty(),
+        quote(&check.name)
+    )
+}
+
+pub(crate) fn create(user: &UserType, context: &Context) -> String {
     let ty = user.ty();
     match &user.defined.shape {
         Shape::Enum(labels) => {
@@ -116,4 +128,31 @@ fn create(user: &UserType, context: &Context) -> String {
             quote(user.namespace.name())
         ),
     }
+}
+
+/// An enum, a domain or a composite type that the database has of its own.
+pub(super) struct OwnType {
+    namespace: String,
+    name: String,
+    /// Its labels, or the names of its fields.
+    parts: Vec<String>,
+}
+
+pub(super) async fn read(session: &mut Session) -> Result<Vec<OwnType>, StorageError> {
+    let sql = "
+        SELECT nspname::text, typname::text,
+            ARRAY(SELECT enumlabel::text FROM pg_enum WHERE enumtypid = t.oid ORDER BY enumsortorder)
+            || ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = typrelid AND NOT attisdropped ORDER BY attnum)
+        FROM pg_type t JOIN pg_namespace n ON n.oid = typnamespace LEFT JOIN pg_class c ON c.oid = typrelid
+        WHERE t.oid >= 16384 AND (typtype IN ('e', 'd') OR relkind = 'c')";
+    let rows = session.fetch(sql, Vec::new()).await?;
+    rows.iter()
+        .map(|row| {
+            Ok(OwnType {
+                namespace: row.field(0)?,
+                name: row.field(1)?,
+                parts: row.field(2)?,
+            })
+        })
+        .collect()
 }

@@ -20,7 +20,9 @@ use pyql_sqlite::StorageError;
 use pyql_types::id::TableId;
 use pyql_types::name::joined;
 use tokio_postgres::types::Type;
-use tokio_postgres::{Client, CopyInSink, Row, RowStream, Statement};
+use tokio_postgres::{
+    Client, CopyInSink, Row, RowStream, SimpleQueryMessage, SimpleQueryStream, Statement,
+};
 
 use super::config::Config;
 use super::connection::{KEEP_ALIVE, WatchedConnection};
@@ -399,6 +401,32 @@ impl Session {
         );
         let started = self.connection.wait(bytes, started).await?;
         Ok(started.map(|((), rows)| rows))
+    }
+
+    /// Runs statements without parameters, and returns the number of rows that they have written.
+    pub(super) async fn write(&mut self, sql: &str) -> Result<u64, StorageError> {
+        let (mut written, mut has_rows) = (0, false);
+        for message in self.ask(sql, |client| client.simple_query(sql)).await? {
+            match message {
+                SimpleQueryMessage::CommandComplete(count) => {
+                    written += if std::mem::take(&mut has_rows) {
+                        0
+                    } else {
+                        count
+                    }
+                }
+                _ => has_rows = true,
+            }
+        }
+        Ok(written)
+    }
+
+    /// Starts a query without parameters, whose values come as text.
+    pub(super) async fn stream_texts(
+        &mut self,
+        sql: &str,
+    ) -> Result<SimpleQueryStream, StorageError> {
+        self.ask(sql, |client| client.simple_query_raw(sql)).await
     }
 
     /// Waits for rows to be received or sent, unless the connection falls silent.

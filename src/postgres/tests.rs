@@ -1,7 +1,6 @@
 //! Tests of what only PostgreSQL has. The others are those of all servers.
 
 mod bench;
-mod existing;
 mod faults;
 
 use pyql_base::runtime::Runtime;
@@ -13,7 +12,6 @@ use pyql_types::id::Index;
 use pyql_types::write::Write;
 use pyql_types::{Row, Value};
 
-use super::config::Config;
 use super::session::Session;
 use super::testing::Server;
 

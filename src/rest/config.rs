@@ -7,7 +7,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::TlsConfig;
-use pyql_endpoint::agent::AgentReplica;
+use pyql_endpoint::agent::{AgentOptions, AgentReplica};
 use pyql_endpoint::directory::{failed, keep};
 use pyql_endpoint::user_database::{SqliteFile, UserDatabase};
 use pyql_existing::database::Database;
@@ -33,8 +33,7 @@ pub struct Config {
     pub data: PathBuf,
     /// The name and password of the local user. If unset, the user of an earlier start is kept.
     pub user: Option<(String, String)>,
-    /// Whether the database may join although it cannot refuse the writes of other programs.
-    pub allow_unguarded: bool,
+    pub options: AgentOptions,
 }
 
 /// The location of a database. It may contain a password.
@@ -54,7 +53,7 @@ impl Config {
             database,
             uuid,
             self.data.join("replica"),
-            self.allow_unguarded,
+            self.options,
         )
         .await
     }

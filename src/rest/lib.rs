@@ -69,7 +69,7 @@ const DATABASE_WAIT: Duration = Duration::from_secs(30);
 /// The pause between two attempts to reach the database.
 const DATABASE_PAUSE: Duration = Duration::from_millis(500);
 
-/// The interval at which imports and snapshots that a node has abandoned are closed.
+/// The interval at which snapshots and streams that a node has abandoned are closed.
 const POLL_PERIOD: Duration = Duration::from_secs(10);
 
 const NODE: &str = "/pyql/node";
@@ -144,12 +144,12 @@ impl RunningAgent {
             let stop = tasks.token().clone();
             let replica = served.replica.clone();
             let clock = runtime.clone();
-            tasks.spawn("unlock tables", async move {
+            tasks.spawn("tend the database", async move {
                 loop {
                     tokio::select! {
                         biased;
                         () = stop.cancelled() => return,
-                        () = clock.sleep(POLL_PERIOD) => replica.forget_idle_reads().await,
+                        () = clock.sleep(POLL_PERIOD) => replica.tend().await,
                     }
                 }
             });
@@ -166,8 +166,12 @@ impl RunningAgent {
     }
 
     /// Joins a data cluster, or tells it the address of this agent. Waits until a
-    /// node answers. Returns `false` if only the address could not be told.
-    pub async fn join(&self, joining: &JoinConfig, runtime: &Runtime) -> Result<bool> {
+    /// node answers. Returns its notes, or `None` if only the address could not be told.
+    pub async fn join(
+        &self,
+        joining: &JoinConfig,
+        runtime: &Runtime,
+    ) -> Result<Option<Vec<String>>> {
         replica::join(&self.served, joining, runtime).await
     }
 
@@ -232,8 +236,11 @@ async fn node(State(served): State<Arc<ServedDatabase>>) -> Response {
 
 /// Whether the database can be reached. Requires no authentication.
 async fn ready(State(served): State<Arc<ServedDatabase>>) -> Result<Response, Failure> {
-    let found = served.database.identify(served.uuid).await;
-    found.map_err(|error| Failure::read(&error))?;
+    // The check would store the identity again.
+    if !served.replica.has_left() {
+        let found = served.database.identify(served.uuid).await;
+        found.map_err(|error| Failure::read(&error))?;
+    }
     Ok(ok(&json!({"ready": true})))
 }
 

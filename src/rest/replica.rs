@@ -57,6 +57,10 @@ pub struct JoinConfig {
     /// Whether tables with the names of the data cluster's are moved out of the
     /// way.
     pub replace: bool,
+    /// Whether the database stays the writer after its import.
+    pub follow: bool,
+    /// See [`pyql_catalog::source::CutoverOptions::sets_aside`].
+    pub set_aside: bool,
     /// Whether nodes keep replicas of the data cluster. `None` changes nothing.
     pub embedded: Option<bool>,
 }
@@ -142,19 +146,19 @@ async fn receive(served: &ServedDatabase, call: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Joins a data cluster, or tells it the address of this agent. Waits until a
-/// node answers. Returns `false` if only the address could not be told.
+/// node answers. Returns its notes, or `None` if only the address could not be told.
 pub(super) async fn join(
     served: &ServedDatabase,
     joining: &JoinConfig,
     runtime: &Runtime,
-) -> Result<bool> {
+) -> Result<Option<Vec<String>>> {
     served.replica.expect_leader();
     let tables = match &joining.tables {
         TablesToImport::None => json!([]),
         TablesToImport::Some(names) => json!(names),
         TablesToImport::All => json!("ALL"),
     };
-    let body = json!({
+    let mut body = json!({
         "name": joining.address.replace(['.', ':'], "-"),
         "path": joining.address,
         "token": served.access.token(),
@@ -163,6 +167,12 @@ pub(super) async fn join(
         "replace": joining.replace,
         "embedded": joining.embedded,
     });
+    // Nodes of version 0.3.0 refuse these members.
+    for (name, is_set) in [("follow", joining.follow), ("set_aside", joining.set_aside)] {
+        if is_set {
+            body[name] = json!(true);
+        }
+    }
     let request = joining::Request {
         url: &joining.service,
         roots: joining.roots.as_ref(),
@@ -190,8 +200,17 @@ pub(super) async fn join(
             if error.state() == SqlState::INVALID_PASSWORD && served.replica.has_joined().await =>
         {
             tracing::warn!(%error, "the replica is served, but a new address, or a return after its removal, needs a new token");
-            Ok(false)
+            Ok(None)
         }
-        asked => asked.map(|_| true),
+        asked => Ok(Some(notes(&asked?))),
     }
+}
+
+/// The notes in a node's answer.
+fn notes(answer: &[u8]) -> Vec<String> {
+    let answer: serde_json::Value = serde_json::from_slice(answer).unwrap_or_default();
+    let notes = answer["notes"].as_array().into_iter().flatten();
+    notes
+        .filter_map(|it| Some(it.as_str()?.to_owned()))
+        .collect()
 }

@@ -9,7 +9,7 @@ use axum::response::Response;
 use axum::routing::get;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::{Namespace, Schema};
-use pyql_existing::applied;
+use pyql_existing::planning::applied;
 use pyql_frontend_http::body::Body;
 use pyql_frontend_http::error::{Failure, ok};
 use pyql_planner::pyql;

@@ -92,11 +92,6 @@ impl SessionDatabase {
         self.hiding.visible(schema)
     }
 
-    /// Lets the session see the tables that are still being imported.
-    pub(crate) fn begin_import(&mut self) {
-        self.hiding.reveal();
-    }
-
     pub(crate) fn temporary(&self) -> &Arc<Temporary> {
         &self.temporary
     }

@@ -11,26 +11,32 @@ use pyql_planner::statement::Statement;
 /// Removes the tables that are still being imported from the schema that a session sees.
 #[derive(Default)]
 pub(crate) struct ImportFilter {
-    /// Whether the session runs a join, and so may use the tables that are still hidden.
-    sees_all: bool,
     /// The last schema that had hidden tables, and a copy without them.
     last: Mutex<Option<(Arc<Schema>, Arc<Schema>)>>,
 }
 
 impl ImportFilter {
-    /// Stops hiding tables from the session.
-    pub(crate) fn reveal(&mut self) {
-        self.sees_all = true;
-    }
-
     /// Returns the schema without the tables that the session must not see.
     pub(crate) fn visible(&self, schema: &Arc<Schema>) -> Arc<Schema> {
-        if schema.imports.is_empty() || self.sees_all {
+        let has_progress = schema
+            .source
+            .as_ref()
+            .is_some_and(|it| it.hides_all() || it.progress_table.is_some());
+        if schema.imports.is_empty() && !has_progress {
             return schema.clone();
         }
         let mut last = self.last.lock();
         last.take_if(|(whole, _)| !Arc::ptr_eq(whole, schema));
-        let hide = || (schema.clone(), Arc::new(schema.without_imports()));
+        let hide = || {
+            let source = schema.source.clone();
+            (
+                schema.clone(),
+                Arc::new(Schema {
+                    source,
+                    ..schema.without_imports()
+                }),
+            )
+        };
         last.get_or_insert_with(hide).1.clone()
     }
 }
@@ -45,7 +51,7 @@ pub(crate) fn protect_types(schema: &Schema, statement: &Statement) -> Result<()
         SchemaChange::PutTypes(types) => types.iter().any(|it| schema.types.contains_key(&it.id())),
         change => matches!(change, SchemaChange::DropType(_)),
     });
-    if changes_type && schema.tables.keys().any(|id| schema.is_importing(id.0)) {
+    if changes_type && !schema.imports.is_empty() {
         let message = "cannot change a type while tables are being imported";
         let hint = "Wait for the join. If it was interrupted, pyql.remove ends it.";
         return Err(Error::new(SqlState::OBJECT_IN_USE, message).hint(hint));

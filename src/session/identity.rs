@@ -36,8 +36,6 @@ pub(crate) struct SessionIdentity {
     /// The users who have written the stored code that is running.
     authors: Authors,
     is_restricted: bool,
-    /// Whether the session imports tables, for which it needs no privileges on them.
-    is_importing: bool,
     /// The privileges that follow from the other fields.
     actor: Arc<Actor>,
 }
@@ -70,7 +68,6 @@ impl SessionIdentity {
             definer: None,
             authors: Authors::default(),
             is_restricted: false,
-            is_importing: false,
             actor: Actor::system(),
         };
         identity.follow_roles(roles);
@@ -111,11 +108,6 @@ impl SessionIdentity {
         kind == Some(UserKind::Admin) && self.definer.is_none()
     }
 
-    pub(crate) fn begin_import(&mut self) {
-        self.is_importing = true;
-        self.refresh();
-    }
-
     /// Updates the user who has logged in from a newer catalog.
     pub(crate) fn follow_user(&mut self, user: Arc<User>) {
         self.user = user;
@@ -131,7 +123,6 @@ impl SessionIdentity {
     pub(crate) fn follow_roles(&mut self, roles: &Arc<Roles>) {
         let chosen = &self.chosen;
         let mut actor = match self.definer {
-            _ if self.is_importing => Actor::new(roles, Role::User(self.user.id), true).unlimited(),
             Some(owner) => Actor::new(roles, owner, chosen.filters_rows),
             None => self
                 .session_user(roles, chosen.authorization.as_deref())

@@ -22,8 +22,7 @@
 //! | `notices` | messages that the client has not received yet | a statement |
 //!
 //! The [`Environment`] groups the parts that a statement sees. `admin` runs the statements about
-//! users and databases over it, and [`joining`] imports a database's tables as a client of a
-//! session.
+//! users and databases over it, and [`joining`] adds and removes databases.
 //!
 //! Only `database`, `effects`, `cursor` and `transaction` hold on to a data cluster; the others
 //! need at most the node. [`SessionState`] is what travels when a session moves to another node,
@@ -44,7 +43,6 @@ mod environment;
 mod failover;
 mod hiding;
 mod identity;
-mod import;
 pub mod joining;
 mod notices;
 mod planning;

@@ -78,7 +78,7 @@ impl Process {
             file,
             DATABASE,
             self.directory.clone(),
-            false,
+            Default::default(),
         )
         .await;
         self.agent.get_or_init(|| agent.expect("the agent starts"));

@@ -34,7 +34,7 @@ use super::existing::{self, column_type};
 pub(super) use define::create_table;
 use failure::reported;
 use value::{bound, received};
-pub(super) use value::{numeric as exact_number, of_type, ordinary};
+pub(super) use value::{numeric as exact_number, ordinary};
 
 /// The time that a statement waits for the locks of other programs.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(3);

@@ -3,21 +3,21 @@
 //! Most comes from SQLite's pragmas. Checks, collations and conflict clauses are
 //! only in the text of CREATE TABLE, see [`token`].
 //!
-//! Not handled: values that do not have the type of their column, which SQLite
-//! accepts. Whoever copies the rows finds them.
+//! SQLite accepts any value in any column. So whoever imports the rows chooses their types.
 
 mod clauses;
+pub mod programs;
 mod token;
 
 use pyql_existing::expression::Dialect;
 use pyql_existing::{
-    Column, Constraint, ConstraintKind, Existing, Identity, Index, Table, advice_with_statement,
+    Column, Constraint, ConstraintKind, Existing, Identity, Index, MAX_NAME_BYTES, Table,
     expression,
 };
 use pyql_planner::pyql::RESERVED_PREFIX;
 use pyql_types::Type;
 use pyql_types::name::quote;
-use rusqlite::{Connection, OptionalExtension, Row, params};
+use rusqlite::{Connection, Row, params};
 
 use super::StorageError;
 
@@ -30,20 +30,31 @@ pub(super) const KEPT_PREFIX: &str = "_pyql_kept_";
 /// SQLite's tables that hold the content of a virtual table.
 const SHADOW: &str = "shadow";
 
-/// Reads all tables in one snapshot. `schema` is the name under which the file is
-/// attached: `main`, or that of ATTACH.
-///
-/// ```text
-/// let connection = Connection::open(path)?;
-/// let found = existing::read(&connection, "main")?;
-/// let refusals = found.refusals();
-/// let statements = found.ddl();
-/// ```
+/// Gives the columns of a table their types. It gets the table's name, and the names of the columns in
+/// its keys.
+pub type Typing<'a> = &'a dyn Fn(&str, &mut [Column], &[String]) -> Result<(), StorageError>;
+
+/// Reads all tables in one snapshot, with the types that they declare. `schema` is the name under which
+/// the file is attached: `main`, or that of ATTACH.
 pub fn read(connection: &Connection, schema: &str) -> Result<Existing, StorageError> {
+    read_typed(connection, schema, &[], &|_, _, _| Ok(()))
+}
+
+/// Like [`read`], for the `chosen` tables, or all if there are none.
+pub fn read_typed(
+    connection: &Connection,
+    schema: &str,
+    chosen: &[String],
+    typing: Typing<'_>,
+) -> Result<Existing, StorageError> {
     // A savepoint also works inside a transaction.
     connection.execute_batch("SAVEPOINT _pyql_existing")?;
-    let reader = SchemaReader { connection, schema };
-    let found = reader.read();
+    let found = SchemaReader {
+        connection,
+        schema,
+        typing,
+    }
+    .read(chosen);
     let ended = connection.execute_batch("RELEASE _pyql_existing");
     let found = found?;
     ended?;
@@ -53,6 +64,7 @@ pub fn read(connection: &Connection, schema: &str) -> Result<Existing, StorageEr
 struct SchemaReader<'a> {
     connection: &'a Connection,
     schema: &'a str,
+    typing: Typing<'a>,
 }
 
 /// A table as `pragma_table_list` describes it.
@@ -72,7 +84,7 @@ struct ListedIndex {
 }
 
 impl SchemaReader<'_> {
-    fn read(&self) -> Result<Existing, StorageError> {
+    fn read(&self, chosen: &[String]) -> Result<Existing, StorageError> {
         let mut found = Existing::default();
         let sql = "SELECT name, type, wr FROM pragma_table_list WHERE schema = ?1 \
                    AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY name";
@@ -87,30 +99,25 @@ impl SchemaReader<'_> {
             let name = &listed.name;
             match listed.kind.as_str() {
                 _ if name.starts_with(RESERVED_PREFIX) => {}
+                _ if !chosen.is_empty() && !chosen.contains(name) => {}
                 "table" => {
                     let table = self.table(&listed, &mut found)?;
                     found.tables.push(table);
                 }
-                "view" => {
-                    let note = format!("view {name} is ignored: a data cluster has no views");
-                    found.notes.push(note);
-                }
-                SHADOW => {}
-                _ => found.refuse(
-                    format!("table {name}"),
-                    "it is a virtual table",
-                    "Drop it, or copy its rows into an ordinary table.",
+                "view" | SHADOW => {}
+                _ => found.note(
+                    &format!("virtual table {name}"),
+                    "not carried",
+                    "it stays in the file as it is",
                 ),
             }
         }
-        self.find_triggers(&mut found)?;
         Ok(found)
     }
 
     fn table(&self, listed: &TableListRow, found: &mut Existing) -> Result<Table, StorageError> {
         let name = &listed.name;
         let definition = tokens(&self.definition("table", name)?);
-        refuse_clauses(&definition, name, found);
         let (mut columns, key) = self.columns(name, found)?;
         let mut table = Table {
             name: name.clone(),
@@ -122,7 +129,7 @@ impl SchemaReader<'_> {
             && !listed.without_rowid
         {
             column.not_null = true;
-            column.identity = Some(self.numbering(name, only)?);
+            column.identity = Some(Identity { always: false });
         }
         if !key.is_empty() {
             table
@@ -132,7 +139,8 @@ impl SchemaReader<'_> {
         table.columns = columns;
         clauses::add_expressions(&definition, &mut table, found);
         self.add_indexes(&mut table, found)?;
-        self.add_foreign_keys(&mut table, &definition, found)?;
+        self.add_foreign_keys(&mut table, &definition)?;
+        name_constraints(&mut table);
         Ok(table)
     }
 
@@ -152,68 +160,33 @@ impl SchemaReader<'_> {
                 declared,
                 not_null: row.get(2)?,
                 default: row.get(3)?,
-                identity: None,
-                generated: None,
+                ..Column::default()
             };
             Ok((column, row.get::<_, i64>(4)?))
         })?;
-        let mut columns = Vec::new();
-        let mut key = Vec::new();
-        for (mut column, position) in read {
-            let object = format!("column {} of table {table}", column.name);
-            if position > 0 {
-                key.push((position, column.name.clone()));
-            }
-            match &column.ty {
-                None => {
-                    let reason = match column.declared.as_str() {
-                        "" => "it has no type".to_owned(),
-                        other => format!("a data cluster does not have the type {other}"),
-                    };
-                    found.refuse(&object, reason, "Create the table again with another type.");
-                }
-                Some(ty) => {
-                    let default = column.default.take();
-                    let translated = default
-                        .as_ref()
-                        .map(|sql| expression::value(sql, Dialect::Sqlite, &[], ty));
-                    if translated == Some(None) {
-                        let sql = default.unwrap_or_default();
-                        let reason = format!("its default {sql} may differ in PostgreSQL");
-                        found.refuse(&object, reason, "Create the table again with a constant.");
-                    }
-                    column.default = translated.flatten().filter(|text| text != "NULL");
-                }
-            }
-            columns.push(column);
-        }
+        let mut key = Vec::from_iter(
+            read.iter()
+                .filter(|it| it.1 > 0)
+                .map(|(column, position)| (*position, column.name.clone())),
+        );
         key.sort();
-        Ok((columns, key.into_iter().map(|(_, name)| name).collect()))
-    }
-
-    /// The numbering of a column that is the table's rowid.
-    fn numbering(&self, table: &str, column: &str) -> Result<Identity, StorageError> {
-        let schema = quote(self.schema);
-        let name = quote(table);
-        let last = format!("SELECT max(rowid) FROM {schema}.{name}");
-        let last: Option<i64> = self.connection.query_row(&last, [], |row| row.get(0))?;
-        // The table exists only if some column is AUTOINCREMENT.
-        let sql = "SELECT 1 FROM pragma_table_list WHERE schema = ?1 AND name = 'sqlite_sequence'";
-        let counted = self.connection.prepare(sql)?.exists([self.schema])?;
-        let allocated: Option<i64> = if counted {
-            let sql = format!("SELECT seq FROM {schema}.sqlite_sequence WHERE name = ?1");
-            let mut found = self.connection.prepare(&sql)?;
-            found.query_row([table], |row| row.get(0)).optional()?
-        } else {
-            None
-        };
-        let name = format!("{table}_{column}_seq");
-        Ok(Identity::counting(
-            name,
-            (table, column),
-            Type::Int8,
-            last.max(allocated),
-        ))
+        let key = Vec::from_iter(key.into_iter().map(|(_, name)| name));
+        let mut columns = Vec::from_iter(read.into_iter().map(|(column, _)| column));
+        (self.typing)(table, &mut columns, &key)?;
+        for column in &mut columns {
+            let Some((sql, ty)) = column.default.clone().zip(column.ty.as_ref()) else {
+                continue;
+            };
+            let translated = default(&sql, ty);
+            if translated.is_none() {
+                found.omit(
+                    &format!("default of column {} of table {table}", column.name),
+                    &format!("{sql} may differ in PostgreSQL"),
+                );
+            }
+            column.default = translated.filter(|text| text != "NULL");
+        }
+        Ok((columns, key))
     }
 
     fn add_indexes(&self, table: &mut Table, found: &mut Existing) -> Result<(), StorageError> {
@@ -234,25 +207,34 @@ impl SchemaReader<'_> {
                 let part: (Option<String>, bool, String) = (row.get(0)?, row.get(1)?, row.get(2)?);
                 Ok(part)
             })?;
-            let binary = parts.iter().all(|(.., collation)| collation == "BINARY");
+            let ignores_case = |name: &Option<String>| {
+                table
+                    .columns
+                    .iter()
+                    .any(|it| Some(&it.name) == name.as_ref() && it.ignores_case)
+            };
+            let is_usual = |(name, _, collation): &(Option<String>, bool, String)| {
+                collation.eq_ignore_ascii_case(if ignores_case(name) {
+                    "NOCASE"
+                } else {
+                    "BINARY"
+                })
+            };
             let named: Option<Vec<String>> = parts.iter().map(|(name, ..)| name.clone()).collect();
-            let object = format!("index {} of table {}", index.name, table.name);
-            let Some(columns) = named.filter(|_| binary && !index.partial) else {
-                let reason = "it has expressions, a condition or a collation";
-                match index.unique {
-                    true if index.origin == "c" => {
-                        let advice = "Drop it, and create one in the data cluster later.";
-                        found.refuse(
-                            object,
-                            reason,
-                            advice_with_statement(
-                                advice,
-                                &format!("DROP INDEX {}", quote(&index.name)),
-                            ),
-                        );
-                    }
-                    true => found.refuse(object, reason, "Replace it by an index over columns."),
-                    false => found.notes.push(format!("{object} is ignored: {reason}")),
+            let Some(columns) = named.filter(|_| parts.iter().all(is_usual) && !index.partial)
+            else {
+                let definition = if index.origin == "c" {
+                    self.definition("index", &index.name)?
+                } else {
+                    String::new()
+                };
+                let object = format!("index {} of table {}", index.name, table.name);
+                let reason = "its expressions, condition or collation may differ in PostgreSQL";
+                let name = index.name.trim_start_matches("sqlite_");
+                match clauses::index(name, index.unique, &tokens(&definition), &parts, table) {
+                    Some(translated) => table.indexes.push(translated),
+                    None if index.unique => found.omit(&object, reason),
+                    None => found.note(&object, "ignored", reason),
                 }
                 continue;
             };
@@ -272,40 +254,19 @@ impl SchemaReader<'_> {
         Ok(())
     }
 
-    /// Returns the name of the table that replaced a renamed one, by removing the prefix and a
-    /// trailing number. Other names are returned unchanged.
-    fn successor(&self, table: String) -> Result<String, StorageError> {
-        let Some(name) = table.strip_prefix(KEPT_PREFIX) else {
-            return Ok(table);
-        };
-        let sql = "SELECT name FROM pragma_table_list WHERE schema = ?2 \
-                   AND (name = ?1 OR name || '_' = rtrim(?1, '0123456789')) ORDER BY name";
-        let mut found = self.rows(sql, params![name, self.schema], |row| row.get(0))?;
-        Ok(found.pop().unwrap_or(table))
-    }
-
     fn add_foreign_keys(
         &self,
         table: &mut Table,
         definition: &[Token],
-        found: &mut Existing,
     ) -> Result<(), StorageError> {
         let sql = "SELECT id, \"table\", \"from\", \"to\", on_update, on_delete \
                    FROM pragma_foreign_key_list(?1, ?2) ORDER BY id, seq";
         let parts = self.rows(sql, params![table.name, self.schema], ForeignPart::read)?;
-        let keys = parts.chunk_by(|a, b| a.id == b.id).count();
-        let deferred = definition.iter().filter(|it| it.is("DEFERRED")).count();
-        if deferred != 0 && deferred != keys {
-            found.refuse(
-                format!("table {}", table.name),
-                "only some of its foreign keys are deferred",
-                "Create the table again with either all or none deferred.",
-            );
-        }
+        // The text does not say which key is deferred, so all are.
+        let is_deferred = definition.iter().any(|it| it.is("DEFERRED"));
         for parts in parts.chunk_by(|a, b| a.id == b.id) {
             let first = &parts[0];
             let (parent, parent_columns) = self.parent(parts)?;
-            let parent = self.successor(parent)?;
             let columns: Vec<String> = parts.iter().map(|part| part.from.clone()).collect();
             let mut key = Constraint::foreign_key(
                 columns,
@@ -313,7 +274,7 @@ impl SchemaReader<'_> {
                 &first.on_delete,
                 &first.on_update,
             );
-            if deferred > 0 {
+            if is_deferred {
                 key.definition += " DEFERRABLE INITIALLY DEFERRED";
             }
             table.constraints.push(key);
@@ -350,23 +311,6 @@ impl SchemaReader<'_> {
             }
         };
         Ok((parent, names))
-    }
-
-    fn find_triggers(&self, found: &mut Existing) -> Result<(), StorageError> {
-        let sql = format!(
-            "SELECT name, tbl_name FROM {}.sqlite_schema WHERE type = 'trigger' \
-             AND instr(name, '{RESERVED_PREFIX}') <> 1 \
-             AND substr(tbl_name, 1, {}) <> '{RESERVED_PREFIX}' ORDER BY name",
-            quote(self.schema),
-            RESERVED_PREFIX.len()
-        );
-        let triggers = self.rows(&sql, [], |row| {
-            Ok((row.get::<_, String>(0)?, row.get::<_, String>(1)?))
-        })?;
-        for (name, table) in triggers {
-            found.refuse_trigger(format!("trigger {name} of table {table}"), &quote(&name));
-        }
-        Ok(())
     }
 
     /// The statement that created an object.
@@ -412,32 +356,60 @@ impl ForeignPart {
     }
 }
 
-/// Refuses clauses that change the meaning of the table's statements.
-fn refuse_clauses(definition: &[Token], table: &str, found: &mut Existing) {
-    let mut refuse = |reason: String| {
-        let advice = "Create the table again without it.";
-        found.refuse(format!("table {table}"), reason, advice);
-    };
-    for pair in definition.windows(2) {
-        match pair {
-            [clause, Token::Word(name)]
-                if clause.is("COLLATE") && !name.eq_ignore_ascii_case("BINARY") =>
-            {
-                refuse(format!("a column has the collation {name}"));
-            }
-            [clause, Token::Word(action)]
-                if clause.is("CONFLICT") && !action.eq_ignore_ascii_case("ABORT") =>
-            {
-                refuse(format!("it has the clause ON CONFLICT {action}"));
-            }
-            _ => {}
-        }
+/// Translates a default. Programs write truth values and the present time in several ways.
+fn default(sql: &str, ty: &Type) -> Option<String> {
+    let plain = sql.to_ascii_lowercase().replace(['(', ')', ' '], "");
+    let is_now = plain == "current_timestamp"
+        || plain == "unixepoch"
+        || plain.ends_with("'now'") && !plain.starts_with('\'');
+    match (ty, plain.as_str()) {
+        (Type::Bool, "'t'") => Some("true".to_owned()),
+        (Type::Bool, "'f'") => Some("false".to_owned()),
+        (Type::Timestamptz(_), _) if is_now => Some("statement_timestamp()".to_owned()),
+        (Type::Timestamptz(_), _) if plain.parse::<i64>() == Ok(0) => Some("'epoch'".to_owned()),
+        _ => expression::value(sql, Dialect::Sqlite, &[], ty),
+    }
+}
+
+/// Gives the constraints the names that PostgreSQL would, as far as they fit.
+fn name_constraints(table: &mut Table) {
+    let mut taken = std::collections::HashSet::new();
+    for constraint in table
+        .constraints
+        .iter_mut()
+        .filter(|it| it.kind != ConstraintKind::PrimaryKey)
+    {
+        let ending = match constraint.kind {
+            ConstraintKind::Unique => "key",
+            ConstraintKind::ForeignKey { .. } => "fkey",
+            _ => "check",
+        };
+        let mut stem = Vec::from_iter(
+            [&table.name]
+                .into_iter()
+                .chain(&constraint.columns)
+                .cloned(),
+        )
+        .join("_");
+        stem.truncate(stem.floor_char_boundary(MAX_NAME_BYTES - 10));
+        let mut names = (0..).map(|number| {
+            format!(
+                "{stem}_{ending}{}",
+                Some(number)
+                    .filter(|it| *it > 0)
+                    .map_or_else(String::new, |it: u32| it.to_string())
+            )
+        });
+        constraint.name = constraint
+            .name
+            .take()
+            .or_else(|| names.find(|it| taken.insert(it.clone())));
     }
 }
 
 /// Returns the type that a data cluster has for a declared one. SQLite does not
 /// enforce lengths, so they are left out.
-pub(super) fn column_type(declared: &str) -> Option<Type> {
+pub fn column_type(declared: &str) -> Option<Type> {
     let name = declared.split('(').next().unwrap_or_default().trim();
     let name = name.to_ascii_uppercase();
     Some(match name.as_str() {

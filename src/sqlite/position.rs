@@ -50,7 +50,7 @@ CREATE TABLE IF NOT EXISTS _pyql_outcomes (
 );";
 
 /// The position of a file in the log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct LogPosition {
     pub applied: Index,
     pub term: Term,

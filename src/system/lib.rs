@@ -22,10 +22,12 @@ mod pyql;
 mod pyql_joins;
 mod pyql_limits;
 mod pyql_members;
+mod pyql_source;
 mod pyql_work;
 mod read;
 mod registry;
 mod relation;
+pub mod source;
 pub mod statistics;
 mod subjects;
 mod value;
@@ -285,7 +287,7 @@ pub struct ClusterSummary {
 /// One replica as `pyql.replicas` shows it.
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct ReplicaView {
-    /// `None` while the tables of a database are being imported.
+    /// `None` for a database that is no replica.
     pub id: Option<ReplicaId>,
     /// The name of its data cluster.
     pub cluster: String,
@@ -311,6 +313,9 @@ pub struct ReplicaView {
     /// The reads that it has answered for all nodes, and those of them that ran in its database.
     pub reads: u64,
     pub whole_reads: u64,
+    /// Set for the database that is the data cluster's source.
+    #[serde(default)]
+    pub source: Option<Box<source::SourceView>>,
 }
 
 /// An advisory lock as `pg_locks` shows it.

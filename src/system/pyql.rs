@@ -42,6 +42,7 @@ pub(crate) fn relations() -> Vec<Relation> {
     let mut all = of_catalog();
     all.push(super::pyql_limits::relation());
     all.push(super::pyql_members::relation());
+    all.extend(super::pyql_source::relations());
     all.extend(super::pyql_joins::relations());
     all.extend(super::pyql_work::relations());
     all.push(super::pg_catalog::statistics::statements_relation());

@@ -79,6 +79,22 @@ impl Value {
         matches!(self, Value::Null)
     }
 
+    /// Like [`Value::has_form_of`], but also for the fields of records where these are known.
+    pub fn is_of(&self, ty: &Type) -> bool {
+        self.has_form_of(ty)
+            && match (self, ty.fields(), ty) {
+                (Value::Record(values), Some(fields), _) => {
+                    let mut pairs = values.iter().zip(fields.iter());
+                    values.len() == fields.len() && pairs.all(|(it, field)| it.is_of(&field.1))
+                }
+                (Value::Array(array), _, Type::Array(element)) => {
+                    let element = element.by_itself();
+                    array.values.iter().all(|it| it.is_of(element))
+                }
+                _ => true,
+            }
+    }
+
     /// Whether the value has the form that values of a type have; NULL always does. Lengths and
     /// ranges are not checked, nor the parts of records and packed values.
     pub fn has_form_of(&self, ty: &Type) -> bool {
@@ -210,5 +226,19 @@ impl Array {
             dimensions,
             values,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fields_of_records_are_checked() {
+        let ty = Type::Row(Arc::from([("a".to_owned(), Type::Int4)]));
+        let fits = |values: &[Value]| Value::Record(Arc::from(values)).is_of(&ty);
+        assert!(fits(&[Value::Int(1)]));
+        assert!(!fits(&[Value::text("1")]));
+        assert!(!fits(&[]));
     }
 }

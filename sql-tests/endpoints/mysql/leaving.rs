@@ -100,7 +100,7 @@ pub(crate) async fn leave_and_return() -> Result<Vec<String>, String> {
     );
     wrong.extend(reader.check_all(READS).await);
     drop(reader);
-    // It leaves, joins again, and founds another data cluster, whose kept tables have constraints.
+    // It leaves, joins again, and becomes the source of another data cluster.
     for (cluster, flag) in [
         ("first", "--action=join"),
         ("first", "--replace"),
@@ -116,9 +116,9 @@ pub(crate) async fn leave_and_return() -> Result<Vec<String>, String> {
         )
         .await;
         run(&client, &format!("CALL pyql.remove('{endpoint}')")).await;
-        agent.says("the tables are ordinary ones").await?;
         assert!(!said(&agent.log).contains("pyql_range_id"));
         if cluster == "first" {
+            agent.says("the tables are ordinary ones").await?;
             for logged in [
                 "check regular",
                 "\"later\"",

@@ -1,4 +1,4 @@
-//! The walkthrough of `docs/moving.md`: a MariaDB database becomes a data cluster, moves to
+//! A MariaDB database without a binary log becomes a data cluster, moves to
 //! PostgreSQL and back, while clients write. psql prints what it prints on a PostgreSQL alone.
 //!
 //! The database is a small music store. `CHINOOK` names the MySQL script of the well-known
@@ -55,19 +55,17 @@ async fn create_stores(testbed: &Testbed) {
         None => include_str!("store.sql").to_owned(),
     };
     let script = &script[script.find("CREATE TABLE").expect("it has tables")..];
+    // Its texts compare as those of the PostgreSQL do.
+    let script = script.replace("NVARCHAR", "VARCHAR");
+    let exact = "/*M! ALTER DATABASE COLLATE utf8mb4_nopad_bin */ /*!80017 ALTER DATABASE COLLATE utf8mb4_0900_bin */";
     testbed.mysql().create(
         "store",
-        &format!("SET sql_mode = NO_BACKSLASH_ESCAPES;\n{script}{MYSQL_TABLES}"),
+        &format!("SET sql_mode = NO_BACKSLASH_ESCAPES; {exact};\n{script}{MYSQL_TABLES}"),
     );
-    let words = [
-        ("`", "\""),
-        ("NVARCHAR", "VARCHAR"),
-        ("DATETIME", "TIMESTAMP(0)"),
-        (", N'", ", '"),
-    ];
-    let script = words.iter().fold(script.to_owned(), |script, (from, to)| {
-        script.replace(from, to)
-    });
+    let words = [("`", "\""), ("DATETIME", "TIMESTAMP(0)"), (", N'", ", '")];
+    let script = words
+        .iter()
+        .fold(script, |script, (from, to)| script.replace(from, to));
     testbed
         .create(
             "reference",

@@ -10,7 +10,7 @@ INSERT INTO "Artist" SELECT max("ArtistId") + 1, 'Añejo 🎷 ' FROM "Artist" RE
 INSERT INTO "Album" SELECT max("AlbumId") + 1, '', (SELECT max("ArtistId") FROM "Artist") FROM "Album";
 UPDATE "Track" SET "UnitPrice" = "UnitPrice" * 1.075 WHERE "TrackId" % 50 < 3;
 DELETE FROM "PlaylistTrack" WHERE "TrackId" = (SELECT min("TrackId") FROM "PlaylistTrack");
-UPDATE "Invoice" SET "InvoiceDate" = "InvoiceDate" - interval '700 years 0.6 s' WHERE "InvoiceId" = 2;
+UPDATE "Invoice" SET "InvoiceDate" = "InvoiceDate" - interval '100 years 0.6 s' WHERE "InvoiceId" = 2;
 COMMIT;
 DELETE FROM "Artist" WHERE "ArtistId" = 1;
 UPDATE "Album" SET "Title" = NULL WHERE "AlbumId" = 1;

@@ -13,11 +13,19 @@ const TRANSACTION_SECONDS_MAX: f64 = 300.0;
 pub(super) struct StatusReport {
     replicas: Vec<ReplicaReport>,
     transactions: Vec<TransactionReport>,
+    #[serde(default)]
+    source: Vec<SourceReport>,
+}
+
+#[derive(Deserialize)]
+struct SourceReport {
+    cluster: String,
+    error: Option<String>,
 }
 
 #[derive(Deserialize)]
 struct ReplicaReport {
-    /// `None` while the tables of its database are being imported.
+    /// `None` for a database that is no replica.
     id: Option<u64>,
     cluster: String,
     endpoint: String,
@@ -25,7 +33,6 @@ struct ReplicaReport {
     state: String,
     phase: Option<String>,
     reason: Option<String>,
-    rows_done: Option<u64>,
     seconds_left: Option<f64>,
 }
 
@@ -40,7 +47,17 @@ struct TransactionReport {
 pub(super) fn replicas(status: &StatusReport, agents: &[ExaminedAgent]) -> Vec<Finding> {
     let count = status.replicas.len();
     let findings = status.replicas.iter().filter_map(|it| replica(it, agents));
-    or_ok(findings.collect(), format!("{count} of {count} in sync"))
+    let failing = status.source.iter().filter_map(|it| {
+        let text = format!("the source of {} fails: {}", it.cluster, it.error.as_ref()?);
+        Some(Finding::problem(
+            text,
+            "`pyql move` shows where it stands; see docs/moving.md.",
+        ))
+    });
+    or_ok(
+        findings.chain(failing).collect(),
+        format!("{count} of {count} in sync"),
+    )
 }
 
 /// Finds nothing while every data cluster has its voters and the balancer runs.
@@ -82,15 +99,23 @@ fn replica(replica: &ReplicaReport, agents: &[ExaminedAgent]) -> Option<Finding>
     }
     let agent = agents.iter().find(|it| it.address == *address);
     Some(match (replica.id, replica.state.as_str()) {
-        (_, "in_sync") => return None,
+        (_, "in_sync" | "followed") => return None,
         (None, "unknown") => Finding::problem(
             text,
             "Start its nodes, which pyql.members lists. If most are lost, see docs/placement.md.",
         ),
-        (None, _) if replica.rows_done.is_none() => Finding::problem(
+        (None, _) => Finding::problem(
             text,
-            "Let it join again, which resumes, or remove it; see docs/databases.md.",
+            "Remove it, and let it join again; see docs/moving.md.",
         ),
+        (_, "quarantined")
+            if replica
+                .reason
+                .as_ref()
+                .is_some_and(|it| it.contains("pyql.repair_source")) =>
+        {
+            Finding::problem(text, "Decide which side is right; see docs/moving.md.")
+        }
         (_, "quarantined") => Finding::problem(
             text,
             "It has differed three times. Read pyql.differences, remove the cause, and request its \

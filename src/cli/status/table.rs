@@ -4,6 +4,8 @@ use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 use serde_json::Value as Json;
 
+const SOURCES: [&str; 6] = ["CLUSTER", "SOURCE", "PHASE", "LAG", "RETAINED", "NOTE"];
+
 const TRANSACTIONS: [&str; 9] = [
     "CLUSTER",
     "SESSION",
@@ -74,6 +76,7 @@ pub(super) fn tables(answer: &str) -> serde_json::Result<String> {
             ["JOB", "CLUSTER", "REPLICA", "STATE", "PROGRESS", "NOTE"],
             rows("jobs").map(job),
         ),
+        table(SOURCES, rows("source").map(source)),
         table(TRANSACTIONS, rows("transactions").map(transaction)),
     ];
     tables.retain(|it| !it.is_empty());
@@ -119,6 +122,26 @@ fn replica(row: &Json) -> [String; 8] {
         behind,
         lease,
         note(row),
+    ]
+}
+
+fn source(row: &Json) -> [String; 6] {
+    let [cluster, location, phase, activity, error] =
+        ["cluster", "location", "phase", "activity", "error"].map(|it| cell(row, it));
+    let retained = row["retained_bytes"]
+        .as_u64()
+        .map(|it| format!("{} MiB", it.div_ceil(1 << 20)));
+    let copied = (!activity.is_empty() && !row["rows_done"].is_null())
+        .then(|| format!("{} of about {} rows", row["rows_done"], row["rows_total"]));
+    let mut notes = vec![activity, copied.unwrap_or_default(), error];
+    notes.retain(|it| !it.is_empty());
+    [
+        cluster,
+        location,
+        phase,
+        seconds(row, "lag_seconds"),
+        retained.unwrap_or_default(),
+        notes.join(", "),
     ]
 }
 
@@ -175,7 +198,7 @@ fn seconds(row: &Json, column: &str) -> String {
 }
 
 /// Returns a value as text; an empty text for null and for a missing column.
-fn cell(row: &Json, column: &str) -> String {
+pub(crate) fn cell(row: &Json, column: &str) -> String {
     row.get(column).map(text).unwrap_or_default()
 }
 
@@ -210,7 +233,10 @@ fn note(replica: &Json) -> String {
 }
 
 /// Returns a table whose columns are as wide as their longest value; nothing without rows.
-fn table<const N: usize>(heads: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+pub(crate) fn table<const N: usize>(
+    heads: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING).set_header(heads).add_rows(rows);
     if table.is_empty() {

@@ -20,9 +20,7 @@ impl Evaluator<'_> {
         let mut limited = BTreeMap::new();
         let unchecked = changes.iter().filter(|it| !passed.has_index_of(it));
         for (id, keys) in unchecked.filter_map(reindexed_keys) {
-            // A table that arrives had its indexes before.
             if !id.is_temporary()
-                && !self.schema.is_importing(id.0)
                 && let Some(table) = self.schema.table(id).cloned()
             {
                 let rules = self.rules(&table)?;

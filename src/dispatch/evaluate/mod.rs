@@ -8,6 +8,7 @@
 //!   `compound`, or `merge`;
 //! - `schema` and `step` change the schema, after `existing` has checked the
 //!   existing rows and `online` has had new indexes built; `copy` inserts rows in bulk;
+//! - `source` writes the rows of a source unchecked, and asks it about schema changes;
 //! - `locking` locks the rows of a query; `batches` and `memory` limit the use
 //!   of memory;
 //! - `constraint` writes rows, with `upsert` for ON CONFLICT, `reference` for
@@ -52,6 +53,7 @@ mod schema;
 mod scope;
 mod serializable;
 mod snapshot;
+mod source;
 mod statement;
 mod step;
 mod target;

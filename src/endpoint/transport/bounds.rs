@@ -6,7 +6,7 @@
 use pyql_base::limits::{NodeLimits, memory};
 use pyql_base::msgpack::{self, MsgpackError};
 
-use crate::message::{CallResult, EndpointCall, EndpointRequest, ImportRequest, PinStep};
+use crate::message::{CallResult, EndpointCall, EndpointRequest, PinStep};
 use crate::{Fault, message};
 
 /// The size that is allowed for any answer.
@@ -34,7 +34,7 @@ pub(super) fn answer_max(call: &[u8], limits: &NodeLimits) -> usize {
             | EndpointRequest::Pinned(_, PinStep::Fetch(_) | PinStep::FetchMore(_))
             | EndpointRequest::LookUp(..)
             | EndpointRequest::Query(..)
-            | EndpointRequest::Import(_, ImportRequest::Read)
+            | EndpointRequest::Source(_)
             | EndpointRequest::CopyOut(_)
             | EndpointRequest::SavedRows
             | EndpointRequest::KeepDifferences(..),

@@ -16,7 +16,7 @@ use pyql_catalog::group::Format;
 use pyql_executor::read::{ReadFailure, cancelled};
 use pyql_expression::query::Query;
 use pyql_types::id::Index;
-use pyql_types::{Row, Type, Value, row_bytes};
+use pyql_types::{Row, row_bytes};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64;
@@ -328,7 +328,7 @@ impl SentQuery {
         let columns = &self.query.columns;
         let fits = |row: &Row| {
             let mut values = row.iter().zip(columns);
-            row.len() == columns.len() && values.all(|(value, it)| has_type(value, &it.ty))
+            row.len() == columns.len() && values.all(|(value, it)| value.is_of(&it.ty))
         };
         Err(match answer {
             Ok(QueryAnswer::Rows(part)) if part.rows.iter().all(fits) => return Ok(part),
@@ -372,22 +372,6 @@ impl Drop for StreamEnd {
             place.send(Err(Error::unavailable("the replica was closed")));
         }
     }
-}
-
-/// Whether a value has the form of a type, including the fields of records where these are known.
-fn has_type(value: &Value, ty: &Type) -> bool {
-    value.has_form_of(ty)
-        && match (value, ty.fields(), ty) {
-            (Value::Record(values), Some(fields), _) => {
-                let mut pairs = values.iter().zip(fields.iter());
-                values.len() == fields.len() && pairs.all(|(it, field)| has_type(it, &field.1))
-            }
-            (Value::Array(array), _, Type::Array(element)) => {
-                let element = element.by_itself();
-                array.values.iter().all(|it| has_type(it, element))
-            }
-            _ => true,
-        }
 }
 
 /// Converts the error of a query. For one that an agent may not raise, the node runs the query.
@@ -447,15 +431,6 @@ mod tests {
         for state in [b"40001", b"08007", b"57P01", b"22\0\0\0"] {
             assert!(matches!(error(state), ReadError::NotSent(_)));
         }
-    }
-
-    #[test]
-    fn the_fields_of_records_are_checked() {
-        let ty = Type::Row(Arc::from([("a".to_owned(), Type::Int4)]));
-        let fits = |values: &[Value]| has_type(&Value::Record(Arc::from(values)), &ty);
-        assert!(fits(&[Value::Int(1)]));
-        assert!(!fits(&[Value::text("1")]));
-        assert!(!fits(&[]));
     }
 
     #[test]

@@ -11,7 +11,7 @@ fn columns() -> [Column; 3] {
         not_null: false,
         default: None,
         identity: None,
-        generated: None,
+        ..Column::default()
     })
 }
 

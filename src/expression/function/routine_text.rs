@@ -63,6 +63,11 @@ pub(super) fn parameters(routine: &Routine, with_defaults: bool, context: &Conte
         .join(", ")
 }
 
+/// Returns the name of the type with an oid.
+pub fn type_text(oid: u32, context: &Context) -> String {
+    type_names::of_oid(oid.into(), context)
+}
+
 fn parameter(parameter: &Parameter, with_default: bool, context: &Context) -> String {
     let mut text = String::from(match parameter.mode {
         Mode::In | Mode::Table => "",
@@ -102,7 +107,8 @@ pub(super) fn result(routine: &Routine, context: &Context) -> Option<String> {
     })
 }
 
-fn definition(routine: &Routine, context: &Context) -> String {
+/// Returns the statement that creates a function or procedure.
+pub fn definition(routine: &Routine, context: &Context) -> String {
     let mut text = format!(
         "CREATE OR REPLACE {} {}({})\n{} LANGUAGE {}\n",
         routine.word().to_uppercase(),
@@ -164,6 +170,16 @@ fn trigger_definition(
     else {
         return Ok(None);
     };
+    Ok(Some(trigger_text(trigger, table, context, is_pretty)))
+}
+
+/// Returns the statement that creates a trigger.
+pub fn trigger_text(
+    trigger: &Trigger,
+    table: &Table,
+    context: &Context,
+    is_pretty: bool,
+) -> String {
     let columns: Vec<_> = trigger
         .columns
         .iter()
@@ -173,7 +189,7 @@ fn trigger_definition(
         Event::Update if !columns.is_empty() => format!("UPDATE OF {}", columns.join(", ")),
         _ => it.name().to_owned(),
     });
-    Ok(Some(format!(
+    format!(
         "CREATE {}TRIGGER {} {} {} ON {} {}FOR EACH {} {}{}",
         if trigger.options.is_constraint {
             "CONSTRAINT "
@@ -194,7 +210,7 @@ fn trigger_definition(
             .map(|it| format!("WHEN ({it}) "))
             .unwrap_or_default(),
         action(trigger, context),
-    )))
+    )
 }
 
 /// The clauses before FOR EACH, each with a blank after it.

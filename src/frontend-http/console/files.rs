@@ -27,6 +27,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/charts.js",
     "pages/cluster.js",
     "pages/members.js",
+    "pages/moves.js",
     "pages/picture.js",
     "pages/placement.js",
     "pages/query.js",

@@ -188,7 +188,7 @@ pub(super) fn everything_in_sync(states: &States) -> bool {
     states
         .values()
         .flat_map(|cluster| cluster.replicas.values())
-        .all(|replica| replica.state == ReplicaState::InSync)
+        .all(|replica| !replica.state.needs_repair())
 }
 
 /// Returns a row for each repair that is running or waiting.
@@ -197,7 +197,7 @@ pub(super) fn job_rows(states: &States) -> Vec<Row> {
     for cluster in states.values() {
         for replica in cluster.replicas.values() {
             let status = match replica.state {
-                ReplicaState::InSync => continue,
+                ReplicaState::InSync | ReplicaState::Followed => continue,
                 ReplicaState::Copying | ReplicaState::CatchingUp => "running",
                 ReplicaState::New | ReplicaState::OutOfSync => "queued",
                 ReplicaState::Quarantined => "waiting",

@@ -115,9 +115,17 @@ impl Replicas {
     pub(super) async fn compare(&self, chunk: ChunkComparison<'_>) -> ChunkVerdict {
         let mut lead = 0;
         for attempt in 0..ATTEMPTS_MAX {
-            let peers = self.peers(chunk.copy);
+            let mut peers = self.peers(chunk.copy);
             if peers.len() < 2 {
                 return ChunkVerdict::Unknown;
+            }
+            peers.retain(|it| !self.is_source(it.member.id) || self.is_hashed_in_place(&chunk));
+            if peers.len() < 2 {
+                return ChunkVerdict::Seen {
+                    at: self.stable(),
+                    divergent: Vec::new(),
+                    next: None,
+                };
             }
             let (from, at) = self.comparable_range(&peers, lead);
             let request = ComparisonAtIndex {
@@ -150,6 +158,13 @@ impl Replicas {
             }
         }
         ChunkVerdict::Unknown
+    }
+
+    /// Whether a source takes part in a comparison. Its indexes have the order of the data cluster
+    /// only for integers, and each further chunk of another table would sort all of it.
+    fn is_hashed_in_place(&self, chunk: &ChunkComparison<'_>) -> bool {
+        let is_ordered = |key: &Row| key.iter().all(|it| matches!(it, pyql_types::Value::Int(_)));
+        chunk.subject != HashSubject::Outcomes && chunk.after.is_none_or(is_ordered)
     }
 
     /// The replicas that can be compared now.

@@ -128,7 +128,7 @@ impl Replicas {
         }
         match replica.state {
             ReplicaState::InSync => self.keep_in_sync(member, &replica).await,
-            ReplicaState::Quarantined => false,
+            ReplicaState::Quarantined | ReplicaState::Followed => false,
             _ if self
                 .log
                 .with_cluster(|it| it.is_retiring(&replica.location))
@@ -207,6 +207,12 @@ impl Replicas {
             position = member.endpoint.position() => position?,
             () = silence => return Err(Fault::Unreachable("it is silent".to_owned())),
         };
+        // It has lost what made it a source, and the log from its beginning would replace its tables.
+        if position.applied == Index(0) && self.is_source(member.id) {
+            return Err(Fault::Tampered(
+                "the database was released or replaced; remove it".to_owned(),
+            ));
+        }
         self.note_if_ahead(member, &position);
         // The answer to the first delivery may be lost, too.
         member.update(|status| {
@@ -606,7 +612,9 @@ impl Replicas {
         });
         let state = self.replica(member.id).map(|replica| replica.state);
         if state != Some(ReplicaState::InSync) {
-            if state == Some(ReplicaState::CatchingUp) {
+            if state == Some(ReplicaState::CatchingUp) && copy && self.is_protected(member) {
+                self.await_owner(member, &reason).await;
+            } else if state == Some(ReplicaState::CatchingUp) {
                 let out = ReplicaState::OutOfSync;
                 self.log_state(member.id, out, None, false, Some(reason))
                     .await;

@@ -23,6 +23,7 @@ mod renewal;
 pub(crate) mod repair;
 pub(crate) mod results;
 mod skip;
+mod source;
 mod speculative;
 mod status;
 pub mod truncation;
@@ -369,7 +370,8 @@ impl Replicas {
         // Writes no longer wait for it.
         self.compare_results();
         if !member.status().keeps_tables {
-            member.endpoint.release(sequence_values).await;
+            let is_released = member.endpoint.release(sequence_values).await;
+            member.update(|status| status.released = Some(is_released));
         }
     }
 

@@ -37,6 +37,13 @@ impl Replicas {
             .map(|it| it.state)
             .ok_or_else(unknown)?;
         let member = self.member(replica).ok_or_else(unknown)?;
+        if state == ReplicaState::Followed || copy && self.is_protected(&member) {
+            let error = Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "the replica is the data cluster's source",
+            );
+            return Err(error.hint("While the data cluster serves, CALL pyql.repair_source() overwrites its rows that differ."));
+        }
         let reason = "an operator asked for a repair".to_owned();
         if copy {
             member.update(|status| status.must_copy = true);

@@ -47,6 +47,10 @@ impl Replicas {
         };
         match step {
             Ok(more) => more,
+            Err(fault) if self.is_up_to_owner(member, &fault) => {
+                self.await_owner(member, &fault.to_string()).await;
+                false
+            }
             Err(fault) => {
                 let away = matches!(
                     fault,
@@ -89,16 +93,10 @@ impl Replicas {
             return Ok(true);
         }
         member.update(|status| status.position = None);
-        let position = match self.known_position(member).await {
-            Ok(position) if self.may_replay(member, &position) => position,
-            Err(
-                fault @ (Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)),
-            ) => return Err(fault),
-            Err(Fault::Tampered(_)) => {
-                member.update(|status| (status.must_copy, status.save_differences) = (true, true));
-                self.copy(member).await?
-            }
-            _ => self.copy(member).await?,
+        let position = if self.is_protected(member) {
+            self.position_to_replay(member).await?
+        } else {
+            self.position_after_any_copy(member).await?
         };
         self.with_results(|results| results.forget(member.id));
         member.update(|status| {
@@ -117,6 +115,24 @@ impl Replicas {
                 self.reason_of(member),
             )
             .await)
+    }
+
+    /// Copies the replica if it must not replay the log, and returns its position.
+    async fn position_after_any_copy(
+        self: &Arc<Self>,
+        member: &Arc<Member>,
+    ) -> Result<ReplicaPosition, Fault> {
+        Ok(match self.known_position(member).await {
+            Ok(position) if self.may_replay(member, &position) => position,
+            Err(
+                fault @ (Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)),
+            ) => return Err(fault),
+            Err(Fault::Tampered(_)) => {
+                member.update(|status| (status.must_copy, status.save_differences) = (true, true));
+                self.copy(member).await?
+            }
+            _ => self.copy(member).await?,
+        })
     }
 
     /// Whether the replica can be repaired from the log. A replica that should be
@@ -143,7 +159,7 @@ impl Replicas {
 
     /// Whether the log contains the entries after a position, and nothing suggests that
     /// the position's rows are wrong.
-    fn can_replay(&self, position: &ReplicaPosition) -> bool {
+    pub(super) fn can_replay(&self, position: &ReplicaPosition) -> bool {
         let differs = self.settled().is_some_and(|settled| {
             settled.index == position.applied && settled.checksum != position.checksum
         });
@@ -223,6 +239,7 @@ impl Replicas {
         self.note_position(member, position.clone());
         member.update(|status| {
             status.must_copy = false;
+            status.may_overwrite = false;
             status.save_differences = false;
             status.copying_after = None;
             status.row_check = RowCheck::Due;

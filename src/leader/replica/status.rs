@@ -25,6 +25,8 @@ pub struct ReplicaStatus {
     pub leaving: Option<Leaving>,
     /// Whether the replica must be copied, because its data may be wrong.
     pub must_copy: bool,
+    /// Whether the owner of a source has allowed that the rows which differ are overwritten.
+    pub may_overwrite: bool,
     /// Whether to store the replica's differing rows before it is copied, because its results
     /// diverged.
     pub save_differences: bool,
@@ -51,6 +53,8 @@ pub struct ReplicaStatus {
     pub ahead: bool,
     /// Whether its database is not told of its removal, so that the tables stay a replica's.
     pub keeps_tables: bool,
+    /// After its removal, whether its database has confirmed the release of its tables.
+    pub released: Option<bool>,
     /// Whether this is the last replica in sync and it lacks entries that were deleted from the
     /// log.
     pub lost: bool,

@@ -56,7 +56,17 @@ impl Replicas {
         let can_be_copied = definition.in_sync().any(|it| !it.location.is_remote());
         let mut truncation_index = end;
         for replica in definition.replicas.values() {
+            // A source cannot be copied instead, so only the bound on bytes applies to it.
+            let reach = if definition.schema.is_source(replica.endpoint) {
+                LogExtent {
+                    end: Index(0),
+                    ..reach
+                }
+            } else {
+                reach
+            };
             let needs = match self.member(replica.id) {
+                _ if replica.state == ReplicaState::Followed => end,
                 Some(member) => needs_after(&member.status(), replica, reach, can_be_copied)?,
                 // A replica of another node: keep the entries for which that
                 // node may ask.

@@ -42,12 +42,21 @@ impl CommandMachine {
                 is_imported,
             } => {
                 let mut new = empty_replica(*id, *endpoint, location, index);
-                new.state = ReplicaState::New;
+                new.state = if self.cluster(*cluster)?.schema.is_source(*endpoint) {
+                    ReplicaState::Followed
+                } else {
+                    ReplicaState::New
+                };
                 if *is_imported {
                     new.weight = 0;
                 }
                 self.add_replica(*cluster, new)?;
             }
+            Command::Adopt {
+                cluster,
+                replica,
+                is_alone,
+            } => self.adopt(index, *cluster, *replica, *is_alone)?,
             Command::SetWeight {
                 cluster,
                 replica,
@@ -113,7 +122,12 @@ impl CommandMachine {
             (replica.incarnation, replica.since) = (None, index);
             if source.is_some_and(|(id, ..)| id == replica.id) {
                 (replica.state, replica.reason) = (ReplicaState::InSync, None);
-            } else if source.is_some() && replica.state != ReplicaState::Quarantined {
+            } else if source.is_some()
+                && !matches!(
+                    replica.state,
+                    ReplicaState::Quarantined | ReplicaState::Followed
+                )
+            {
                 replica.state = ReplicaState::OutOfSync;
                 replica.reason = Some("the group was recovered".to_owned());
             }
@@ -137,6 +151,12 @@ impl CommandMachine {
         let cluster = self.cluster(*cluster)?;
         let known = cluster.replicas.get(replica);
         let known = known.ok_or_else(|| no_replica(*replica))?;
+        // A decision about the replica may arrive after its cutback.
+        if known.state == ReplicaState::Followed && *state != ReplicaState::Followed {
+            return Err(Error::unavailable(
+                "the replica is a source that is followed",
+            ));
+        }
         let leaves = known.state == ReplicaState::InSync && *state != ReplicaState::InSync;
         if leaves && cluster.in_sync().count() == 1 {
             return Err(last_in_sync(*replica));
@@ -184,6 +204,27 @@ impl CommandMachine {
         }
         cluster.next_replica = new.id.0.saturating_add(1);
         cluster.replicas.insert(new.id, new);
+        Ok(())
+    }
+
+    fn adopt(
+        &mut self,
+        index: Index,
+        cluster: ClusterId,
+        id: ReplicaId,
+        is_alone: bool,
+    ) -> Result<()> {
+        let cluster = self.cluster_mut(cluster).ok_or_else(no_cluster)?;
+        let replica = cluster.replicas.get_mut(&id);
+        let replica = replica.filter(|it| it.state == ReplicaState::Followed);
+        let replica = replica.ok_or_else(|| no_replica(id))?;
+        (replica.state, replica.since) = (ReplicaState::InSync, index);
+        (replica.incarnation, replica.reason) = (None, None);
+        replica.diverged_at.clear();
+        if is_alone {
+            cluster.replicas.retain(|other, _| *other == id);
+            cluster.no_embedded = true;
+        }
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use super::printed;
 use crate::names::{OWN, folded};
 use crate::session::{Record, Session};
 
-const TABLES: &str = "SELECT table_name, table_type, engine, create_options, auto_increment, table_comment \
+const TABLES: &str = "SELECT table_name, table_type, engine, create_options, table_rows, table_comment, data_length + index_length \
     FROM information_schema.tables WHERE table_schema = database()";
 
 const COLUMNS: &str = "SELECT table_name, column_name, data_type, column_type, is_nullable, column_default, \
@@ -29,16 +29,13 @@ const REFERENCES: &str = "SELECT table_name, constraint_name, column_name, \
 const ACTIONS: &str = "SELECT table_name, constraint_name, delete_rule, update_rule \
     FROM information_schema.referential_constraints WHERE constraint_schema = database()";
 
-const MARIADB_CHECKS: &str = "SELECT table_name, constraint_name, check_clause, 'YES', level \
+const MARIADB_CHECKS: &str = "SELECT table_name, constraint_name, check_clause, 'YES' \
     FROM information_schema.check_constraints WHERE constraint_schema = database() ORDER BY 2";
 
-const MYSQL_CHECKS: &str = "SELECT table_name, constraint_name, check_clause, enforced, 'Table' \
+const MYSQL_CHECKS: &str = "SELECT table_name, constraint_name, check_clause, enforced \
     FROM information_schema.check_constraints \
     JOIN information_schema.table_constraints USING (constraint_schema, constraint_name) \
     WHERE constraint_schema = database() AND constraint_type = 'CHECK' ORDER BY 2";
-
-const TRIGGERS: &str = "SELECT event_object_table, trigger_name \
-    FROM information_schema.triggers WHERE event_object_schema = database() ORDER BY 2";
 
 const STORED_PROGRAMS: [&str; 2] = [
     "SELECT routine_type, routine_name FROM information_schema.routines WHERE routine_schema = database() ORDER BY 2",
@@ -48,13 +45,13 @@ const STORED_PROGRAMS: [&str; 2] = [
 /// Adds a row of a query to the table that its first value names.
 type AddRow<'a> = &'a (dyn Fn(&mut ListedTable, &Record) + Sync);
 
-pub(super) async fn read(session: &mut Session) -> Result<ServerCatalog> {
+pub(crate) async fn read(session: &mut Session) -> Result<ServerCatalog> {
     let is_mariadb = session.is_mariadb;
     let tables = session.fetch(TABLES).await?;
     let mut catalog = ServerCatalog {
         tables: tables
             .iter()
-            .map(|row| (text(row, 0), table(row)))
+            .map(|row| (row.string(0), table(row)))
             .collect(),
     };
     let checks = if is_mariadb {
@@ -62,17 +59,16 @@ pub(super) async fn read(session: &mut Session) -> Result<ServerCatalog> {
     } else {
         MYSQL_CHECKS
     };
-    let parts: [(&str, AddRow<'_>); 6] = [
+    let parts: [(&str, AddRow<'_>); 5] = [
         (COLUMNS, &|table, row| add_field(table, row, is_mariadb)),
         (INDEXES, &add_index_part),
         (REFERENCES, &add_reference_part),
         (ACTIONS, &add_actions),
         (checks, &|table, row| add_check(table, row, is_mariadb)),
-        (TRIGGERS, &|table, row| table.triggers.push(text(row, 1))),
     ];
     for (sql, add) in parts {
         for row in session.fetch(sql).await? {
-            if let Some(table) = catalog.tables.get_mut(&text(&row, 0)) {
+            if let Some(table) = catalog.tables.get_mut(&row.string(0)) {
                 add(table, &row);
             }
         }
@@ -86,59 +82,56 @@ pub(super) async fn stored_programs(session: &mut Session) -> Result<Vec<String>
     let mut notes = Vec::new();
     for sql in STORED_PROGRAMS {
         for row in session.fetch(sql).await? {
-            let kind = text(&row, 0).to_lowercase();
-            let name = text(&row, 1);
-            notes.push(format!("{kind} {name} is ignored: it stays in this database, and must no longer write to the tables"));
+            let kind = row.string(0).to_lowercase();
+            let name = row.string(1);
+            notes.push(format!("{kind} {name} is not carried: it stays in this database, and cannot write to the tables after a cutover"));
         }
     }
     Ok(notes)
 }
 
-/// Returns a field as text, which is empty for NULL.
-fn text(row: &Record, position: usize) -> String {
-    String::from_utf8_lossy(row.bytes(position).unwrap_or_default()).into_owned()
-}
-
 fn table(row: &Record) -> ListedTable {
     ListedTable {
-        name: text(row, 0),
-        kind: text(row, 1).to_lowercase(),
-        engine: text(row, 2),
-        is_partitioned: text(row, 3).contains("partitioned"),
-        next_number: row.parsed(4).unwrap_or(1),
-        comment: text(row, 5),
+        name: row.string(0),
+        kind: row.string(1).to_lowercase(),
+        engine: row.string(2),
+        is_partitioned: row.string(3).contains("partitioned"),
+        rows: row.parsed(4).unwrap_or(0),
+        bytes: row.parsed(6).unwrap_or(0),
+        comment: row.string(5),
         ..ListedTable::default()
     }
 }
 
 fn add_field(table: &mut ListedTable, row: &Record, is_mariadb: bool) {
     let mut field = ListedColumn {
-        name: text(row, 1),
-        base: text(row, 2),
-        declared: text(row, 3),
+        name: row.string(1),
+        base: row.string(2),
+        declared: row.string(3),
         is_nullable: row.text(4) == Some("YES"),
         default: None,
-        extra: text(row, 6).to_lowercase(),
-        generated: Some(printed::expression(&text(row, 7), is_mariadb)).filter(|it| !it.is_empty()),
-        collation: text(row, 8),
+        extra: row.string(6).to_lowercase(),
+        generated: Some(printed::expression(&row.string(7), is_mariadb))
+            .filter(|it| !it.is_empty()),
+        collation: row.string(8),
         size: row.parsed(9).unwrap_or_default(),
         scale: row.parsed(10).unwrap_or_default(),
-        comment: text(row, 11),
+        comment: row.string(11),
         is_linked: false,
     };
     field.default = row
         .bytes(5)
-        .and_then(|_| printed::default(&text(row, 5), &field, is_mariadb));
+        .and_then(|_| printed::default(&row.string(5), &field, is_mariadb));
     if !(field.name.starts_with(OWN) && field.extra.contains("invisible")) {
         table.fields.push(field);
     }
 }
 
 fn add_index_part(table: &mut ListedTable, row: &Record) {
-    let key = table.keys.entry(text(row, 1)).or_default();
-    (key.is_unique, key.method) = (row.text(2) == Some("0"), text(row, 3));
+    let key = table.keys.entry(row.string(1)).or_default();
+    (key.is_unique, key.method) = (row.text(2) == Some("0"), row.string(3));
     key.parts.push(ListedKeyPart {
-        column: text(row, 4),
+        column: row.string(4),
         prefix: row.parsed(5).ok(),
         descends: row.text(6) == Some("D"),
     });
@@ -146,22 +139,22 @@ fn add_index_part(table: &mut ListedTable, row: &Record) {
 
 fn add_reference_part(table: &mut ListedTable, row: &Record) {
     let column = table
-        .field(&text(row, 2))
-        .map_or(text(row, 2), |it| it.name.clone());
-    let reference = table.references.entry(text(row, 1)).or_default();
+        .field(&row.string(2))
+        .map_or(row.string(2), |it| it.name.clone());
+    let reference = table.references.entry(row.string(1)).or_default();
     reference.columns.push(column);
     reference.parent = row.parsed(3).ok();
-    reference.parent_columns.push(text(row, 4));
+    reference.parent_columns.push(row.string(4));
 }
 
 fn add_actions(table: &mut ListedTable, row: &Record) {
-    if let Some(reference) = table.references.get_mut(&text(row, 1)) {
-        (reference.on_delete, reference.on_update) = (text(row, 2), text(row, 3));
+    if let Some(reference) = table.references.get_mut(&row.string(1)) {
+        (reference.on_delete, reference.on_update) = (row.string(2), row.string(3));
     }
 }
 
 fn add_check(table: &mut ListedTable, row: &Record, is_mariadb: bool) {
-    let condition = printed::expression(&text(row, 2), is_mariadb);
+    let condition = printed::expression(&row.string(2), is_mariadb);
     // This is what MariaDB makes of the type JSON.
     let is_json = |it: &&mut ListedColumn| {
         matches!(it.base.as_str(), "longtext" | "json")
@@ -170,10 +163,9 @@ fn add_check(table: &mut ListedTable, row: &Record, is_mariadb: bool) {
     match table.fields.iter_mut().find(is_json) {
         Some(field) => field.base = "json".to_owned(),
         None => table.checks.push(ListedCheck {
-            name: text(row, 1),
+            name: row.string(1),
             condition,
             is_enforced: row.text(3) == Some("YES"),
-            is_of_column: row.text(4) == Some("Column"),
         }),
     }
 }

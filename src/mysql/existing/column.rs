@@ -3,13 +3,12 @@
 use pyql_existing::expression::Dialect;
 use pyql_existing::{Column, Existing, Identity, TypeDefinition, expression};
 use pyql_types::Type;
-use pyql_types::name::public;
+use pyql_types::name::{public, quote};
 
 use super::listed::{ColumnFindings, ListedColumn, ListedDefault, ListedTable};
 use super::naming::Naming;
 use super::printed::{is_complete, labels};
-use super::types::{MappedType, ValueLimit, literals, map_type};
-use crate::names::backquoted;
+use super::types::{MappedType, ValueLimit, literals, map_type, text_limit};
 use crate::native;
 
 /// A column of an existing table, with what the scan of its rows found.
@@ -17,6 +16,7 @@ pub(super) struct SourceColumn<'a> {
     pub(super) table: &'a ListedTable,
     pub(super) field: &'a ListedColumn,
     pub(super) finding: ColumnFindings,
+    pub(super) is_mysql: bool,
 }
 
 impl SourceColumn<'_> {
@@ -24,9 +24,9 @@ impl SourceColumn<'_> {
         &self,
         naming: &mut Naming,
         found: &mut Existing,
-    ) -> (Column, Option<ValueLimit>) {
+    ) -> (Column, Vec<ValueLimit>) {
         let field = self.field;
-        let mapped = map_type(field, self.finding.is_wide).unwrap_or_else(|| {
+        let mut mapped = map_type(field, self.finding.is_wide).unwrap_or_else(|| {
             let reason = format!("a data cluster does not have the type {}", field.declared);
             self.refuse(
                 &reason,
@@ -36,6 +36,9 @@ impl SourceColumn<'_> {
             );
             MappedType::default()
         });
+        if self.is_mysql && mapped.ty == Some(Type::Json) {
+            mapped.ty = Some(Type::Jsonb);
+        }
         let has_zero = self.finding.has_zero_date || field.has_zero_default();
         let mut column = Column {
             name: field.name.clone(),
@@ -48,16 +51,33 @@ impl SourceColumn<'_> {
             ty: mapped.ty,
             identity: None,
             generated: None,
+            ignores_case: field.ignores_case(),
+            on_update: field.has_on_update().then(|| match field.scale {
+                0 => "date_trunc('second', statement_timestamp())".to_owned(),
+                _ => "statement_timestamp()".to_owned(),
+            }),
+            normalization: None,
         };
         if field.is_numbered() {
-            column.identity = self.numbering(&column, naming, found);
+            column.identity = self.numbering(&column, found);
+        }
+        // In a key, this value takes the place of the zero date.
+        if let Some(limit) = mapped
+            .limit
+            .as_mut()
+            .filter(|_| field.is_date() && self.table.is_in_primary_key(field))
+        {
+            limit.condition += &format!(" OR {} = '-infinity'", quote(&field.name));
         }
         let changes = self.changes(has_zero);
         let changes: Vec<&str> = mapped.altered.into_iter().chain(changes).collect();
         if !changes.is_empty() {
             found.note(&self.object(), "altered", &changes.join("; "));
         }
-        (column, mapped.limit)
+        (
+            column,
+            mapped.limit.into_iter().chain(text_limit(field)).collect(),
+        )
     }
 
     /// Notes how the import changes the column, apart from its type.
@@ -68,10 +88,9 @@ impl SourceColumn<'_> {
             && self.finding.default.is_none()
             && field.constant() != Some(b"");
         let all = [
-            (has_zero, "NULL takes the place of the zero date"),
             (
-                field.has_on_update(),
-                "ON UPDATE CURRENT_TIMESTAMP ends, so each UPDATE must set it",
+                has_zero,
+                "NULL takes the place of the zero date, and of others that are not in the calendar",
             ),
             (
                 field.has_local_time_default(),
@@ -117,9 +136,8 @@ impl SourceColumn<'_> {
         );
         found.types.push(TypeDefinition {
             name,
-            statements: vec![format!("CREATE TYPE {declared} AS ENUM ({labels})")],
+            statement: format!("CREATE TYPE {declared} AS ENUM ({labels})"),
             declared: declared.clone(),
-            refusal: None,
         });
         declared
     }
@@ -153,51 +171,24 @@ impl SourceColumn<'_> {
             ),
         };
         if translated.is_none() {
-            let reason = format!("its default {shown} may differ in PostgreSQL");
-            let change = format!("ALTER COLUMN {} DROP DEFAULT", backquoted(&field.name));
-            self.refuse(
-                &reason,
-                "Drop the default, and set one in the data cluster later.",
-                &change,
-                found,
+            found.omit(
+                &format!("default of {}", self.object()),
+                &format!("{shown} may differ in PostgreSQL"),
             );
         }
         translated
     }
 
-    fn numbering(
-        &self,
-        column: &Column,
-        naming: &mut Naming,
-        found: &mut Existing,
-    ) -> Option<Identity> {
-        let table = self.table;
-        let field = self.field;
-        let mut firsts = table.keys.values().filter_map(|key| key.parts.first());
-        let last = i64::try_from(table.next_number.saturating_sub(1));
-        let reason = match (column.ty.clone().filter(Type::is_integer), last) {
-            _ if !firsts.any(|it| it.column == field.name) => {
-                "AUTO_INCREMENT numbers each group of rows by itself"
-            }
-            (Some(ty), Ok(last)) => {
-                let name = naming
-                    .taken
-                    .take(&format!("{}_{}_seq", table.name, field.name));
-                return Some(Identity::counting(
-                    name,
-                    (&table.name, &field.name),
-                    ty,
-                    Some(last),
-                ));
-            }
-            _ => "its AUTO_INCREMENT values are not those of a bigint",
+    fn numbering(&self, column: &Column, found: &mut Existing) -> Option<Identity> {
+        let mut firsts = self.table.keys.values().filter_map(|key| key.parts.first());
+        let reason = if !firsts.any(|it| it.column == self.field.name) {
+            "it numbers each group of rows by itself"
+        } else if column.ty.as_ref().is_some_and(Type::is_integer) {
+            return Some(Identity { always: false });
+        } else {
+            "its values are not those of a bigint"
         };
-        self.refuse(
-            reason,
-            "Let the programs give the numbers.",
-            &field.modified(&field.declared),
-            found,
-        );
+        found.omit(&format!("AUTO_INCREMENT of {}", self.object()), reason);
         None
     }
 }

@@ -1,14 +1,14 @@
 //! Describes the keys, indexes and foreign keys of a table.
 
+use pyql_existing::definitions::Importance;
 use pyql_existing::{Constraint, ConstraintKind, Existing, Index, Table};
-use pyql_types::name::{joined, public, quote};
+use pyql_types::name::quote;
 
 use super::listed::{
     ListedForeignKey, ListedKey, ListedKeyPart, ListedTable, PRIMARY, ServerCatalog,
 };
 use super::naming::Naming;
-use crate::names::{OWN, backquoted};
-use crate::room::is_kept_name;
+use crate::names::OWN;
 
 /// An index over the beginning of a column covers all of it up to this many characters, which
 /// fit into the indexes of every engine.
@@ -30,13 +30,8 @@ pub(super) fn add_indexes(
             continue;
         }
         if let Some(reason) = obstacle(listed, key) {
-            let advice = "Drop it, and create one in the data cluster later.";
             if key.is_unique {
-                found.refuse(
-                    object,
-                    reason,
-                    listed.altering(advice, &format!("DROP INDEX {}", backquoted(name))),
-                )
+                found.omit(&object, reason)
             } else {
                 found.note(&object, "ignored", reason)
             }
@@ -44,7 +39,7 @@ pub(super) fn add_indexes(
         }
         let has_prefix = key.parts.iter().any(|it| it.prefix.is_some());
         if key.is_unique {
-            note_case(listed, key, &object, found);
+            table.indexes.extend(folded_index(listed, key, naming));
         } else if has_prefix {
             found.note(&object, "altered", "it covers its columns whole");
         }
@@ -86,7 +81,7 @@ fn indexed(key: &ListedKey, part: &ListedKeyPart) -> String {
 }
 
 /// Why an index cannot be imported.
-pub(super) fn obstacle(listed: &ListedTable, key: &ListedKey) -> Option<&'static str> {
+fn obstacle(listed: &ListedTable, key: &ListedKey) -> Option<&'static str> {
     if !matches!(key.method.as_str(), "BTREE" | "HASH" | "LSMTREE") {
         return Some("a data cluster has no full-text, spatial or vector indexes");
     }
@@ -104,27 +99,55 @@ pub(super) fn obstacle(listed: &ListedTable, key: &ListedKey) -> Option<&'static
         })
 }
 
-/// Reports a unique key that will accept more than before.
-fn note_case(listed: &ListedTable, key: &ListedKey, object: &str, found: &mut Existing) {
-    let ignores_case = |part: &ListedKeyPart| {
-        listed
-            .field(&part.column)
-            .is_some_and(|it| it.collation.ends_with("_ci") && it.base != "enum")
-    };
-    if key.parts.iter().any(ignores_case) {
-        let parts = joined(key.parts.iter().map(|part| {
-            if ignores_case(part) {
-                format!("lower({})", indexed(key, part))
+/// Letters with accents, and the letters that they equal in all collations that ignore accents.
+const ACCENTED: &str = "àáâãäåçèéêëìíîïñòóôõöùúûüýÿāăąćčďēėęěğīįńňōőřśşšţťūůűźżž";
+const UNACCENTED: &str = "aaaaaaceeeeiiiinooooouuuuyyaaaccdeeeegiinnoorsssttuuuzzz";
+
+/// The index that refuses the keys which only the server takes for equal: those that differ in
+/// trailing blanks, or in the accents of Latin letters.
+fn folded_index(listed: &ListedTable, key: &ListedKey, naming: &mut Naming) -> Option<Index> {
+    let mut is_needed = false;
+    let mut parts = Vec::new();
+    for part in &key.parts {
+        let (field, mut text) = (listed.field(&part.column)?, indexed(key, part));
+        let collation = &field.collation;
+        if field.compares_loosely() && !matches!(field.base.as_str(), "enum" | "set") {
+            is_needed = true;
+            text = if collation.contains("nopad") || collation.contains("0900") {
+                format!("{text}::text")
             } else {
-                indexed(key, part)
+                format!("rtrim({text})")
+            };
+            if field.ignores_case() {
+                text = format!("lower({text})");
             }
-        }));
-        let how = format!(
-            "'a' and 'A' become different keys. To forbid that, run in the data cluster: CREATE UNIQUE INDEX ON {} ({parts});",
-            public(&listed.name)
-        );
-        found.note(object, "altered", &how);
+            let kind = collation
+                .strip_prefix("utf8")
+                .and_then(|it| it.split_once('_'))
+                .map(|(_, kind)| kind);
+            if matches!(
+                kind,
+                Some(
+                    "general_ci" | "unicode_ci" | "unicode_520_ci" | "0900_ai_ci" | "uca1400_ai_ci"
+                )
+            ) {
+                text = format!("translate({text}, '{ACCENTED}', '{UNACCENTED}')");
+            }
+        }
+        parts.push((format!("({text})"), false));
     }
+    is_needed.then(|| Index {
+        importance: Importance::Auxiliary,
+        ..Index::over(
+            &listed.name,
+            naming.taken.take(&format!(
+                "pyql_unique_{}_{}",
+                listed.name, key.parts[0].column
+            )),
+            true,
+            parts.into_iter(),
+        )
+    })
 }
 
 /// Fails with the reason why the foreign key cannot be imported.
@@ -154,12 +177,7 @@ pub(super) fn foreign_key(
     if !parent.keys.values().any(is_key) {
         return Err("the columns to which it refers are no unique key");
     }
-    // The foreign key has followed a table that was imported earlier.
-    let successor = catalog
-        .tables
-        .keys()
-        .find(|it| is_kept_name(&parent.name, it));
-    let parent = (successor.unwrap_or(&parent.name).clone(), columns);
+    let parent = (parent.name.clone(), columns);
     Ok(Constraint::foreign_key(
         reference.columns.clone(),
         parent,

@@ -3,7 +3,7 @@
 use super::listed::{ListedColumn, ListedDefault};
 
 /// The labels in `enum('a','b')` or `set('a','b')`.
-pub(super) fn labels(declared: &str) -> Vec<String> {
+pub(crate) fn labels(declared: &str) -> Vec<String> {
     let mut rest = declared.split_once('(').unwrap_or_default().1;
     let mut labels = Vec::new();
     while let Some((label, after)) = literal(rest) {

@@ -1,17 +1,16 @@
 //! Describes tables as a data cluster would have them, and reports each difference.
 
+use std::collections::BTreeSet;
+
 use pyql_existing::expression::Dialect;
-use pyql_existing::{
-    Comment, Constraint, Existing, MAX_NAME_BYTES, Table, advice_with_statement, expression,
-};
+use pyql_existing::{Column, Comment, Constraint, Existing, Table, expression};
 use pyql_types::name::{joined, public, quote};
 
 use super::column::SourceColumn;
 use super::keys::{add_indexes, foreign_key};
-use super::listed::{Findings, ListedColumn, ListedTable, ServerCatalog};
+use super::listed::{Findings, ListedTable, ServerCatalog};
 use super::naming::{Naming, UsedNames};
 use super::printed::is_complete;
-use crate::names::{OWN, backquoted};
 
 pub(super) fn describe(catalog: &ServerCatalog, names: &[String], findings: &Findings) -> Existing {
     let mut found = Existing {
@@ -22,19 +21,29 @@ pub(super) fn describe(catalog: &ServerCatalog, names: &[String], findings: &Fin
     let mut naming = Naming::new(catalog);
     for listed in catalog.chosen(names) {
         if !listed.is_table() {
-            found.note(
-                &format!("{} {}", listed.kind, listed.name),
-                "ignored",
-                "it stays in this database only",
-            );
+            if listed.kind != "view" {
+                found.note(
+                    &format!("{} {}", listed.kind, listed.name),
+                    "ignored",
+                    "it stays in this database only",
+                );
+            }
             continue;
         }
         report_storage(listed, &mut found);
         report_texts(listed, &mut found);
-        refuse_long_names(listed, &mut naming, &mut found);
         add_comments(listed, &mut found);
         let mut table = Table {
             name: listed.name.clone(),
+            version: Vec::from_iter(
+                listed
+                    .fields
+                    .iter()
+                    .map(|it| format!("{} {} {}", it.name, it.declared, it.collation)),
+            )
+            .join(","),
+            rows: listed.rows,
+            bytes: listed.bytes,
             ..Table::default()
         };
         let limits = add_columns(listed, findings, &mut table, &mut naming, &mut found);
@@ -59,7 +68,10 @@ pub(super) fn describe(catalog: &ServerCatalog, names: &[String], findings: &Fin
                 ..constraint
             });
         }
-        for (wanted, limit) in limits {
+        for (column, wanted, limit) in limits {
+            if table.columns.iter().all(|it| it.name != column) {
+                continue;
+            }
             table.constraints.push(Constraint {
                 name: Some(taken.take(&wanted)),
                 ..limit
@@ -70,16 +82,15 @@ pub(super) fn describe(catalog: &ServerCatalog, names: &[String], findings: &Fin
     found
 }
 
-/// Returns the limits of the columns, each after a name for it.
+/// Returns the limits of the columns, each after the names of its column and of itself.
 fn add_columns(
     listed: &ListedTable,
     findings: &Findings,
     table: &mut Table,
     naming: &mut Naming,
     found: &mut Existing,
-) -> Vec<(String, Constraint)> {
+) -> Vec<(String, String, Constraint)> {
     let mut limits = Vec::new();
-    let mut conditions = Vec::new();
     for field in &listed.fields {
         let finding = findings
             .columns
@@ -88,23 +99,17 @@ fn add_columns(
             table: listed,
             field,
             finding: finding.cloned().unwrap_or_default(),
+            is_mysql: findings.is_mysql,
         };
-        let (column, limit) = source.describe(naming, found);
+        let (column, own) = source.describe(naming, found);
         table.columns.push(column);
-        if let Some(limit) = limit {
+        for limit in own {
             limits.push((
+                field.name.clone(),
                 format!("{}{}", limit.prefix, field.name),
-                Constraint::check(&limit.condition),
+                Constraint::limit(&limit.condition),
             ));
-            conditions.push(limit.condition);
         }
-    }
-    if !conditions.is_empty() {
-        found.note(
-            &format!("table {}", listed.name),
-            "limited",
-            &conditions.join("; "),
-        );
     }
     limits
 }
@@ -118,21 +123,29 @@ fn add_generated(listed: &ListedTable, table: &mut Table, found: &mut Existing) 
         .filter(|(column, it)| it.generated.is_none() && column.ty.is_some());
     let plain: Vec<_> = plain.map(|(column, _)| column.clone()).collect();
     for (column, field) in table.columns.iter_mut().zip(&listed.fields) {
-        let (Some(sql), Some(ty)) = (&field.generated, &column.ty) else {
+        let Some(sql) = &field.generated else {
             continue;
         };
-        column.generated =
-            expression::value(sql, Dialect::Mysql, &plain, ty).filter(|_| is_complete(sql));
+        let translated = column
+            .ty
+            .as_ref()
+            .and_then(|ty| expression::value(sql, Dialect::Mysql, &plain, ty));
+        column.generated = translated.filter(|_| is_complete(sql));
         if column.generated.is_none() {
-            let (advice, change) = field.without_generation();
-            let reason = format!("its expression {sql} may differ in PostgreSQL");
-            found.refuse(
-                listed.object("column", &field.name),
-                reason,
-                listed.altering(advice, &change),
+            found.note(
+                &listed.object("generated column", &field.name),
+                "not carried",
+                &format!("its expression {sql} may differ in PostgreSQL"),
             );
         }
     }
+    let is_left_out = |it: &Column| {
+        it.generated.is_none()
+            && listed
+                .field(&it.name)
+                .is_some_and(|it| it.generated.is_some())
+    };
+    table.columns.retain(|it| !is_left_out(it));
 }
 
 /// The checks and foreign keys, each after its name.
@@ -153,26 +166,16 @@ fn constraints(
             Some(condition) => {
                 constraints.push((check.name.clone(), Constraint::check(&condition)))
             }
-            None => found.refuse(
-                object,
-                format!("its condition {sql} may differ in PostgreSQL"),
-                listed.altering(
-                    "Drop it, and add one in the data cluster later.",
-                    &listed.without_check(check),
-                ),
+            None => found.omit(
+                &object,
+                &format!("its condition {sql} may differ in PostgreSQL"),
             ),
         }
     }
     for (name, reference) in &listed.references {
         match foreign_key(catalog, reference) {
             Ok(constraint) => constraints.push((name.clone(), constraint)),
-            Err(reason) => {
-                let advice = listed.altering(
-                    "Drop it.",
-                    &format!("DROP FOREIGN KEY {}", backquoted(name)),
-                );
-                found.refuse(listed.object("constraint", name), reason, advice);
-            }
+            Err(reason) => found.omit(&listed.object("constraint", name), reason),
         }
     }
     constraints
@@ -188,12 +191,11 @@ fn report_storage(listed: &ListedTable, found: &mut Existing) {
             reason,
             listed.altering("Make it an ordinary table.", "ENGINE = InnoDB"),
         );
-    } else if engine != "InnoDB" {
-        found.note(
-            &object,
-            "altered",
-            &format!("InnoDB takes the place of {engine}"),
+    } else if !listed.is_transactional() {
+        let how = format!(
+            "{engine} has no transactions: its writers wait while it is read, and after a crash it may need a repair"
         );
+        found.note(&object, "limited", &how);
     }
     if listed.kind == "system versioned" {
         let advice = listed.altering(
@@ -205,62 +207,32 @@ fn report_storage(listed: &ListedTable, found: &mut Existing) {
     if listed.is_partitioned {
         found.note(&object, "altered", "its partitions become one table");
     }
-    for name in listed.triggers.iter().filter(|it| !it.starts_with(OWN)) {
-        found.refuse_trigger(listed.object("trigger", name), &backquoted(name));
-    }
 }
 
 fn report_texts(listed: &ListedTable, found: &mut Existing) {
-    let mut report = |applies: fn(&ListedColumn) -> bool, how: &str| {
-        let names = joined(
-            listed
-                .fields
-                .iter()
-                .filter(|it| applies(it))
-                .map(|it| it.name.clone()),
-        );
-        if !names.is_empty() {
-            found.note(
-                &format!("table {}", listed.name),
-                "altered",
-                &format!("{how} {names}"),
-            );
-        }
-    };
-    report(
-        ListedColumn::compares_loosely,
-        "case, accents and trailing blanks count when comparing and sorting",
-    );
-    report(
-        |it| !it.collation.is_empty() && !it.collation.starts_with("utf8mb4"),
-        "all of Unicode is allowed in",
-    );
-}
-
-fn refuse_long_names(listed: &ListedTable, naming: &mut Naming, found: &mut Existing) {
-    let mut columns: UsedNames = listed.fields.iter().map(|it| it.name.clone()).collect();
-    for ListedColumn { name, .. } in listed
+    let loose = listed
         .fields
         .iter()
-        .filter(|it| it.name.len() > MAX_NAME_BYTES)
-    {
-        let change = format!(
-            "RENAME COLUMN {} TO {}",
-            backquoted(name),
-            backquoted(&columns.take(name))
+        .filter(|it| it.compares_loosely() && !matches!(it.base.as_str(), "enum" | "set"));
+    for collation in BTreeSet::from_iter(loose.clone().map(|it| &it.collation)) {
+        let names = joined(
+            loose
+                .clone()
+                .filter(|it| it.collation == *collation)
+                .map(|it| it.name.clone()),
         );
-        found.refuse_long_name(name, listed.altering("Rename the column.", &change));
-    }
-    let name = &listed.name;
-    if name.len() > MAX_NAME_BYTES {
-        let rename = format!(
-            "RENAME TABLE {} TO {}",
-            backquoted(name),
-            backquoted(&naming.taken.take(name))
-        );
-        found.refuse_long_name(
-            name,
-            advice_with_statement("Rename the table, after all other changes.", &rename),
+        let how = if collation.ends_with("_ci") {
+            "as citext they ignore case, but accents and trailing blanks count"
+        } else {
+            "trailing blanks count, and texts are sorted by their bytes"
+        };
+        found.note(
+            &format!(
+                "the collation {collation} of {names} in table {}",
+                listed.name
+            ),
+            "not carried",
+            how,
         );
     }
 }

@@ -5,6 +5,7 @@ use pyql_expression::function::string::quote_literal;
 use pyql_types::Type;
 use pyql_types::name::{joined, quote};
 
+use super::charset::Charset;
 use super::listed::ListedColumn;
 use super::printed::labels;
 use crate::names::backquoted;
@@ -17,6 +18,9 @@ const LENGTH_LIMIT: &str = "pyql_length_";
 
 /// The beginning of the name of a check that lists the values of a column.
 const VALUES_LIMIT: &str = "pyql_values_";
+
+/// The beginning of the name of a check that limits the characters of a text.
+const TEXT_LIMIT: &str = "pyql_text_";
 
 const SPATIAL: [&str; 9] = [
     "geometry",
@@ -82,8 +86,21 @@ pub(super) fn wide_condition(field: &ListedColumn) -> Option<String> {
         "time" => Some(format!(
             "{name} < TIME '00:00:00' OR {name} > TIME '24:00:00'"
         )),
+        // The empty text that the server stores in place of a wrong label.
+        "enum" => Some(format!("{name} + 0 = 0")),
+        "json" => Some(format!("NOT json_valid({name})")),
         _ => None,
     }
+}
+
+/// Whether a column has got the type that the [`wide_condition`] asks for.
+pub(super) fn is_wide_type(field: &ListedColumn, ty: &Type) -> bool {
+    let is_wide = match field.base.as_str() {
+        "tinyint" => *ty != Type::Bool,
+        "enum" | "json" => *ty == Type::Text,
+        _ => matches!(ty, Type::Numeric(_) | Type::Interval(_)),
+    };
+    is_wide && wide_condition(field).is_some()
 }
 
 fn has_wide_default(field: &ListedColumn) -> bool {
@@ -98,6 +115,7 @@ fn has_wide_default(field: &ListedColumn) -> bool {
                 .unwrap_or_default()
                 .parse()
                 .is_ok_and(|hours: u8| hours < 24),
+            "enum" | "json" => false,
             _ => text.parse::<i64>().is_err(),
         })
 }
@@ -143,16 +161,14 @@ pub(super) fn map_type(field: &ListedColumn, is_wide: bool) -> Option<MappedType
         ),
         "float" => fraction(field, Type::Float4),
         "double" => fraction(field, Type::Float8),
-        "date" => MappedType::plain(Type::Date),
-        "datetime" => MappedType::plain(Type::Timestamp(digits)),
-        "timestamp" => MappedType::plain(Type::Timestamptz(digits)),
-        "time" if is_wide => MappedType::plain(Type::Interval(digits))
+        "date" | "datetime" | "timestamp" => dated(field),
+        "time" if is_wide => MappedType::limited(Type::Interval(digits), RANGE_LIMIT, format!("{name} BETWEEN '-838:59:59' AND '838:59:59' AND date_trunc('day', {name})::text = '00:00:00'"))
             .altered("it becomes interval, since it has values that are no time of day"),
         "time" => {
             MappedType::plain(Type::Time(digits)).altered("it takes only times of day from now on")
         }
         // The server returns a CHAR without padding.
-        "char" | "varchar" if field.size > 0 => {
+        "char" | "varchar" if field.size > 0 && !field.ignores_case() => {
             MappedType::plain(Type::Varchar(Some(field.size.try_into().ok()?)))
         }
         "tinytext" | "text" | "mediumtext" if field.collation.starts_with("utf8") => {
@@ -160,11 +176,12 @@ pub(super) fn map_type(field: &ListedColumn, is_wide: bool) -> Option<MappedType
         }
         "char" | "varchar" | "tinytext" | "text" | "mediumtext" => length(Type::Text, "length"),
         "longtext" => MappedType::plain(Type::Text),
-        "binary" => length(Type::Bytea, "octet_length")
-            .altered("shorter values are no longer filled with zeros"),
+        "binary" => MappedType::limited(Type::Bytea, LENGTH_LIMIT, format!("octet_length({name}) = {}", field.size))
+            .altered("shorter values are refused, and not filled with zeros"),
         "varbinary" | "tinyblob" | "blob" | "mediumblob" => length(Type::Bytea, "octet_length"),
         "longblob" => MappedType::plain(Type::Bytea),
-        "enum" | "set" => labelled(field),
+        "enum" | "set" => labelled(field, is_wide),
+        "json" if is_wide => MappedType::plain(Type::Text).altered("it becomes a text, since it has invalid JSON"),
         "json" => MappedType::plain(Type::Json),
         "uuid" => MappedType::plain(Type::Uuid),
         "inet4" | "inet6" => MappedType::plain(Type::Varchar(Some(ADDRESS_CHARACTERS)))
@@ -199,16 +216,53 @@ fn integer(field: &ListedColumn, bits: u64, is_wide: bool) -> MappedType {
 }
 
 fn fraction(field: &ListedColumn, ty: Type) -> MappedType {
-    let mapped = if field.is_unsigned() {
-        MappedType::limited(ty, RANGE_LIMIT, format!("{} >= 0", quote(&field.name)))
-    } else {
-        MappedType::plain(ty)
-    };
+    let name = quote(&field.name);
+    let mut conditions = vec![format!(
+        "{name}::text NOT IN ('NaN', 'Infinity', '-Infinity', '-0')"
+    )];
+    conditions.extend(field.is_unsigned().then(|| format!("{name} >= 0")));
     if field.base != "decimal" && field.declared.contains(',') {
-        mapped.altered("its values are no longer rounded or limited to a number of digits")
-    } else {
-        mapped
+        let whole = field.size.saturating_sub(field.scale.into());
+        conditions.push(format!(
+            "round({name}::float8::text::numeric, {})::{ty} = {name} AND abs({name}) < 1e{whole}",
+            field.scale
+        ));
     }
+    MappedType::limited(ty, RANGE_LIMIT, conditions.join(" AND "))
+}
+
+fn dated(field: &ListedColumn) -> MappedType {
+    let digits = Some(field.scale);
+    let (ty, first, end) = match field.base.as_str() {
+        "date" => (Type::Date, "0001-01-01", "10000-01-01"),
+        "datetime" => (Type::Timestamp(digits), "0001-01-01", "10000-01-01"),
+        _ => (
+            Type::Timestamptz(digits),
+            "1970-01-01 00:00:01+00",
+            "2038-01-19 03:14:08+00",
+        ),
+    };
+    let name = quote(&field.name);
+    MappedType::limited(
+        ty,
+        RANGE_LIMIT,
+        format!("{name} >= '{first}' AND {name} < '{end}'"),
+    )
+}
+
+/// The limit for what the server would trim from a text, or could not store in its character set.
+pub(super) fn text_limit(field: &ListedColumn) -> Option<ValueLimit> {
+    let name = quote(&field.name);
+    let is_text = field.base.ends_with("char") || field.base.ends_with("text");
+    let trimmed = (field.base == "char").then(|| format!("right({name}, 1) <> ' '"));
+    let characters = Charset::of(&field.collation)
+        .condition(&name)
+        .filter(|_| is_text);
+    let conditions = Vec::from_iter(trimmed.into_iter().chain(characters));
+    (!conditions.is_empty()).then(|| ValueLimit {
+        prefix: TEXT_LIMIT,
+        condition: conditions.join(" AND "),
+    })
 }
 
 /// The labels of an enum or set as literals of PostgreSQL.
@@ -216,18 +270,33 @@ pub(super) fn literals(field: &ListedColumn) -> String {
     joined(labels(&field.declared).iter().map(|it| quote_literal(it)))
 }
 
-fn labelled(field: &ListedColumn) -> MappedType {
+fn labelled(field: &ListedColumn, is_wide: bool) -> MappedType {
     let name = quote(&field.name);
     let literals = literals(field);
     let text = |condition| MappedType::limited(Type::Text, VALUES_LIMIT, condition);
     if field.base == "set" {
-        return text(format!("string_to_array({name}, ',') <@ ARRAY[{literals}]"))
-            .altered("it becomes a text with commas, whose members are no longer sorted");
+        let members = format!("string_to_array({name}, ',')");
+        let sorted = labels(&field.declared).into_iter().map(|it| {
+            format!(
+                "CASE WHEN {0} = ANY ({members}) THEN {0} END",
+                quote_literal(&it)
+            )
+        });
+        return text(format!(
+            "{name} = array_to_string(ARRAY[{}], ',')",
+            joined(sorted)
+        ))
+        .altered(
+            "it becomes a text with commas, whose members must be in the order of its labels",
+        );
     }
     let has_long_label = labels(&field.declared)
         .iter()
         .any(|it| it.len() > MAX_NAME_BYTES);
-    if field.is_linked || field.generated.is_some() || has_long_label {
+    if is_wide {
+        text(format!("{name} IN ({literals}) OR {name} = ''"))
+            .altered("it becomes a text, since it has values that are none of its labels")
+    } else if field.is_linked || field.generated.is_some() || has_long_label {
         text(format!("{name} IN ({literals})"))
             .altered("it becomes a text, and no longer sorts in the order of its labels")
     } else {

@@ -41,6 +41,7 @@ impl AssignedNames {
             | SchemaChange::SetNotNull { .. }
             | SchemaChange::SetIdentity { .. }
             | SchemaChange::Extension { .. }
+            | SchemaChange::Source(_)
             | SchemaChange::Import { .. }
             | SchemaChange::Comment { .. } => {}
             _ => *self = AssignedNames::default(),

@@ -8,15 +8,11 @@ use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::Fault;
-use pyql_endpoint::user_database::{
-    DatabaseContents, ImportSource, OpenReplica, Sizes, UserDatabase,
-};
-use pyql_existing::Existing;
-use pyql_mysql::existing::ExaminedTables;
+use pyql_endpoint::user_database::{DatabaseContents, OpenReplica, Sizes, UserDatabase};
 use pyql_mysql::session::Session;
-use pyql_mysql::{Config, import, room};
+use pyql_mysql::{Config, room};
+use pyql_source::engine::Engine;
 use pyql_sqlite::StorageError;
-use pyql_types::Row;
 use pyql_types::id::ClusterId;
 
 /// A database on a MySQL server.
@@ -58,14 +54,6 @@ impl UserDatabase for MysqlServer {
         pyql_mysql::set_write_to(&mut Session::connect(&self.0, runtime).await?, location).await
     }
 
-    async fn examine(&self, own: &[String], runtime: &Runtime) -> Result<Existing, StorageError> {
-        Ok(
-            ExaminedTables::new(&self.0, runtime, |name| !own.contains(name))
-                .await?
-                .describe(),
-        )
-    }
-
     async fn replica_schema(
         &self,
         runtime: &Runtime,
@@ -73,42 +61,7 @@ impl UserDatabase for MysqlServer {
         room::replica(&mut Session::connect(&self.0, runtime).await?).await
     }
 
-    async fn open_import(
-        &self,
-        names: &[String],
-        runtime: &Runtime,
-    ) -> Result<(Box<dyn ImportSource>, Existing), StorageError> {
-        let (import, existing) = import::MysqlImport::open(&self.0, runtime, names).await?;
-        Ok((Box::new(LockedTables(import)), existing))
-    }
-}
-
-/// The tables of the database while they are imported.
-struct LockedTables(import::MysqlImport);
-
-#[async_trait]
-impl ImportSource for LockedTables {
-    fn rows(&self) -> Option<u64> {
-        self.0.rows
-    }
-
-    async fn begin(&mut self, position: usize) -> Result<(), StorageError> {
-        self.0.begin(position).await
-    }
-
-    async fn next(&mut self) -> Result<Vec<Row>, StorageError> {
-        self.0.next().await
-    }
-
-    async fn seal(&mut self) -> Result<(), StorageError> {
-        self.0.ping().await
-    }
-
-    async fn is_lost(&mut self) -> bool {
-        self.0.ping().await.is_err()
-    }
-
-    async fn finish(self: Box<Self>) -> Result<(), StorageError> {
-        self.0.finish().await
+    fn source(&self) -> Arc<dyn Engine> {
+        Arc::new(self.0.clone())
     }
 }

@@ -7,12 +7,15 @@ use pyql_auth::account;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::budget::Limit;
 use pyql_catalog::joins::{JoinChange, Network};
+use pyql_catalog::source::CutoverOptions;
 use pyql_catalog::{Catalog, ClusterState, SYSTEM_CLUSTER, User};
 use pyql_expression::evaluate::evaluate;
 use pyql_expression::procedure::Procedure;
+use pyql_leader::refused::cancelled;
 use pyql_log::command::CatalogCommand;
 use pyql_manager::budget;
 use pyql_manager::joining::Applicant;
+use pyql_manager::source::Order;
 use pyql_planner::statement::ProcedureCall;
 use pyql_types::Value;
 use pyql_types::id::{NodeId, ReplicaId};
@@ -45,8 +48,50 @@ impl Administration<'_> {
                 self.change_joins(call.procedure, &self.arguments(call, parameters)?)
                     .await
             }
-            _ => self.change_replicas(call, parameters).await,
+            Procedure::Join
+            | Procedure::Remove
+            | Procedure::SetEmbedded
+            | Procedure::SetReplicaWeight => self.change_replicas(call, parameters).await,
+            procedure => {
+                self.command_source(procedure, &self.arguments(call, parameters)?)
+                    .await
+            }
         }
+    }
+
+    async fn command_source(&mut self, procedure: Procedure, values: &[Value]) -> Result<()> {
+        // Any reader may wait for the source's writes.
+        if procedure != Procedure::CatchUp {
+            self.own_cluster()?;
+        }
+        let order = match (procedure, values) {
+            (Procedure::Cutover, [Value::Bool(sets_aside)]) => Order::Cutover(CutoverOptions {
+                sets_aside: *sets_aside,
+                copies_nothing: false,
+            }),
+            (Procedure::Cutback, [Value::Bool(discards)]) => Order::Cutback {
+                discards: *discards,
+            },
+            (Procedure::Verify, []) => Order::Verify,
+            (Procedure::CatchUp, []) => Order::CatchUp,
+            (Procedure::Reimport, [tables]) => Order::Reimport(names(tables)?.unwrap_or_default()),
+            (Procedure::RepairSource, []) => Order::Repair,
+            (Procedure::HandOver, [Value::Uuid(endpoint)]) => {
+                Order::HandOver(uuid::Uuid::from_bytes(*endpoint))
+            }
+            _ => return Err(null_argument()),
+        };
+        let manager = self.env.dispatch.manager()?.clone();
+        let _lead = self.env.dispatch.group.keep_lead();
+        let cancel = self.env.control.token();
+        let notes = cancel
+            .run_until_cancelled(manager.source.order(order))
+            .await;
+        for note in notes.ok_or_else(cancelled)?? {
+            self.env.notice(note);
+        }
+        self.env.database.see_stable();
+        Ok(())
     }
 
     async fn change_replicas(&mut self, call: &ProcedureCall, parameters: &[Value]) -> Result<()> {
@@ -54,7 +99,7 @@ impl Administration<'_> {
         let values = self.arguments(call, parameters)?;
         self.admin.note_request().await?;
         match (call.procedure, values.as_slice()) {
-            (Procedure::Join, [address, token, tables, replace, embedded]) => {
+            (Procedure::Join, [address, token, tables, replace, embedded, follow, set_aside]) => {
                 let joining = JoinOptions {
                     applicant: Applicant {
                         address: text(address)?,
@@ -65,6 +110,8 @@ impl Administration<'_> {
                     },
                     tables: names(tables)?,
                     embedded: boolean(embedded),
+                    follow: *follow == Value::Bool(true),
+                    set_aside: *set_aside == Value::Bool(true),
                     cancel: self.env.control.token(),
                 };
                 for note in join(
@@ -80,15 +127,8 @@ impl Administration<'_> {
             }
             (Procedure::Remove, [Value::Uuid(endpoint)]) => {
                 let endpoint = uuid::Uuid::from_bytes(*endpoint);
-                if let Some(note) = remove(
-                    &self.env.dispatch,
-                    self.env.identity.user(),
-                    &cluster,
-                    endpoint,
-                )
-                .await?
-                {
-                    self.env.notice(note.to_owned());
+                for note in remove(&self.env.dispatch, &cluster, endpoint).await? {
+                    self.env.notice(note);
                 }
             }
             (Procedure::SetEmbedded, [Value::Bool(embedded)]) => {

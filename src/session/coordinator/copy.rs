@@ -35,6 +35,9 @@ impl Session {
         }
         self.request.begin_copy();
         let schema = env.schema()?;
+        if !table.id.is_temporary() {
+            schema.check_open()?;
+        }
         let roles = &env.identity.actor().roles;
         let mut authors = env.identity.authors().clone();
         let partitions = schema.partition_tree(table.id).into_iter();

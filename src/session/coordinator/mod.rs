@@ -118,12 +118,6 @@ impl Session {
         }
     }
 
-    /// Lets the session see and change the tables that are still being imported.
-    pub(crate) fn begin_import(&mut self) {
-        self.env.database.begin_import();
-        self.env.identity.begin_import();
-    }
-
     /// Ends the session and rolls back an open transaction.
     pub async fn close(mut self) {
         self.env.block = TransactionBlock::default();

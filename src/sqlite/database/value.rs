@@ -20,7 +20,7 @@ pub(super) fn received(stored: ValueRef<'_>, ty: &Type) -> Value {
 
 /// Returns a stored value of a column with this type; `None` if it has another
 /// type.
-pub(crate) fn of_type(stored: ValueRef<'_>, ty: &Type) -> Option<Value> {
+fn of_type(stored: ValueRef<'_>, ty: &Type) -> Option<Value> {
     match (stored, ty) {
         (ValueRef::Null, _) => Some(Value::Null),
         (ValueRef::Integer(number @ (0 | 1)), Type::Bool) => Some(Value::Bool(number == 1)),

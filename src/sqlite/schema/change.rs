@@ -164,6 +164,7 @@ impl FileSchemaChange<'_> {
             | SchemaChange::DropSequence(_)
             | SchemaChange::CreateNamespace(_)
             | SchemaChange::DropNamespace(_)
+            | SchemaChange::Source(_)
             | SchemaChange::Import { .. }
             | SchemaChange::Extension { .. }
             | SchemaChange::Comment { .. } => Ok(()),

@@ -11,7 +11,6 @@
 //! of another program leads to a repair, also one to its own tables.
 
 pub(super) mod guard;
-mod import;
 pub mod load;
 mod release;
 mod room;
@@ -28,7 +27,6 @@ use super::existing::KEPT_PREFIX;
 use super::file::{BUSY_TIMEOUT, beside};
 use super::{StorageError, stored_schema};
 
-pub use import::{FileImport, examine};
 pub use load::load;
 pub(super) use room::make_room_for;
 
@@ -108,7 +106,8 @@ fn open(path: &Path) -> Result<Connection, StorageError> {
     Ok(connection)
 }
 
-pub(super) fn check_encoding(connection: &Connection) -> Result<(), StorageError> {
+/// Fails unless the texts of a file are UTF-8.
+pub fn check_encoding(connection: &Connection) -> Result<(), StorageError> {
     let encoding: String = connection.query_row("PRAGMA encoding", [], |row| row.get(0))?;
     match encoding.as_str() {
         "UTF-8" => Ok(()),

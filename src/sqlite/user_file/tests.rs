@@ -2,13 +2,12 @@
 
 use std::path::PathBuf;
 
-use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Table;
-use pyql_existing::applied;
+use pyql_existing::planning::applied;
 use pyql_types::id::{Index, Term};
 use pyql_types::settings::{Io, Settings};
-use pyql_types::{Row, Type, Value, text};
+use pyql_types::{Row, Type, text};
 use rusqlite::Connection;
 
 use super::*;
@@ -131,7 +130,9 @@ impl File {
     /// Writes a copy of an embedded replica with [`TABLES`] and [`ROWS`].
     fn copy(&self) -> PathBuf {
         let path = self.directory.path().join("copy.db");
-        let schema = applied(&Arc::default(), TABLES).unwrap();
+        let schema = TABLES
+            .split_terminator(';')
+            .fold(Arc::default(), |schema, sql| applied(&schema, sql).unwrap());
         let log_position = LogPosition {
             applied: Index(5),
             term: Term(1),
@@ -262,41 +263,4 @@ fn other_files_are_refused() {
             .assign_cluster(ClusterId(uuid::Uuid::from_u128(8)))
             .is_err()
     );
-}
-
-#[tokio::test]
-async fn tables_are_imported() {
-    let file = File::new(&format!(
-        "{OWN} CREATE TABLE odd (id INTEGER PRIMARY KEY, n INT); INSERT INTO odd VALUES (1, 'x')"
-    ));
-    let runtime = Runtime::real();
-    let names = ["Customers", "notes"].map(str::to_owned);
-    let (mut import, found) = FileImport::open(&file.path, &names, &runtime)
-        .await
-        .unwrap();
-    assert_eq!(found.tables.len(), 2);
-    let other = Connection::open(&file.path).unwrap();
-    other.busy_timeout(std::time::Duration::ZERO).unwrap();
-    let insert = "INSERT INTO notes VALUES (2, 1)";
-    assert!(other.execute(insert, []).is_err(), "the file is locked");
-    for _ in 0..2 {
-        import.begin(0).await.unwrap();
-        assert_eq!(
-            import.next().await.unwrap(),
-            [[Value::Int(1), Value::text("own")]]
-        );
-    }
-    assert!(import.next().await.unwrap().is_empty());
-    import.begin(1).await.unwrap();
-    import.finish().await.unwrap();
-    assert_eq!(file.read("SELECT name FROM _pyql_kept_Customers"), "own");
-    let (mut import, _) = FileImport::open(&file.path, &["odd".to_owned()], &runtime)
-        .await
-        .unwrap();
-    import.begin(0).await.unwrap();
-    let refused = import.next().await.unwrap_err().to_string();
-    assert!(refused.contains("column n of table odd"), "{refused}");
-    drop(import);
-    let missing = FileImport::open(&file.path, &["nope".to_owned()], &runtime).await;
-    assert!(missing.is_err());
 }

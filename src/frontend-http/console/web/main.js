@@ -10,6 +10,7 @@ import { health, live, startPolling, watch } from "./lib/live.js";
 import { badge, button, callout } from "./lib/widgets.js";
 import { chartsPage } from "./pages/charts.js";
 import { clusterPage } from "./pages/cluster.js";
+import { movesPage } from "./pages/moves.js";
 import { queryPage } from "./pages/query.js";
 import { sharingPage } from "./pages/sharing.js";
 import { signInPage } from "./pages/signin.js";
@@ -24,6 +25,7 @@ const PAGES = [
   { name: "transactions", title: "Transactions", page: transactionsPage },
   { name: "query", title: "Query", group: "Data", page: queryPage },
   { name: "tables", title: "Tables", page: tablesPage },
+  { name: "moves", title: "Moves", page: movesPage },
   { name: "users", title: "Users", group: "Access", page: usersPage },
   { name: "sharing", title: "Sharing", page: sharingPage },
   { name: "tokens", title: "Tokens", page: tokensPage },

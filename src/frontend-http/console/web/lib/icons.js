@@ -14,6 +14,7 @@ const PATHS = {
   info: `${circle(12, 12, 9)}M12 11v5.5M12 7.8v.1`,
   leave: "M10 4H5v16h5M10 12h10M16 8l4 4-4 4",
   log: "M9 6h11M9 12h11M9 18h11M4.5 6h.5M4.5 12h.5M4.5 18h.5",
+  moves: "M4 6h6v12H4zM13 12h7M16.5 8.5 20 12l-3.5 3.5",
   node: "M4 4.5h16v6H4zM4 13.5h16v6H4zM7.5 7.5h.5M7.5 16.5h.5",
   query: "M5 7l5 5-5 5M12.5 17.5H19",
   remove: "M4.5 7h15M9.5 7V4h5v3M6.5 7l1 13h9l1-13",

@@ -99,6 +99,7 @@ export function health() {
   if (live.failure) return { tone: "bad", text: "No answer" };
   if (live.leaderFailure)
     return { tone: "bad", text: quorum[0].reached < quorum[0].needed ? "No quorum" : "No leader" };
-  const isWhole = nodes.every((it) => it.state !== "missing") && replicas.every((it) => it.state === "in_sync");
+  const isSound = (it) => ["in_sync", "followed"].includes(it.state);
+  const isWhole = nodes.every((it) => it.state !== "missing") && replicas.every(isSound);
   return isWhole ? { tone: "good", text: "Healthy" } : { tone: "warn", text: "Degraded" };
 }

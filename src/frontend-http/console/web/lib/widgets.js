@@ -10,7 +10,7 @@ const TOAST_MILLISECONDS = 5000;
 /** The tones of the states of nodes, replicas, jobs and transactions. Others are `warn`. */
 const TONES = {
   good: ["in_sync", "follower", "asked", "reached", "active"],
-  accent: ["leader", "running"],
+  accent: ["leader", "running", "followed"],
   plain: ["learner", "queued"],
   bad: ["missing", "out_of_sync", "quarantined", "lost", "idle in transaction (aborted)"],
 };

@@ -1,0 +1,236 @@
+//! Databases that join with their tables as sources: they are imported, followed, cut over and back.
+//!
+//! The source belongs to a user who is no superuser, as `docs/moving.md` describes.
+
+mod bank;
+mod direct;
+mod endings;
+mod mysql;
+mod postgres;
+mod random;
+mod round_trip;
+
+use std::process::Command;
+
+use tokio_postgres::Client;
+
+pub(crate) use self::bank::bank;
+use self::direct::Direct;
+pub(crate) use self::endings::endings;
+pub(crate) use self::mysql::rules_of_mysql;
+pub(crate) use self::postgres::rules_of_postgres;
+pub(crate) use self::random::random_writes;
+pub(crate) use self::round_trip::round_trip;
+use super::{Agent, Testbed, answer, run};
+use crate::mysql::Mysql;
+use crate::nodes::PASSWORD;
+
+const FOLLOW: &[&str] = &["--action", "follow"];
+const PHASE: &str = "SELECT phase FROM pyql.source";
+const STATE: &str = "SELECT state FROM pyql.replicas JOIN pyql.source USING (endpoint)";
+
+/// The engine of a source.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Kind {
+    Postgres,
+    Mysql,
+    File,
+}
+
+/// A node, and a database that has the name of its data cluster.
+struct Move {
+    bed: Testbed,
+    kind: Kind,
+    name: &'static str,
+    agent: Option<Agent>,
+}
+
+impl Move {
+    async fn new(kind: Kind, name: &'static str, script: &str) -> Move {
+        let bed = Testbed::start().await;
+        match kind {
+            Kind::Postgres => {
+                let role = "CREATE ROLE app LOGIN REPLICATION; GRANT SET ON PARAMETER session_replication_role TO app";
+                run(&bed.database("postgres").await, role).await;
+            }
+            Kind::Mysql => {
+                let options = [
+                    "--log-bin=binlog",
+                    "--server-id=1",
+                    "--binlog-format=ROW",
+                    "--log-bin-trust-function-creators=1",
+                ];
+                let server = bed
+                    .mysql
+                    .get_or_init(|| Mysql::with(&options.map(str::to_owned)));
+                server.run("mysql", "CREATE USER app@'127.0.0.1'; GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO app@'127.0.0.1'");
+            }
+            Kind::File => {}
+        }
+        let mut moved = Move {
+            bed,
+            kind,
+            name,
+            agent: None,
+        };
+        moved.create(name, script).await;
+        moved
+    }
+
+    /// Goes on with a new database.
+    async fn create(&mut self, name: &'static str, script: &str) {
+        (self.name, self.agent) = (name, None);
+        match self.kind {
+            Kind::Postgres => {
+                run(
+                    &self.bed.database("postgres").await,
+                    &format!("CREATE DATABASE {name} OWNER app"),
+                )
+                .await
+            }
+            Kind::Mysql => drop(self.bed.mysql().run(
+                "mysql",
+                &format!("CREATE DATABASE {name}; GRANT ALL ON {name}.* TO app@'127.0.0.1'"),
+            )),
+            Kind::File => {}
+        }
+        self.direct().await.run(script).await;
+    }
+
+    fn url(&self) -> String {
+        let name = self.name;
+        match self.kind {
+            Kind::Postgres => format!("postgres://app@127.0.0.1:{}/{name}", self.bed.port()),
+            Kind::Mysql => format!("mysql://app@127.0.0.1:{}/{name}", self.bed.mysql().port),
+            Kind::File => format!("sqlite:{}/{name}.db", self.bed.directory.path().display()),
+        }
+    }
+
+    /// Connects to the source, as its application does.
+    async fn direct(&self) -> Direct {
+        Direct::open(&self.url()).await.expect("the source serves")
+    }
+
+    async fn client(&self) -> Client {
+        self.bed.client(self.name).await
+    }
+
+    /// Starts the agent anew, and waits until it has joined. Returns what it has said.
+    async fn try_join(&mut self, flags: &[&str]) -> Result<String, String> {
+        self.agent = None;
+        let agent = self
+            .bed
+            .join_at(&self.url(), self.name, self.name, flags)
+            .await?;
+        Ok(super::said(&self.agent.insert(agent).log))
+    }
+
+    async fn join(&mut self, flags: &[&str]) -> String {
+        self.try_join(flags)
+            .await
+            .unwrap_or_else(|said| panic!("{said}\n{}", crate::cluster::logs()))
+    }
+
+    /// Runs a step of `pyql move`, and returns what it prints.
+    fn step(&self, step: &[&str]) -> Result<String, String> {
+        let login = ["--user", "admin", "--password", PASSWORD];
+        output(
+            Command::new(crate::program())
+                .args([
+                    "move",
+                    "--url",
+                    &self.bed.node.url(),
+                    "--cluster",
+                    self.name,
+                ])
+                .args(login)
+                .args(step),
+        )
+    }
+
+    fn doctor(&self) -> Result<String, String> {
+        output(Command::new(crate::program()).args(["doctor", "--db", &self.url()]))
+    }
+
+    /// The source's definitions as its own tools print them, without counters.
+    async fn dump(&self) -> String {
+        let dumped = match self.kind {
+            Kind::Postgres => {
+                let programs = std::env::var("PG_BIN")
+                    .map(|it| it + "/")
+                    .unwrap_or_default();
+                output(Command::new(programs + "pg_dump").args(["--schema-only", &self.url()]))
+            }
+            Kind::Mysql => output(self.bed.mysql().client("mariadb-dump").args([
+                "--no-data",
+                "--skip-comments",
+                self.name,
+            ])),
+            Kind::File => {
+                self.direct()
+                    .await
+                    .answer("SELECT sql || char(10) FROM sqlite_schema ORDER BY name")
+                    .await
+            }
+        };
+        let dumped = dumped.expect("it can be dumped");
+        let lines = dumped.lines().filter(|it| !it.starts_with('\\'));
+        let words = lines.map(|line| {
+            Vec::from_iter(
+                line.split(' ')
+                    .filter(|it| !it.starts_with("AUTO_INCREMENT=")),
+            )
+            .join(" ")
+        });
+        Vec::from_iter(words).join("\n")
+    }
+
+    /// Waits until the data cluster has the source's writes, and returns the answer to a query.
+    async fn followed(&self, sql: &str) -> String {
+        let client = self.client().await;
+        run(&client, "CALL pyql.catch_up()").await;
+        answer(&client, sql).await
+    }
+
+    async fn remove(&self) {
+        let said = self.step(&["remove"]).expect("the source can be removed");
+        assert!(
+            said.contains("has no source") && !said.contains("--release"),
+            "{said}"
+        );
+    }
+}
+
+/// What a program prints, as an error if it fails.
+fn output(command: &mut Command) -> Result<String, String> {
+    let output = command.output().expect("the program is installed");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if output.status.success() {
+        Ok(text)
+    } else {
+        Err(text)
+    }
+}
+
+/// Checks that something has failed, and that the message has a text.
+#[track_caller]
+fn refused(result: Result<String, String>, text: &str) {
+    assert!(
+        result.as_ref().is_err_and(|it| it.contains(text)),
+        "not refused with {text}: {result:?}"
+    );
+}
+
+/// The code and the message of a statement's error.
+async fn failure(client: &Client, sql: &str) -> Result<String, String> {
+    let described = |error: tokio_postgres::Error| {
+        error.as_db_error().map_or(error.to_string(), |it| {
+            format!("{} {}", it.code().code(), it.message())
+        })
+    };
+    client
+        .batch_execute(sql)
+        .await
+        .map(|()| String::new())
+        .map_err(described)
+}

@@ -1,0 +1,115 @@
+//! The relation of a data cluster to its source: the database from which its tables were imported.
+//!
+//! It is part of the schema, so that each change of it has its place among the writes.
+
+use std::collections::BTreeMap;
+
+use pyql_types::digest::Digest;
+use pyql_types::id::TableId;
+use serde::{Deserialize, Serialize};
+
+/// The state of a data cluster that has a source.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Source {
+    /// The uuid of the database, which is also that of its replica's endpoint.
+    pub database: uuid::Uuid,
+    pub phase: Phase,
+    /// It rises with each cutover and cutback. The source refuses steps with a lower number.
+    pub number: u64,
+    /// The database's address without a password, for the errors that say where to write.
+    pub location: String,
+    /// Whether the database's changes can be followed.
+    pub has_stream: bool,
+    /// The tables to import; all if there are none.
+    pub chosen: Vec<String>,
+    /// The cutover that is to follow the import without another command.
+    pub automatic: Option<CutoverOptions>,
+    /// The definitions that were imported, by the names of their objects.
+    pub imported: BTreeMap<String, ImportedObject>,
+    /// The hidden table whose only row has the position in the change stream. It exists while the
+    /// source may be written.
+    pub progress_table: Option<TableId>,
+    pub verification: Option<Verification>,
+}
+
+/// Which side accepts writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// Definitions and rows are being copied, and clients see none of them.
+    Importing,
+    /// The source accepts writes, and the data cluster receives them.
+    Following,
+    /// The source accepts writes that cannot be followed, so clients see no tables.
+    Standby,
+    /// The source's guard may be closed. Neither side is sure to accept writes.
+    CuttingOver,
+    /// The data cluster accepts writes, and the source is a replica.
+    Serving,
+    /// The data cluster has stopped accepting writes, and the source's guard is still closed.
+    CuttingBack,
+    /// The data cluster has left its tables to a former replica for good.
+    HandedOver,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CutoverOptions {
+    /// Whether the owner accepts that the source's triggers are set aside, and that the triggers and
+    /// constraints which were not carried have no effect on the data cluster's writes.
+    pub sets_aside: bool,
+    /// Whether no rows are copied, so that the source becomes the only replica.
+    pub copies_nothing: bool,
+}
+
+/// What is remembered of a definition, to notice its change and to remove its object.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ImportedObject {
+    pub hash: u64,
+    pub drop: String,
+}
+
+/// The result of comparing the source with the data cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Verification {
+    /// When both snapshots were taken, in microseconds since 1970.
+    pub time: i64,
+    pub tables: Vec<VerifiedTable>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct VerifiedTable {
+    pub name: String,
+    pub in_source: Digest,
+    pub in_cluster: Digest,
+    /// Some of the rows that differ, each as its key and the kind of difference.
+    pub differences: Vec<String>,
+}
+
+impl Phase {
+    pub fn name(self) -> &'static str {
+        match self {
+            Phase::Importing => "importing",
+            Phase::Following => "following",
+            Phase::Standby => "standby",
+            Phase::CuttingOver => "cutting over",
+            Phase::Serving => "serving",
+            Phase::CuttingBack => "cutting back",
+            Phase::HandedOver => "handed over",
+        }
+    }
+}
+
+impl Source {
+    /// Whether clients see none of the data cluster's objects.
+    pub fn hides_all(&self) -> bool {
+        matches!(self.phase, Phase::Importing | Phase::Standby)
+    }
+}
+
+impl Verification {
+    /// The tables that differ.
+    pub fn unequal(&self) -> impl Iterator<Item = &VerifiedTable> {
+        self.tables
+            .iter()
+            .filter(|it| it.in_source != it.in_cluster)
+    }
+}

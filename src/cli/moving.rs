@@ -1,0 +1,276 @@
+//! The command `pyql move`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use pyql_base::error::{Error, Result};
+use pyql_base::runtime::Runtime;
+use serde::Serialize;
+use serde_json::{Value as Json, json};
+
+use super::ask::{Nodes, URL};
+use super::run::print;
+use super::secret::Login;
+use super::status::table::{cell, table};
+use super::tls::ClientFlags;
+
+/// The time limit for a step, which may read all rows.
+const STEP_MAX: Duration = Duration::from_secs(24 * 3600);
+
+const EXAMPLES: &str = "\
+Examples:
+  # See where the move stands
+  pyql move --cluster shop --user ann --password-file password
+
+  # Compare all rows, and let pyql accept the writes
+  pyql move --cluster shop --user ann --password-file password verify
+  pyql move --cluster shop --user ann --password-file password cutover";
+
+fn example(step: &str) -> String {
+    format!(
+        "Example:\n  pyql move --cluster shop --user ann --password-file password \\\n    {step}"
+    )
+}
+
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct Move {
+    /// The REST addresses of nodes, with commas in between; one that answers is enough
+    #[arg(long, env = "PYQL_URL", value_delimiter = ',', default_value = URL)]
+    url: Vec<String>,
+    /// The name of the data cluster
+    #[arg(long, env = "PYQL_CLUSTER_NAME", value_name = "NAME")]
+    cluster: String,
+    #[command(flatten)]
+    login: Login,
+    #[command(flatten)]
+    trust: ClientFlags,
+    #[command(subcommand)]
+    step: Option<Step>,
+}
+
+#[derive(Subcommand, Serialize)]
+#[serde(tag = "step", rename_all = "snake_case")]
+enum Step {
+    /// Compares all rows of the source and the data cluster, and prints a report
+    #[command(after_help = example("verify"))]
+    Verify,
+    /// Makes the data cluster accept the writes, and the source refuse them
+    #[command(after_help = example("cutover --set-aside"))]
+    Cutover {
+        /// Accepts that triggers of the source are set aside until the cutback
+        #[arg(long)]
+        set_aside: bool,
+    },
+    /// Makes the source accept the writes again
+    #[command(after_help = example("cutback"))]
+    Cutback {
+        /// Takes the rows of a source that is out of sync, and gives up the writes that it lacks
+        #[arg(long)]
+        discard: bool,
+    },
+    /// Imports tables of a followed source again
+    #[command(after_help = example("reimport orders"))]
+    Reimport {
+        /// Their names [default: all]
+        tables: Vec<String>,
+    },
+    /// Overwrites the rows in which the source differs from the data cluster
+    #[command(after_help = example("repair"))]
+    Repair,
+    /// Gives the source back as an ordinary database. The data cluster keeps its tables
+    #[command(after_help = example("remove"))]
+    Remove,
+    /// Leaves the tables to a joined database, and closes the data cluster for writes
+    #[command(after_help = example("hand-over 5ede9b4a-3973-48bd-9398-f597b567aa3d"))]
+    HandOver {
+        /// The endpoint of that database, which "pyql move" shows
+        endpoint: uuid::Uuid,
+    },
+}
+
+impl Move {
+    pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
+        let mut nodes = Nodes::new(&self.url, self.trust.roots()?, &runtime)?;
+        nodes.post_max = STEP_MAX;
+        let login = self.login.required()?;
+        let path = format!(
+            "/cluster/{}/source",
+            utf8_percent_encode(&self.cluster, NON_ALPHANUMERIC)
+        );
+        let mut taken = Ok(());
+        if let Some(step) = &self.step {
+            let answer = nodes
+                .post(&format!("{path}/step"), &login, &json!(step))
+                .await;
+            taken = answer
+                .and_then(|it| parsed(&it))
+                .map(|it| print(&lines("", &it["notes"])));
+        }
+        let is_verified = matches!(self.step, Some(Step::Verify));
+        if taken.is_ok() || is_verified {
+            let state = parsed(&nodes.ask(&path, Some(&login)).await?.1)?;
+            let report = if is_verified {
+                verification(&state)
+            } else {
+                String::new()
+            };
+            let notes = if self.step.is_none() {
+                notes(&state["source"])
+            } else {
+                String::new()
+            };
+            let parts = [
+                report,
+                standing(&self.cluster, &state),
+                databases(&state),
+                notes,
+                format!("Next: {}\n", next(&state)),
+            ];
+            print(&Vec::from_iter(parts.into_iter().filter(|it| !it.is_empty())).join("\n"));
+        }
+        taken
+    }
+}
+
+fn parsed(answer: &str) -> Result<Json> {
+    serde_json::from_str(answer).map_err(|error| {
+        Error::internal(format!(
+            "the node gives another answer than expected: {error}"
+        ))
+    })
+}
+
+fn list(value: &Json) -> impl Iterator<Item = &Json> {
+    value.as_array().into_iter().flatten()
+}
+
+/// Texts that may come from a database, each in a line.
+fn lines(indent: &str, texts: &Json) -> String {
+    let texts = list(texts).filter_map(Json::as_str);
+    texts
+        .map(|it| format!("{indent}{}\n", it.replace(char::is_control, " ")))
+        .collect()
+}
+
+fn standing(cluster: &str, state: &Json) -> String {
+    let source = &state["source"];
+    if source.is_null() {
+        return format!("{cluster} has no source.\n");
+    }
+    let verified = source["verified"][1].as_u64().map(|unequal| match unequal {
+        0 => "all tables were equal".to_owned(),
+        _ => format!("{unequal} tables were not equal"),
+    });
+    let facts = [
+        ("Database", Some(cell(source, "location"))),
+        ("Doing", Some(cell(source, "activity"))),
+        (
+            "Copied",
+            source["rows"]
+                .as_array()
+                .filter(|_| !source["activity"].is_null())
+                .map(|_| format!("{} of about {} rows", source["rows"][0], source["rows"][1])),
+        ),
+        (
+            "Lag",
+            source["lag_seconds"]
+                .as_f64()
+                .map(|it| format!("{it:.1} s")),
+        ),
+        (
+            "Retained",
+            source["retained_bytes"]
+                .as_u64()
+                .map(|it| format!("{} MiB", it.div_ceil(1 << 20))),
+        ),
+        ("Verified", verified),
+        ("Error", Some(cell(source, "error"))),
+    ];
+    let facts = facts.into_iter().filter_map(|(name, fact)| {
+        Some(format!("  {name}: {}\n", fact.filter(|it| !it.is_empty())?))
+    });
+    format!(
+        "{cluster} is {}.\n{}",
+        cell(source, "phase"),
+        String::from_iter(facts)
+    )
+}
+
+fn databases(state: &Json) -> String {
+    let rows = list(&state["databases"])
+        .map(|it| ["endpoint", "engine", "address", "state", "reason"].map(|name| cell(it, name)));
+    table(["ENDPOINT", "ENGINE", "ADDRESS", "STATE", "NOTE"], rows)
+}
+
+fn verification(state: &Json) -> String {
+    let rows = list(&state["verification"]).map(|it| {
+        let [name, in_source, in_cluster, checksum, differences] = [
+            "table",
+            "source_rows",
+            "cluster_rows",
+            "checksum",
+            "differences",
+        ]
+        .map(|name| cell(it, name));
+        [
+            name,
+            in_source,
+            in_cluster,
+            checksum,
+            if it["is_equal"] == true {
+                "equal".to_owned()
+            } else {
+                format!("differs {differences}")
+            },
+        ]
+    });
+    table(
+        [
+            "TABLE",
+            "SOURCE ROWS",
+            "CLUSTER ROWS",
+            "SOURCE CHECKSUM",
+            "RESULT",
+        ],
+        rows,
+    )
+}
+
+fn notes(source: &Json) -> String {
+    let notes = list(&source["notes"]).map(|it| {
+        json!(format!(
+            "{}: {}",
+            it[0].as_str().unwrap_or_default(),
+            it[1].as_str().unwrap_or_default()
+        ))
+    });
+    lines("  ", &Json::from_iter(notes))
+}
+
+fn next(state: &Json) -> &'static str {
+    let source = &state["source"];
+    let is_in_sync =
+        list(&state["databases"]).any(|it| it["is_source"] == true && it["state"] == "in_sync");
+    match (source["phase"].as_str(), source["verified"][1].as_u64()) {
+        (None, _) if list(&state["databases"]).next().is_some() => {
+            "nothing, or `hand-over ENDPOINT` to go on without pyql."
+        }
+        (None, _) => {
+            "nothing. A move begins with `pyql doctor --db URL` and `pyql rest --action follow`."
+        }
+        (Some("following"), None) => "`verify` compares all rows.",
+        (Some("following"), Some(0)) => "`cutover`, when the application is ready to use pyql.",
+        (Some("following"), Some(_)) => "`reimport` the tables that differ, and `verify` again.",
+        (Some("standby"), _) => "`cutover` imports the source again, or `remove` gives it back.",
+        (Some("serving"), _) if is_in_sync => "`cutback` goes back, and `remove` ends the move.",
+        (Some("serving"), _) => {
+            "wait until the source is in sync. If it is quarantined: `repair`, or `cutback --discard`."
+        }
+        (Some("handed over"), _) => {
+            "point the application at that database, and drop the data cluster."
+        }
+        _ => "wait; `pyql status --watch` shows the progress.",
+    }
+}

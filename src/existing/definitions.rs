@@ -1,0 +1,153 @@
+//! The statements that recreate a source's objects in a data cluster, and the report on what they
+//! leave out.
+
+use pyql_catalog::schema::Action;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// All that an import needs to know of a database, apart from its rows.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Definitions {
+    /// The objects to create before the rows are copied, each after those that it needs.
+    pub before_rows: Vec<Definition>,
+    /// The other objects. The last ones are those that are expected to fail.
+    pub after_rows: Vec<Definition>,
+    pub tables: Vec<ImportedTable>,
+    /// The actions of foreign keys whose effects the change stream leaves out.
+    pub cascades: Vec<Cascade>,
+    /// The materialized views that have rows, as qualified names.
+    pub populated: Vec<String>,
+    pub report: Report,
+    /// The report on the definitions that are expected to fail.
+    pub failing: Report,
+    /// A hash that changes whenever the definitions may have changed.
+    pub fingerprint: u64,
+}
+
+/// One object, or one property of an object.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Definition {
+    /// The unique name of the object in reports, such as `index i of table t`.
+    pub object: String,
+    pub create: String,
+    /// The statement that removes the object with all that depends on it. The object exists if this
+    /// can be planned.
+    pub drop: String,
+    /// A weaker form of `create`, for rows that violate it.
+    pub fallback: Option<String>,
+    /// What else makes it another object when it changes, such as the id of a table's file.
+    pub version: String,
+    /// Whether `create` sets a property, so that it can be repeated.
+    pub is_property: bool,
+    pub importance: Importance,
+}
+
+/// What it means if an object cannot be carried.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub enum Importance {
+    /// The object is missing, and statements that use it fail.
+    #[default]
+    Usable,
+    /// Writes would silently have other effects, so a cutover needs the owner's consent.
+    Rule,
+    /// The object only helps if the nodes have the rows, and nobody misses it.
+    Auxiliary,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ImportedTable {
+    /// The object of the table's [`Definition`].
+    pub object: String,
+    pub namespace: String,
+    pub name: String,
+    /// Whether the table's changes are in the change stream.
+    pub is_streamed: bool,
+    /// Estimates of the table's size.
+    pub rows: u64,
+    pub bytes: u64,
+}
+
+/// A foreign key between two tables of the schema `public` that changes the rows of its child.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Cascade {
+    pub child: String,
+    pub columns: Vec<String>,
+    pub parent: String,
+    pub parent_columns: Vec<String>,
+    pub on_delete: Action,
+    pub on_update: Action,
+}
+
+/// What stands in the way of each step, in sentences for the database's owner.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    /// What keeps the database, or some of its tables, from being imported.
+    pub refusals: Vec<String>,
+    /// What keeps its changes from being followed.
+    pub stream_obstacles: Vec<String>,
+    /// What keeps it from being a replica in place.
+    pub cutover_obstacles: Vec<String>,
+    /// The triggers that a cutover must set aside, and the [rules](Importance::Rule) that are not
+    /// carried.
+    pub set_aside: Vec<String>,
+    /// What is limited, altered or ignored.
+    pub notes: Vec<String>,
+}
+
+impl Definition {
+    pub fn new(object: String, create: String, drop: String) -> Definition {
+        Definition {
+            object,
+            create,
+            drop,
+            ..Definition::default()
+        }
+    }
+
+    pub fn with(self, importance: Importance) -> Definition {
+        Definition { importance, ..self }
+    }
+
+    pub fn property(self) -> Definition {
+        Definition {
+            is_property: true,
+            ..self
+        }
+    }
+
+    pub fn hash(&self) -> u64 {
+        xxh3_64(format!("{}\0{}", self.create, self.version).as_bytes())
+    }
+}
+
+impl Definitions {
+    /// The report as it will be after an import.
+    pub fn forecast(&self) -> Report {
+        let mut report = self.report.clone();
+        report.notes.extend_from_slice(&self.failing.notes);
+        report.set_aside.extend_from_slice(&self.failing.set_aside);
+        report
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Definition> {
+        self.before_rows.iter().chain(&self.after_rows)
+    }
+}
+
+impl Report {
+    /// Records that an object is not carried. `text` is its definition.
+    pub fn leave_out(&mut self, object: &str, importance: Importance, reason: &str, text: &str) {
+        const TEXT_CHARACTERS_MAX: usize = 2000;
+        let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        let text: String = words.chars().take(TEXT_CHARACTERS_MAX).collect();
+        let mut line = format!("{object} is not carried: {reason}");
+        if !text.is_empty() {
+            line += &format!(". Its text: {text}");
+        }
+        match importance {
+            Importance::Usable => self.notes.push(line),
+            Importance::Rule => self.set_aside.push(line),
+            Importance::Auxiliary => {}
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Finds out which definitions a data cluster accepts, and in which order.
+//!
+//! Each is planned against the schema so far. Those that fail are tried again after the others, so
+//! that no engine has to know what depends on what.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result};
+use pyql_catalog::schema::Schema;
+
+use crate::definitions::{Definition, Definitions, ImportedTable, Report};
+use crate::planning::applied;
+
+/// Definitions that are being put together.
+pub struct Draft {
+    schema: Arc<Schema>,
+    pub found: Definitions,
+    /// The definitions that have failed so far.
+    waiting: Vec<(Definition, Error)>,
+    is_after_rows: bool,
+}
+
+/// A finished [`Draft`].
+pub struct Examination {
+    pub definitions: Definitions,
+    /// The schema that the definitions give.
+    pub schema: Arc<Schema>,
+}
+
+impl Default for Draft {
+    fn default() -> Draft {
+        Draft {
+            schema: Arc::new(Schema::empty()),
+            found: Definitions::default(),
+            waiting: Vec::new(),
+            is_after_rows: false,
+        }
+    }
+}
+
+impl Draft {
+    pub fn schema(&self) -> &Arc<Schema> {
+        &self.schema
+    }
+
+    pub fn report(&mut self) -> &mut Report {
+        &mut self.found.report
+    }
+
+    /// Fails unless a statement could follow the definitions so far.
+    pub fn accepts(&self, sql: &str) -> Result<()> {
+        applied(&self.schema, sql).map(drop)
+    }
+
+    /// Adds definitions in an order in which they succeed, with earlier ones that need them.
+    pub fn offer(&mut self, definitions: impl IntoIterator<Item = Definition>) {
+        let mut open = Vec::from_iter(definitions);
+        loop {
+            open.extend(self.waiting.drain(..).map(|(definition, _)| definition));
+            let count = open.len();
+            for definition in open.drain(..) {
+                if let Err(error) = self.add(&definition) {
+                    self.waiting.push((definition, error));
+                }
+            }
+            if self.waiting.len() == count || self.waiting.is_empty() {
+                return;
+            }
+        }
+    }
+
+    /// Adds a table, or refuses it.
+    pub fn add_table(&mut self, definition: &Definition, table: ImportedTable) {
+        match self.add(definition) {
+            Ok(()) => self.found.tables.push(table),
+            Err(error) => self.report().refusals.push(format!(
+                "{}: a data cluster refuses it: {}. Change it, or import the other tables with --tables.",
+                definition.object,
+                error.message()
+            )),
+        }
+    }
+
+    fn add(&mut self, definition: &Definition) -> Result<()> {
+        self.schema = applied(&self.schema, &definition.create)?;
+        let list = if self.is_after_rows {
+            &mut self.found.after_rows
+        } else {
+            &mut self.found.before_rows
+        };
+        list.push(definition.clone());
+        Ok(())
+    }
+
+    /// Makes all further definitions follow the rows.
+    pub fn begin_after_rows(&mut self) {
+        self.is_after_rows = true;
+    }
+
+    /// The definitions that have failed come last, since some may succeed in a data cluster with other
+    /// users.
+    pub fn finish(mut self) -> Examination {
+        for (it, error) in self.waiting {
+            self.found
+                .failing
+                .leave_out(&it.object, it.importance, error.message(), &it.create);
+            self.found.after_rows.push(it);
+        }
+        Examination {
+            definitions: self.found,
+            schema: self.schema,
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Tests of the translation of views and triggers.
+
+use pyql_types::Type;
+
+use crate::expression::Dialect;
+use crate::{Column, Existing, ForeignTrigger, ForeignView, Table};
+
+fn shop() -> Existing {
+    let columns = [
+        ("Id", Type::Int8),
+        ("name", Type::Text),
+        ("active", Type::Bool),
+    ];
+    let columns = columns.map(|(name, ty)| Column {
+        name: name.to_owned(),
+        ty: Some(ty),
+        ..Column::default()
+    });
+    let table = Table {
+        name: "Item".to_owned(),
+        columns: columns.into(),
+        ..Table::default()
+    };
+    Existing {
+        tables: vec![table],
+        ..Existing::default()
+    }
+}
+
+/// The last definition, or why an object is not carried.
+fn outcome(found: &Existing, dialect: Dialect) -> String {
+    let examined = found.examine(dialect);
+    let mut report = examined.definitions.forecast();
+    let left_out = report.notes.pop().or(report.set_aside.pop());
+    left_out.unwrap_or_else(|| examined.definitions.after_rows[0].create.clone())
+}
+
+#[test]
+fn views_are_rewritten_or_reported() {
+    let cases = [
+        (
+            Dialect::Mysql,
+            "select if(`Item`.`active`,concat(`name`,_utf8mb4'!'),'') from `Item`",
+            "CASE WHEN (\"Item\" . \"active\")::integer <> 0 THEN ((\"name\")::text || ('!')::text)",
+        ),
+        (
+            Dialect::Mysql,
+            "select a.Id / 2 from (Item a join Item b) where b.active = 1",
+            "* 1.0 / 2 FROM (\"Item\" a CROSS JOIN \"Item\" b) WHERE b . \"active\" = '1'",
+        ),
+        (
+            Dialect::Mysql,
+            "select group_concat(name order by Id separator '; ') from Item",
+            "string_agg((\"name\")::text, '; ' ORDER BY \"Id\")",
+        ),
+        (
+            Dialect::Sqlite,
+            "select id from item where NAME like 'a%' and id is not 3",
+            "ILIKE 'a%' AND \"Id\" IS DISTINCT FROM 3",
+        ),
+        (
+            Dialect::Mysql,
+            "select soundex(name) from Item",
+            "the function soundex may differ",
+        ),
+        (Dialect::Mysql, "select Id ^ 2 from Item", "^ may differ"),
+        (
+            Dialect::Sqlite,
+            "select max(id, 2) from Item",
+            "the function max may differ",
+        ),
+        (
+            Dialect::Sqlite,
+            "select name from Item group by active",
+            "must appear in the GROUP BY",
+        ),
+    ];
+    for (dialect, query, expected) in cases {
+        let view = ForeignView {
+            name: "v".to_owned(),
+            columns: vec!["c".to_owned()],
+            query: query.to_owned(),
+        };
+        let found = outcome(
+            &Existing {
+                views: vec![view],
+                ..shop()
+            },
+            dialect,
+        );
+        assert!(found.contains(expected), "{found}");
+    }
+}
+
+#[test]
+fn simple_triggers_are_rewritten_and_others_reported() {
+    let cases = [
+        (
+            Dialect::Mysql,
+            "BEGIN IF new.id < 0 THEN SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'no'; ELSE SET NEW.name = ucase(NEW.name); END IF; END",
+            "ELSE NEW.\"name\" := upper(NEW.\"name\"); END IF;",
+        ),
+        (
+            Dialect::Sqlite,
+            "SELECT RAISE(ABORT, 'no') WHERE new.name = ''; UPDATE item SET name = 'x' WHERE id = old.id;",
+            "UPDATE \"Item\" SET",
+        ),
+        (
+            Dialect::Mysql,
+            "SET @count = @count + 1",
+            "it sets a variable",
+        ),
+        (
+            Dialect::Mysql,
+            "CALL audit(NEW.Id)",
+            "the statement CALL is not translated",
+        ),
+        (
+            Dialect::Sqlite,
+            "DELETE FROM missing WHERE id = old.id;",
+            "does not exist",
+        ),
+    ];
+    for (dialect, body, expected) in cases {
+        let trigger = ForeignTrigger {
+            name: "t".to_owned(),
+            table: "Item".to_owned(),
+            head: "BEFORE UPDATE".to_owned(),
+            condition: None,
+            body: body.to_owned(),
+        };
+        let found = outcome(
+            &Existing {
+                triggers: vec![trigger],
+                ..shop()
+            },
+            dialect,
+        );
+        assert!(found.contains(expected), "{found}");
+    }
+}

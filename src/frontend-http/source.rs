@@ -1,0 +1,122 @@
+//! The routes that show a data cluster's source, and take the steps of a move. `pyql move` calls them.
+
+use axum::Router;
+use axum::extract::Path;
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::routing::{get, post};
+use pyql_catalog::source::{CutoverOptions, VerifiedTable};
+use pyql_manager::source::Order;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::Http;
+use super::body::Body;
+use super::error::{Failure, ok};
+use super::join::changed_cluster;
+use super::request::{NamedCluster, RestCaller, ServedCluster};
+
+/// A step, with the members of its request.
+#[derive(Deserialize)]
+#[serde(tag = "step", rename_all = "snake_case", deny_unknown_fields)]
+enum Step {
+    Verify {},
+    CatchUp {},
+    Cutover {
+        #[serde(default)]
+        set_aside: bool,
+    },
+    Cutback {
+        #[serde(default)]
+        discard: bool,
+    },
+    Reimport {
+        #[serde(default)]
+        tables: Vec<String>,
+    },
+    Repair {},
+    Remove {},
+    HandOver {
+        endpoint: uuid::Uuid,
+    },
+}
+
+pub(super) fn routes() -> Router {
+    Router::new()
+        .route("/cluster/{cluster}/source", get(show))
+        .route("/cluster/{cluster}/source/step", post(take_step))
+}
+
+fn data_cluster(http: &Http, caller: &RestCaller, name: &str) -> Result<ServedCluster, Failure> {
+    match changed_cluster(http, caller, name)? {
+        NamedCluster::Data(cluster) => Ok(cluster),
+        _ => Err(Failure::unauthorized()),
+    }
+}
+
+async fn show(
+    http: Http,
+    caller: RestCaller,
+    Path(name): Path<String>,
+) -> Result<Response, Failure> {
+    let cluster = data_cluster(&http, &caller, &name)?;
+    let manager = http.manager()?;
+    // The differences name the keys of rows, which an admin without access must not see.
+    let sees_rows = cluster.entry.admits(caller.user.id);
+    let table = |it: &VerifiedTable| {
+        json!({
+            "table": it.name,
+            "is_equal": it.in_source == it.in_cluster,
+            "source_rows": it.in_source.rows,
+            "cluster_rows": it.in_cluster.rows,
+            "checksum": format!("{:032x}", it.in_source.hash),
+            "differences": if sees_rows { &it.differences[..] } else { &[] },
+        })
+    };
+    let source = cluster.state.schema.source.as_ref();
+    let verified = source.and_then(|it| it.verification.as_ref());
+    let joined = manager.replicas().into_iter().filter(|it| {
+        cluster
+            .state
+            .replicas
+            .values()
+            .any(|own| own.endpoint == it.endpoint && own.location.is_remote())
+    });
+    let joined = joined.map(|it| {
+        json!({"endpoint": it.endpoint, "engine": it.engine, "address": it.address, "state": it.state, "reason": it.reason, "is_source": it.source.is_some()})
+    });
+    Ok(ok(&json!({
+        "source": manager.source_view(),
+        "databases": Vec::from_iter(joined),
+        "verification": Vec::from_iter(verified.iter().flat_map(|it| &it.tables).map(table)),
+    })))
+}
+
+async fn take_step(
+    http: Http,
+    caller: RestCaller,
+    Path(name): Path<String>,
+    body: Body,
+) -> Result<Response, Failure> {
+    data_cluster(&http, &caller, &name)?;
+    let step = serde_json::from_slice(&body.0)
+        .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
+    let order = match step {
+        Step::Verify {} => Order::Verify,
+        Step::CatchUp {} => Order::CatchUp,
+        Step::Cutover { set_aside } => Order::Cutover(CutoverOptions {
+            sets_aside: set_aside,
+            copies_nothing: false,
+        }),
+        Step::Cutback { discard } => Order::Cutback { discards: discard },
+        Step::Reimport { tables } => Order::Reimport(tables),
+        Step::Repair {} => Order::Repair,
+        Step::Remove {} => Order::Detach,
+        Step::HandOver { endpoint } => Order::HandOver(endpoint),
+    };
+    let _lead = http.dispatch.group.keep_lead();
+    let notes = http.manager()?.source.order(order).await;
+    Ok(ok(
+        &json!({"notes": notes.map_err(|error| Failure::request(&error))?}),
+    ))
+}

@@ -1,0 +1,137 @@
+//! Carries the positions of sequences and AUTO_INCREMENT columns, which no change stream has.
+
+use pyql_catalog::SequenceValue;
+use pyql_catalog::schema::Schema;
+use pyql_leader::cluster::DataCluster;
+use pyql_source::message::Counter;
+use pyql_types::Value;
+use pyql_types::id::ObjectId;
+
+use crate::agent::Agent;
+use crate::failure::Result;
+use crate::work::Work;
+
+/// Gives the data cluster's sequences the positions that the source has now.
+pub(crate) async fn take_from_source(work: &mut Work, agent: &Agent) -> Result<()> {
+    let schema = work.schema();
+    let (ids, counters): (Vec<_>, Vec<_>) = Counter::of(&schema).unzip();
+    for (id, value) in ids.into_iter().zip(agent.counters(counters).await?) {
+        if let Some((value, sequence)) = value.zip(schema.sequences.get(&id)) {
+            set(
+                work,
+                id,
+                SequenceValue {
+                    last_value: value.last_value.clamp(sequence.min, sequence.max),
+                    ..value
+                },
+            );
+        }
+    }
+    continue_hidden_keys(work);
+    Ok(())
+}
+
+/// Makes the hidden keys of new rows follow those that the imported ones have got.
+pub(crate) fn continue_hidden_keys(work: &mut Work) {
+    let schema = work.schema();
+    for sequence in schema.sequences.values().filter(|it| it.hidden) {
+        let last_value = work
+            .progress
+            .last_key
+            .max(position(&work.statements.transaction.cluster, sequence.id))
+            .max(1);
+        set(
+            work,
+            sequence.id,
+            SequenceValue {
+                last_value,
+                is_called: true,
+            },
+        );
+    }
+}
+
+/// Makes each rising sequence that a column owns continue after the column's values, for a source
+/// that cannot be asked any more.
+pub(crate) async fn raise_past_rows(work: &mut Work) -> Result<()> {
+    let schema = work.schema();
+    for sequence in schema
+        .sequences
+        .values()
+        .filter(|it| !it.hidden && it.increment > 0)
+    {
+        let Some((owner, column)) = sequence.owner else {
+            continue;
+        };
+        let Some(name) = schema
+            .table(owner)
+            .and_then(|it| it.column(column))
+            .map(|it| &it.name)
+        else {
+            continue;
+        };
+        let mut highest = None;
+        for table in schema
+            .partition_tree(owner)
+            .iter()
+            .filter(|it| !schema.is_partitioned(**it))
+            .filter_map(|it| schema.table(*it))
+        {
+            let Some((at, _)) = table.column_named(name) else {
+                continue;
+            };
+            let mut scan = work.statements.scan(table).await?;
+            while let Some(rows) = scan.next().await? {
+                let values = rows.iter().filter_map(|row| {
+                    if let Value::Int(value) = row[at] {
+                        Some(value)
+                    } else {
+                        None
+                    }
+                });
+                highest = highest.max(values.max());
+            }
+        }
+        if let Some(highest) = highest.filter(|it| {
+            *it >= position(&work.statements.transaction.cluster, sequence.id).max(sequence.min)
+        }) {
+            set(
+                work,
+                sequence.id,
+                SequenceValue {
+                    last_value: highest.min(sequence.max),
+                    is_called: true,
+                },
+            );
+        }
+    }
+    continue_hidden_keys(work);
+    Ok(())
+}
+
+/// The positions that the source must have before it accepts writes.
+pub(crate) fn for_source(cluster: &DataCluster, schema: &Schema) -> Vec<(Counter, SequenceValue)> {
+    Counter::of(schema)
+        .filter_map(|(id, counter)| Some((counter, cluster.allocator.get(id)?)))
+        .collect()
+}
+
+/// The highest hidden key that any table has used.
+pub(crate) fn last_hidden_key(cluster: &DataCluster, schema: &Schema) -> i64 {
+    let hidden = schema.sequences.values().filter(|it| it.hidden);
+    hidden.map(|it| position(cluster, it.id)).max().unwrap_or(0)
+}
+
+fn position(cluster: &DataCluster, sequence: ObjectId) -> i64 {
+    cluster
+        .allocator
+        .get(sequence)
+        .map_or(0, |it| it.last_value)
+}
+
+fn set(work: &Work, sequence: ObjectId, value: SequenceValue) {
+    let transaction = &work.statements.transaction;
+    if transaction.cluster.allocator.get(sequence) != Some(value) {
+        transaction.sequences.own(sequence, value);
+    }
+}

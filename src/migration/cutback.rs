@@ -1,0 +1,170 @@
+//! Moves the writes from the data cluster back to the source.
+//!
+//! The data cluster closes for writes, and the source confirms that it has all of them. The cutback is
+//! decided when the log ends the source's replica. Its guard opens after that.
+
+use pyql_catalog::ReplicaState;
+use pyql_catalog::source::Phase;
+use pyql_source::message::{Position, Setback, SourceRequest, SwitchStep};
+
+use crate::failure::{Failure, Result};
+use crate::migration::Migration;
+use crate::work::Work;
+use crate::{counters, define};
+
+impl Migration {
+    /// With `discards`, the source need not be in sync, and all its rows are imported again.
+    pub(crate) async fn cut_back(&mut self, discards: bool) -> Result<Vec<String>> {
+        if !discards {
+            self.await_sync().await?;
+        }
+        self.check_cutback(discards)?;
+        let (agent, schema) = (self.agent()?, self.site.schema()?);
+        let mut chosen = self.site.source()?.chosen.clone();
+        if !chosen.is_empty() {
+            let tables = schema
+                .tables
+                .values()
+                .filter(|it| !schema.views.contains_key(&it.id));
+            chosen = tables.map(|it| it.flat_name().into_owned()).collect();
+        }
+        // Schema changes through pyql have changed both sides alike.
+        let definitions = agent.examine(&chosen, schema.clone()).await?;
+        let has_stream = definitions.report.stream_obstacles.is_empty();
+        self.site.update(|it| it.number += 1).await?;
+        let number = self.site.source()?.number;
+        if has_stream {
+            agent
+                .switch(number, SwitchStep::StartCapture(schema.clone()))
+                .await?;
+        }
+        let began = self.now();
+        let mut work = Work::begin(&self.site).await?;
+        if work.schema().version.0 != schema.version.0 + 1 {
+            return Err(
+                Setback::Busy("the schema has changed during the cutback".to_owned()).into(),
+            );
+        }
+        let source = work.source_mut();
+        (source.phase, source.has_stream, source.chosen) = (Phase::CuttingBack, has_stream, chosen);
+        source.imported = define::remembered(&definitions);
+        work.commit().await?;
+        let decided = self.decide_cutback(discards).await;
+        self.end_cutback(decided.clone().ok()).await?;
+        decided?;
+        let mut notices = vec![format!(
+            "the source accepts the writes; they were refused for {:.2} s",
+            self.now().since(began).as_secs_f64()
+        )];
+        if !has_stream {
+            notices.push("its changes cannot be followed, so the data cluster shows no tables until the next cutover".to_owned());
+        }
+        Ok(notices)
+    }
+
+    fn check_cutback(&self, discards: bool) -> Result<()> {
+        let (source, cluster) = (self.site.source()?, &self.site.cluster);
+        let refusal = if source.phase != Phase::Serving {
+            "the data cluster does not accept the writes now"
+        } else if !discards && self.replica_state(&source)? != Some(ReplicaState::InSync) {
+            "the source is not in sync; pyql.replicas says why. If it is quarantined, repair it or discard what it lacks"
+        } else if cluster
+            .definition()?
+            .in_sync()
+            .all(|it| it.endpoint == source.database)
+        {
+            "the source is the only replica in sync. Add another, or give it back with CALL pyql.remove or DROP DATABASE"
+        } else if cluster.log.with_signals(|it| !it.prepared.all().is_empty()) {
+            "there are prepared transactions"
+        } else {
+            return Ok(());
+        };
+        Err(Failure::refused(refusal))
+    }
+
+    /// Returns the position from which the source can be followed, unless its rows are unknown.
+    async fn decide_cutback(&self, discards: bool) -> Result<Option<Position>> {
+        let (agent, source, schema) = (self.agent()?, self.site.source()?, self.site.schema()?);
+        if self
+            .site
+            .cluster
+            .log
+            .with_signals(|it| !it.prepared.all().is_empty())
+        {
+            return Err(Failure::refused("there are prepared transactions"));
+        }
+        agent
+            .switch(
+                source.number,
+                SwitchStep::SetCounters(counters::for_source(&self.site.cluster, &schema)),
+            )
+            .await?;
+        let mut position = None;
+        if !discards {
+            let drained = agent.drain(source.number, &schema, source.has_stream).await;
+            position = Some(drained.map_err(|failure| match failure {
+                Failure::Source(Setback::Lost(reason)) => {
+                    Failure::refused(format!("the source is not in sync: {reason}"))
+                }
+                other => other,
+            })?);
+        }
+        self.site.cluster.replicas.demote(&*self.member()?).await?;
+        Ok(position)
+    }
+
+    /// Completes a cutback that is decided, and undoes any other. `decided` is the result of
+    /// [`Migration::decide_cutback`], if this term knows it.
+    pub(crate) async fn end_cutback(&mut self, decided: Option<Option<Position>>) -> Result<()> {
+        let (source, schema) = (self.site.source()?, self.site.schema()?);
+        if self.replica_state(&source)? != Some(ReplicaState::Followed) {
+            return self.site.update(|it| it.phase = Phase::Serving).await;
+        }
+        let position = match decided {
+            Some(position) => position,
+            None => match self
+                .agent()?
+                .drain(source.number, &schema, source.has_stream)
+                .await
+            {
+                Err(Failure::Source(Setback::Lost(_) | Setback::Busy(_))) => None,
+                drained => Some(drained?),
+            },
+        };
+        let mut work = Work::begin(&self.site).await?;
+        work.create_progress_table().await?;
+        work.progress.last_key = counters::last_hidden_key(&self.site.cluster, &schema);
+        work.progress.position = position.filter(|_| source.has_stream);
+        work.source_mut().phase = match (source.has_stream, &work.progress.position) {
+            (true, Some(_)) => Phase::Following,
+            (true, None) => Phase::Importing,
+            (false, _) => Phase::Standby,
+        };
+        work.commit().await?;
+        (self.known, self.settled) = (None, None);
+        self.settle().await
+    }
+
+    /// Has the rows in which the source differs overwritten, and waits a while for that. Returns notices.
+    pub(crate) async fn repair_source(&self) -> Result<Vec<String>> {
+        if self.site.source()?.phase != Phase::Serving {
+            return Err(Failure::refused(
+                "the source accepts the writes, so its rows are right; CALL pyql.reimport() takes them",
+            ));
+        }
+        let member = self.member()?;
+        self.agent()?.tell(SourceRequest::AllowRepair).await?;
+        member.update(|status| status.may_overwrite = true);
+        let requested = self
+            .site
+            .cluster
+            .replicas
+            .request_repair(member.id, true)
+            .await;
+        requested.inspect_err(|_| member.update(|status| status.may_overwrite = false))?;
+        let goes_on = "the source is not in sync yet; pyql.replicas shows its repair";
+        Ok(Vec::from_iter(
+            (!self.await_sync().await?).then(|| goes_on.to_owned()),
+        ))
+    }
+}

@@ -1,0 +1,461 @@
+//! The task of a term that works with the source: it takes orders, and between them does the next step
+//! of the phase that the log has.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use pyql_base::error::{Error, SqlState};
+use pyql_catalog::source::{CutoverOptions, Phase, Source};
+use pyql_catalog::{EngineKind, ReplicaState, SequenceValue};
+use pyql_dispatch::Dispatch;
+use pyql_manager::GroupHandle;
+use pyql_manager::source::{Order, Reply};
+use pyql_source::message::{Counter, Setback, SwitchStep};
+use tokio::sync::mpsc;
+
+use crate::counters;
+use crate::define::row_tables;
+use crate::failure::{Failure, Result};
+use crate::import::is_guarded;
+use crate::migration::Migration;
+use crate::verify::verdict;
+use crate::work::{Site, Work};
+
+/// The pause after a failure. It doubles with each further one, up to the second value; and for one
+/// that will recur, up to the third.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
+const STOPPED_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The number of successive failures after which an automatic cutover is given up, unless the source
+/// is only unreachable.
+const AUTOMATIC_FAILURES_MAX: u32 = 8;
+
+/// The number of times that an order is begun again because definitions have changed.
+const REPEATS_MAX: u32 = 8;
+
+/// The interval at which a source that is a replica gets the positions of sequences.
+const COUNTERS_PAUSE: Duration = Duration::from_secs(2);
+
+/// Starts the driver of a data cluster's term, unless it has one.
+pub(crate) fn start(dispatch: &Dispatch) {
+    let (Ok(manager), Ok(site)) = (dispatch.manager(), Site::of(dispatch)) else {
+        return;
+    };
+    if let Some(orders) = manager.source.take_orders() {
+        let driver = Driver {
+            migration: Migration::new(site, manager.clone()),
+            group: dispatch.group.clone(),
+            failures: 0,
+            awaiting: Vec::new(),
+            verifying: Arc::default(),
+            told_counters: Vec::new(),
+        };
+        dispatch
+            .group
+            .spawn("migrate", Box::pin(driver.run(orders)));
+    }
+}
+
+struct Driver {
+    migration: Migration,
+    group: Arc<GroupHandle>,
+    /// The number of successive steps that have failed.
+    failures: u32,
+    /// The callers that wait for an import or an automatic cutover.
+    awaiting: Vec<Reply>,
+    /// Shared with a verification that runs.
+    verifying: Arc<()>,
+    told_counters: Vec<(Counter, SequenceValue)>,
+}
+
+impl Driver {
+    async fn run(mut self, mut orders: mpsc::Receiver<(Order, Reply)>) {
+        let manager = self.migration.manager.clone();
+        let runtime = self.migration.site.cluster.runtime.clone();
+        loop {
+            let interrupted = manager.source.interruption.notified();
+            let pause = if !orders.is_empty() {
+                None
+            } else {
+                tokio::select! {
+                    biased;
+                    () = interrupted => None,
+                    pause = Box::pin(self.step_or_recover()) => pause,
+                }
+            };
+            let received = match pause {
+                Some(Duration::ZERO) => orders.try_recv().ok(),
+                Some(pause) => runtime.timeout(pause, orders.recv()).await.ok().flatten(),
+                None => orders.recv().await,
+            };
+            if let Some((order, reply)) = received.filter(|(_, reply)| !reply.is_closed()) {
+                Box::pin(self.take(order, reply)).await;
+            }
+        }
+    }
+
+    /// Returns the pause before the next step; `None` if there is none before an order.
+    async fn step_or_recover(&mut self) -> Option<Duration> {
+        let source = self.migration.site.source().ok()?;
+        let stepped = self.step(&source).await;
+        let lag = self
+            .migration
+            .lag
+            .seconds(self.migration.now(), stepped.is_err());
+        let manager = self.migration.manager.clone();
+        manager.source.status.lock().lag_seconds = lag.filter(|_| source.phase == Phase::Following);
+        match stepped {
+            Ok(pause) => {
+                if std::mem::take(&mut self.failures) > 0 {
+                    self.show_error(None);
+                }
+                pause
+            }
+            Err(failure) => Some(self.recover(&source, failure).await),
+        }
+    }
+
+    async fn step(&mut self, source: &Source) -> Result<Option<Duration>> {
+        let migration = &mut self.migration;
+        let state = migration.replica_state(source)?;
+        match (source.phase, state, source.automatic) {
+            (Phase::HandedOver, None, _) => return Ok(None),
+            (Phase::HandedOver, ..) => drop(migration.end_handover().await?),
+            (_, None, _) => migration.forget_source(false).await?,
+            (Phase::Serving, ..) => {
+                self.answer_awaiting(&Ok(()));
+                self.serve(source).await?;
+                return Ok(Some(COUNTERS_PAUSE));
+            }
+            (Phase::CuttingBack, ..) => migration.end_cutback(None).await?,
+            (Phase::CuttingOver, ..) => migration.end_cutover().await?,
+            (_, Some(state), _) if state != ReplicaState::Followed => {
+                migration.end_cutover().await?
+            }
+            (Phase::Standby, ..) => return migration.settle().await.map(|()| None),
+            (Phase::Importing, _, Some(options)) if is_guarded(source) => {
+                migration.cut_over_guarded(options).await?
+            }
+            (Phase::Importing, ..) => migration.import().await?,
+            (Phase::Following, _, automatic) => {
+                migration.settle().await?;
+                match automatic {
+                    Some(options) => drop(migration.cut_over(options).await?),
+                    None if migration.known.is_none() => migration.import().await?,
+                    None if !self.awaiting.is_empty() => self.answer_awaiting(&Ok(())),
+                    None => migration.follow().await?,
+                }
+            }
+        }
+        Ok(Some(Duration::ZERO))
+    }
+
+    /// Keeps the sequences of a PostgreSQL source near those of the data cluster, in case that is lost.
+    /// The other engines raise their counters with the rows.
+    async fn serve(&mut self, source: &Source) -> Result<()> {
+        let migration = &mut self.migration;
+        migration.settle().await?;
+        let counters = counters::for_source(&migration.site.cluster, &*migration.site.schema()?);
+        let is_in_sync = migration.replica_state(source)? == Some(ReplicaState::InSync);
+        if is_in_sync
+            && migration.member()?.endpoint.engine() == EngineKind::Postgres
+            && counters != self.told_counters
+        {
+            migration
+                .agent()?
+                .switch(source.number, SwitchStep::SetCounters(counters.clone()))
+                .await?;
+            self.told_counters = counters;
+        }
+        Ok(())
+    }
+
+    /// Prepares the next attempt after a failed step, and returns the pause before it.
+    async fn recover(&mut self, source: &Source, failure: Failure) -> Duration {
+        let failure = self.migration.drop_violated(failure).await;
+        self.failures += 1;
+        self.migration.follower = None;
+        self.migration.show_activity(None);
+        let is_unreachable = matches!(failure, Failure::Source(Setback::Failed(_)))
+            || matches!(failure, Failure::Cluster(_));
+        let gives_up = source.automatic.is_some()
+            && (source.phase == Phase::Following
+                || is_guarded(source)
+                || !self.awaiting.is_empty())
+            && (failure.is_lasting() || self.failures >= AUTOMATIC_FAILURES_MAX && !is_unreachable);
+        if !gives_up {
+            self.show_error(Some(&failure));
+            if failure.is_lasting() {
+                self.answer_awaiting(&Err(failure.clone()));
+            }
+        }
+        let prepared = if gives_up {
+            self.give_up_cutover(&failure).await
+        } else {
+            self.take_note(&failure).await
+        };
+        if let Err(failure) = prepared {
+            tracing::debug!(
+                reason = failure.reason(),
+                "the next step with the source is not prepared"
+            );
+        }
+        let limit = if failure.is_lasting() {
+            STOPPED_PAUSE_MAX
+        } else {
+            RETRY_PAUSE_MAX
+        };
+        (RETRY_PAUSE * (1 << self.failures.min(12))).min(limit)
+    }
+
+    /// Makes the next steps mend what a failure says about the source.
+    async fn take_note(&mut self, failure: &Failure) -> Result<()> {
+        let migration = &mut self.migration;
+        match failure {
+            Failure::Source(Setback::Outdated(tables, _)) => {
+                migration.doubts.tables.extend(tables);
+                migration.known = None;
+                Ok(())
+            }
+            Failure::Source(Setback::Lost(reason)) => {
+                tracing::error!(cluster = %migration.site.cluster.id, "{reason}: all tables of the source are imported again");
+                self.begin_again().await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Hides all tables, and has them imported again.
+    async fn begin_again(&mut self) -> Result<()> {
+        let mut work = Work::begin(&self.migration.site).await?;
+        if matches!(work.source.phase, Phase::Importing | Phase::Following) {
+            work.progress.position = None;
+            let source = work.source_mut();
+            (source.phase, source.number) = (Phase::Importing, source.number + 1);
+            (self.migration.known, self.migration.follower) = (None, None);
+        }
+        work.commit().await
+    }
+
+    /// Leaves the writes to the source after an automatic cutover has failed.
+    async fn give_up_cutover(&mut self, failure: &Failure) -> Result<()> {
+        let mut work = Work::begin(&self.migration.site).await?;
+        if self.migration.replica_state(&work.source)? != Some(ReplicaState::Followed)
+            || work.source.phase == Phase::CuttingOver
+        {
+            return Ok(());
+        }
+        if work.source.phase == Phase::Importing {
+            work.progress.position = None;
+            let source = work.source_mut();
+            (source.phase, source.number) = (Phase::Standby, source.number + 1);
+        }
+        work.source_mut().automatic = None;
+        // It is shown until the next order, and before a join sees that there will be no cutover.
+        self.show_error(Some(failure));
+        self.migration.manager.source.status.lock().is_stopped = true;
+        self.failures = 0;
+        work.commit().await?;
+        self.answer_awaiting(&Err(failure.clone()));
+        self.migration.settle().await
+    }
+
+    fn answer_awaiting(&mut self, result: &Result<()>) {
+        for reply in self.awaiting.drain(..) {
+            let _ = reply.send(
+                result
+                    .clone()
+                    .map(|()| Vec::new())
+                    .map_err(Failure::into_error),
+            );
+        }
+    }
+
+    fn show_error(&self, failure: Option<&Failure>) {
+        let reason = failure.map(Failure::reason);
+        let mut status = self.migration.manager.source.status.lock();
+        if reason != status.error
+            && let Some(reason) = &reason
+        {
+            tracing::warn!(cluster = %self.migration.site.cluster.id, reason, "a step with the source has failed");
+        }
+        (status.error, status.is_stopped) = (reason, failure.is_some_and(Failure::is_lasting));
+    }
+
+    async fn take(&mut self, order: Order, reply: Reply) {
+        self.awaiting.retain(|it| !it.is_closed());
+        let done = match order {
+            Order::Attach(attachment) => self
+                .migration
+                .attach(*attachment)
+                .await
+                .map(|()| Vec::new()),
+            Order::Detach => self.migration.detach().await,
+            Order::HandOver(database) => self.migration.hand_over(database).await,
+            Order::Cutback { discards } => self.migration.cut_back(discards).await,
+            Order::Repair => self.migration.repair_source().await,
+            Order::Record(verification) => {
+                let result = verdict(&verification).map(|it| vec![it]);
+                self.migration
+                    .site
+                    .update(|it| it.verification = Some(verification))
+                    .await
+                    .and(result)
+            }
+            Order::Reimport(tables) => match self.reimport(&tables).await {
+                Ok(()) => return self.awaiting.push(reply),
+                Err(failure) => Err(failure),
+            },
+            Order::Cutover(options) => match self.migration.site.source().map(|it| it.phase) {
+                Ok(Phase::Standby) => match self.leave_standby(options).await {
+                    Ok(()) => return self.awaiting.push(reply),
+                    Err(failure) => Err(failure),
+                },
+                _ => {
+                    self.while_following(|it| Box::pin(it.cut_over(options)))
+                        .await
+                }
+            },
+            Order::CatchUp => match self.migration.site.source().map(|it| it.phase) {
+                Ok(Phase::Serving) => Ok(Vec::new()),
+                _ => {
+                    self.while_following(|it| Box::pin(it.catch_up_with_definitions()))
+                        .await
+                }
+            },
+            Order::Verify => match self.verify(reply).await {
+                Ok(()) => return,
+                Err((reply, failure)) => return drop(reply.send(Err(failure.into_error()))),
+            },
+        };
+        self.migration.show_activity(None);
+        let _ = reply.send(done.map_err(Failure::into_error));
+    }
+
+    /// Carries out an order that needs the present definitions of a source that is followed.
+    async fn while_following<T>(
+        &mut self,
+        order: impl Fn(&mut Migration) -> BoxFuture<'_, Result<T>>,
+    ) -> Result<T> {
+        let mut repeats = 0;
+        loop {
+            let phase = self.migration.site.source()?.phase;
+            if phase != Phase::Following {
+                return Err(Failure::refused(format!(
+                    "the source is not followed now: the data cluster is {}",
+                    phase.name()
+                )));
+            }
+            self.show_error(None);
+            let done = async {
+                self.migration.settle().await?;
+                if self.migration.known.is_none() {
+                    self.migration.import().await?;
+                }
+                order(&mut self.migration).await
+            };
+            let failure = match done.await {
+                Ok(done) => return Ok(done),
+                Err(failure) => self.migration.drop_violated(failure).await,
+            };
+            self.migration.follower = None;
+            self.take_note(&failure).await?;
+            repeats += 1;
+            if repeats > REPEATS_MAX || !matches!(failure, Failure::Source(Setback::Outdated(..))) {
+                return Err(failure);
+            }
+        }
+    }
+
+    /// Starts the import and the automatic cutover of a source whose changes were not followed.
+    async fn leave_standby(&mut self, options: CutoverOptions) -> Result<()> {
+        let migration = &self.migration;
+        let definitions = migration
+            .agent()?
+            .examine(&migration.site.source()?.chosen, migration.site.schema()?)
+            .await?;
+        crate::cutover::check_report(&definitions.forecast(), options)?;
+        self.show_error(None);
+        let has_stream = definitions.report.stream_obstacles.is_empty();
+        let begin = |it: &mut Source| {
+            (it.phase, it.number, it.automatic, it.has_stream) =
+                (Phase::Importing, it.number + 1, Some(options), has_stream)
+        };
+        migration.site.update(begin).await
+    }
+
+    async fn reimport(&mut self, names: &[String]) -> Result<()> {
+        let (phase, schema) = (
+            self.migration.site.source()?.phase,
+            self.migration.site.schema()?,
+        );
+        if !matches!(phase, Phase::Importing | Phase::Following) {
+            return Err(Failure::refused(format!(
+                "the source is not followed now: the data cluster is {}",
+                phase.name()
+            )));
+        }
+        if names.is_empty() {
+            return self.begin_again().await;
+        }
+        let tables = row_tables(&schema);
+        for name in names {
+            let table = tables.iter().find(|id| {
+                schema
+                    .table(**id)
+                    .is_some_and(|it| it.flat_name() == **name)
+            });
+            let unknown = || {
+                Error::new(
+                    SqlState::UNDEFINED_TABLE,
+                    format!("table \"{name}\" was not imported"),
+                )
+            };
+            self.migration
+                .doubts
+                .tables
+                .insert(*table.ok_or_else(unknown)?);
+        }
+        self.migration.known = None;
+        Ok(())
+    }
+
+    /// Opens the snapshots, and compares them in a task of its own.
+    async fn verify(&mut self, reply: Reply) -> std::result::Result<(), (Reply, Failure)> {
+        let opened = match self.migration.site.source().map(|it| it.phase) {
+            _ if Arc::strong_count(&self.verifying) > 1 => {
+                Err(Error::new(SqlState::OBJECT_IN_USE, "a verification is running").into())
+            }
+            Ok(Phase::Serving) => self.migration.open_comparison().await,
+            _ => {
+                self.while_following(|it| Box::pin(it.open_comparison()))
+                    .await
+            }
+        };
+        let comparison = match opened {
+            Ok(comparison) => comparison,
+            Err(failure) => return Err((reply, failure)),
+        };
+        let (manager, running, mut reply) = (
+            self.migration.manager.clone(),
+            self.verifying.clone(),
+            reply,
+        );
+        self.group.spawn("verify the source", async move {
+            let compared = tokio::select! {
+                biased;
+                () = reply.closed() => return,
+                compared = Box::pin(comparison.run()) => compared,
+            };
+            let recorded = match compared {
+                Ok(verification) => manager.source.order(Order::Record(verification)).await,
+                Err(failure) => Err(failure.into_error()),
+            };
+            drop(running);
+            let _ = reply.send(recorded);
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,80 @@
+//! Why a step has failed.
+
+use pyql_base::error::{Error, Kind, SqlState};
+use pyql_leader::refused::Refused;
+use pyql_source::message::Setback;
+
+#[derive(Clone, Debug)]
+pub(crate) enum Failure {
+    Source(Setback),
+    Cluster(Error),
+}
+
+pub(crate) type Result<T> = std::result::Result<T, Failure>;
+
+impl Failure {
+    /// The error 55000, for a step that the state of either side rules out.
+    pub(crate) fn refused(reason: impl Into<String>) -> Failure {
+        Failure::Source(Setback::Refused(reason.into()))
+    }
+
+    /// Whether another attempt would end in the same way, unless somebody acts.
+    pub(crate) fn is_lasting(&self) -> bool {
+        match self {
+            Failure::Source(setback) => matches!(setback, Setback::Refused(_)),
+            Failure::Cluster(error) => {
+                let is_full =
+                    [SqlState::DISK_FULL, SqlState::OUT_OF_MEMORY].contains(&error.state());
+                is_full
+                    || !matches!(
+                        error.kind(),
+                        Kind::Unavailable | Kind::OutcomeUnknown | Kind::Conflict
+                    )
+                    || error.state().class() == *b"23"
+            }
+        }
+    }
+
+    pub(crate) fn reason(&self) -> String {
+        match self {
+            Failure::Source(setback) => setback.reason().to_owned(),
+            Failure::Cluster(error) => match &error.report().detail {
+                Some(detail) => format!("{}: {detail}", error.message()),
+                None => error.message().to_owned(),
+            },
+        }
+    }
+
+    pub(crate) fn into_error(self) -> Error {
+        match self {
+            Failure::Cluster(error) => error,
+            Failure::Source(Setback::Busy(reason)) => {
+                Error::new(SqlState::LOCK_NOT_AVAILABLE, reason)
+            }
+            Failure::Source(Setback::Failed(reason)) => {
+                Error::unavailable(format!("the source fails: {reason}"))
+            }
+            Failure::Source(other) => {
+                Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, other.reason())
+            }
+        }
+    }
+}
+
+impl From<Setback> for Failure {
+    fn from(setback: Setback) -> Failure {
+        Failure::Source(setback)
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        Failure::Cluster(error)
+    }
+}
+
+impl From<Refused> for Failure {
+    fn from(refused: Refused) -> Failure {
+        Failure::Cluster(refused.into_error())
+    }
+}

@@ -1,0 +1,67 @@
+//! The leader's side of a [source](pyql_catalog::source): imports it, follows its changes, compares
+//! it, and moves the writes between it and the data cluster. `docs/moving.md` describes what users
+//! see, and [`pyql_source`] is the agent's side.
+//!
+//! Each term of a data cluster has one task, the `driver`. Its state is in the log: the phase and the
+//! definitions in the schema, and the position in a hidden table that changes together with the rows.
+//! So each step begins from what the log has, and any of them can be interrupted.
+//!
+//! A file only imports files that are further down in this list:
+//! - `driver` takes orders and chooses the next step;
+//! - `attachment`, `cutover` and `cutback` change the phase;
+//! - `import` brings definitions and rows up to date, and `verify` compares the rows;
+//! - `migration` is what the steps share, with `lag`;
+//! - `define` creates objects, `load` copies rows, `counters` carries sequences;
+//! - `follow` reads the change stream, and `apply` writes its changes;
+//! - `work` is a transaction of the data cluster, `agent` calls the source, and `failure` is their error.
+//!
+//! It knows no engine and no session.
+
+// The futures of statements that run other statements are deeply nested.
+#![recursion_limit = "256"]
+
+mod agent;
+mod apply;
+mod attachment;
+mod counters;
+mod cutback;
+mod cutover;
+mod define;
+mod driver;
+mod failure;
+mod follow;
+mod import;
+mod lag;
+mod load;
+mod migration;
+mod verify;
+mod work;
+
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_base::runtime::TaskSet;
+use pyql_dispatch::{Dispatch, NodeServices};
+
+/// Starts a driver in each term in which this node leads a data cluster.
+pub fn start(services: &Arc<NodeServices>, tasks: &TaskSet) {
+    let (services, stop) = (services.clone(), tasks.token().clone());
+    tasks.spawn("start migrations", async move {
+        stop.run_until_cancelled(services.watch_terms(|dispatch| driver::start(&dispatch)))
+            .await;
+    });
+}
+
+/// Drops the hidden tables of an import that version 0.3.0 has left unfinished.
+pub async fn drop_unfinished_import(dispatch: &Dispatch, database: uuid::Uuid) -> Result<()> {
+    let dropped = async {
+        let mut statements = work::Statements::begin(&work::Site::of(dispatch)?)?;
+        statements
+            .change(statements.schema.end_import(database))
+            .await?;
+        statements.commit().await
+    };
+    Box::pin(dropped)
+        .await
+        .map_err(failure::Failure::into_error)
+}

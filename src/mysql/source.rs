@@ -1,0 +1,56 @@
+//! A MariaDB or MySQL database as a [source](pyql_source).
+//!
+//! Its changes come from the binary log, in which a position is a file's number and an offset. The
+//! server keeps that log as long as its own settings say, whatever pyql has read.
+
+mod alter;
+mod binlog;
+mod capture;
+mod catalog;
+mod connection;
+mod guard;
+mod requirements;
+mod row_events;
+mod statement;
+mod values;
+
+use async_trait::async_trait;
+use pyql_base::runtime::Runtime;
+use pyql_catalog::EngineKind;
+use pyql_catalog::schema::Schema;
+use pyql_db_server::connection::Result;
+use pyql_source::engine::{Connection, Engine, StreamLink};
+use pyql_source::message::{Following, Position, Setback};
+
+use self::connection::SourceConnection;
+use crate::Config;
+
+#[async_trait]
+impl Engine for Config {
+    fn kind(&self) -> EngineKind {
+        EngineKind::Mysql
+    }
+
+    fn location(&self) -> String {
+        pyql_db_server::connection::Server::location(self)
+    }
+
+    async fn connect(&self, runtime: &Runtime) -> Result<Box<dyn Connection>> {
+        Ok(Box::new(SourceConnection::open(self, runtime).await?))
+    }
+
+    async fn snapshot(
+        &self,
+        schema: &Schema,
+        runtime: &Runtime,
+    ) -> Result<(Box<dyn Connection>, Position)> {
+        let mut connection = SourceConnection::open(self, runtime).await?;
+        let position = capture::open_snapshot(&mut connection, schema).await?;
+        Ok((Box::new(connection), position))
+    }
+
+    async fn stream(&self, following: &Following, link: StreamLink, runtime: &Runtime) -> Setback {
+        let Err(setback) = binlog::run(self, following, link, runtime).await;
+        setback
+    }
+}

@@ -1,0 +1,499 @@
+//! Translates schema changes for a source: those of tables, columns, keys, indexes and checks.
+//!
+//! Each becomes at most one statement. New columns get types that hold their values exactly, and texts
+//! that compare by code points. Comments, privileges and sequences stay in the data cluster.
+
+use std::sync::Arc;
+
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Column, ForeignKey, Index, IndexKey, Namespace, Table};
+use pyql_db_server::connection::Result;
+use pyql_source::engine::{Alteration, SchemaStep, Translation};
+use pyql_source::layout::is_limit;
+use pyql_types::Type;
+use pyql_types::id::{ColumnId, ObjectId};
+use pyql_types::name::{joined, quote};
+
+use super::connection::SourceConnection;
+use super::guard;
+use crate::existing::catalog;
+use crate::existing::listed::{ListedColumn, ListedTable, PRIMARY, ServerCatalog};
+use crate::native::Native;
+use crate::ordinary::{Ordinary, TableProfile};
+
+/// The length of a text in a key, which the server needs. Three of them fit into an index.
+const KEY_CHARACTERS: u32 = 255;
+
+pub(super) async fn translate(
+    connection: &mut SourceConnection,
+    step: SchemaStep<'_>,
+) -> Result<Translation<Alteration>> {
+    if step.stays_in_cluster() {
+        return Ok(Ok(Alteration::default()));
+    }
+    let table = step
+        .change
+        .table()
+        .and_then(|id| step.before.table(id).or(step.after.table(id)));
+    let Some(table) = table.filter(|it| it.namespace == Namespace::Public) else {
+        return Ok(Err("schemas, views, functions or types".to_owned()));
+    };
+    let renames = matches!(
+        step.change,
+        SchemaChange::DropTable(_)
+            | SchemaChange::RenameTable { .. }
+            | SchemaChange::DropColumn { .. }
+            | SchemaChange::RenameColumn { .. }
+    );
+    if renames && guard::has_triggers_aside(connection, &table.name).await? {
+        return Ok(Err(
+            "this change of a table whose triggers are set aside".to_owned()
+        ));
+    }
+    let session = connection.session().await?;
+    let catalog = catalog::read(session).await?;
+    let mut shown = String::new();
+    if catalog.tables.contains_key(&table.name) {
+        shown.extend(
+            session
+                .fetch(&format!("SHOW CREATE TABLE {}", quote(&table.name)))
+                .await?
+                .iter()
+                .map(|it| it.string(1)),
+        );
+    }
+    let translator = Translator {
+        step,
+        table,
+        catalog,
+        shown,
+        is_mariadb: session.is_mariadb,
+        collation: session.collation(),
+    };
+    Ok(translator
+        .statement()
+        .map(|it| it.map(Alteration::from).unwrap_or_default()))
+}
+
+struct Translator<'a> {
+    step: SchemaStep<'a>,
+    /// The table before the change, or the new one.
+    table: &'a Arc<Table>,
+    catalog: ServerCatalog,
+    /// The table as the server prints it; empty if an earlier statement of the transaction creates it.
+    shown: String,
+    is_mariadb: bool,
+    collation: &'static str,
+}
+
+impl Translator<'_> {
+    fn statement(&self) -> Translation<Option<String>> {
+        self.step.keeps_limits()?;
+        let name = quote(&self.table.name);
+        Ok(match self.step.change {
+            SchemaChange::CreateTable(_) => Some(self.create()?),
+            SchemaChange::DropTable(_) => Some(format!("DROP TABLE {name}")),
+            _ => self
+                .alteration()?
+                .map(|it| format!("ALTER TABLE {name} {it}")),
+        })
+    }
+
+    fn after(&self) -> &Arc<Table> {
+        self.step.after.table(self.table.id).unwrap_or(self.table)
+    }
+
+    fn listed(&self, table: &Table) -> Option<&ListedTable> {
+        self.catalog.tables.get(&table.name)
+    }
+
+    fn name(&self, id: ColumnId) -> String {
+        quote(self.table.column(id).map_or("", |it| &it.name))
+    }
+
+    fn create(&self) -> Translation<String> {
+        let table = self.table;
+        let mut parts = table
+            .visible()
+            .map(|(_, it)| self.definition(it))
+            .collect::<Translation<Vec<_>>>()?;
+        parts.extend(table.primary_key().map(|key| {
+            format!(
+                "PRIMARY KEY ({})",
+                joined(key.iter().map(|it| self.name(*it)))
+            )
+        }));
+        for index in &table.indexes {
+            parts.push(self.index(index)?);
+        }
+        for check in &table.checks {
+            parts.push(self.check(check.id)?);
+        }
+        for key in &table.foreign_keys {
+            parts.push(self.foreign_key(key)?);
+        }
+        Ok(format!(
+            "CREATE TABLE {} ({}) ENGINE = InnoDB CHARACTER SET utf8mb4 COLLATE {}",
+            quote(&table.name),
+            joined(parts),
+            self.collation
+        ))
+    }
+
+    fn alteration(&self) -> Translation<Option<String>> {
+        Ok(Some(match self.step.change {
+            SchemaChange::RenameTable { name, .. } => format!("RENAME TO {}", quote(name)),
+            SchemaChange::RenameColumn { column, name, .. } => {
+                format!("RENAME COLUMN {} TO {}", self.name(*column), quote(name))
+            }
+            SchemaChange::AddColumn { column, fill, .. }
+                if fill.is_null() && column.default.is_some() || column.identity.is_some() =>
+            {
+                return Err("a new column with another value in each row".to_owned());
+            }
+            SchemaChange::AddColumn { column, fill, .. } => self.add_column(column, fill)?,
+            SchemaChange::DropColumn { column, .. } => {
+                format!("DROP COLUMN {}", self.name(*column))
+            }
+            SchemaChange::SetDefault {
+                column,
+                default: None,
+                ..
+            } => format!("ALTER {} DROP DEFAULT", self.name(*column)),
+            SchemaChange::SetDefault { column, .. } => {
+                let definition = self
+                    .after()
+                    .column(*column)
+                    .map(|it| self.definition(it))
+                    .transpose()?
+                    .unwrap_or_default();
+                format!(
+                    "ALTER {} SET DEFAULT {}",
+                    self.name(*column),
+                    definition.split_once(" DEFAULT ").ok_or("this default")?.1
+                )
+            }
+            SchemaChange::SetNotNull {
+                column, not_null, ..
+            } => self.modify(*column, |_, line| with_nullability(line, *not_null)),
+            SchemaChange::SetType { column, ty, .. }
+                if self.step.change.only_widens(self.step.before) =>
+            {
+                let native = Native::of(ty).to_string();
+                self.modify(*column, |field, line| {
+                    line.replacen(&field.declared, &native, 1)
+                })
+            }
+            SchemaChange::AddPrimaryKey { columns, .. } => {
+                format!("ADD PRIMARY KEY ({})", self.key_parts(columns, true)?)
+            }
+            SchemaChange::AddIndex { index, .. } => format!("ADD {}", self.index(index)?),
+            SchemaChange::AddCheck { check, .. } => format!("ADD {}", self.check(check.id)?),
+            SchemaChange::AddForeignKey { key, .. } => format!("ADD {}", self.foreign_key(key)?),
+            SchemaChange::DropIndex { index, .. } => {
+                return Ok(self.own_index(*index).map(|it| format!("DROP INDEX {it}")));
+            }
+            SchemaChange::RenameIndex { index, name, .. } => {
+                return Ok(self
+                    .own_index(*index)
+                    .map(|it| format!("RENAME INDEX {it} TO {}", quote(name))));
+            }
+            SchemaChange::DropConstraint { constraint, .. } => {
+                return self.drop_constraint(*constraint);
+            }
+            SchemaChange::Validate { .. } => return Ok(None),
+            _ => return Err("this change of a table".to_owned()),
+        }))
+    }
+
+    /// The server gives the existing rows the default, which must then be what the data cluster has given them.
+    fn add_column(&self, column: &Column, fill: &pyql_types::Value) -> Translation<String> {
+        let definition = self.definition(column)?;
+        let is_constant = column.default.as_ref().is_none_or(|it| !it.has_calls())
+            && !definition.to_uppercase().contains("CURRENT_");
+        if !fill.is_null()
+            && (!is_constant
+                || definition.contains(" DEFAULT (") && !definition.contains(" DEFAULT ('"))
+        {
+            return Err("a new column whose default is no constant. Add it without the default, and set that afterwards".to_owned());
+        }
+        Ok(format!("ADD COLUMN {definition}"))
+    }
+
+    /// The type that a column has or gets in the source, with its collation.
+    fn declared(&self, table: &Table, column: &Column) -> Translation<String> {
+        let collated = |ty: &str, collation: &str| {
+            if collation.is_empty() {
+                ty.to_owned()
+            } else {
+                format!("{ty} COLLATE {collation}")
+            }
+        };
+        if let Some(field) = self.listed(table).and_then(|it| it.field(&column.name)) {
+            return Ok(collated(&field.declared, &field.collation));
+        }
+        // Both ends of a foreign key must have the same type.
+        let last = self.step.last.table(table.id).map_or(table, |it| it);
+        for key in last.foreign_keys.iter().filter(|it| it.parent != table.id) {
+            let own = key.columns.iter().position(|it| *it == column.id);
+            let parent = self
+                .step
+                .last
+                .table(key.parent)
+                .filter(|it| self.listed(it).is_some());
+            if let Some((parent, other)) = parent
+                .zip(own)
+                .and_then(|(parent, own)| Some((parent, parent.column(key.parent_columns[own])?)))
+            {
+                return self.declared(parent, other);
+            }
+        }
+        let native = match Native::of(&column.ty) {
+            _ if column.generated.is_some() || column.domain.is_some() => {
+                return Err("generated columns and domains".to_owned());
+            }
+            Native::Text if matches!(column.ty, Type::Numeric(_)) => {
+                return Err("numeric without a precision and a scale".to_owned());
+            }
+            Native::Text if last.is_in_key(column.id) => Native::Varchar(KEY_CHARACTERS),
+            native => native,
+        };
+        let ignoring_case = if self.is_mariadb {
+            "utf8mb4_uca1400_nopad_as_ci"
+        } else {
+            "utf8mb4_0900_as_ci"
+        };
+        let collation = if column.ty.is_citext() {
+            ignoring_case
+        } else if native.is_text() {
+            self.collation
+        } else {
+            ""
+        };
+        Ok(collated(&native.to_string(), collation))
+    }
+
+    fn ordinary(&self) -> Ordinary {
+        Ordinary::of(
+            self.after(),
+            self.step.last,
+            &TableProfile::default(),
+            self.is_mariadb,
+        )
+    }
+
+    fn definition(&self, column: &Column) -> Translation<String> {
+        let declared = self.declared(self.table, column)?;
+        let mut ordinary = self.ordinary();
+        ordinary
+            .fields
+            .retain(|it| it.column.id == column.id && it.name == column.name);
+        ordinary
+            .field_mut(column.id)
+            .ok_or("a column of this name")?
+            .declared = declared;
+        ordinary.left_out.clear();
+        let definition = ordinary.columns().concat();
+        if definition.contains(" AUTO_INCREMENT")
+            && self.after().primary_key() != Some(vec![column.id])
+        {
+            return Err("a numbered column that is not the primary key".to_owned());
+        }
+        ordinary.left_out.pop().map_or(Ok(definition), Err)
+    }
+
+    /// Changes the definition of a column as the server prints it, so that all else of it stays.
+    fn modify(&self, id: ColumnId, change: impl Fn(&ListedColumn, &str) -> String) -> String {
+        let start = format!("  {} ", self.name(id));
+        let line = self
+            .shown
+            .lines()
+            .find_map(|it| it.strip_prefix(&start))
+            .unwrap_or_default();
+        let field = self
+            .listed(self.table)
+            .zip(self.table.column(id))
+            .and_then(|(listed, it)| listed.field(&it.name));
+        format!(
+            "MODIFY{start}{}",
+            field.map_or_else(String::new, |it| change(it, line.trim_end_matches(',')))
+        )
+    }
+
+    fn key_parts(&self, columns: &[ColumnId], is_unique: bool) -> Translation<String> {
+        let part = |column: &Column| {
+            let declared = self.declared(self.table, column)?.to_lowercase();
+            let is_long = declared.contains("text") || declared.contains("blob");
+            match (is_long, is_unique) {
+                (false, _) => Ok(quote(&column.name)),
+                (true, false) => Ok(format!("{}({KEY_CHARACTERS})", quote(&column.name))),
+                (true, true) => Err("a unique key over a column without a length".to_owned()),
+            }
+        };
+        Ok(joined(
+            columns
+                .iter()
+                .filter_map(|it| self.table.column(*it))
+                .map(part)
+                .collect::<Translation<Vec<_>>>()?,
+        ))
+    }
+
+    fn index(&self, index: &Index) -> Translation<String> {
+        let is_plain = index.is_built()
+            && !index.is_exclusion()
+            && index.predicate.is_none()
+            && !index.nulls_not_distinct
+            && !index.options.deferrable;
+        let columns = index
+            .plain_columns()
+            .filter(|_| is_plain)
+            .ok_or("this kind of index")?;
+        let is_loose = |id: &ColumnId| {
+            self.listed(self.table)
+                .zip(self.table.column(*id))
+                .and_then(|(listed, it)| listed.field(&it.name))
+                .is_some_and(|it| it.collation.ends_with("_bin") && it.compares_loosely())
+        };
+        if index.unique && columns.iter().any(is_loose) {
+            return Err(
+                "a unique key over a column whose collation ignores trailing blanks".to_owned(),
+            );
+        }
+        let kind = if index.unique { "UNIQUE" } else { "INDEX" };
+        Ok(format!(
+            "{kind} {} ({})",
+            quote(&index.name),
+            self.key_parts(&columns, index.unique)?
+        ))
+    }
+
+    /// The source's name for an index, which the import may have renamed; `None` if it has none.
+    fn own_index(&self, id: ObjectId) -> Option<String> {
+        let index = self
+            .table
+            .indexes
+            .iter()
+            .find(|it| it.id == id)
+            .filter(|it| !is_limit(&it.name))?;
+        let keys = &self.listed(self.table)?.keys;
+        let first = index.columns.first().and_then(|it| match it.key {
+            IndexKey::Column(id) => self.table.column(id),
+            IndexKey::Expression(..) => None,
+        });
+        let renamed = index.name.strip_prefix(&format!("{}_", self.table.name));
+        let names = [Some(&*index.name), renamed].into_iter().flatten();
+        let name = names
+            .into_iter()
+            .find(|it| *it != PRIMARY && keys.contains_key(*it))?;
+        // The server refuses to drop the index that a foreign key needs.
+        let is_needed = first.is_some_and(|first| {
+            self.after()
+                .foreign_keys
+                .iter()
+                .any(|it| it.columns.first() == Some(&first.id))
+        });
+        (!is_needed || index.unique).then(|| quote(name))
+    }
+
+    fn check(&self, id: ObjectId) -> Translation<String> {
+        let check = self
+            .after()
+            .checks
+            .iter()
+            .find(|it| it.id == id && !it.not_valid)
+            .ok_or("a check that is NOT VALID")?;
+        Ok(format!(
+            "CONSTRAINT {} {}",
+            quote(&check.name),
+            self.ordinary().check(check).ok_or("this check")?
+        ))
+    }
+
+    fn foreign_key(&self, key: &ForeignKey) -> Translation<String> {
+        let parent = self
+            .step
+            .after
+            .table(key.parent)
+            .ok_or("this foreign key")?;
+        let mut names = Vec::new();
+        for (own, other) in key
+            .columns
+            .iter()
+            .filter_map(|it| self.table.column(*it))
+            .zip(
+                key.parent_columns
+                    .iter()
+                    .filter_map(|it| parent.column(*it)),
+            )
+        {
+            if comparable(&self.declared(self.table, own)?)
+                != comparable(&self.declared(parent, other)?)
+            {
+                return Err(format!(
+                    "a foreign key whose column {} has another type in the source than its parent",
+                    own.name
+                ));
+            }
+            names.push(quote(&other.name));
+        }
+        if [key.on_delete, key.on_update].contains(&pyql_catalog::schema::Action::SetDefault)
+            || !key.delete_columns.is_empty()
+        {
+            return Err("this action of a foreign key".to_owned());
+        }
+        Ok(format!(
+            "CONSTRAINT {} FOREIGN KEY ({}) REFERENCES {} ({}) ON DELETE {} ON UPDATE {}",
+            quote(&key.name),
+            joined(key.columns.iter().map(|it| self.name(*it))),
+            quote(&parent.name),
+            joined(names),
+            key.on_delete.words(),
+            key.on_update.words()
+        ))
+    }
+
+    fn drop_constraint(&self, id: ObjectId) -> Translation<Option<String>> {
+        let listed = self.listed(self.table);
+        if let Some(key) = self.table.foreign_keys.iter().find(|it| it.id == id) {
+            let exists = listed.is_some_and(|it| it.references.contains_key(&key.name));
+            return Ok(exists.then(|| format!("DROP FOREIGN KEY {}", quote(&key.name))));
+        }
+        let name = self
+            .table
+            .checks
+            .iter()
+            .find(|it| it.id == id)
+            .map_or("", |it| &it.name);
+        let exists = self
+            .shown
+            .contains(&format!("CONSTRAINT {} CHECK", quote(name)));
+        Ok(exists.then(|| format!("DROP CONSTRAINT {}", quote(name))))
+    }
+}
+
+/// A type without what may differ between the two ends of a foreign key: lengths and display widths.
+fn comparable(declared: &str) -> String {
+    let (start, rest) = declared.split_once('(').unwrap_or((declared, ")"));
+    let text = format!("{start}{}", rest.split_once(')').unwrap_or_default().1).to_lowercase();
+    text.replace(" character set ascii", "")
+}
+
+/// Changes whether a column, as the server prints it, may be NULL.
+fn with_nullability(line: &str, not_null: bool) -> String {
+    let line = line
+        .replacen(" NOT NULL", "", 1)
+        .replacen(" DEFAULT NULL", "", 1)
+        .replacen(" NULL", "", 1);
+    let later = [
+        " DEFAULT ",
+        " ON UPDATE ",
+        " AUTO_INCREMENT",
+        " COMMENT ",
+        " CHECK ",
+    ]
+    .into_iter()
+    .filter_map(|it| line.find(it));
+    let (ty, rest) = line.split_at(later.min().unwrap_or(line.len()));
+    format!("{ty} {}{rest}", if not_null { "NOT NULL" } else { "NULL" })
+}

@@ -1,0 +1,413 @@
+//! Decodes the rows in the binary log to the texts that a query would return.
+//!
+//! The columns are taken from the catalog, so the log need not name them. That is right as long as the
+//! table is not altered, which ends the stream before.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use mysql_async::Value as Sent;
+use mysql_async::binlog::RowsEventFlags;
+use mysql_async::binlog::events::{RowsEventData, TableMapEvent};
+use mysql_async::binlog::value::BinlogValue;
+use mysql_async::consts::ColumnType;
+use mysql_common::io::ParseBuf;
+use pyql_source::layout::{Layout, is_keyless};
+use pyql_source::message::{Change, Following, PartialRow, Setback};
+use pyql_types::datetime::{Civil, MICROSECONDS_PER_SECOND, UNIX_EPOCH};
+use pyql_types::id::TableId;
+use pyql_types::{Type, Value};
+
+use super::catalog::layouts;
+use super::connection::SourceConnection;
+use super::values;
+use crate::existing::catalog;
+use crate::existing::charset::Charset;
+use crate::existing::listed::ListedColumn;
+use crate::existing::printed::labels;
+
+/// The first version of MySQL that logs the effects of foreign keys.
+const LOGS_CASCADES: (u16, u16, u16) = (9, 6, 0);
+
+/// The number of tables whose ids are remembered. Each statement maps its tables again.
+const MAPS_MAX: usize = 10_000;
+
+pub(super) struct RowDecoder {
+    database: String,
+    /// The followed tables by their names; without columns if the catalog has none that fit.
+    tables: HashMap<String, (TableId, Option<Arc<LoggedTable>>)>,
+    /// The followed tables by the ids that events use.
+    maps: HashMap<u64, (Arc<LoggedTable>, TableMapEvent<'static>)>,
+    leaves_out_cascades: bool,
+}
+
+struct LoggedTable {
+    layout: Arc<Layout>,
+    fields: Vec<LoggedField>,
+    /// Whether an old row is identified by all its values.
+    needs_old_rows: bool,
+}
+
+struct LoggedField {
+    listed: ListedColumn,
+    /// The position in the data cluster's rows, if the column is carried.
+    position: Option<usize>,
+    labels: Vec<String>,
+    charset: Charset,
+}
+
+impl RowDecoder {
+    pub(super) async fn new(
+        connection: &mut SourceConnection,
+        following: &Following,
+    ) -> Result<RowDecoder, Setback> {
+        let session = connection.session().await?;
+        let mut logs_cascades =
+            !session.is_mariadb && session.connection()?.server_version() >= LOGS_CASCADES;
+        if logs_cascades {
+            logs_cascades = session
+                .fetch("SHOW VARIABLES LIKE 'innodb_native_foreign_keys'")
+                .await?
+                .iter()
+                .all(|it| it.text(1) != Some("ON"));
+        }
+        let mut catalog = catalog::read(session).await?;
+        let mut layouts = layouts(&catalog, &following.schema);
+        let mut tables = HashMap::new();
+        for table in following
+            .tables
+            .iter()
+            .filter_map(|id| following.schema.table(*id))
+        {
+            let logged = layouts
+                .remove(&table.id)
+                .zip(catalog.tables.remove(&table.name))
+                .map(|(layout, listed)| {
+                    let fields = listed.fields.into_iter().map(|listed| LoggedField {
+                        position: table
+                            .column_named(&listed.name)
+                            .map(|(position, _)| position),
+                        labels: labels(&listed.declared),
+                        charset: Charset::of(&listed.collation),
+                        listed,
+                    });
+                    Arc::new(LoggedTable {
+                        layout,
+                        fields: fields.collect(),
+                        needs_old_rows: is_keyless(table),
+                    })
+                });
+            tables.insert(table.name.clone(), (table.id, logged));
+        }
+        let database = connection.config.database().to_owned();
+        Ok(RowDecoder {
+            database,
+            tables,
+            maps: HashMap::new(),
+            leaves_out_cascades: !logs_cascades,
+        })
+    }
+
+    pub(super) fn map(&mut self, map: TableMapEvent<'_>) -> Result<(), Setback> {
+        self.maps.remove(&map.table_id());
+        if self.maps.len() >= MAPS_MAX {
+            // The ids only rise, and the highest are in use.
+            let oldest = self.maps.keys().min().copied().unwrap_or_default();
+            self.maps.remove(&oldest);
+        }
+        let found = self
+            .tables
+            .get(&*map.table_name())
+            .filter(|_| map.database_name() == self.database);
+        let Some((id, logged)) = found else {
+            return Ok(());
+        };
+        // The server may add hidden columns for its indexes.
+        let logged = logged
+            .clone()
+            .filter(|it| it.fields.len() as u64 <= map.columns_count());
+        let logged = logged.ok_or_else(|| {
+            Setback::Outdated(
+                vec![*id],
+                format!("the columns of table {} have changed", map.table_name()),
+            )
+        })?;
+        self.maps.insert(map.table_id(), (logged, map.into_owned()));
+        Ok(())
+    }
+
+    /// Whether the body of an event with rows is about a followed table.
+    pub(super) fn is_followed(&self, body: &[u8]) -> bool {
+        body.get(..6)
+            .is_none_or(|id| self.maps.contains_key(&little_endian(id)))
+    }
+
+    pub(super) fn decode(&self, event: &RowsEventData<'_>) -> Result<Vec<Change>, Setback> {
+        let Some((logged, map)) = self.maps.get(&event.table_id()) else {
+            return Ok(Vec::new());
+        };
+        let table = logged.layout.table.id;
+        let images = [event.columns_before_image(), event.columns_after_image()];
+        let present = images.map(|image| {
+            image.map(|it| Vec::from_iter(it.iter().by_vals().take(map.columns_count() as usize)))
+        });
+        if present
+            .iter()
+            .flatten()
+            .any(|it| !it.iter().take(logged.fields.len()).all(|it| *it))
+        {
+            return Err(Setback::Refused("the binary log has only parts of rows: a session does not have binlog_row_image = FULL".to_owned()));
+        }
+        let cascades = self.leaves_out_cascades
+            && !event
+                .flags()
+                .contains(RowsEventFlags::NO_FOREIGN_KEY_CHECKS);
+        let mut input = ParseBuf(event.rows_data());
+        let mut changes = Vec::new();
+        while !input.is_empty() {
+            let mut image = |at: usize| {
+                present[at]
+                    .as_ref()
+                    .map(|it| logged.row(map, it, at == 0, &mut input))
+                    .transpose()
+            };
+            let outdated = |error: io::Error| {
+                Setback::Outdated(vec![table], format!("table {}: {error}", map.table_name()))
+            };
+            changes.push(
+                match (image(0).map_err(outdated)?, image(1).map_err(outdated)?) {
+                    (None, Some(new)) => Change::Insert(table, new),
+                    (Some(old), None) => Change::Delete {
+                        table,
+                        old,
+                        cascades,
+                    },
+                    (old, new) => Change::Update {
+                        table,
+                        old,
+                        new: new
+                            .ok_or_else(|| outdated(io::Error::other("an event has no rows")))?,
+                        cascades,
+                    },
+                },
+            );
+        }
+        Ok(changes)
+    }
+}
+
+impl LoggedTable {
+    fn row(
+        &self,
+        map: &TableMapEvent<'_>,
+        present: &[bool],
+        is_old: bool,
+        input: &mut ParseBuf<'_>,
+    ) -> io::Result<PartialRow> {
+        let indexes = Vec::from_iter((0..present.len()).filter(|it| present[*it]));
+        let nulls: &[u8] = input.parse(indexes.len().div_ceil(8))?;
+        let columns = &self.layout.columns;
+        let key = self.layout.table.key_positions();
+        let mut values = vec![Value::Null; columns.len()];
+        for (_, index) in indexes
+            .into_iter()
+            .enumerate()
+            .filter(|(bit, _)| nulls[bit / 8] >> (bit % 8) & 1 == 0)
+        {
+            let kind = map
+                .get_column_type(index)
+                .map_err(io::Error::other)?
+                .ok_or(io::ErrorKind::InvalidData)?;
+            let meta = map.get_column_metadata(index).unwrap_or_default();
+            let field = self.fields.get(index);
+            let wanted = field.and_then(|it| Some((it, it.position?)));
+            let wanted = wanted
+                .filter(|(_, position)| !is_old || self.needs_old_rows || key.contains(position));
+            let raw = take(kind, meta, input)?;
+            if let Some((field, position)) = wanted {
+                let text = field.printed(kind, meta, raw, &columns[position].ty)?;
+                values[position] =
+                    values::decode(&text, &columns[position]).map_err(io::Error::other)?;
+            }
+        }
+        Ok(PartialRow {
+            values,
+            unknown: Vec::new(),
+        })
+    }
+}
+
+/// Takes the bytes of a value from the input.
+fn take<'a>(kind: ColumnType, meta: &[u8], input: &mut ParseBuf<'a>) -> io::Result<&'a [u8]> {
+    let all = input.0;
+    if kind == ColumnType::MYSQL_TYPE_TIME2 {
+        return input.parse(3 + usize::from(*meta.first().unwrap_or(&0)).div_ceil(2));
+    }
+    let mut rest = ParseBuf(all);
+    rest.parse::<BinlogValue<'_>>((kind, meta, true, false))?;
+    input.parse(all.len() - rest.len())
+}
+
+fn little_endian(bytes: &[u8]) -> u64 {
+    bytes
+        .iter()
+        .rev()
+        .fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
+fn big_endian(bytes: &[u8]) -> u64 {
+    bytes
+        .iter()
+        .fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
+/// The microseconds in the last 0 to 3 bytes of a time.
+fn microseconds(fraction: u64, bytes: usize) -> u64 {
+    fraction * 100_u64.pow(3_u32.saturating_sub(bytes as u32))
+}
+
+impl LoggedField {
+    fn printed<'a>(
+        &self,
+        kind: ColumnType,
+        meta: &'a [u8],
+        raw: &'a [u8],
+        ty: &Type,
+    ) -> io::Result<Cow<'a, [u8]>> {
+        use ColumnType::*;
+        let text = match kind {
+            MYSQL_TYPE_TINY | MYSQL_TYPE_SHORT | MYSQL_TYPE_INT24 | MYSQL_TYPE_LONG
+            | MYSQL_TYPE_LONGLONG => {
+                let (number, unused) = (little_endian(raw), 64 - 8 * raw.len());
+                if self.listed.is_unsigned() {
+                    number.to_string()
+                } else {
+                    ((number << unused) as i64 >> unused).to_string()
+                }
+            }
+            MYSQL_TYPE_BIT => big_endian(raw).to_string(),
+            MYSQL_TYPE_YEAR => Some(little_endian(raw))
+                .filter(|it| *it > 0)
+                .map_or(0, |it| it + 1900)
+                .to_string(),
+            MYSQL_TYPE_ENUM => (little_endian(raw) as usize)
+                .checked_sub(1)
+                .and_then(|it| self.labels.get(it))
+                .cloned()
+                .unwrap_or_default(),
+            MYSQL_TYPE_SET => {
+                let members = self
+                    .labels
+                    .iter()
+                    .enumerate()
+                    .filter(|(bit, _)| little_endian(raw) >> bit & 1 == 1);
+                Vec::from_iter(members.map(|(_, label)| label.as_str())).join(",")
+            }
+            MYSQL_TYPE_TIME2 => time(raw),
+            MYSQL_TYPE_TIMESTAMP2 => timestamp(raw),
+            _ => match ParseBuf(raw).parse::<BinlogValue<'_>>((kind, meta, true, false))? {
+                BinlogValue::Jsonb(json) => serde_json::Value::from(json.parse()?).to_string(),
+                BinlogValue::Value(Sent::Float(number)) => format!("{:e}", f64::from(number)),
+                BinlogValue::Value(Sent::Double(number)) => format!("{number:e}"),
+                BinlogValue::Value(Sent::Date(year, month, day, ..)) if *ty == Type::Date => {
+                    format!("{year:04}-{month:02}-{day:02}")
+                }
+                BinlogValue::Value(Sent::Date(year, month, day, hour, minute, second, micros)) => {
+                    format!(
+                        "{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}.{micros:06}"
+                    )
+                }
+                BinlogValue::Value(Sent::Bytes(bytes)) => return Ok(self.of_bytes(bytes).into()),
+                _ => {
+                    return Err(io::Error::other(format!(
+                        "column {} has a value of an unknown format",
+                        self.listed.name
+                    )));
+                }
+            },
+        };
+        Ok(text.into_bytes().into())
+    }
+
+    /// The log leaves out the zeros at the end of a value whose size is fixed.
+    fn of_bytes(&self, mut bytes: Vec<u8>) -> Vec<u8> {
+        let mut fixed = [0; 16];
+        fixed
+            .iter_mut()
+            .zip(&bytes)
+            .for_each(|(to, from)| *to = *from);
+        let text = match self.listed.base.as_str() {
+            "uuid" => uuid::Uuid::from_bytes(fixed).to_string(),
+            "inet6" => IpAddr::from(fixed).to_string(),
+            "inet4" => IpAddr::from([fixed[0], fixed[1], fixed[2], fixed[3]]).to_string(),
+            "binary" => {
+                bytes.resize(self.listed.size as usize, 0);
+                return bytes;
+            }
+            _ if matches!(self.charset, Charset::Other(_)) => {
+                return self.charset.decode(&bytes).into_owned();
+            }
+            _ => return bytes,
+        };
+        text.into_bytes()
+    }
+}
+
+/// Prints a TIME: a signed number with an offset, of hours, minutes, seconds and a fraction.
+fn time(raw: &[u8]) -> String {
+    let fraction_bits = 8 * (raw.len() - 3);
+    let signed = big_endian(raw) as i64 - (0x80_0000 << fraction_bits);
+    let (whole, fraction) = (
+        signed.unsigned_abs() >> fraction_bits,
+        signed.unsigned_abs() & ((1 << fraction_bits) - 1),
+    );
+    let sign = if signed < 0 { "-" } else { "" };
+    format!(
+        "{sign}{:02}:{:02}:{:02}.{:06}",
+        whole >> 12,
+        whole >> 6 & 63,
+        whole & 63,
+        microseconds(fraction, raw.len() - 3)
+    )
+}
+
+/// Prints a TIMESTAMP in UTC: seconds since 1970, and a fraction.
+fn timestamp(raw: &[u8]) -> String {
+    let (seconds, fraction) = raw.split_at(raw.len().min(4));
+    let micros = big_endian(seconds) as i64 * MICROSECONDS_PER_SECOND
+        + microseconds(big_endian(fraction), fraction.len()) as i64;
+    if micros == 0 {
+        return "0000-00-00 00:00:00".to_owned();
+    }
+    let Civil {
+        year,
+        month,
+        day,
+        time,
+    } = Civil::from_timestamp(micros + UNIX_EPOCH);
+    let (seconds, micros) = (
+        time / MICROSECONDS_PER_SECOND,
+        time % MICROSECONDS_PER_SECOND,
+    );
+    format!(
+        "{year:04}-{month:02}-{day:02} {:02}:{:02}:{:02}.{micros:06}",
+        seconds / 3600,
+        seconds / 60 % 60,
+        seconds % 60
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn negative_times_keep_their_fractions() {
+        assert_eq!(time(&[0x80, 0x10, 0x83]), "01:02:03.000000");
+        assert_eq!(time(&[0x7f, 0xff, 0xff, 0xff]), "-00:00:00.010000");
+        assert_eq!(time(&[0x7f, 0xff, 0xfe, 0xf6]), "-00:00:01.100000");
+    }
+}

@@ -1,0 +1,182 @@
+//! Tells what a statement in the binary log does to the followed tables.
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Statement<'a> {
+    Begin,
+    Commit,
+    /// It takes back rows that are in the log, but not those of tables without transactions.
+    Rollback,
+    XaStart,
+    /// The steps of an XA transaction, with its id.
+    XaEnd(&'a str),
+    XaCommit(&'a str),
+    XaRollback(&'a str),
+    /// It writes rows that the log does not have.
+    Write,
+    /// It may replace the rows of the tables with these names, in lower case.
+    Rewrite(Vec<String>),
+    /// It changes no rows, but perhaps definitions.
+    Definition,
+    Harmless,
+}
+
+/// The words and quoted names of a statement in lower case, without comments and texts.
+fn words(mut sql: &str) -> Vec<String> {
+    let is_letter = |it: char| it.is_alphanumeric() || it == '_' || it == '$';
+    let mut words = Vec::new();
+    while let Some(first) = sql.chars().next() {
+        let until = |end: &str, from: usize| {
+            sql[from..]
+                .find(end)
+                .map_or(sql.len(), |it| it + from + end.len())
+        };
+        let length = match first {
+            // The server runs what is in such a comment.
+            '/' if sql.starts_with("/*!") || sql.starts_with("/*M!") => {
+                let start = until("!", 0);
+                start
+                    + sql[start..]
+                        .find(|it: char| !it.is_ascii_digit())
+                        .unwrap_or(0)
+            }
+            '/' if sql.starts_with("/*") => until("*/", 2),
+            '#' => until("\n", 0),
+            '-' if sql.starts_with("-- ") => until("\n", 0),
+            '\'' => until("'", 1),
+            '`' | '"' => {
+                let length = until(&sql[..1], 1);
+                words.push(sql[..length].trim_matches(first).to_lowercase());
+                length
+            }
+            _ if is_letter(first) => {
+                let length = sql.find(|it| !is_letter(it)).unwrap_or(sql.len());
+                words.push(sql[..length].to_lowercase());
+                length
+            }
+            _ => first.len_utf8(),
+        };
+        sql = &sql[length..];
+    }
+    words
+}
+
+/// Classifies a statement that was run in the database `current`, for the tables of `database`.
+pub(super) fn classify<'a>(sql: &'a str, current: &str, database: &str) -> Statement<'a> {
+    let owned = words(sql);
+    let mut words = &Vec::from_iter(owned.iter().map(String::as_str))[..];
+    if let ["set", "statement", ..] = words {
+        words = &words[words
+            .iter()
+            .position(|it| *it == "for")
+            .map_or(0, |it| it + 1)..];
+    }
+    let id = || sql.splitn(3, ' ').nth(2).unwrap_or_default().trim();
+    let is_ours =
+        current.eq_ignore_ascii_case(database) || words.contains(&&*database.to_lowercase());
+    match words {
+        ["begin"] => Statement::Begin,
+        ["commit"] => Statement::Commit,
+        ["rollback", ..] => Statement::Rollback,
+        ["xa", "start", ..] => Statement::XaStart,
+        ["xa", "end", ..] => Statement::XaEnd(id()),
+        ["xa", "commit", ..] => Statement::XaCommit(id()),
+        ["xa", "rollback", ..] => Statement::XaRollback(id()),
+        _ => match of_tables(words, database) {
+            // A view or a trigger of any database may write to the tables.
+            Statement::Write if is_ours || current != "mysql" => Statement::Write,
+            found if is_ours => found,
+            _ => Statement::Harmless,
+        },
+    }
+}
+
+/// Classifies a statement that is no step of a transaction.
+fn of_tables(words: &[&str], database: &str) -> Statement<'static> {
+    let names =
+        |names: &[&str]| Statement::Rewrite(names.iter().map(|it| (*it).to_owned()).collect());
+    // The name after TABLE, which may follow that of a database or IF EXISTS.
+    let first_names = |words: &[&str]| {
+        let after = words.split(|it| *it == "table").skip(1);
+        let after = after.map(|it| it.strip_prefix(&["if", "exists"]).unwrap_or(it));
+        let name = |words: &[&str]| {
+            words
+                .iter()
+                .take(2)
+                .filter(|it| **it == words[0] || words[0].eq_ignore_ascii_case(database))
+                .map(|it| (*it).to_owned())
+                .collect::<Vec<_>>()
+        };
+        Statement::Rewrite(after.flat_map(name).collect())
+    };
+    match words {
+        [
+            "savepoint" | "release" | "flush" | "analyze" | "optimize" | "grant" | "revoke" | "set",
+            ..,
+        ]
+        | [] => Statement::Harmless,
+        [_, "temporary", ..] => Statement::Harmless,
+        // The server empties a MEMORY table in this way after a restart.
+        ["delete", "from", rest @ ..] if rest.len() <= 2 => names(rest),
+        ["truncate" | "repair" | "rename", rest @ ..] | ["drop", "table" | "tables", rest @ ..] => {
+            names(rest)
+        }
+        ["alter", "table", ..]
+        | ["alter", _, "table", ..]
+        | ["alter", _, _, "table", ..]
+        | ["create", "or", "replace", "table", ..] => first_names(words),
+        ["create" | "drop" | "alter", ..] => Statement::Definition,
+        _ => Statement::Write,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn statements_are_classified_by_what_they_do_to_rows() {
+        let rewrite =
+            |names: &[&str]| Statement::Rewrite(names.iter().map(|it| (*it).to_owned()).collect());
+        let cases = [
+            ("/* app */ UPDATE t SET a = 1", "shop", Statement::Write),
+            ("UPDATE shop.t SET a = 1", "other", Statement::Write),
+            ("UPDATE t SET a = 1", "other", Statement::Write),
+            ("UPDATE t SET a = 'shop'", "mysql", Statement::Harmless),
+            (
+                "SET STATEMENT max_statement_time=1 FOR DELETE FROM t WHERE a",
+                "shop",
+                Statement::Write,
+            ),
+            (
+                "/*!40000 ALTER TABLE `Order Lines` ADD user INT */",
+                "shop",
+                rewrite(&["order lines"]),
+            ),
+            (
+                "ALTER TABLE shop.t EXCHANGE PARTITION p WITH TABLE u",
+                "other",
+                rewrite(&["shop", "t", "u"]),
+            ),
+            ("TRUNCATE t", "shop", rewrite(&["t"])),
+            (
+                "CREATE TABLE n (a INT REFERENCES t)",
+                "shop",
+                Statement::Definition,
+            ),
+            (
+                "CREATE TRIGGER _pyql_guard BEFORE INSERT ON t FOR EACH ROW DO 1",
+                "shop",
+                Statement::Definition,
+            ),
+            (
+                "XA COMMIT X'61',X'',1",
+                "",
+                Statement::XaCommit("X'61',X'',1"),
+            ),
+            ("ROLLBACK TO `a`", "shop", Statement::Rollback),
+        ];
+        for (sql, current, expected) in cases {
+            assert_eq!(classify(sql, current, "shop"), expected, "{sql}");
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Converts the values of a source's own columns.
+//!
+//! Two kinds of values have no place in a data cluster. A date that is not in the calendar, such as
+//! the zero date, becomes NULL, or in a primary key `-infinity`; both are written as the zero date if
+//! the column has no NULL. The character NUL becomes [`NUL_SUBSTITUTE`], and the other way round.
+
+use std::net::IpAddr;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use pyql_catalog::schema::{Column, Table};
+use pyql_db_server::connection::Result;
+use pyql_source::layout::{Assignment, NUL_SUBSTITUTE, PLAIN, StoredColumn};
+use pyql_sqlite::StorageError;
+use pyql_types::name::joined;
+use pyql_types::settings::Io;
+use pyql_types::{Type, Value, label, text};
+
+use crate::existing::charset::Charset;
+use crate::existing::listed::ListedColumn;
+use crate::native::{self, Literal, Native};
+
+const ZERO_DATE: &str = "'0000-00-00'";
+
+/// The size from which bytes are written in base 64, so that large values fit into a packet.
+const HEXADECIMAL_BYTES_MAX: usize = 1024;
+
+/// The template for the bytes of a text in UTF-8.
+const UTF8: &str = "CAST(CONVERT({} USING utf8mb4) AS BINARY)";
+
+/// What a date becomes that is not in the calendar.
+const AS_NULL: &str = "null";
+const AS_INFINITY: &str = "infinity";
+
+/// Describes a column. Its form is the server's base type, and then the character set or what invalid
+/// dates become.
+pub(super) fn stored(table: &Table, column: &Column, field: &ListedColumn) -> StoredColumn {
+    let ty = &column.ty;
+    let is_in_key = table
+        .primary_key()
+        .is_some_and(|it| it.contains(&column.id));
+    let detail = match field.is_date() {
+        true if is_in_key => AS_INFINITY,
+        true if !column.not_null => AS_NULL,
+        _ => &field.collation,
+    };
+    let is_text =
+        !field.collation.is_empty() || matches!(field.base.as_str(), "uuid" | "inet4" | "inet6");
+    let is_json = field.base == "json" && field.collation.is_empty();
+    let labels = || joined(labels_of(ty));
+    StoredColumn {
+        form: format!("{} {detail}", if is_json { "jsonb" } else { &field.base }),
+        is_nullable: field.is_nullable,
+        selected: match field.base.as_str() {
+            "bit" | "year" => "{} + 0",
+            // The server prints only six digits of a FLOAT.
+            "float" | "double" => "CAST({} AS DOUBLE) + 0e0",
+            _ => PLAIN,
+        },
+        compared: match (field.base.as_str(), Native::of(ty)) {
+            ("float" | "double", _) if field.declared.contains(',') => {
+                Some("CAST({} AS DOUBLE) + 0e0")
+            }
+            (_, native) if is_json || is_text && !native.keeps_equality(ty) && !ty.is_citext() => {
+                None
+            }
+            _ => Some(PLAIN),
+        },
+        exact: if is_text { UTF8 } else { PLAIN }.to_owned(),
+        sorted: match ty {
+            _ if ty.is_enum() => format!("FIELD({UTF8}, {})", labels()),
+            _ if ty.is_citext() => UTF8.replace(PLAIN, "lower({})"),
+            _ if is_text => UTF8.to_owned(),
+            // Such a column has no order in which NULL would come last.
+            _ if detail == AS_NULL => "({})".to_owned(),
+            _ => PLAIN.to_owned(),
+        },
+        is_null: if detail == AS_NULL {
+            "({} IS NULL OR CAST({} AS CHAR) LIKE '0000%' OR DAYOFYEAR({}) IS NULL)"
+        } else {
+            "{} IS NULL"
+        },
+        assignment: match field {
+            _ if field.generated.is_some() => Assignment::Never,
+            _ if field.has_on_update() => Assignment::Always,
+            _ => Assignment::WhenChanged,
+        },
+        ..StoredColumn::plain(&column.name, ty.clone())
+    }
+}
+
+fn labels_of(ty: &Type) -> Vec<String> {
+    let Type::Defined(defined) = ty else {
+        return Vec::new();
+    };
+    let labels = defined
+        .labels()
+        .iter()
+        .map(|it| label::text(&it.value).as_bytes());
+    labels
+        .map(|it| Literal::Bytes(it.into()).to_string())
+        .collect()
+}
+
+fn form(column: &StoredColumn) -> (&str, &str) {
+    column.form.split_once(' ').unwrap_or_default()
+}
+
+/// Reads a value as the server prints it.
+pub(super) fn decode(bytes: &[u8], column: &StoredColumn) -> Result<Value> {
+    let ty = &column.ty;
+    let input = |text: &str| text::input(text, ty, Io::stored()).ok();
+    let utf8 = || std::str::from_utf8(bytes).ok();
+    let value = match (ty, form(column)) {
+        (Type::Bytea | Type::Int2 | Type::Int4 | Type::Int8 | Type::Float4 | Type::Float8, _) => {
+            native::read(bytes, ty)
+        }
+        (Type::Date | Type::Timestamp(_) | Type::Timestamptz(_), (_, invalid)) => {
+            let valid = Some(bytes)
+                .filter(|it| !it.starts_with(b"0000"))
+                .and_then(|it| native::read(it, ty));
+            valid.or_else(|| match invalid {
+                AS_NULL => Some(Value::Null),
+                AS_INFINITY => input("-infinity").filter(|_| bytes.starts_with(b"0000-00-00")),
+                _ => None,
+            })
+        }
+        (Type::Bool, _) => matches!(bytes, b"0" | b"1").then(|| Value::Bool(bytes == b"1")),
+        (_, ("inet4" | "inet6", _)) => {
+            utf8().and_then(|it| input(&it.parse::<IpAddr>().ok()?.to_string()))
+        }
+        _ if bytes.contains(&0) => utf8().and_then(|it| input(&it.replace('\0', NUL_SUBSTITUTE))),
+        _ => utf8().and_then(input),
+    };
+    value.ok_or_else(|| {
+        StorageError::Unreadable(format!(
+            "a value of column {} is not of the type {ty}",
+            column.name
+        ))
+    })
+}
+
+/// Writes a value; `None` if the column cannot hold it.
+pub(super) fn literal(column: &StoredColumn, value: &Value) -> Option<String> {
+    let (base, detail) = form(column);
+    let ty = &column.ty;
+    let printed = || text::to_text(value, ty, Io::stored());
+    match value {
+        Value::Null if detail == AS_NULL && !column.is_nullable => {
+            return Some(ZERO_DATE.to_owned());
+        }
+        Value::Bytes(bytes) if bytes.len() > HEXADECIMAL_BYTES_MAX => {
+            return Some(format!("from_base64('{}')", STANDARD.encode(bytes)));
+        }
+        _ if detail == AS_INFINITY && printed() == "-infinity" => {
+            return Some(ZERO_DATE.to_owned());
+        }
+        Value::Jsonb(json) if base == "jsonb" => {
+            return Some(format!("CAST({} AS JSON)", Literal::text(json)));
+        }
+        _ => {}
+    }
+    match Native::of(ty).nearest(value, ty) {
+        (Literal::Text(text), true) => {
+            let text = text.replace(NUL_SUBSTITUTE, "\0");
+            Charset::of(detail)
+                .holds(&text)
+                .then(|| Literal::text(&text).to_string())
+        }
+        (literal, true) => Some(literal.to_string()),
+        // A long array is no less exact in a LONGTEXT.
+        (Literal::Text(_), false) if base == "longtext" => {
+            Some(Literal::text(&printed()).to_string())
+        }
+        (_, false) => None,
+    }
+}

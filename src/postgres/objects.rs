@@ -1,0 +1,153 @@
+//! The statements that create a data cluster's routines, triggers and policies in the server.
+
+use pyql_catalog::object_privileges::{ObjectPrivileges, Policy};
+use pyql_catalog::privilege::{Privileges, Role};
+use pyql_catalog::routine::{Callee, Mode, Routine};
+use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::trigger::Trigger;
+use pyql_expression::context::Context;
+use pyql_expression::function::string::quote_literal;
+use pyql_expression::function::{deparse_stored, routine_text};
+use pyql_expression::stored;
+use pyql_types::name::{joined, quote};
+
+/// The settings under which the server reads a schema's definitions as the data cluster prints them.
+pub(crate) fn settings(schema: &Schema) -> String {
+    let extensions = schema
+        .extensions
+        .values()
+        .map(|it| quote(it.namespace.name()));
+    let path = joined(std::iter::once("public".to_owned()).chain(extensions));
+    format!("SET LOCAL search_path = {path}; SET LOCAL check_function_bodies = off")
+}
+
+/// The kind, the name and the input types of a routine, as DROP takes them.
+pub(crate) fn signature(routine: &Routine, context: &Context) -> String {
+    let kind = if routine.aggregate.is_some() {
+        "AGGREGATE"
+    } else {
+        "ROUTINE"
+    };
+    format!(
+        "{kind} {}({})",
+        routine.namespace.qualify(&routine.name),
+        input_types(routine, context)
+    )
+}
+
+fn input_types(routine: &Routine, context: &Context) -> String {
+    let inputs = routine
+        .parameters
+        .iter()
+        .filter(|it| !matches!(it.mode, Mode::Out | Mode::Table));
+    let types = joined(inputs.map(|it| routine_text::type_text(it.ty, context)));
+    if types.is_empty() && routine.aggregate.is_some() {
+        "*".to_owned()
+    } else {
+        types
+    }
+}
+
+pub(crate) fn create_routine(routine: &Routine, context: &Context) -> String {
+    let Some(aggregate) = &routine.aggregate else {
+        return routine_text::definition(routine, context);
+    };
+    let name = |callee: &Callee| match callee {
+        Callee::Routine(id) => context
+            .schema
+            .routines
+            .get(id)
+            .map_or_else(String::new, |it| it.namespace.qualify(&it.name)),
+        Callee::BuiltIn(name) => quote(name.split('(').next().unwrap_or_default()),
+    };
+    let parts = [
+        Some(format!("SFUNC = {}", name(&aggregate.step))),
+        Some(format!(
+            "STYPE = {}",
+            routine_text::type_text(aggregate.state, context)
+        )),
+        aggregate
+            .finish
+            .as_ref()
+            .map(|it| format!("FINALFUNC = {}", name(it))),
+        aggregate.has_extra.then(|| "FINALFUNC_EXTRA".to_owned()),
+        aggregate
+            .initial
+            .as_ref()
+            .map(|it| format!("INITCOND = {}", quote_literal(it))),
+    ];
+    let (name, types) = (
+        routine.namespace.qualify(&routine.name),
+        input_types(routine, context),
+    );
+    format!(
+        "CREATE OR REPLACE AGGREGATE {name} ({types}) ({})",
+        joined(parts.into_iter().flatten())
+    )
+}
+
+pub(crate) fn create_trigger(trigger: &Trigger, table: &Table, context: &Context) -> String {
+    let create = routine_text::trigger_text(trigger, table, context, false);
+    let state = match trigger.enabled {
+        'D' => "DISABLE",
+        'A' => "ENABLE ALWAYS",
+        'R' => "ENABLE REPLICA",
+        _ => return create,
+    };
+    format!(
+        "{create}; ALTER TABLE {} {state} TRIGGER {}",
+        table.qualified(),
+        quote(&trigger.name)
+    )
+}
+
+pub(crate) fn row_security(table: &Table, privileges: &ObjectPrivileges) -> String {
+    let enabled = if privileges.has_row_security {
+        "ENABLE"
+    } else {
+        "DISABLE"
+    };
+    let forced = if privileges.is_forced {
+        "FORCE"
+    } else {
+        "NO FORCE"
+    };
+    format!(
+        "ALTER TABLE {} {enabled} ROW LEVEL SECURITY, {forced} ROW LEVEL SECURITY",
+        table.qualified()
+    )
+}
+
+/// `None` if the policy is for certain roles, which the server does not have.
+pub(crate) fn create_policy(policy: &Policy, table: &Table, context: &Context) -> Option<String> {
+    let commands = [
+        (Privileges::SELECT, "SELECT"),
+        (Privileges::INSERT, "INSERT"),
+        (Privileges::UPDATE, "UPDATE"),
+        (Privileges::DELETE, "DELETE"),
+    ];
+    let command = commands
+        .into_iter()
+        .find(|(it, _)| policy.command == Some(*it))
+        .map_or("ALL", |(_, word)| word);
+    let kind = if policy.is_permissive {
+        "PERMISSIVE"
+    } else {
+        "RESTRICTIVE"
+    };
+    let mut sql = format!(
+        "CREATE POLICY {} ON {} AS {kind} FOR {command}",
+        quote(&policy.name),
+        table.qualified()
+    );
+    for (clause, condition) in [("USING", &policy.using), ("WITH CHECK", &policy.check)] {
+        if let Some(condition) = condition {
+            let text = stored::text(&condition.query, None, &context.schema);
+            sql += &format!(
+                " {clause} ({})",
+                deparse_stored::policy_condition(&text, context, false)?
+            );
+        }
+    }
+    (policy.roles == [Role::Public]).then_some(sql)
+}

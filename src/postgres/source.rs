@@ -1,0 +1,68 @@
+//! A PostgreSQL database as a [source](pyql_source).
+//!
+//! Its changes come from a logical replication slot and a publication of the imported tables, both
+//! named after pyql. A snapshot at a known position is that of a temporary slot.
+
+mod alter;
+mod capture;
+mod catalog;
+mod connection;
+mod definitions;
+mod guard;
+mod layouts;
+mod pgoutput;
+mod queries;
+mod replication;
+mod requirements;
+mod stream;
+
+use async_trait::async_trait;
+use pyql_base::runtime::Runtime;
+use pyql_catalog::EngineKind;
+use pyql_catalog::schema::Schema;
+use pyql_db_server::connection::Result;
+use pyql_source::engine::{Connection, Engine, Queries, StreamLink};
+use pyql_source::message::{Following, Position, Setback};
+
+use self::connection::{SYNTAX, SourceConnection};
+use self::replication::Replication;
+use crate::Config;
+
+#[async_trait]
+impl Engine for Config {
+    fn kind(&self) -> EngineKind {
+        EngineKind::Postgres
+    }
+
+    fn location(&self) -> String {
+        pyql_db_server::connection::Server::location(self)
+    }
+
+    async fn connect(&self, runtime: &Runtime) -> Result<Box<dyn Connection>> {
+        Ok(Box::new(SourceConnection::open(self, runtime).await?))
+    }
+
+    async fn snapshot(
+        &self,
+        _: &Schema,
+        runtime: &Runtime,
+    ) -> Result<(Box<dyn Connection>, Position)> {
+        let mut connection = SourceConnection::open(self, runtime).await?;
+        let mut replication = Replication::connect(self, runtime).await?;
+        let origin = replication.identify().await?.origin;
+        // This waits for the open transactions of the server, but none waits for it.
+        let (offset, name) = replication.export_snapshot(runtime.random_u64()).await?;
+        let import = format!(
+            "{}; SET TRANSACTION SNAPSHOT {}",
+            SYNTAX.begin_read,
+            connection::text(&name)
+        );
+        connection.run(&import).await?;
+        Ok((Box::new(connection), Position { origin, offset }))
+    }
+
+    async fn stream(&self, following: &Following, link: StreamLink, runtime: &Runtime) -> Setback {
+        let Err(setback) = stream::run(self, following, link, runtime).await;
+        setback
+    }
+}

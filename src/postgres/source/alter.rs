@@ -1,0 +1,370 @@
+//! Translates schema changes for a source, whose tables have all that the data cluster's have.
+//!
+//! Owners and privileges stay in the data cluster, since the server has other roles.
+
+mod table;
+
+use pyql_catalog::change::{Remark, SchemaChange};
+use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
+use pyql_catalog::schema::CommentTarget;
+use pyql_catalog::schema::{Namespace, Schema, Sequence, View};
+use pyql_catalog::trigger::Trigger;
+use pyql_catalog::user_type::UserType;
+use pyql_expression::context::{Context, constant_context};
+use pyql_expression::function::deparse_stored;
+use pyql_expression::function::string::quote_literal;
+use pyql_source::engine::{Alteration, SchemaStep, Translation};
+use pyql_types::id::TableId;
+use pyql_types::label;
+use pyql_types::name::{joined, quote};
+use pyql_types::ty::Shape;
+
+use crate::{objects, release, release_types};
+
+/// The words of the statement that adds a label to an enum type.
+pub(super) const ADD_LABEL: &str = "ADD VALUE IF NOT EXISTS";
+
+pub(super) fn translate(step: SchemaStep<'_>) -> Translation<Alteration> {
+    let mut alteration = Alteration::default();
+    if step.change.table().is_some() && !matches!(step.change, SchemaChange::PutTriggers { .. }) {
+        table::translate(step, &mut alteration)?;
+    } else {
+        alteration.now = of_object(step, &constant_context(step.after))?;
+    }
+    for statements in [&mut alteration.now, &mut alteration.at_end] {
+        if !statements.is_empty() {
+            statements.insert(0, objects::settings(step.after));
+        }
+    }
+    Ok(alteration)
+}
+
+fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>> {
+    let before = step.before;
+    let signature = |it| objects::signature(it, &constant_context(before));
+    Ok(match step.change {
+        SchemaChange::CreateNamespace(it) => vec![format!("CREATE SCHEMA {}", quote(it.name()))],
+        SchemaChange::DropNamespace(it) => vec![format!("DROP SCHEMA {}", quote(it.name()))],
+        SchemaChange::Extension { name, state: None } => {
+            vec![format!("DROP EXTENSION IF EXISTS {}", quote(name))]
+        }
+        SchemaChange::Extension {
+            name,
+            state: Some(it),
+        } => vec![create_extension(name, it.namespace.name())],
+        SchemaChange::CreateSequence(it) | SchemaChange::AlterSequence(it) => sequence(it, step),
+        SchemaChange::DropSequence(id) => {
+            let own = before
+                .sequences
+                .get(id)
+                .filter(|it| !it.hidden && !release::is_of_identity(it, before));
+            Vec::from_iter(own.map(|it| format!("DROP SEQUENCE IF EXISTS {}", it.qualified())))
+        }
+        SchemaChange::PutView(it) => view(it, step, context)?,
+        SchemaChange::DropView(id) => {
+            let kind = if before.table(*id).is_some() {
+                "MATERIALIZED VIEW"
+            } else {
+                "VIEW"
+            };
+            Vec::from_iter(
+                before
+                    .heading(*id)
+                    .map(|it| format!("DROP {kind} IF EXISTS {}", it.qualified())),
+            )
+        }
+        SchemaChange::PutTypes(types) => {
+            let each = types.iter().map(|it| user_type(it, before, context));
+            each.collect::<Translation<Vec<_>>>()?.concat()
+        }
+        SchemaChange::DropType(id) => {
+            let own = before
+                .types
+                .get(id)
+                .filter(|it| !matches!(it.defined.shape, Shape::Citext | Shape::Hstore));
+            Vec::from_iter(own.map(|it| format!("DROP TYPE IF EXISTS {}", it.ty())))
+        }
+        SchemaChange::PutRoutine(it) => match before.routines.get(&it.id) {
+            Some(old) if (old.namespace, &old.name) != (it.namespace, &it.name) => {
+                moved(&signature(old), old.namespace, it.namespace, &it.name)
+            }
+            _ => vec![objects::create_routine(it, context)],
+        },
+        SchemaChange::DropRoutine(id) => Vec::from_iter(
+            before
+                .routines
+                .get(id)
+                .map(|it| format!("DROP {}", signature(it))),
+        ),
+        SchemaChange::PutTriggers {
+            table,
+            triggers: new,
+        } => triggers(*table, new, step, context)?,
+        SchemaChange::Privileges(PrivilegeChange::Put(oid, new)) => {
+            policies(TableId(*oid), new, step, context)?
+        }
+        SchemaChange::Comment {
+            on,
+            remark: Remark::Text(text),
+        } => Vec::from_iter(comment(*on, text.as_deref(), step.after)),
+        _ => Vec::new(),
+    })
+}
+
+/// Renames an object or gives it another schema. A statement never does both.
+fn moved(object: &str, from: Namespace, to: Namespace, name: &str) -> Vec<String> {
+    let change = if from == to {
+        format!("RENAME TO {}", quote(name))
+    } else {
+        format!("SET SCHEMA {}", quote(to.name()))
+    };
+    vec![format!("ALTER {object} {change}")]
+}
+
+fn sequence(new: &Sequence, step: SchemaStep<'_>) -> Vec<String> {
+    let (name, options) = (new.qualified(), release::options(new));
+    let is_of_identity = release::is_of_identity(new, step.last);
+    match step.before.sequences.get(&new.id) {
+        _ if new.hidden => Vec::new(),
+        // Its column creates it.
+        _ if is_of_identity && !release::is_of_identity(new, step.before) => Vec::new(),
+        None => vec![format!("CREATE SEQUENCE {name} AS {} {options}", new.ty)],
+        // It has moved with its table.
+        Some(old) if old.namespace != new.namespace && new.owner.is_some() => Vec::new(),
+        Some(old) if old.qualified() != name => moved(
+            &format!("SEQUENCE {}", old.qualified()),
+            old.namespace,
+            new.namespace,
+            &new.name,
+        ),
+        Some(old) => {
+            let cycle = if new.cycle { "" } else { " NO CYCLE" };
+            let owner = (old.owner != new.owner && !is_of_identity)
+                .then(|| table::ownership(new, step.after));
+            [format!(
+                "ALTER SEQUENCE {name} AS {} {options}{cycle}",
+                new.ty
+            )]
+            .into_iter()
+            .chain(owner)
+            .collect()
+        }
+    }
+}
+
+fn view(view: &View, step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>> {
+    let heading = step
+        .after
+        .heading(view.id)
+        .ok_or("a view without columns")?;
+    let name = heading.qualified();
+    let query = deparse_stored::view_query(view, context, false, 0);
+    let query = query.trim_end_matches(';');
+    let columns = joined(heading.visible().map(|(_, it)| quote(&it.name)));
+    let old = step
+        .before
+        .views
+        .get(&view.id)
+        .zip(step.before.heading(view.id));
+    if view.is_materialized() {
+        let data = if view.is_populated() {
+            "WITH DATA"
+        } else {
+            "WITH NO DATA"
+        };
+        return Ok(match old {
+            None => vec![format!(
+                "CREATE MATERIALIZED VIEW {name} ({columns}) AS {query} {data}"
+            )],
+            Some(_) => vec![format!("REFRESH MATERIALIZED VIEW {name} {data}")],
+        });
+    }
+    let mut statements = Vec::new();
+    if let Some((_, old)) = old {
+        if old.qualified() != name {
+            return Ok(moved(
+                &format!("VIEW {}", old.qualified()),
+                old.namespace,
+                heading.namespace,
+                &heading.name,
+            ));
+        }
+        let renamed = old
+            .columns
+            .iter()
+            .zip(&heading.columns)
+            .filter(|(old, new)| old.name != new.name);
+        statements.extend(renamed.map(|(old, new)| {
+            format!(
+                "ALTER VIEW {name} RENAME {} TO {}",
+                quote(&old.name),
+                quote(&new.name)
+            )
+        }));
+    }
+    let options = joined(
+        view.options
+            .iter()
+            .map(|(option, value)| format!("{option} = {}", quote_literal(value))),
+    );
+    let options = if options.is_empty() {
+        options
+    } else {
+        format!("WITH ({options})")
+    };
+    statements.push(format!(
+        "CREATE OR REPLACE VIEW {name} ({columns}) {options} AS {query}"
+    ));
+    Ok(statements)
+}
+
+fn user_type(new: &UserType, before: &Schema, context: &Context) -> Translation<Vec<String>> {
+    let ty = new.ty();
+    let Some(old) = before.types.get(&new.id()) else {
+        let checks = new
+            .checks
+            .iter()
+            .map(|it| release_types::add_check(new, it, context));
+        return Ok([release_types::create(new, context)]
+            .into_iter()
+            .chain(checks)
+            .collect());
+    };
+    if (old.namespace, &old.defined.name) != (new.namespace, &new.defined.name) {
+        return Ok(moved(
+            &format!("TYPE {}", old.ty()),
+            old.namespace,
+            new.namespace,
+            &new.defined.name,
+        ));
+    }
+    let fields = |it: &UserType| {
+        Vec::from_iter(
+            it.defined
+                .attributes()
+                .map(|(_, name, ty)| (name.to_owned(), ty.oid())),
+        )
+    };
+    if fields(old) != fields(new) || (old.not_null, &old.default) != (new.not_null, &new.default) {
+        return Err(format!("this change of the type {ty}"));
+    }
+    let text = |value: &str| quote_literal(label::text(value));
+    let (had, has) = (old.defined.labels(), new.defined.labels());
+    let mut statements = Vec::new();
+    for (position, it) in has.iter().enumerate() {
+        match had
+            .iter()
+            .find(|old| label::rank(&old.value) == label::rank(&it.value))
+        {
+            Some(old) if old.value == it.value => {}
+            Some(old) => statements.push(format!(
+                "ALTER TYPE {ty} RENAME VALUE {} TO {}",
+                text(&old.value),
+                text(&it.value)
+            )),
+            None => {
+                let place = has
+                    .get(position + 1)
+                    .map_or_else(String::new, |next| format!("BEFORE {}", text(&next.value)));
+                statements.push(format!(
+                    "ALTER TYPE {ty} {ADD_LABEL} {} {place}",
+                    text(&it.value)
+                ));
+            }
+        }
+    }
+    let gone = old.checks.iter().filter(|it| !new.checks.contains(it));
+    statements
+        .extend(gone.map(|it| format!("ALTER DOMAIN {ty} DROP CONSTRAINT {}", quote(&it.name))));
+    let added = new.checks.iter().filter(|it| !old.checks.contains(it));
+    statements.extend(added.map(|it| release_types::add_check(new, it, context)));
+    Ok(statements)
+}
+
+fn triggers(
+    id: TableId,
+    new: &[Trigger],
+    step: SchemaStep<'_>,
+    context: &Context,
+) -> Translation<Vec<String>> {
+    let table = step.after.heading(id).ok_or("a trigger without a table")?;
+    let old = step.before.triggers_of(id);
+    // The server copies the triggers of a partitioned table itself.
+    let is_own = |it: &&Trigger| !table::is_inherited(step, id, it.id);
+    let gone = old
+        .iter()
+        .map(|it| &**it)
+        .filter(is_own)
+        .filter(|it| !new.contains(it));
+    let mut statements = Vec::from_iter(gone.map(|it| {
+        format!(
+            "DROP TRIGGER IF EXISTS {} ON {}",
+            quote(&it.name),
+            table.qualified()
+        )
+    }));
+    for added in new
+        .iter()
+        .filter(is_own)
+        .filter(|it| old.iter().all(|old| **old != **it))
+    {
+        if matches!(added.enabled, 'A' | 'R') {
+            return Err("a trigger that fires for a replica's writes".to_owned());
+        }
+        statements.push(objects::create_trigger(added, table, context));
+    }
+    Ok(statements)
+}
+
+fn policies(
+    id: TableId,
+    new: &ObjectPrivileges,
+    step: SchemaStep<'_>,
+    context: &Context,
+) -> Translation<Vec<String>> {
+    let (Some(table), old) = (step.after.table(id), step.before.privileges_of(id.0)) else {
+        return Ok(Vec::new());
+    };
+    if new.is_forced && !old.is_forced {
+        return Err("FORCE ROW LEVEL SECURITY, which could hide rows from pyql".to_owned());
+    }
+    let gone = old.policies.iter().filter(|it| !new.policies.contains(it));
+    let mut statements = Vec::from_iter(gone.map(|it| {
+        format!(
+            "DROP POLICY IF EXISTS {} ON {}",
+            quote(&it.name),
+            table.qualified()
+        )
+    }));
+    for added in new.policies.iter().filter(|it| !old.policies.contains(it)) {
+        statements.push(
+            objects::create_policy(added, table, context)
+                .ok_or("a policy for roles of the data cluster")?,
+        );
+    }
+    if (old.has_row_security, old.is_forced) != (new.has_row_security, new.is_forced) {
+        statements.push(objects::row_security(table, new));
+    }
+    Ok(statements)
+}
+
+fn create_extension(name: &str, schema: &str) -> String {
+    format!(
+        "CREATE EXTENSION IF NOT EXISTS {} SCHEMA {}",
+        quote(name),
+        quote(schema)
+    )
+}
+
+/// The object may have another name or kind in the source, and a comment must not stop it.
+fn comment(on: CommentTarget, text: Option<&str>, schema: &Schema) -> Option<String> {
+    let text = text.map_or_else(|| "NULL".to_owned(), quote_literal);
+    let comment = quote_literal(&format!(
+        "COMMENT ON {} IS {text}",
+        release::commented(on, schema)?
+    ));
+    let tried = format!(
+        "BEGIN EXECUTE {comment}; EXCEPTION WHEN syntax_error_or_access_rule_violation THEN END"
+    );
+    Some(format!("DO {}", quote_literal(&tried)))
+}

@@ -1,0 +1,435 @@
+//! Translates the changes of one table.
+
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Column, Identity, Index, PrimaryKey, Schema, Sequence, Table};
+use pyql_expression::context::{Context, constant_context};
+use pyql_expression::function::partition::key_text;
+use pyql_expression::function::{definitions, deparse_stored};
+use pyql_source::engine::{Alteration, SchemaStep, Translation};
+use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::name::{joined, quote};
+use pyql_types::settings::Io;
+use pyql_types::{Value, text};
+
+use crate::source::connection;
+use crate::{release, release_partitions};
+
+/// Whether a partition has an index, constraint or trigger from its parent, which the server handles.
+pub(super) fn is_inherited(step: SchemaStep<'_>, table: TableId, object: ObjectId) -> bool {
+    [step.before, step.last]
+        .iter()
+        .any(|it| it.partitioning_of(table).inherited.contains_key(&object))
+}
+
+pub(super) fn ownership(sequence: &Sequence, schema: &Schema) -> String {
+    let owner = sequence.owner.and_then(|(table, column)| {
+        let table = schema.table(table)?;
+        Some(format!(
+            "{}.{}",
+            table.qualified(),
+            quote(&table.column(column)?.name)
+        ))
+    });
+    format!(
+        "ALTER SEQUENCE {} OWNED BY {}",
+        sequence.qualified(),
+        owner.as_deref().unwrap_or("NONE")
+    )
+}
+
+pub(super) fn translate(step: SchemaStep<'_>, out: &mut Alteration) -> Translation<()> {
+    let id = step.change.table().unwrap_or(TableId(0));
+    let is_view = [step.before, step.last]
+        .iter()
+        .any(|it| it.views.contains_key(&id));
+    let (old, new) = (step.before.table(id), step.after.table(id));
+    if [step.before, step.last]
+        .iter()
+        .any(|it| it.is_progress_table(id.0))
+        || is_view && old.zip(new).is_none()
+    {
+        return Ok(());
+    }
+    let context = &constant_context(step.after);
+    match (old, new) {
+        (None, Some(new)) => create(new, step, context, out),
+        // A partition may have gone with its parent.
+        (Some(old), None) => out
+            .now
+            .push(format!("DROP TABLE IF EXISTS {}", old.qualified())),
+        (Some(old), Some(new)) => TableChange {
+            step,
+            old,
+            new,
+            context,
+            out,
+        }
+        .translate()?,
+        (None, None) => {}
+    }
+    Ok(())
+}
+
+fn create(table: &Table, step: SchemaStep<'_>, context: &Context, out: &mut Alteration) {
+    let name = table.qualified();
+    let columns = table.visible().map(|(_, column)| {
+        let mut text = definition(column, table, context);
+        text += if column.not_null { " NOT NULL" } else { "" };
+        text.extend(definitions::default(context, column).map(|it| format!(" DEFAULT {it}")));
+        text.extend(
+            column
+                .identity
+                .as_ref()
+                .and_then(|it| numbering(it, step.last)),
+        );
+        text
+    });
+    let by = key_text(table.id, &constant_context(step.last))
+        .map_or_else(String::new, |it| format!("PARTITION BY {it}"));
+    out.now
+        .push(format!("CREATE TABLE {name} ({}) {by}", joined(columns)));
+    if let PrimaryKey::Declared { id, name, .. } = &table.key {
+        out.now.push(add_constraint(table, *id, name, context));
+    }
+    out.now
+        .extend(table.indexes.iter().map(|it| add_index(table, it, context)));
+    out.now.extend(
+        table
+            .checks
+            .iter()
+            .map(|it| add_constraint(table, it.id, &it.name, context)),
+    );
+    let keys = table
+        .foreign_keys
+        .iter()
+        .filter(|it| !is_inherited(step, table.id, it.id));
+    out.now
+        .extend(keys.map(|it| add_constraint(table, it.id, &it.name, context)));
+    out.now.extend(owned_sequences(table, step, |_| true));
+}
+
+fn owned_sequences(
+    table: &Table,
+    step: SchemaStep<'_>,
+    is_new: impl Fn(ColumnId) -> bool,
+) -> Vec<String> {
+    let owned = step
+        .after
+        .sequences_of(table.id)
+        .filter(|it| it.owner.is_some_and(|(_, column)| is_new(column)));
+    owned
+        .filter(|it| !it.hidden && !release::is_of_identity(it, step.last))
+        .map(|it| ownership(it, step.after))
+        .collect()
+}
+
+/// A column's name and type, and its generation.
+fn definition(column: &Column, table: &Table, context: &Context) -> String {
+    let generated = column
+        .generated
+        .iter()
+        .map(|it| deparse_stored::definition(it, Some(table), context, false).text);
+    let generated: String = generated
+        .map(|it| format!(" GENERATED ALWAYS AS ({it}) STORED"))
+        .collect();
+    format!("{} {}{generated}", quote(&column.name), column.declared())
+}
+
+fn when(identity: &Identity) -> &'static str {
+    if identity.always {
+        "ALWAYS"
+    } else {
+        "BY DEFAULT"
+    }
+}
+
+fn numbering(identity: &Identity, schema: &Schema) -> Option<String> {
+    let sequence = schema.sequences.get(&identity.sequence)?;
+    Some(format!(
+        " GENERATED {} AS IDENTITY (SEQUENCE NAME {} {})",
+        when(identity),
+        sequence.qualified(),
+        release::options(sequence)
+    ))
+}
+
+fn add_constraint(table: &Table, id: ObjectId, name: &str, context: &Context) -> String {
+    let definition = definitions::constraint(context, table, id).unwrap_or_default();
+    format!(
+        "ALTER TABLE {} ADD CONSTRAINT {} {definition}",
+        table.qualified(),
+        quote(name)
+    )
+}
+
+fn add_index(table: &Table, index: &Index, context: &Context) -> String {
+    if index.constraint {
+        return add_constraint(table, index.id, &index.name, context);
+    }
+    definitions::index(context, index.id)
+        .unwrap_or_default()
+        .replacen(" ON ONLY ", " ON ", 1)
+}
+
+/// The name of a table's index, check or foreign key.
+fn name_of(table: &Table, id: ObjectId) -> String {
+    let checks = table.checks.iter().map(|it| (it.id.0, &*it.name));
+    let keys = table.foreign_keys.iter().map(|it| (it.id.0, &*it.name));
+    let mut all = table
+        .relations()
+        .map(|it| (it.oid, it.name))
+        .chain(checks)
+        .chain(keys);
+    quote(all.find(|(it, _)| *it == id.0).unwrap_or_default().1)
+}
+
+struct TableChange<'a> {
+    step: SchemaStep<'a>,
+    old: &'a Table,
+    new: &'a Table,
+    context: &'a Context,
+    out: &'a mut Alteration,
+}
+
+impl TableChange<'_> {
+    fn alter(&mut self, change: &str) {
+        self.out
+            .now
+            .push(format!("ALTER TABLE {} {change}", self.old.qualified()));
+    }
+
+    fn alter_at_end(&mut self, column: ColumnId, change: &str) {
+        let last = self.step.last.table(self.old.id);
+        if let Some((table, column)) = last.and_then(|it| Some((it, it.column(column)?))) {
+            self.out.at_end.push(format!(
+                "ALTER TABLE {} ALTER {} {change}",
+                table.qualified(),
+                quote(&column.name)
+            ));
+        }
+    }
+
+    fn translate(&mut self) -> Translation<()> {
+        let (step, old, new, context) = (self.step, self.old, self.new, self.context);
+        let object = match step.change {
+            SchemaChange::AddPrimaryKey { id, .. } => Some(*id),
+            SchemaChange::AddIndex { index, .. } => Some(index.id),
+            SchemaChange::AddCheck { check, .. } => Some(check.id),
+            SchemaChange::AddForeignKey { key, .. } => Some(key.id),
+            SchemaChange::DropIndex { index: id, .. }
+            | SchemaChange::RenameIndex { index: id, .. }
+            | SchemaChange::DropConstraint { constraint: id, .. }
+            | SchemaChange::Validate { constraint: id, .. }
+            | SchemaChange::RenameConstraint { constraint: id, .. } => Some(*id),
+            SchemaChange::DropPrimaryKey { .. } => {
+                old.relations().nth(1).map(|it| ObjectId(it.oid))
+            }
+            _ => None,
+        };
+        let Some(id) = object else {
+            return self.of_table();
+        };
+        let name = name_of(old, id);
+        let index = format!("{}.{name}", quote(old.namespace.name()));
+        match step.change {
+            _ if is_inherited(step, old.id, id) => {}
+            SchemaChange::AddPrimaryKey { name, .. } => {
+                self.out.now.push(add_constraint(new, id, name, context))
+            }
+            SchemaChange::AddIndex { index, .. } => {
+                self.out.now.push(add_index(new, index, context))
+            }
+            SchemaChange::AddCheck { check, .. } => {
+                self.out
+                    .now
+                    .push(add_constraint(new, id, &check.name, context))
+            }
+            SchemaChange::AddForeignKey { key, .. } => self
+                .out
+                .now
+                .push(add_constraint(new, id, &key.name, context)),
+            SchemaChange::DropIndex { .. }
+                if old.indexes.iter().any(|it| it.id == id && !it.constraint) =>
+            {
+                self.out.now.push(format!("DROP INDEX IF EXISTS {index}"));
+            }
+            SchemaChange::RenameIndex { name, .. } => self
+                .out
+                .now
+                .push(format!("ALTER INDEX {index} RENAME TO {}", quote(name))),
+            SchemaChange::RenameConstraint { name: to, .. } => {
+                self.alter(&format!("RENAME CONSTRAINT {name} TO {}", quote(to)))
+            }
+            SchemaChange::Validate { .. } => self.alter(&format!("VALIDATE CONSTRAINT {name}")),
+            _ => self.alter(&format!("DROP CONSTRAINT IF EXISTS {name}")),
+        }
+        Ok(())
+    }
+
+    /// Changes the type of a column. Its default is set again if it is to stay, since it may not be of
+    /// the new type.
+    fn convert(&mut self, column: ColumnId, conversion: &str) {
+        let (old, new) = (self.old.column(column), self.new.column(column));
+        let name = quote(old.map_or("", |it| &it.name));
+        let has_default = old.is_some_and(|it| it.default.is_some());
+        let dropped = if has_default {
+            format!("ALTER {name} DROP DEFAULT, ")
+        } else {
+            String::new()
+        };
+        let last = self
+            .step
+            .last
+            .table(self.old.id)
+            .and_then(|it| it.column(column));
+        let stays = last.map(|it| &it.default) == new.map(|it| &it.default);
+        let default = new
+            .filter(|_| stays)
+            .and_then(|it| definitions::default(self.context, it));
+        self.alter(&format!("{dropped}ALTER {name} TYPE {conversion}"));
+        if let Some(default) = default {
+            self.alter(&format!("ALTER {name} SET DEFAULT {default}"));
+        }
+    }
+
+    fn of_table(&mut self) -> Translation<()> {
+        let (step, old) = (self.step, self.old);
+        let name = |id: &ColumnId| quote(old.column(*id).map_or("", |it| &it.name));
+        let has_parent = step.before.partition_parent(old.id).is_some();
+        match step.change {
+            SchemaChange::SetNamespace { namespace, .. } => {
+                self.alter(&format!("SET SCHEMA {}", quote(namespace.name())))
+            }
+            SchemaChange::RenameTable { name, .. } => {
+                self.alter(&format!("RENAME TO {}", quote(name)))
+            }
+            SchemaChange::PutPartitioning { .. } => self.attach(),
+            SchemaChange::SetDefault { column, .. } => {
+                let default = self
+                    .new
+                    .column(*column)
+                    .and_then(|it| definitions::default(self.context, it));
+                let change = default.map_or_else(
+                    || "DROP DEFAULT".to_owned(),
+                    |it| format!("SET DEFAULT {it}"),
+                );
+                self.out.now.push(format!(
+                    "ALTER TABLE ONLY {} ALTER {} {change}",
+                    old.qualified(),
+                    name(column)
+                ));
+            }
+            SchemaChange::SetNotNull {
+                column,
+                not_null: true,
+                ..
+            } => self.alter_at_end(*column, "SET NOT NULL"),
+            SchemaChange::SetIdentity {
+                column, identity, ..
+            } => self.set_identity(*column, identity.as_ref()),
+            // The server makes these changes of a partition with those of its parent.
+            _ if has_parent => {}
+            SchemaChange::SetNotNull { column, .. } => {
+                self.alter(&format!("ALTER {} DROP NOT NULL", name(column)))
+            }
+            SchemaChange::AddColumn { column, fill, .. } => self.add_column(column, fill),
+            SchemaChange::DropColumn { column, .. } => {
+                self.alter(&format!("DROP COLUMN {}", name(column)))
+            }
+            SchemaChange::RenameColumn {
+                column, name: to, ..
+            } => self.alter(&format!("RENAME {} TO {}", name(column), quote(to))),
+            SchemaChange::SetType { column, ty, .. } if step.change.only_widens(step.before) => {
+                self.alter(&format!("ALTER {} TYPE {ty}", name(column)));
+            }
+            SchemaChange::SetType {
+                column, ty, using, ..
+            } => self.convert(*column, &format!("{ty} USING {using}")),
+            SchemaChange::Redeclare {
+                column, declared, ..
+            } => self.alter(&format!("ALTER {} TYPE {declared}", name(column))),
+            SchemaChange::SetGenerated {
+                column,
+                generated: None,
+                ..
+            } => self.alter(&format!("ALTER {} DROP EXPRESSION", name(column))),
+            SchemaChange::SetGenerated { .. } => {
+                return Err("another expression for a generated column".to_owned());
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// The rows that follow may fill the column, so it is nullable until then.
+    fn add_column(&mut self, column: &Column, fill: &Value) {
+        let (definition, name) = (
+            definition(column, self.new, self.context),
+            quote(&column.name),
+        );
+        if fill.is_null() {
+            self.alter(&format!("ADD {definition}"));
+        } else {
+            self.alter(&format!(
+                "ADD {definition} DEFAULT {}",
+                connection::text(&text::to_text(fill, &column.ty, Io::stored()))
+            ));
+            self.alter(&format!("ALTER {name} DROP DEFAULT"));
+        }
+        if let Some(default) = definitions::default(self.context, column) {
+            self.alter(&format!("ALTER {name} SET DEFAULT {default}"));
+        }
+        self.out
+            .now
+            .extend(owned_sequences(self.new, self.step, |it| it == column.id));
+        if column.not_null {
+            self.alter_at_end(column.id, "SET NOT NULL");
+        }
+        if let Some(numbering) = column
+            .identity
+            .as_ref()
+            .and_then(|it| numbering(it, self.step.last))
+        {
+            self.alter_at_end(column.id, &format!("ADD{numbering}"));
+        }
+    }
+
+    fn set_identity(&mut self, id: ColumnId, identity: Option<&Identity>) {
+        let Some(column) = self.old.column(id) else {
+            return;
+        };
+        let name = quote(&column.name);
+        match (identity, &column.identity) {
+            (None, _) => self.alter(&format!("ALTER {name} DROP IDENTITY IF EXISTS")),
+            (Some(new), Some(_)) => {
+                self.alter(&format!("ALTER {name} SET GENERATED {}", when(new)))
+            }
+            (Some(new), None) => self.alter_at_end(
+                id,
+                &format!("ADD{}", numbering(new, self.step.last).unwrap_or_default()),
+            ),
+        }
+    }
+
+    fn attach(&mut self) {
+        let (step, id) = (self.step, self.old.id);
+        let parent = |schema: &Schema| schema.partition_parent(id).map(|(parent, _)| parent);
+        match (parent(step.before), parent(step.after)) {
+            (None, Some(_)) => self
+                .out
+                .now
+                .extend(release_partitions::attachment(self.new, self.context)),
+            (Some(parent), None) => {
+                let detach = |it: &std::sync::Arc<Table>| {
+                    format!(
+                        "ALTER TABLE {} DETACH PARTITION {}",
+                        it.qualified(),
+                        self.old.qualified()
+                    )
+                };
+                self.out.now.extend(step.before.table(parent).map(detach));
+            }
+            _ => {}
+        }
+    }
+}

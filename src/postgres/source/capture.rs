@@ -1,0 +1,161 @@
+//! The publication and the slot from which a source's changes come.
+//!
+//! Tables are published by name, and only once the server can identify their rows. Otherwise it would
+//! refuse the application's updates.
+
+use async_trait::async_trait;
+use pyql_catalog::schema::Schema;
+use pyql_db_server::connection::Result;
+use pyql_source::engine::{Capture, Queries};
+use pyql_source::layout::stores_rows;
+use pyql_source::message::Position;
+use pyql_source::state;
+use pyql_sqlite::StorageError;
+use pyql_types::name::joined;
+
+use super::connection::{SourceConnection, locking, text};
+
+pub(super) const PUBLICATION: &str = "pyql_source";
+
+/// The expression for the name of the slot, which must be unique in the whole server.
+pub(super) const SLOT: &str =
+    "('pyql_source_' || (SELECT oid FROM pg_database WHERE datname = current_database()))";
+
+/// The entry with the oids of the tables whose replica identity was changed, and what it was.
+pub(super) const IDENTITIES: &str = "identities";
+
+/// The number of times that the user of the slot is ended before the slot is dropped.
+const DROP_ATTEMPTS: u32 = 50;
+
+/// The rest of a query for the source's tables that can be published, as `c`.
+fn publishable(schema: &Schema) -> String {
+    let tables = schema
+        .tables
+        .values()
+        .filter(|it| stores_rows(schema, it.id));
+    format!(
+        "FROM unnest(ARRAY[{}]::text[]) AS name JOIN pg_class c ON c.oid = to_regclass(name), \
+         LATERAL (SELECT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate)) AS k (has_key) \
+         WHERE relpersistence = 'p' AND (has_key AND relreplident = 'd' \
+             OR NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 'v'))",
+        joined(tables.map(|it| text(&it.qualified())))
+    )
+}
+
+/// Ends the session that streams from the slot, which the server may not know to be abandoned.
+pub(super) async fn free_slot(connection: &mut SourceConnection) -> Result<()> {
+    let sql = format!(
+        "DO $$ BEGIN FOR attempt IN 1..{DROP_ATTEMPTS} LOOP \
+         PERFORM pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = {SLOT} AND active; \
+         EXIT WHEN NOT FOUND; PERFORM pg_sleep(0.02); END LOOP; END $$"
+    );
+    connection.run(&sql).await.map(drop)
+}
+
+#[async_trait]
+impl Capture for SourceConnection {
+    async fn capture_preparation(&mut self, schema: &Schema) -> Result<Vec<String>> {
+        let sql = format!(
+            "SELECT c.oid, name, CASE relreplident WHEN 'd' THEN 'DEFAULT' WHEN 'n' THEN 'NOTHING' ELSE coalesce( \
+             (SELECT format('USING INDEX %I', relname) FROM pg_index JOIN pg_class i ON i.oid = indexrelid \
+              WHERE indrelid = c.oid AND indisreplident), 'NOTHING') END \
+             {} AND relreplident <> 'f' AND NOT (relreplident = 'd' AND has_key)",
+            publishable(schema)
+        );
+        let found = self.texts::<3>(&sql).await?;
+        if !found.is_empty() {
+            let (_, mut all) = state::get::<Vec<(u32, String)>>(self, IDENTITIES)
+                .await?
+                .unwrap_or_default();
+            all.retain(|(oid, _)| found.iter().all(|it| it[0] != oid.to_string()));
+            all.extend(
+                found
+                    .iter()
+                    .filter_map(|[oid, _, identity]| Some((oid.parse().ok()?, identity.clone()))),
+            );
+            state::put(self, IDENTITIES, &all).await?;
+        }
+        let full = |[_, table, _]: &[String; 3]| {
+            locking(table, &format!("ALTER TABLE {table} REPLICA IDENTITY FULL"))
+        };
+        Ok(found.iter().map(full).collect())
+    }
+
+    async fn start_capture(&mut self, schema: &Schema) -> Result<()> {
+        let usable = format!(
+            "SELECT 1 FROM pg_replication_slots WHERE slot_name = {SLOT} AND wal_status <> 'lost' \
+            AND EXISTS (SELECT FROM pg_publication WHERE pubname = '{PUBLICATION}')"
+        );
+        let is_new = state::number(self, &usable).await?.is_none();
+        if is_new {
+            // A slot cannot decode changes that are older than its publication.
+            self.stop_capture().await?;
+            let options = if self.session.version() >= 18 {
+                "WITH (publish_generated_columns = stored)"
+            } else {
+                ""
+            };
+            self.run(&format!("CREATE PUBLICATION {PUBLICATION} {options}"))
+                .await?;
+        }
+        let sql = format!(
+            "SELECT name {} AND (relreplident = 'f' OR relreplident = 'd' AND has_key) AND NOT EXISTS (SELECT FROM pg_publication_rel \
+             JOIN pg_publication p ON p.oid = prpubid WHERE pubname = '{PUBLICATION}' AND prrelid = c.oid)",
+            publishable(schema)
+        );
+        for table in self.list(&sql).await? {
+            self.run(&format!(
+                "ALTER PUBLICATION {PUBLICATION} ADD TABLE ONLY {table}"
+            ))
+            .await?;
+        }
+        if is_new {
+            // This waits for the open transactions of the server, but none waits for it.
+            self.run(&format!("SET LOCAL lock_timeout = 0; SELECT pg_create_logical_replication_slot({SLOT}, 'pgoutput')")).await?;
+        }
+        Ok(())
+    }
+
+    async fn is_capture_impaired(&mut self) -> Result<bool> {
+        let sql = format!(
+            "SELECT 1 FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid JOIN pg_class c ON c.oid = prrelid \
+             WHERE pubname = '{PUBLICATION}' AND relreplident <> 'f' AND NOT (relreplident = 'd' \
+             AND EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate))"
+        );
+        Ok(state::number(self, &sql).await?.is_some())
+    }
+
+    async fn stop_capture(&mut self) -> Result<()> {
+        free_slot(self).await?;
+        self.run(&format!("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = {SLOT}")).await?;
+        self.run(&format!("DROP PUBLICATION IF EXISTS {PUBLICATION}"))
+            .await
+            .map(drop)
+    }
+
+    async fn marker(&mut self) -> Result<Position> {
+        // Only flushed records are streamed, and commits may be visible earlier. A durable commit
+        // flushes them.
+        let behind = "SELECT 1 WHERE pg_current_wal_flush_lsn() < pg_current_wal_insert_lsn()";
+        if state::number(self, behind).await?.is_some() {
+            self.run("UPDATE pyql.source SET number = number WHERE name = 'claim'")
+                .await?;
+        }
+        let sql =
+            "SELECT system_identifier, pg_current_wal_flush_lsn() - '0/0' FROM pg_control_system()";
+        let [origin, offset] = self.texts(sql).await?.pop().unwrap_or_default();
+        let offset = offset
+            .parse()
+            .map_err(|_| StorageError::failed("the server's log has no end"))?;
+        Ok(Position { origin, offset })
+    }
+
+    async fn retained_bytes(&mut self) -> Result<Option<u64>> {
+        let sql = format!(
+            "SELECT (pg_current_wal_lsn() - restart_lsn)::int8 FROM pg_replication_slots WHERE slot_name = {SLOT}"
+        );
+        Ok(state::number(self, &sql)
+            .await?
+            .map(|it| it.max(0).unsigned_abs()))
+    }
+}

@@ -1,0 +1,226 @@
+//! A session of a source. Values travel as text, whatever their types are.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures::StreamExt;
+use pyql_base::runtime::Runtime;
+use pyql_db_server::connection::Result;
+use pyql_source::engine::Queries;
+use pyql_source::layout::{StoredColumn, Syntax};
+use pyql_sqlite::StorageError;
+use pyql_types::settings::Io;
+use pyql_types::{Row, Type, Value};
+use tokio_postgres::{SimpleQueryMessage, SimpleQueryStream};
+
+use crate::Config;
+use crate::errors::storage_error;
+use crate::session::Session;
+
+/// The settings on which the text of values depends.
+pub(super) const FORMATS: &str = "SET timezone = 'UTC'; SET datestyle = 'ISO, MDY'; \
+    SET intervalstyle = 'postgres'; SET extra_float_digits = 1; SET bytea_output = hex; SET lc_monetary = 'C'";
+
+/// Further settings. Functions in checks and indexes may rely on the usual `search_path`. A table
+/// that would hide rows causes an error instead.
+const SETTINGS: &str = "RESET search_path; RESET enable_seqscan; RESET enable_hashjoin; \
+    RESET enable_mergejoin; RESET plan_cache_mode; SET row_security = off; SET lock_timeout = '2s'; \
+    SET default_transaction_isolation = 'read committed'; SET default_transaction_read_only = off; \
+    SELECT set_config('synchronous_commit', 'local', false) WHERE current_setting('synchronous_commit') = 'off'";
+
+/// The time for which writers may queue behind a statement that waits for a table's lock.
+const BRIEF_WAIT: &str = "100ms";
+
+/// The number of rows, and about the number of bytes, that are decoded at a time.
+const PAGE_ROWS: usize = 2000;
+const PAGE_BYTES: usize = 1 << 20;
+
+pub(super) static SYNTAX: Syntax = Syntax {
+    own_prefix: "pyql.",
+    bytes_type: "bytea",
+    table_options: "",
+    begin_read: "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY",
+    begin_write: "BEGIN",
+    // The limit is below the time after which a writer that waits would look for a deadlock.
+    wait_for_writers: "SELECT set_config('lock_timeout', least(700, setting::int * 7 / 10)::text, true) \
+        FROM pg_settings WHERE name = 'deadlock_timeout'; SELECT pg_advisory_xact_lock(1887007084, 3); ",
+    before_values: "OVERRIDING SYSTEM VALUE",
+    row_address: Some("ctid"),
+    has_transactional_ddl: true,
+    literal,
+    set_counter: |counter, value| {
+        format!(
+            "SELECT setval({}, {}, {})",
+            text(&counter.sequence),
+            value.last_value,
+            value.is_called
+        )
+    },
+};
+
+pub(super) fn text(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+/// Writes a value. The column's form is the cast that it needs, if any.
+fn literal(column: &StoredColumn, value: &Value) -> Option<String> {
+    Some(match value {
+        Value::Null => "NULL".to_owned(),
+        Value::Int(number) if column.ty == Type::Int2 && i16::try_from(*number).is_err() => {
+            return None;
+        }
+        Value::Int(number) if column.ty == Type::Int4 && i32::try_from(*number).is_err() => {
+            return None;
+        }
+        value => text(&pyql_types::text::to_text(value, &column.ty, Io::stored())) + &column.form,
+    })
+}
+
+/// Reads a value as the server prints it.
+pub(super) fn decode(text: &str, column: &StoredColumn) -> Result<Value> {
+    pyql_types::text::input(text, column.ty.keeping_blanks(), Io::stored()).map_err(|error| {
+        StorageError::Unreadable(format!(
+            "a value of column {} is not of the type {}: {}",
+            column.name,
+            column.ty,
+            error.message()
+        ))
+    })
+}
+
+pub(super) struct SourceConnection {
+    pub(super) session: Session,
+    pub(super) config: Config,
+    pub(super) runtime: Runtime,
+    query: Option<OpenQuery>,
+}
+
+struct OpenQuery {
+    messages: Pin<Box<SimpleQueryStream>>,
+    columns: Arc<[StoredColumn]>,
+    is_complete: bool,
+}
+
+impl SourceConnection {
+    pub(super) async fn open(config: &Config, runtime: &Runtime) -> Result<SourceConnection> {
+        let mut session = Session::connect(config, runtime).await?;
+        session.run(&format!("{FORMATS}; {SETTINGS}")).await?;
+        Ok(SourceConnection {
+            session,
+            config: config.clone(),
+            runtime: runtime.clone(),
+            query: None,
+        })
+    }
+
+    /// Runs a query, and returns its values as texts, which are empty for NULL.
+    pub(super) async fn texts<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>> {
+        let columns = pyql_source::state::columns([const { pyql_types::Type::Text }; N]);
+        let rows = self.fetch(sql, &columns).await?;
+        let text = |value: &Value| {
+            if let Value::Text(text) = value {
+                text.to_string()
+            } else {
+                String::new()
+            }
+        };
+        Ok(rows
+            .iter()
+            .map(|row| std::array::from_fn(|it| text(&row[it])))
+            .collect())
+    }
+
+    /// Runs a query with one column.
+    pub(super) async fn list(&mut self, sql: &str) -> Result<Vec<String>> {
+        Ok(self.texts(sql).await?.into_iter().map(|[it]| it).collect())
+    }
+}
+
+impl OpenQuery {
+    async fn page(&mut self) -> Result<Vec<Row>> {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        while rows.len() < PAGE_ROWS && bytes < PAGE_BYTES {
+            let found = match self
+                .messages
+                .next()
+                .await
+                .transpose()
+                .map_err(storage_error)?
+            {
+                Some(SimpleQueryMessage::Row(found)) => found,
+                Some(SimpleQueryMessage::RowDescription(_)) => continue,
+                _ => {
+                    self.is_complete = true;
+                    break;
+                }
+            };
+            let mut row = Row::with_capacity(self.columns.len() + 1);
+            for (position, column) in self.columns.iter().enumerate() {
+                let text = found.try_get(position).map_err(storage_error)?;
+                bytes += text.map_or(0, str::len);
+                row.push(text.map_or(Ok(Value::Null), |it| decode(it, column))?);
+            }
+            rows.push(row);
+        }
+        Ok(rows)
+    }
+}
+
+#[async_trait]
+impl Queries for SourceConnection {
+    fn syntax(&self) -> &'static Syntax {
+        &SYNTAX
+    }
+
+    fn is_closed(&self) -> bool {
+        self.session.is_closed()
+    }
+
+    async fn run(&mut self, sql: &str) -> Result<u64> {
+        self.query = None;
+        self.session.write(sql).await
+    }
+
+    async fn run_briefly(&mut self, sql: &str) -> Result<()> {
+        // The weaker lock, which lets writers pass, is the one for which autovacuum gives way.
+        let (first, sql) = sql.split_at(sql.find(WAIT_MARK).map_or(0, |it| it + WAIT_MARK.len()));
+        let done = self
+            .run(&format!(
+                "BEGIN; {first}SET LOCAL lock_timeout = '{BRIEF_WAIT}'; {sql}; COMMIT"
+            ))
+            .await;
+        if done.is_err() {
+            self.run("ROLLBACK").await?;
+        }
+        done.map(drop)
+    }
+
+    async fn open(&mut self, sql: &str, columns: &Arc<[StoredColumn]>) -> Result<()> {
+        self.query = None;
+        let messages = Box::pin(self.session.stream_texts(sql).await?);
+        self.query = Some(OpenQuery {
+            messages,
+            columns: columns.clone(),
+            is_complete: false,
+        });
+        Ok(())
+    }
+
+    async fn next(&mut self) -> Result<Vec<Row>> {
+        let Some(mut query) = self.query.take() else {
+            return Ok(Vec::new());
+        };
+        let rows = self.session.wait(query.page()).await??;
+        self.query = (!query.is_complete).then_some(query);
+        Ok(rows)
+    }
+}
+
+/// Ends the part of a statement for [`Queries::run_briefly`] that may wait for long.
+const WAIT_MARK: &str = " IN SHARE UPDATE EXCLUSIVE MODE; ";
+
+/// Makes a statement that needs a strong lock on a table fit for [`Queries::run_briefly`].
+pub(super) fn locking(table: &str, sql: &str) -> String {
+    format!("LOCK TABLE ONLY {table}{WAIT_MARK}{sql}")
+}

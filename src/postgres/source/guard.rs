@@ -1,0 +1,196 @@
+//! The guard of a PostgreSQL source: a trigger on each table and partition.
+//!
+//! It fires once for each statement, also TRUNCATE, and holds an advisory lock until the end of the
+//! transaction. Closing the guard takes that one lock, so it waits for the open writers without the
+//! deadlocks that locking their tables one by one would cause. A transaction whose snapshot is older
+//! than the closing fails with 40001.
+
+use async_trait::async_trait;
+use pyql_catalog::schema::Schema;
+use pyql_db_server::connection::Result;
+use pyql_source::engine::{Guard, Queries};
+use pyql_source::state;
+
+use super::capture::IDENTITIES;
+use super::connection::{SourceConnection, locking};
+use super::requirements::may_silence_triggers;
+
+/// The entry with the statements that bring back the triggers which were set aside.
+const SET_ASIDE: &str = "triggers";
+
+/// The lock is that of [`super::connection::SYNTAX`].
+const ENTER: &str = r#"
+    CREATE SCHEMA IF NOT EXISTS pyql;
+    CREATE OR REPLACE FUNCTION pyql.guard_write() RETURNS trigger LANGUAGE plpgsql
+    SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    DECLARE state record;
+    BEGIN
+        PERFORM pg_advisory_xact_lock_shared(1887007084, 3);
+        IF current_setting('transaction_isolation') IN ('read committed', 'read uncommitted') THEN
+            SELECT * INTO STRICT state FROM pyql.guard;
+        ELSE
+            SELECT * INTO STRICT state FROM pyql.guard FOR SHARE;
+        END IF;
+        IF state.is_closed AND state.refuses THEN
+            RAISE 'table "%" is a replica: write to %', TG_TABLE_NAME, state.write_to USING ERRCODE = '25006';
+        ELSIF state.is_closed THEN
+            INSERT INTO pyql.edits VALUES (pg_backend_pid()) ON CONFLICT DO NOTHING;
+        END IF;
+        RETURN NULL;
+    END $$"#;
+
+/// The triggers of all tables, with the names of these as [`pyql_catalog::schema::Table::qualified`]
+/// has them.
+const TRIGGERS: &str = r#"
+    SELECT CASE nspname WHEN 'public' THEN 'public' ELSE '"' || replace(nspname, '"', '""') || '"' END
+        || '."' || replace(relname, '"', '""') || '"', quote_ident(tgname), tgenabled
+    FROM pg_trigger JOIN pg_class c ON c.oid = tgrelid JOIN pg_namespace n ON n.oid = relnamespace"#;
+
+const NAME: &str = "_pyql_guard";
+
+/// The quoted names of the source's tables. Materialized views cannot be written.
+fn tables(schema: &Schema) -> impl Iterator<Item = String> {
+    let own = schema.tables.values();
+    own.filter(|it| !schema.views.contains_key(&it.id) && !schema.is_progress_table(it.id.0))
+        .map(|it| it.qualified())
+}
+
+#[async_trait]
+impl Guard for SourceConnection {
+    async fn has_state(&mut self) -> Result<bool> {
+        let sql = "SELECT 1 FROM pg_tables WHERE schemaname = 'pyql' AND tablename = 'source'";
+        Ok(state::number(self, sql).await?.is_some())
+    }
+
+    async fn enter(&mut self) -> Result<()> {
+        self.run(ENTER).await.map(drop)
+    }
+
+    async fn leave(&mut self) -> Result<()> {
+        self.run("DROP FUNCTION IF EXISTS pyql.guard_write").await?;
+        state::drop_all(self).await
+    }
+
+    async fn forget_identity(&mut self) -> Result<()> {
+        state::drop_identity(self).await?;
+        // The schema stays if the user has objects in it.
+        let sql = "DO $$ BEGIN DROP SCHEMA IF EXISTS pyql; \
+            EXCEPTION WHEN dependent_objects_still_exist OR insufficient_privilege THEN END $$";
+        self.run(sql).await.map(drop)
+    }
+
+    async fn missing_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
+        let found = self
+            .texts::<3>(&format!("{TRIGGERS} WHERE tgname = '{NAME}'"))
+            .await?;
+        let missing = tables(schema).filter_map(|table| {
+            let enable = format!("ALTER TABLE ONLY {table} ENABLE ALWAYS TRIGGER {NAME}");
+            let sql = match found.iter().find(|it| it[0] == table) {
+                Some([.., enabled]) if enabled == "A" => return None,
+                Some(_) => enable,
+                None => format!(
+                    "CREATE TRIGGER {NAME} BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON {table} \
+                     WHEN (current_setting('pyql.writer', true) IS DISTINCT FROM 'on') \
+                     EXECUTE FUNCTION pyql.guard_write(); {enable}"
+                ),
+            };
+            Some(locking(&table, &sql))
+        });
+        Ok(missing.collect())
+    }
+
+    async fn removal(&mut self) -> Result<Vec<String>> {
+        let found = self
+            .texts::<3>(&format!("{TRIGGERS} WHERE tgname = '{NAME}'"))
+            .await?;
+        let mut statements = Vec::from_iter(
+            found
+                .iter()
+                .map(|[table, ..]| locking(table, &format!("DROP TRIGGER {NAME} ON {table}"))),
+        );
+        let (_, identities) = state::get::<Vec<(u32, String)>>(self, IDENTITIES)
+            .await?
+            .unwrap_or_default();
+        for (oid, identity) in identities {
+            let sql = format!(
+                "SELECT oid::regclass FROM pg_class WHERE oid = {oid} AND relreplident = 'f'"
+            );
+            let tables = self.list(&sql).await?;
+            // The index of an identity may have been dropped since.
+            let restore = |table: &String| {
+                format!(
+                    "DO $pyql$ BEGIN ALTER TABLE {table} REPLICA IDENTITY {identity}; EXCEPTION WHEN undefined_object THEN END $pyql$"
+                )
+            };
+            statements.extend(tables.iter().map(|table| locking(table, &restore(table))));
+        }
+        Ok(statements)
+    }
+
+    async fn become_writer(&mut self, _: &Schema) -> Result<()> {
+        self.run("SET pyql.writer = on").await?;
+        if may_silence_triggers(self).await? {
+            return self
+                .run("SET session_replication_role = replica")
+                .await
+                .map(drop);
+        }
+        let sql = format!(
+            "SELECT tgrelid::regclass FROM pg_trigger WHERE tgenabled = 'O' \
+             AND tgrelid IN (SELECT tgrelid FROM pg_trigger WHERE tgname = '{NAME}') LIMIT 1"
+        );
+        match self.list(&sql).await?.pop() {
+            None => Ok(()),
+            Some(table) => Err(pyql_sqlite::StorageError::failed(format!(
+                "table {table} has foreign keys or triggers, and the user may not set session_replication_role"
+            ))),
+        }
+    }
+
+    async fn set_aside(&mut self, schema: &Schema) -> Result<Vec<String>> {
+        let mut found = self
+            .texts::<3>(&format!(
+                "{TRIGGERS} WHERE tgname <> '{NAME}' AND tgenabled IN ('A', 'R')"
+            ))
+            .await?;
+        // The data cluster has these triggers, too, also those that were made through it.
+        found.retain(|it| tables(schema).any(|table| table == it[0]));
+        if !found.is_empty() {
+            let (_, mut all) = state::get::<Vec<[String; 3]>>(self, SET_ASIDE)
+                .await?
+                .unwrap_or_default();
+            all.extend(found.iter().cloned());
+            state::put(self, SET_ASIDE, &all).await?;
+        }
+        let disable = |[table, name, _]: &[String; 3]| {
+            locking(
+                table,
+                &format!("ALTER TABLE ONLY {table} DISABLE TRIGGER {name}"),
+            )
+        };
+        Ok(found.iter().map(disable).collect())
+    }
+
+    async fn restoration(&mut self) -> Result<Vec<String>> {
+        let Some((_, all)) = state::get::<Vec<[String; 3]>>(self, SET_ASIDE).await? else {
+            return Ok(Vec::new());
+        };
+        let disabled = self
+            .texts::<3>(&format!("{TRIGGERS} WHERE tgenabled = 'D'"))
+            .await?;
+        let left = all
+            .iter()
+            .filter(|it| disabled.iter().any(|found| found[..2] == it[..2]));
+        let enable = |[table, name, enabled]: &[String; 3]| {
+            let when = if enabled == "A" { "ALWAYS" } else { "REPLICA" };
+            locking(
+                table,
+                &format!("ALTER TABLE ONLY {table} ENABLE {when} TRIGGER {name}"),
+            )
+        };
+        Ok(left
+            .map(enable)
+            .chain([state::removal(self.syntax(), SET_ASIDE)])
+            .collect())
+    }
+}

@@ -1,0 +1,97 @@
+//! Finds the tables and columns of a data cluster in the source.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use pyql_catalog::schema::{Column, Schema};
+use pyql_db_server::connection::Result;
+use pyql_source::layout::{Assignment, Layout, Layouts, PLAIN, StoredColumn, stores_rows};
+use pyql_types::Type;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::connection::SourceConnection;
+
+/// The columns of all tables: with the type, the category of its base type, and whether texts sort by
+/// their bytes.
+const COLUMNS: &str = "
+    SELECT nspname, relname, attname, format_type(atttypid, atttypmod), typcategory, attgenerated,
+        attcollation = 0 OR collname IN ('C', 'POSIX'), concat_ws(' ', attname, atttypid, atttypmod, attgenerated)
+    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+    LEFT JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
+    LEFT JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_collation l ON l.oid = attcollation
+    WHERE relkind = 'r' AND c.oid >= 16384 AND relpersistence <> 't' ORDER BY attnum";
+
+type ListedColumn = [String; 8];
+
+pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> Result<Layouts> {
+    let listed = connection.texts::<8>(COLUMNS).await?;
+    let mut by_table: HashMap<(&str, &str), Vec<&ListedColumn>> = HashMap::new();
+    for column in &listed {
+        by_table
+            .entry((&column[0], &column[1]))
+            .or_default()
+            .push(column);
+    }
+    let layouts = schema
+        .tables
+        .values()
+        .filter(|it| stores_rows(schema, it.id))
+        .filter_map(|table| {
+            let own = by_table.get(&(table.namespace.name(), &table.name))?;
+            let columns = table.visible().map(|(_, column)| {
+                Some(stored(column, own.iter().find(|it| it[2] == column.name)?))
+            });
+            let layout = Layout {
+                table: table.clone(),
+                name: table.qualified(),
+                columns: columns.collect::<Option<_>>()?,
+                shape: xxh3_64(
+                    Vec::from_iter(own.iter().map(|it| &*it[7]))
+                        .join("\0")
+                        .as_bytes(),
+                ),
+            };
+            Some((table.id, Arc::new(layout)))
+        });
+    Ok(layouts.collect())
+}
+
+fn stored(column: &Column, listed: &ListedColumn) -> StoredColumn {
+    let [.., declared, category, generated, sorts_by_bytes, _] = listed;
+    let is_text = column.ty.is_string() || column.ty.is_citext();
+    // The data cluster has only the text of such a value.
+    let is_foreign = is_text && category != "S";
+    let lacks_equality = matches!(column.ty.element(), Type::Json)
+        || ["point", "xml", "polygon", "jsonpath"]
+            .iter()
+            .any(|it| declared.contains(it))
+        || category == "C";
+    StoredColumn {
+        form: if category == "C" {
+            format!("::{declared}")
+        } else {
+            String::new()
+        },
+        compared: (!is_foreign && !lacks_equality).then_some(PLAIN),
+        exact: format!("({PLAIN})::{declared}::text COLLATE \"C\""),
+        sorted: match (is_text, sorts_by_bytes == "t" && !is_foreign) {
+            _ if column.ty.is_citext() => "lower(({})::text) COLLATE \"C\"",
+            (_, true) => PLAIN,
+            (true, false) => "({})::text COLLATE \"C\"",
+            (false, false) => "{} COLLATE \"C\"",
+        }
+        .to_owned(),
+        // IS NULL also holds for a composite value whose fields are all NULL.
+        is_null: if category == "C" {
+            "num_nulls({}) = 1"
+        } else {
+            "{} IS NULL"
+        },
+        assignment: if generated.is_empty() {
+            Assignment::WhenChanged
+        } else {
+            Assignment::Never
+        },
+        ..StoredColumn::plain(&column.name, column.ty.clone())
+    }
+}

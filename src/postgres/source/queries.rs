@@ -1,0 +1,252 @@
+//! The queries for a source's definitions. They run with an empty `search_path`, so that the server
+//! prints each name with its schema.
+
+/// Precedes each query. `spaces` has the user's schemas, and `relations` what they have in
+/// `pg_class` apart from the members of extensions. `root` is the flat name of a table, or of the one
+/// whose partition it is.
+pub(super) const COMMON: &str = "
+    WITH spaces AS (
+        SELECT oid, nspname FROM pg_namespace WHERE nspname !~ '^(pg_|(information_schema|pyql|pyql_kept)$)'),
+    members AS (SELECT classid, objid FROM pg_depend WHERE deptype = 'e'),
+    named AS (
+        SELECT c.*, nspname, format('%I.%I', nspname, relname) AS qualified,
+            CASE nspname WHEN 'public' THEN '' ELSE nspname || '.' END || relname AS flat
+        FROM pg_class c JOIN spaces n ON n.oid = relnamespace
+        WHERE ('pg_class'::regclass::oid, c.oid) NOT IN (SELECT * FROM members)),
+    relations AS (
+        SELECT c.*, CASE WHEN c.relkind IN ('r', 'p') THEN coalesce(r.flat, c.flat) END AS root
+        FROM named c LEFT JOIN named r ON c.relispartition AND r.oid = pg_partition_root(c.oid))";
+
+/// A hash of all that the definitions depend on. A row of a catalog has a new `xmin` when it changes.
+pub(super) const FINGERPRINT: &str = "
+    SELECT coalesce(sum(hashtextextended(part, 0)::numeric), 0)::text FROM (
+        SELECT concat_ws(' ', oid, qualified, relfilenode, relkind, relpersistence, relrowsecurity,
+            relforcerowsecurity, reloptions, relispopulated, relispartition, relowner) FROM named
+        UNION ALL SELECT oid || nspname FROM spaces
+        UNION ALL SELECT attrelid || ' ' || attnum || ' ' || x.xmin FROM pg_attribute x JOIN named ON oid = attrelid AND attnum > 0
+        UNION ALL SELECT x.oid || ' ' || x.xmin FROM pg_attrdef x JOIN named c ON c.oid = adrelid
+        UNION ALL SELECT indexrelid || ' ' || indisvalid FROM pg_index JOIN named ON oid = indrelid
+        UNION ALL SELECT x.oid || ' ' || x.xmin FROM pg_constraint x JOIN spaces n ON n.oid = connamespace
+        UNION ALL SELECT x.oid || ' ' || x.xmin FROM pg_trigger x JOIN named c ON c.oid = tgrelid AND tgname <> '_pyql_guard'
+        UNION ALL SELECT x.oid || ' ' || x.xmin FROM pg_rewrite x JOIN named c ON c.oid = ev_class
+        UNION ALL SELECT x.oid || ' ' || x.xmin FROM pg_proc x JOIN spaces n ON n.oid = pronamespace
+        UNION ALL SELECT x.oid || ' ' || x.xmin FROM pg_type x JOIN spaces n ON n.oid = typnamespace
+        UNION ALL SELECT seqrelid || ' ' || x.xmin FROM pg_sequence x JOIN named ON oid = seqrelid
+        UNION ALL SELECT oid || ' ' || xmin FROM pg_enum
+        UNION ALL SELECT oid || ' ' || xmin FROM pg_policy
+        UNION ALL SELECT inhrelid || ' ' || x.xmin FROM pg_inherits x JOIN named ON oid = inhrelid
+        UNION ALL SELECT objoid || description FROM pg_description WHERE objoid >= 16384
+    ) AS parts (part)";
+
+/// The tables, each after the one whose partition it is.
+pub(super) const TABLES: &str = "
+    SELECT c.oid, root, flat, nspname, relname, qualified, relpersistence,
+        relfilenode || ARRAY(SELECT attnum::oid FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY 1),
+        'PARTITION BY ' || pg_get_partkeydef(c.oid),
+        (SELECT inhparent::regclass::text FROM pg_inherits WHERE inhrelid = c.oid AND relispartition),
+        pg_get_expr(relpartbound, c.oid),
+        (SELECT format('CONSTRAINT %I %s', conname, pg_get_constraintdef(k.oid)) FROM pg_constraint k
+         WHERE conrelid = c.oid AND contype = 'p' AND conparentid = 0),
+        greatest(reltuples::int8, pg_stat_get_live_tuples(c.oid)),
+        (relpages + coalesce((SELECT sum(relpages) FROM pg_class p WHERE p.oid = c.reltoastrelid
+            OR p.oid IN (SELECT indexrelid FROM pg_index WHERE indrelid = c.oid)), 0))::int8 * 8192
+    FROM relations c WHERE relkind IN ('r', 'p')
+    ORDER BY (SELECT count(*) FROM pg_partition_ancestors(c.oid)), flat";
+
+/// The columns of all tables.
+pub(super) const COLUMNS: &str = "
+    SELECT attrelid, attname, format_type(atttypid, atttypmod), attnotnull,
+        CASE WHEN attgenerated <> '' THEN pg_get_expr(adbin, adrelid) END, attgenerated,
+        (SELECT format('GENERATED %s AS IDENTITY (SEQUENCE NAME %s START %s INCREMENT %s MINVALUE %s MAXVALUE %s %sCYCLE)',
+            CASE attidentity WHEN 'a' THEN 'ALWAYS' ELSE 'BY DEFAULT' END, seqrelid::regclass,
+            seqstart, seqincrement, seqmin, seqmax, CASE WHEN NOT seqcycle THEN 'NO ' END)
+         FROM pg_depend JOIN pg_sequence ON seqrelid = objid AND classid = 'pg_class'::regclass
+         WHERE refclassid = classid AND refobjid = attrelid AND refobjsubid = attnum AND deptype = 'i'),
+        nullif(nullif(nullif(collname, 'default'), 'C'), 'POSIX'), collisdeterministic
+    FROM relations c JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
+    LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
+    LEFT JOIN pg_collation l ON l.oid = attcollation
+    WHERE relkind IN ('r', 'p') ORDER BY attrelid, attnum";
+
+// Each row of the queries below has the table to which an object belongs, its name in reports, the
+// statements that create and drop it, and letters: `r` for a rule, `a` if it is auxiliary, `p` for a
+// property, and `v` if it can be NOT VALID.
+
+/// What the columns of tables may need.
+pub(super) const BEFORE_TABLES: &str = "
+    SELECT NULL, 'schema ' || nspname, format('CREATE SCHEMA %I', nspname), format('DROP SCHEMA %I CASCADE', nspname), ''
+    FROM spaces WHERE nspname <> 'public'
+    UNION ALL
+    SELECT NULL, 'extension ' || extname, format('CREATE EXTENSION %I SCHEMA %s', extname, extnamespace::regnamespace),
+        format('DROP EXTENSION %I CASCADE', extname), ''
+    FROM pg_extension WHERE extname <> 'plpgsql'
+    UNION ALL
+    SELECT NULL, 'type ' || t.oid::regtype, CASE t.typtype
+        WHEN 'e' THEN format('CREATE TYPE %s AS ENUM (%s)', t.oid::regtype,
+            (SELECT string_agg(quote_literal(enumlabel), ', ' ORDER BY enumsortorder) FROM pg_enum WHERE enumtypid = t.oid))
+        WHEN 'c' THEN format('CREATE TYPE %s AS (%s)', t.oid::regtype,
+            (SELECT string_agg(format('%I %s', attname, format_type(atttypid, atttypmod)), ', ' ORDER BY attnum)
+             FROM pg_attribute WHERE attrelid = t.typrelid AND NOT attisdropped))
+        ELSE concat_ws(' ', 'CREATE DOMAIN', t.oid::regtype, 'AS', format_type(t.typbasetype, t.typtypmod),
+            CASE WHEN t.typnotnull THEN 'NOT NULL' END, 'DEFAULT ' || pg_get_expr(t.typdefaultbin, 0)) END,
+        format('DROP TYPE %s CASCADE', t.oid::regtype), ''
+    FROM pg_type t JOIN spaces n ON n.oid = typnamespace LEFT JOIN pg_class c ON c.oid = t.typrelid
+    WHERE (t.typtype IN ('e', 'd') OR c.relkind = 'c') AND ('pg_type'::regclass::oid, t.oid) NOT IN (SELECT * FROM members)
+    UNION ALL
+    SELECT NULL, format('constraint %s of domain %s', conname, contypid::regtype),
+        format('ALTER DOMAIN %s ADD CONSTRAINT %I %s', contypid::regtype, conname, pg_get_constraintdef(k.oid)),
+        format('ALTER DOMAIN %s DROP CONSTRAINT %I', contypid::regtype, conname), 'r'
+    FROM pg_constraint k JOIN spaces n ON n.oid = connamespace
+    WHERE contypid <> 0 AND contype = 'c' AND ('pg_type'::regclass::oid, contypid) NOT IN (SELECT * FROM members)
+    UNION ALL
+    SELECT t.root, 'sequence ' || c.flat, format('CREATE SEQUENCE %s AS %s START %s INCREMENT %s MINVALUE %s MAXVALUE %s %sCYCLE',
+            c.qualified, seqtypid::regtype, seqstart, seqincrement, seqmin, seqmax, CASE WHEN NOT seqcycle THEN 'NO ' END),
+        format('DROP SEQUENCE %s CASCADE', c.qualified), ''
+    FROM pg_sequence JOIN relations c ON c.oid = seqrelid
+    LEFT JOIN pg_depend ON objid = c.oid AND classid = 'pg_class'::regclass AND refclassid = classid AND deptype IN ('a', 'i')
+    LEFT JOIN relations t ON t.oid = refobjid WHERE deptype IS DISTINCT FROM 'i'
+    UNION ALL
+    SELECT NULL, CASE prokind WHEN 'p' THEN 'procedure ' WHEN 'a' THEN 'aggregate ' ELSE 'function ' END || p.oid::regprocedure,
+        CASE prokind WHEN 'a' THEN format('CREATE AGGREGATE %I.%I (%s) (%s)', nspname, proname,
+            coalesce(nullif(pg_get_function_arguments(p.oid), ''), '*'),
+            concat_ws(', ', 'SFUNC = ' || aggtransfn, 'STYPE = ' || aggtranstype::regtype, 'FINALFUNC = ' || nullif(aggfinalfn::oid, 0)::regproc,
+                CASE WHEN aggfinalextra THEN 'FINALFUNC_EXTRA' END, 'INITCOND = ' || quote_literal(agginitval)))
+            ELSE pg_get_functiondef(p.oid) END,
+        format('DROP %s %s CASCADE', CASE prokind WHEN 'p' THEN 'PROCEDURE' WHEN 'a' THEN 'AGGREGATE' ELSE 'FUNCTION' END,
+            CASE WHEN prokind = 'a' AND pronargs = 0 THEN format('%I.%I(*)', nspname, proname) ELSE p.oid::regprocedure::text END), ''
+    FROM pg_proc p JOIN spaces n ON n.oid = pronamespace LEFT JOIN pg_aggregate ON aggfnoid = p.oid
+    WHERE ('pg_proc'::regclass::oid, p.oid) NOT IN (SELECT * FROM members)
+    ORDER BY 2";
+
+/// What costs nothing while the tables are empty. The server has checked the rows.
+pub(super) const BEFORE_ROWS: &str = "
+    SELECT root, format('default of column %s of table %s', attname, flat),
+        format('ALTER TABLE ONLY %s ALTER %I SET DEFAULT %s', qualified, attname, pg_get_expr(adbin, adrelid)),
+        format('ALTER TABLE ONLY %s ALTER %I DROP DEFAULT', qualified, attname), 'rp'
+    FROM pg_attrdef JOIN relations c ON c.oid = adrelid AND relkind IN ('r', 'p', 'v')
+    JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum AND attgenerated = ''
+    UNION ALL
+    SELECT t.root, 'owner of sequence ' || c.flat, format('ALTER SEQUENCE %s OWNED BY %s.%I', c.qualified, t.qualified, attname),
+        format('ALTER SEQUENCE %s OWNED BY NONE', c.qualified), 'ap'
+    FROM relations c JOIN pg_depend ON objid = c.oid AND classid = 'pg_class'::regclass AND refclassid = classid AND deptype = 'a'
+    JOIN relations t ON t.oid = refobjid JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid WHERE c.relkind = 'S'
+    UNION ALL
+    SELECT root, format('constraint %s of table %s', conname, flat),
+        format('ALTER TABLE %s ADD CONSTRAINT %I %s', qualified, conname, pg_get_constraintdef(k.oid)),
+        format('ALTER TABLE %s DROP CONSTRAINT %I CASCADE', qualified, conname), 'r'
+    FROM pg_constraint k JOIN relations c ON c.oid = conrelid WHERE contype = 'c' AND coninhcount = 0
+    ORDER BY 2";
+
+/// All other objects.
+pub(super) const AFTER_ROWS: &str = "
+    SELECT root, format('constraint %s of table %s', conname, flat),
+        format('ALTER TABLE %s ADD CONSTRAINT %I %s', qualified, conname, pg_get_constraintdef(k.oid)),
+        format('ALTER TABLE %s DROP CONSTRAINT %I CASCADE', qualified, conname),
+        CASE WHEN contype = 'f' AND convalidated THEN 'rv' ELSE 'r' END
+    FROM pg_constraint k JOIN relations c ON c.oid = conrelid WHERE contype IN ('u', 'x', 'f') AND conparentid = 0
+    UNION ALL
+    SELECT c.root, format('index %s of table %s', i.relname, c.flat),
+        regexp_replace(pg_get_indexdef(i.oid), '^(.*?) ON ONLY ', '\\1 ON '), format('DROP INDEX %s CASCADE', i.qualified),
+        CASE WHEN indisunique THEN 'r' ELSE '' END
+    FROM pg_index JOIN relations c ON c.oid = indrelid JOIN named i ON i.oid = indexrelid
+    WHERE indisvalid AND NOT i.relispartition
+        AND NOT EXISTS (SELECT FROM pg_constraint WHERE conindid = i.oid AND contype IN ('p', 'u', 'x'))
+    UNION ALL
+    SELECT NULL, 'view ' || flat, format('CREATE VIEW %s %s AS %s', qualified,
+        'WITH (' || array_to_string(reloptions, ', ') || ')', pg_get_viewdef(oid)), format('DROP VIEW %s CASCADE', qualified), ''
+    FROM relations WHERE relkind = 'v'
+    UNION ALL
+    SELECT NULL, 'materialized view ' || flat,
+        format('CREATE MATERIALIZED VIEW %s AS %s WITH NO DATA', qualified, rtrim(pg_get_viewdef(oid), ';')),
+        format('DROP MATERIALIZED VIEW %s CASCADE', qualified), ''
+    FROM relations WHERE relkind = 'm'
+    UNION ALL
+    SELECT root, format('trigger %s of table %s', tgname, flat), pg_get_triggerdef(t.oid),
+        format('DROP TRIGGER %I ON %s', tgname, qualified), CASE tgenabled WHEN 'D' THEN '' ELSE 'r' END
+    FROM pg_trigger t JOIN relations c ON c.oid = tgrelid WHERE NOT tgisinternal AND tgparentid = 0 AND tgname <> '_pyql_guard'
+    UNION ALL
+    SELECT root, format('trigger state %s of table %s', tgname, flat), format('ALTER TABLE %s %s TRIGGER %I', qualified,
+            CASE tgenabled WHEN 'D' THEN 'DISABLE' WHEN 'A' THEN 'ENABLE ALWAYS' ELSE 'ENABLE REPLICA' END, tgname),
+        format('ALTER TABLE %s ENABLE TRIGGER %I', qualified, tgname), 'rp'
+    FROM pg_trigger t JOIN relations c ON c.oid = tgrelid WHERE NOT tgisinternal AND tgname <> '_pyql_guard' AND tgenabled <> 'O'
+    UNION ALL
+    SELECT root, format('rule %s of table %s', rulename, flat), pg_get_ruledef(r.oid), format('DROP RULE %I ON %s', rulename, qualified), 'r'
+    FROM pg_rewrite r JOIN relations c ON c.oid = ev_class WHERE rulename <> '_RETURN' AND ev_enabled <> 'D'
+    UNION ALL
+    SELECT root, 'row security of table ' || flat,
+        format('ALTER TABLE %s ENABLE ROW LEVEL SECURITY, %sFORCE ROW LEVEL SECURITY', qualified, CASE WHEN NOT relforcerowsecurity THEN 'NO ' END),
+        format('ALTER TABLE %s DISABLE ROW LEVEL SECURITY, NO FORCE ROW LEVEL SECURITY', qualified), 'rp'
+    FROM relations WHERE relrowsecurity
+    UNION ALL
+    SELECT root, format('policy %s of table %s', policyname, flat), concat_ws(' ',
+            format('CREATE POLICY %I ON %s AS %s FOR %s TO', policyname, qualified, permissive, cmd),
+            (SELECT string_agg(CASE r WHEN 'public' THEN 'PUBLIC' ELSE quote_ident(r) END, ', ') FROM unnest(roles) AS r),
+            'USING (' || qual || ')', 'WITH CHECK (' || with_check || ')'),
+        format('DROP POLICY %I ON %s', policyname, qualified), 'r'
+    FROM pg_policies JOIN relations ON (nspname, relname) = (schemaname, tablename)
+    UNION ALL
+    SELECT NULL, 'comment on ' || target, format('COMMENT ON %s IS %L', target, description), format('COMMENT ON %s IS NULL', target), 'ap'
+    FROM pg_description, pg_identify_object(classoid, objoid, objsubid) AS o,
+        LATERAL (SELECT regexp_replace(o.type, '^(table|view|materialized view) (column|constraint)$', '\\2') || ' ' || o.identity) AS t (target)
+    WHERE objoid >= 16384 AND o.schema IN (SELECT nspname FROM spaces) AND (classoid, objoid) NOT IN (SELECT * FROM members)
+    ORDER BY 2";
+
+pub(super) const POPULATED: &str =
+    "SELECT qualified FROM relations WHERE relkind = 'm' AND relispopulated ORDER BY oid";
+
+/// Sentences for the report. Each row has the table that it is about, a letter and the sentence: `r`
+/// is a refusal, `c` an obstacle to the cutover, `a` something to set aside, and `n` a note.
+pub(super) const FINDINGS: &str = "
+    SELECT root, 'r', format('table %s: it belongs to %s, and only its owner can publish and guard it. Join as that user, or run: GRANT %2$s TO %I;',
+        flat, relowner::regrole, current_user)
+    FROM relations WHERE relkind IN ('r', 'p') AND NOT pg_has_role(relowner, 'USAGE')
+    UNION ALL
+    SELECT root, 'r', format('table %s: its row security hides rows from its owner, too. Let the user see all. Run: ALTER ROLE %I BYPASSRLS;', flat, current_user)
+    FROM relations WHERE relkind IN ('r', 'p') AND pg_has_role(relowner, 'USAGE') AND row_security_active(oid)
+    UNION ALL
+    SELECT root, 'r', format('table %s: it inherits from another table. End the inheritance. Run: ALTER TABLE %s NO INHERIT %s;', flat, qualified, inhparent::regclass)
+    FROM pg_inherits JOIN relations ON oid = inhrelid WHERE relkind = 'r' AND NOT relispartition
+    UNION ALL
+    SELECT t.root, 'r', format('table %s: its partition %s is a foreign table. Detach that.', t.flat, c.flat)
+    FROM pg_inherits JOIN relations c ON c.oid = inhrelid AND c.relkind = 'f' JOIN relations t ON t.oid = inhparent
+    UNION ALL
+    SELECT NULL, 'c', format('sequence %s: the user may not read and set it. Run: GRANT SELECT, UPDATE ON %s TO %I;', flat, qualified, current_user)
+    FROM relations WHERE CASE relkind WHEN 'S' THEN NOT (has_sequence_privilege(oid, 'SELECT') AND has_sequence_privilege(oid, 'UPDATE')) END
+    UNION ALL
+    SELECT root, 'a', format('trigger %s of table %s fires for a replica''s writes, so it is disabled in the source', tgname, flat)
+    FROM pg_trigger JOIN relations c ON c.oid = tgrelid WHERE tgenabled IN ('A', 'R') AND tgname <> '_pyql_guard'
+    UNION ALL
+    SELECT root, 'c', format('rule %s of table %s applies to a replica''s writes. Run: ALTER TABLE %s ENABLE RULE %I;', rulename, flat, qualified, rulename)
+    FROM pg_rewrite JOIN relations c ON c.oid = ev_class WHERE ev_enabled IN ('A', 'R')
+    UNION ALL
+    SELECT t.root, 'c', format('table %s receives the writes of a subscription, which no guard stops. Remove it from that.', t.flat)
+    FROM pg_subscription_rel JOIN relations t ON t.oid = srrelid
+    UNION ALL
+    SELECT root, 'n', format('table %s has no key that the server would send, so it has REPLICA IDENTITY FULL while it is followed', flat)
+    FROM relations c WHERE relkind = 'r' AND relpersistence = 'p' AND relreplident <> 'f' AND (relreplident <> 'd'
+        OR NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate))
+    UNION ALL
+    SELECT NULL, 'n', format('foreign table %s is not carried: its rows are in another database', flat) FROM relations WHERE relkind = 'f'
+    UNION ALL
+    SELECT NULL, 'n', 'the tables of extensions are not carried: ' || string_agg(c.oid::regclass::text, ', ')
+    FROM pg_class c JOIN members ON classid = 'pg_class'::regclass AND objid = c.oid AND relkind = 'r' HAVING count(*) > 0
+    UNION ALL
+    SELECT NULL, 'n', 'large objects are not carried' WHERE EXISTS (SELECT FROM pg_largeobject_metadata)
+    UNION ALL
+    SELECT NULL, 'n', 'roles and their privileges are not carried: all belongs to the owner of the data cluster'
+    WHERE EXISTS (SELECT FROM relations WHERE relacl IS NOT NULL)
+    UNION ALL
+    SELECT NULL, 'n', format('the collation %s of the database is not carried: a data cluster sorts texts by their bytes', datcollate)
+    FROM pg_database WHERE datname = current_database() AND datcollate NOT IN ('C', 'POSIX', 'C.UTF-8', 'C.utf8')
+    ORDER BY 3";
+
+/// The foreign keys, each with the tables at its ends.
+pub(super) const REFERENCES: &str = "
+    SELECT c.root, p.root, format('constraint %s of table %s', conname, conrelid::regclass)
+    FROM pg_constraint LEFT JOIN relations c ON c.oid = conrelid LEFT JOIN relations p ON p.oid = confrelid
+    WHERE contype = 'f' AND conparentid = 0";
+
+/// The tables whose writes fire triggers, foreign keys or rules.
+pub(super) const WITH_TRIGGERS: &str = "
+    SELECT root FROM relations c WHERE EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgenabled = 'O')
+        OR relkind <> 'v' AND EXISTS (SELECT FROM pg_rewrite WHERE ev_class = c.oid AND rulename <> '_RETURN')";

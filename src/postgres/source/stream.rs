@@ -1,0 +1,86 @@
+//! Follows the slot of a source.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use pyql_base::runtime::Runtime;
+use pyql_source::engine::{Catalog, Event, StreamLink};
+use pyql_source::message::{Following, Setback};
+
+use super::capture::{PUBLICATION, SLOT, free_slot};
+use super::connection::SourceConnection;
+use super::pgoutput::Decoder;
+use super::replication::{Replication, Streamed};
+use crate::Config;
+
+/// The interval at which the server is told what the log has, and asked how far it has read.
+const STATUS_PERIOD: Duration = Duration::from_millis(100);
+
+/// The time without a message after which the connection is given up.
+const SILENCE_MAX: Duration = Duration::from_secs(90);
+
+pub(super) async fn run(
+    config: &Config,
+    following: &Following,
+    link: StreamLink,
+    runtime: &Runtime,
+) -> Result<Infallible, Setback> {
+    let from = &following.from;
+    let mut connection = SourceConnection::open(config, runtime).await?;
+    free_slot(&mut connection).await?;
+    let mut replication = Replication::connect(config, runtime).await?;
+    let end = replication.identify().await?;
+    if end.origin != from.origin || end.offset < from.offset {
+        return Err(Setback::Lost(
+            "the server is another one, or was restored".to_owned(),
+        ));
+    }
+    let slot = usable_slot(&mut connection, from.offset).await?;
+    let mut decoder = Decoder::new(following, connection.layouts(&following.schema).await?);
+    drop(connection);
+    replication.start(&slot, PUBLICATION, from.offset).await?;
+    let (mut told, mut heard) = (runtime.now(), runtime.now());
+    loop {
+        if runtime.now().since(told) >= STATUS_PERIOD {
+            let logged = *link.logged.borrow();
+            replication.acknowledge(logged).await?;
+            told = runtime.now();
+        }
+        let event = match runtime.timeout(STATUS_PERIOD, replication.next()).await {
+            Ok(Ok(Streamed::Data(message))) => decoder.decode(message)?,
+            Ok(Ok(Streamed::KeepAlive(offset))) => {
+                (!decoder.is_in_transaction).then_some(Event::Reached(offset))
+            }
+            Ok(Err(error)) => return Err(error.into()),
+            Err(_) if runtime.now().since(heard) < SILENCE_MAX => continue,
+            Err(_) => {
+                return Err(Setback::Failed(
+                    "the replication connection is silent".to_owned(),
+                ));
+            }
+        };
+        if let Some(event) = event {
+            link.send(event).await?;
+        }
+        heard = runtime.now();
+    }
+}
+
+/// Returns the name of the slot. A slot that is ahead would skip changes without a word.
+async fn usable_slot(connection: &mut SourceConnection, from: u64) -> Result<String, Setback> {
+    let sql = format!(
+        "SELECT slot_name, wal_status = 'lost', confirmed_flush_lsn - '0/0' > {from} FROM pg_replication_slots \
+         WHERE slot_name = {SLOT} AND EXISTS (SELECT FROM pg_publication WHERE pubname = '{PUBLICATION}')"
+    );
+    let reason = match connection.texts(&sql).await?.pop() {
+        None => "the replication slot or the publication is gone",
+        Some([_, is_lost, _]) if is_lost == "t" => {
+            "the server has removed a part of its log that was not followed yet"
+        }
+        Some([_, _, is_ahead]) if is_ahead == "t" => {
+            "the replication slot has passed changes that were not followed"
+        }
+        Some([name, ..]) => return Ok(name),
+    };
+    Err(Setback::Lost(reason.to_owned()))
+}

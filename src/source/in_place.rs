@@ -1,0 +1,97 @@
+//! The source as a replica, in its own tables and types.
+//!
+//! It is a [server](pyql_db_server) like any other, so outcomes are decided by the code of all
+//! replicas, and only the changed rows and columns are written. No foreign key or trigger of the
+//! user runs for them, since the log has their effects. Each commit is durable.
+//!
+//! The source has no side tables, so only the leader checks unique indexes over expressions. Tables
+//! without a key need copies of their rows, see `keyless`.
+//!
+//! Not handled: queries are not sent whole, so the leader fetches their rows.
+
+mod alter;
+mod reader;
+mod repair;
+mod rows;
+mod tables;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use async_trait::async_trait;
+use pyql_base::runtime::Runtime;
+use pyql_catalog::EngineKind;
+use pyql_catalog::schema::Schema;
+use pyql_db_server::connection::{QueryConnection, Result, Server, WriteConnection};
+use pyql_sqlite::position::LogPosition;
+use pyql_types::id::Index;
+
+pub(crate) use self::alter::accept;
+use self::tables::{LayoutCache, shapes};
+use crate::engine::{Connection, Engine};
+use crate::state::{self, entry};
+
+pub(crate) struct InPlace {
+    engine: Arc<dyn Engine>,
+    layouts: Arc<LayoutCache>,
+    /// Whether the owner has asked that the rows which differ are overwritten.
+    may_repair: Arc<AtomicBool>,
+}
+
+impl InPlace {
+    pub(crate) fn new(engine: Arc<dyn Engine>, may_repair: Arc<AtomicBool>) -> InPlace {
+        InPlace {
+            engine,
+            layouts: Arc::default(),
+            may_repair,
+        }
+    }
+}
+
+#[async_trait]
+impl Server for InPlace {
+    fn engine(&self) -> EngineKind {
+        self.engine.kind()
+    }
+
+    fn location(&self) -> String {
+        self.engine.location()
+    }
+
+    async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>> {
+        let connection = self.engine.connect(runtime).await?;
+        Ok(Box::new(reader::Reader::new(
+            connection,
+            self.layouts.clone(),
+        )))
+    }
+
+    async fn writing(&self, runtime: &Runtime, _: Index) -> Result<Box<dyn WriteConnection>> {
+        let connection = self.engine.connect(runtime).await?;
+        Ok(Box::new(writer::Writer::new(
+            connection,
+            self.may_repair.clone(),
+            runtime,
+        )))
+    }
+}
+
+/// Returns the statements that make the tables a replica at a position.
+pub(crate) async fn adoption(
+    connection: &mut dyn Connection,
+    schema: &Arc<Schema>,
+    position: &LogPosition,
+) -> Result<String> {
+    state::expect_guarded(connection).await?;
+    let syntax = connection.syntax();
+    let shapes: BTreeMap<_, _> = shapes(schema, &connection.layouts(schema).await?)?;
+    let statements = [
+        format!("DELETE FROM {}", syntax.own("source_outcomes")),
+        state::put_statements(syntax, entry::SCHEMA, 0, schema)?,
+        state::put_statements(syntax, entry::SHAPES, 0, &shapes)?,
+        state::put_statements(syntax, entry::POSITION, position.applied.0, position)?,
+    ];
+    Ok(statements.join("; "))
+}

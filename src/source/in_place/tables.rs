@@ -1,0 +1,242 @@
+//! Finds the rows of a replica's tables in the source.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_db_server::connection::Result;
+use pyql_types::encode::encode_key;
+use pyql_types::fetch::Condition;
+use pyql_types::id::{SchemaVersion, TableId};
+use pyql_types::{Row, Value};
+
+use crate::engine::Connection;
+use crate::keyless;
+use crate::layout::{Layout, Layouts, is_keyless, layout_of, stores_rows};
+
+/// The number of searches in one query.
+const SEARCHES_MAX: usize = 200;
+
+/// The layouts for the schema that the readers have used last.
+pub(super) type LayoutCache = Mutex<Option<(SchemaVersion, Arc<Layouts>)>>;
+
+/// The [shape](Layout::shape) of each table that the source must have.
+pub(super) fn shapes(schema: &Schema, layouts: &Layouts) -> Result<BTreeMap<TableId, u64>> {
+    let stored = schema
+        .tables
+        .values()
+        .filter(|it| stores_rows(schema, it.id));
+    stored
+        .map(|it| Ok((it.id, layout_of(layouts, it)?.shape)))
+        .collect()
+}
+
+/// A connection with the schema whose rows it reads.
+pub(super) struct Tables {
+    pub(super) connection: Box<dyn Connection>,
+    pub(super) schema: Arc<Schema>,
+    layouts: Option<Arc<Layouts>>,
+    /// `None` for the writer, whose schemas may not be committed.
+    cache: Option<Arc<LayoutCache>>,
+    /// Whether the open query reads the copies of rows without a key.
+    reads_copies: bool,
+}
+
+/// The rows that have one of some lists of values at `positions`, and NULL at `nulls`.
+#[derive(Clone, Copy)]
+pub(super) struct Search<'a> {
+    pub(super) positions: &'a [usize],
+    pub(super) values: &'a [Row],
+    pub(super) nulls: &'a [usize],
+    /// The number of rows that suffice for each list.
+    pub(super) limit: u64,
+}
+
+impl Tables {
+    pub(super) fn new(connection: Box<dyn Connection>, cache: Option<Arc<LayoutCache>>) -> Tables {
+        Tables {
+            connection,
+            schema: Arc::default(),
+            layouts: None,
+            cache,
+            reads_copies: false,
+        }
+    }
+
+    pub(super) fn use_schema(&mut self, schema: &Arc<Schema>) {
+        (self.schema, self.layouts) = (schema.clone(), None);
+    }
+
+    /// The layout of a table; `None` if the source has no such table by design.
+    pub(super) async fn layout(&mut self, table: &Table) -> Result<Option<Arc<Layout>>> {
+        if !stores_rows(&self.schema, table.id) {
+            return Ok(None);
+        }
+        let version = self.schema.version;
+        let cached = || {
+            self.cache
+                .as_ref()?
+                .lock()
+                .clone()
+                .filter(|(known, _)| *known == version)
+        };
+        let layouts = match self.layouts.clone().or_else(|| Some(cached()?.1)) {
+            Some(layouts) => layouts,
+            None => Arc::new(self.connection.layouts(&self.schema).await?),
+        };
+        let layout = layout_of(&layouts, table)?.clone();
+        if let (Some(cache), None) = (&self.cache, &self.layouts) {
+            *cache.lock() = Some((version, layouts.clone()));
+        }
+        self.layouts = Some(layouts);
+        Ok(Some(layout))
+    }
+
+    /// Starts a query for the rows that satisfy conditions, and perhaps others.
+    pub(super) async fn open_where(
+        &mut self,
+        table: &Table,
+        conditions: &[Condition],
+    ) -> Result<()> {
+        let Some(layout) = self.keyed_layout(table).await? else {
+            return keyless::open(&mut *self.connection, table.id, "").await;
+        };
+        let syntax = self.connection.syntax();
+        let tested = conditions
+            .iter()
+            .filter_map(|it| syntax.condition(&layout, it));
+        let filter: String = tested.map(|it| format!(" AND {it}")).collect();
+        self.connection
+            .open(
+                &format!("{} WHERE 1 = 1{filter}", layout.select()),
+                &layout.columns,
+            )
+            .await
+    }
+
+    /// Starts a query for the rows after a key, in the order of their keys.
+    pub(super) async fn open_ordered(
+        &mut self,
+        table: &Table,
+        after: Option<&Row>,
+        limit: u64,
+    ) -> Result<()> {
+        let Some(layout) = self.keyed_layout(table).await? else {
+            let filter = after.map_or_else(String::new, |it| {
+                format!("AND row_key > {}", keyless::split(it).0)
+            });
+            return keyless::open(
+                &mut *self.connection,
+                table.id,
+                &format!("{filter} ORDER BY row_key LIMIT {limit}"),
+            )
+            .await;
+        };
+        let syntax = self.connection.syntax();
+        let filter = after
+            .map(|key| syntax.after_key(&layout, key))
+            .transpose()?;
+        let filter = filter.map_or_else(String::new, |it| format!("WHERE {it}"));
+        let sql = format!(
+            "{} {filter} ORDER BY {} LIMIT {limit}",
+            layout.select(),
+            layout.key_order()
+        );
+        self.connection.open(&sql, &layout.columns).await
+    }
+
+    /// The layout of a table whose rows can be read from the table itself.
+    pub(super) async fn keyed_layout(&mut self, table: &Table) -> Result<Option<Arc<Layout>>> {
+        let layout = self.layout(table).await?.filter(|_| !is_keyless(table));
+        self.reads_copies = layout.is_none();
+        Ok(layout)
+    }
+
+    /// Returns the next rows of the open query; there are none at its end.
+    pub(super) async fn next(&mut self) -> Result<Vec<Row>> {
+        if self.reads_copies {
+            keyless::next(&mut *self.connection).await
+        } else {
+            self.connection.next().await
+        }
+    }
+
+    pub(super) async fn rest(&mut self, is_wanted: impl Fn(&Row) -> bool) -> Result<Vec<Row>> {
+        let mut rows = Vec::new();
+        while let page = self.next().await?
+            && !page.is_empty()
+        {
+            rows.extend(page.into_iter().filter(&is_wanted));
+        }
+        Ok(rows)
+    }
+
+    pub(super) async fn search(&mut self, table: &Table, search: Search<'_>) -> Result<Vec<Row>> {
+        if is_keyless(table) && search.positions == table.key_positions() {
+            return keyless::with_keys(&mut *self.connection, table.id, search.values).await;
+        }
+        let wanted: HashSet<_> = search.values.iter().map(|it| encode_key(it)).collect();
+        // The server may take more values for equal than a data cluster does.
+        let is_wanted = |row: &Row| {
+            let own = Row::from_iter(search.positions.iter().map(|it| row[*it].clone()));
+            wanted.contains(&encode_key(&own)) && search.nulls.iter().all(|it| row[*it].is_null())
+        };
+        let layout = self.layout(table).await?;
+        let queries = layout.as_ref().and_then(|it| self.queries(it, search));
+        let Some((layout, queries)) = layout.zip(queries) else {
+            self.open_where(table, &[]).await?;
+            return self.rest(is_wanted).await;
+        };
+        let mut rows = Vec::new();
+        for sql in queries {
+            rows.extend(self.connection.fetch(&sql, &layout.columns).await?);
+        }
+        if is_keyless(table) {
+            rows = keyless::with_contents(&mut *self.connection, table.id, &rows).await?;
+        }
+        let mut seen = HashSet::new();
+        rows.retain(|row| {
+            is_wanted(row) && seen.insert(encode_key(&pyql_sqlite::hash::key_of(table, row)))
+        });
+        Ok(rows)
+    }
+
+    /// The queries for a search; `None` if the server cannot compare one of its columns.
+    fn queries(&self, layout: &Layout, search: Search<'_>) -> Option<Vec<String>> {
+        let syntax = self.connection.syntax();
+        let select = layout.select();
+        let positions = [search.positions, search.nulls].concat();
+        let is_by_key = positions == layout.table.key_positions();
+        let one = |(number, values): (usize, &Row)| {
+            let values = Row::from_iter(
+                values
+                    .iter()
+                    .cloned()
+                    .chain(search.nulls.iter().map(|_| Value::Null)),
+            );
+            let condition = syntax.all_equal(layout, &positions, &values)?;
+            Some(format!(
+                "SELECT * FROM ({select} WHERE {condition} LIMIT {}) AS s{number}",
+                search.limit
+            ))
+        };
+        let query = |values: &[Row]| {
+            if is_by_key {
+                return Some(format!(
+                    "{select} WHERE {}",
+                    syntax.any_key(layout, &positions, values)?
+                ));
+            }
+            Some(
+                values
+                    .iter()
+                    .enumerate()
+                    .map(one)
+                    .collect::<Option<Vec<_>>>()?
+                    .join(" UNION ALL "),
+            )
+        };
+        search.values.chunks(SEARCHES_MAX).map(query).collect()
+    }
+}

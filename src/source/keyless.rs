@@ -1,0 +1,194 @@
+//! The rows of tables without a key.
+//!
+//! The log names such a row by a hidden key, for which the source's table has no column. So while
+//! the source is a replica, each row is also kept under that key in a table of pyql's own, with a
+//! hash by which the key of a row can be found. Materialized views have only these copies.
+
+use std::collections::BTreeSet;
+
+use pyql_db_server::connection::{Result, failed};
+use pyql_types::encode::{decode_row, encode_row, row_hash};
+use pyql_types::id::TableId;
+use pyql_types::name::joined;
+use pyql_types::{Row, Type, Value};
+
+use crate::engine::Queries;
+use crate::layout::Syntax;
+use crate::message::KeylessChange;
+use crate::state::{bytes, columns, integer};
+
+/// The size in bytes from which statements are sent.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// The number of keys or hashes in one statement.
+const LIST_MAX: usize = 1000;
+
+fn hash(content: &[Value]) -> i64 {
+    row_hash(content).0 as i64
+}
+
+/// Splits a row into its hidden key and the values that clients see.
+pub(crate) fn split(row: &Row) -> (i64, &[Value]) {
+    match row.split_last() {
+        Some((Value::Int(key), content)) => (*key, content),
+        _ => (0, row),
+    }
+}
+
+/// Starts a query for the rows of a table. `rest` follows its condition, with AND or ORDER BY.
+pub(crate) async fn open(connection: &mut dyn Queries, table: TableId, rest: &str) -> Result<()> {
+    let own = connection.syntax().own("source_rows");
+    let sql = format!("SELECT row_key, content FROM {own} WHERE table_id = {table} {rest}");
+    connection
+        .open(&sql, &columns([Type::Int8, Type::Bytea]))
+        .await
+}
+
+/// Returns the next rows of that query, with their hidden keys.
+pub(crate) async fn next(connection: &mut dyn Queries) -> Result<Vec<Row>> {
+    let decoded = |stored: &Row| {
+        let mut row = decode_row(bytes(stored, 1)?).map_err(failed)?;
+        row.push(Value::Int(integer(stored, 0)?));
+        Ok(row)
+    };
+    connection.next().await?.iter().map(decoded).collect()
+}
+
+async fn among(
+    connection: &mut dyn Queries,
+    table: TableId,
+    column: &str,
+    numbers: BTreeSet<i64>,
+) -> Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    for part in Vec::from_iter(numbers).chunks(LIST_MAX) {
+        let list = joined(part.iter().map(i64::to_string));
+        open(connection, table, &format!("AND {column} IN ({list})")).await?;
+        while let page = next(connection).await?
+            && !page.is_empty()
+        {
+            rows.extend(page);
+        }
+    }
+    Ok(rows)
+}
+
+pub(crate) async fn with_keys(
+    connection: &mut dyn Queries,
+    table: TableId,
+    keys: &[Row],
+) -> Result<Vec<Row>> {
+    among(
+        connection,
+        table,
+        "row_key",
+        keys.iter().map(|it| split(it).0).collect(),
+    )
+    .await
+}
+
+/// Finds the keys of rows that were read from the source's table. Other rows may be returned, too.
+pub(crate) async fn with_contents(
+    connection: &mut dyn Queries,
+    table: TableId,
+    rows: &[Row],
+) -> Result<Vec<Row>> {
+    among(
+        connection,
+        table,
+        "hash",
+        rows.iter().map(|it| hash(it)).collect(),
+    )
+    .await
+}
+
+/// Makes changes in their order. A row is only put under a key that is free.
+pub(crate) async fn change(connection: &mut dyn Queries, changes: &[KeylessChange]) -> Result<()> {
+    let syntax = connection.syntax();
+    let own = syntax.own("source_rows");
+    let mut sql = String::new();
+    let mut is_inserting = false;
+    for change in changes {
+        let statement = match change {
+            KeylessChange::Put(table, row) if is_inserting => {
+                format!(", {}", values(syntax, *table, row))
+            }
+            KeylessChange::Put(table, row) => {
+                format!(";INSERT INTO {own} VALUES {}", values(syntax, *table, row))
+            }
+            KeylessChange::Clear(table) => format!(";DELETE FROM {own} WHERE table_id = {table}"),
+            KeylessChange::Remove(table, key) => {
+                format!(";DELETE FROM {own} WHERE table_id = {table} AND row_key = {key}")
+            }
+        };
+        sql += &statement;
+        is_inserting = matches!(change, KeylessChange::Put(..)) && sql.len() < BATCH_BYTES;
+        if sql.len() >= BATCH_BYTES {
+            connection.run(&std::mem::take(&mut sql)[1..]).await?;
+        }
+    }
+    if let Some(sql) = sql.get(1..) {
+        connection.run(sql).await?;
+    }
+    Ok(())
+}
+
+fn values(syntax: &Syntax, table: TableId, row: &Row) -> String {
+    let (key, content) = split(row);
+    let mut encoded = Vec::new();
+    encode_row(content, &mut encoded);
+    format!(
+        "({table}, {key}, {}, {})",
+        hash(content),
+        syntax.constant(&Value::Bytes(encoded.into()))
+    )
+}
+
+/// Stores rows of the source's table under the keys from `next` on.
+pub(crate) async fn add(
+    connection: &mut dyn Queries,
+    table: TableId,
+    rows: Vec<Row>,
+    next: &mut i64,
+) -> Result<()> {
+    let numbered = rows.into_iter().map(|mut row| {
+        row.push(Value::Int(*next));
+        *next += 1;
+        KeylessChange::Put(table, row)
+    });
+    change(connection, &Vec::from_iter(numbered)).await
+}
+
+/// Changes the columns of all rows of a table.
+pub(crate) async fn rewrite(
+    connection: &mut dyn Queries,
+    table: TableId,
+    convert: impl Fn(&mut Row),
+) -> Result<()> {
+    let mut after = i64::MIN + 1;
+    loop {
+        open(
+            connection,
+            table,
+            &format!("AND row_key > {after} ORDER BY row_key LIMIT {LIST_MAX}"),
+        )
+        .await?;
+        let mut changes = Vec::new();
+        while let page = next(connection).await?
+            && !page.is_empty()
+        {
+            for mut row in page {
+                after = split(&row).0;
+                convert(&mut row);
+                changes.extend([
+                    KeylessChange::Remove(table, after),
+                    KeylessChange::Put(table, row),
+                ]);
+            }
+        }
+        if changes.is_empty() {
+            return Ok(());
+        }
+        change(connection, &changes).await?;
+    }
+}

@@ -1,0 +1,296 @@
+//! How the tables of a data cluster appear in the source, and the SQL that finds their rows.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use pyql_catalog::SequenceValue;
+use pyql_catalog::schema::{PrimaryKey, Schema, Table};
+use pyql_db_server::connection::Result;
+use pyql_sqlite::StorageError;
+use pyql_types::fetch::{Comparison, Condition};
+use pyql_types::id::TableId;
+use pyql_types::name::{joined, quote};
+use pyql_types::{Row, Type, Value};
+
+use crate::message::Counter;
+
+/// The character that stands for NUL in the texts of a data cluster, which cannot have that.
+pub const NUL_SUBSTITUTE: &str = "\u{2400}";
+
+/// The parts of SQL in which the engines differ.
+pub struct Syntax {
+    /// What precedes the names of pyql's own tables.
+    pub own_prefix: &'static str,
+    pub bytes_type: &'static str,
+    /// What follows the columns in CREATE TABLE.
+    pub table_options: &'static str,
+    /// Begins a snapshot.
+    pub begin_read: &'static str,
+    pub begin_write: &'static str,
+    /// The statements, each with its semicolon, after which an update of the guard waits for the
+    /// programs that write, for at most a second.
+    pub wait_for_writers: &'static str,
+    /// What precedes VALUES, so that any value can be inserted.
+    pub before_values: &'static str,
+    /// The name of a row's address. Without one, UPDATE and DELETE have LIMIT.
+    pub row_address: Option<&'static str>,
+    pub has_transactional_ddl: bool,
+    /// Writes a value; `None` if the column cannot hold it.
+    pub literal: fn(&StoredColumn, &Value) -> Option<String>,
+    /// Writes the statement that sets a counter which the database has.
+    pub set_counter: fn(&Counter, SequenceValue) -> String,
+}
+
+pub type Layouts = BTreeMap<TableId, Arc<Layout>>;
+
+pub struct Layout {
+    pub table: Arc<Table>,
+    /// The table's name in SQL.
+    pub name: String,
+    /// The columns that clients see, in the order of the data cluster.
+    pub columns: Arc<[StoredColumn]>,
+    /// A hash of the source's own description of the columns.
+    pub shape: u64,
+}
+
+/// A column of the source. In its templates, `{}` stands for its name or for a literal.
+#[derive(Clone, Debug)]
+pub struct StoredColumn {
+    pub name: String,
+    /// The type in the data cluster.
+    pub ty: Type,
+    /// What only the engine understands of the way in which values are stored.
+    pub form: String,
+    pub is_nullable: bool,
+    /// The template that selects the value.
+    pub selected: &'static str,
+    /// The template for `=`, which may find more rows than the data cluster would. `None` if the
+    /// server cannot search for a value.
+    pub compared: Option<&'static str>,
+    /// The template whose results are equal only for identical values.
+    pub exact: String,
+    /// The template whose results sort as the values do in the data cluster.
+    pub sorted: String,
+    /// The template that finds the values which are read as NULL.
+    pub is_null: &'static str,
+    pub assignment: Assignment,
+}
+
+/// When a column is written.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Assignment {
+    WhenChanged,
+    /// The server would otherwise set it at each UPDATE.
+    Always,
+    /// The server computes it.
+    Never,
+}
+
+/// The template that changes nothing.
+pub const PLAIN: &str = "{}";
+
+impl StoredColumn {
+    /// A column whose values the server compares and sorts as a data cluster does.
+    pub fn plain(name: &str, ty: Type) -> StoredColumn {
+        StoredColumn {
+            name: quote(name),
+            ty,
+            form: String::new(),
+            is_nullable: true,
+            selected: PLAIN,
+            compared: Some(PLAIN),
+            exact: PLAIN.to_owned(),
+            sorted: PLAIN.to_owned(),
+            is_null: "{} IS NULL",
+            assignment: Assignment::WhenChanged,
+        }
+    }
+
+    fn fill(&self, template: &str) -> String {
+        template.replace(PLAIN, &self.name)
+    }
+}
+
+/// Whether the source has the rows of a table. It has none for a partitioned table, and those of a
+/// materialized view are its own.
+pub fn stores_rows(schema: &Schema, table: TableId) -> bool {
+    !schema.is_partitioned(table)
+        && !schema.views.contains_key(&table)
+        && !schema.is_progress_table(table.0)
+}
+
+pub fn is_keyless(table: &Table) -> bool {
+    !matches!(table.key, PrimaryKey::Declared { .. })
+}
+
+/// Returns the layout of a table that the source must have.
+pub fn layout_of<'a>(layouts: &'a Layouts, table: &Table) -> Result<&'a Arc<Layout>> {
+    layouts.get(&table.id).ok_or_else(|| {
+        StorageError::Tampered(format!(
+            "table {} or one of its columns is missing",
+            table.flat_name()
+        ))
+    })
+}
+
+impl Syntax {
+    pub fn own(&self, table: &str) -> String {
+        format!("{}{table}", self.own_prefix)
+    }
+
+    /// Writes a value of one of pyql's own columns.
+    pub fn constant(&self, value: &Value) -> String {
+        let column = StoredColumn::plain("", pyql_types::text::natural_type(value));
+        (self.literal)(&column, value).unwrap_or_else(|| "NULL".to_owned())
+    }
+
+    /// The condition for the rows that may have a value. It is false if none can.
+    pub fn equals(&self, column: &StoredColumn, value: &Value) -> Option<String> {
+        if value.is_null() {
+            return Some(column.fill(column.is_null));
+        }
+        let compared = column.fill(column.compared?);
+        Some(
+            (self.literal)(column, value)
+                .map_or_else(|| "1 = 0".to_owned(), |it| format!("{compared} = {it}")),
+        )
+    }
+
+    /// The condition that the rows must at least satisfy, if the server can test it.
+    pub fn condition(&self, layout: &Layout, condition: &Condition) -> Option<String> {
+        let column = layout.columns.get(condition.position)?;
+        if condition.comparison == Comparison::Equal {
+            return self.equals(column, &condition.value);
+        }
+        let literal = (self.literal)(column, &condition.value)?;
+        let operator = condition.comparison.operator();
+        (column.sorted == PLAIN).then(|| format!("{} {operator} {literal}", column.name))
+    }
+
+    /// The condition for the rows that may have these values at these positions.
+    pub fn all_equal(
+        &self,
+        layout: &Layout,
+        positions: &[usize],
+        values: &[Value],
+    ) -> Option<String> {
+        let pairs = positions.iter().zip(values);
+        let parts =
+            pairs.map(|(position, value)| self.equals(layout.columns.get(*position)?, value));
+        Some(parts.collect::<Option<Vec<_>>>()?.join(" AND "))
+    }
+
+    /// The condition for the rows that may have one of several keys.
+    pub fn any_key(&self, layout: &Layout, positions: &[usize], keys: &[Row]) -> Option<String> {
+        if let [position] = positions {
+            let column = layout.columns.get(*position)?;
+            let literals = keys
+                .iter()
+                .filter_map(|key| (self.literal)(column, key.first()?));
+            let literals = joined(literals.chain(["NULL".to_owned()]));
+            return Some(format!("{} IN ({literals})", column.fill(column.compared?)));
+        }
+        let each = keys
+            .iter()
+            .map(|key| self.all_equal(layout, positions, key));
+        Some(each.collect::<Option<Vec<_>>>()?.join(" OR "))
+    }
+
+    /// The condition for the rows whose keys follow one.
+    pub fn after_key(&self, layout: &Layout, key: &[Value]) -> Result<String> {
+        let mut condition = String::new();
+        for (position, value) in layout.table.key_positions().into_iter().zip(key).rev() {
+            let column = &layout.columns[position];
+            let own = column.fill(&column.sorted);
+            let other = column
+                .sorted
+                .replace(PLAIN, &self.written(layout, column, value)?);
+            condition = if condition.is_empty() {
+                format!("{own} > {other}")
+            } else {
+                format!("{own} >= {other} AND ({own} > {other} OR {condition})")
+            };
+        }
+        Ok(condition)
+    }
+
+    /// What follows WHERE in an UPDATE or DELETE of exactly one row.
+    pub fn one_row(&self, layout: &Layout, row: &Row) -> Result<String> {
+        let is_keyless = is_keyless(&layout.table);
+        let positions = if is_keyless {
+            (0..layout.columns.len()).collect()
+        } else {
+            layout.table.key_positions()
+        };
+        let mut parts = Vec::new();
+        for (column, value) in positions
+            .into_iter()
+            .map(|it| (&layout.columns[it], &row[it]))
+        {
+            let found = self.equals(column, value);
+            if !value.is_null() && (is_keyless || found.is_none()) {
+                let literal = column
+                    .exact
+                    .replace(PLAIN, &self.written(layout, column, value)?);
+                parts.push(format!("{} = {literal}", column.fill(&column.exact)));
+            }
+            parts.extend(found);
+        }
+        let condition = if parts.is_empty() {
+            "1 = 1".to_owned()
+        } else {
+            parts.join(" AND ")
+        };
+        Ok(match self.row_address {
+            _ if !is_keyless => condition,
+            Some(address) => format!(
+                "{address} = (SELECT {address} FROM {} WHERE {condition} LIMIT 1)",
+                layout.name
+            ),
+            None => format!("{condition} LIMIT 1"),
+        })
+    }
+
+    /// Writes a value that the column must be able to hold.
+    pub fn written(&self, layout: &Layout, column: &StoredColumn, value: &Value) -> Result<String> {
+        (self.literal)(column, value).ok_or_else(|| {
+            StorageError::Tampered(format!(
+                "column {} of table {} cannot hold a value",
+                column.name, layout.name
+            ))
+        })
+    }
+}
+
+impl Layout {
+    /// The query for all rows, to which a WHERE can be added.
+    pub fn select(&self) -> String {
+        let selected = self.columns.iter().map(|it| it.fill(it.selected));
+        // A table may have no columns.
+        let selected = if self.columns.is_empty() {
+            "1".to_owned()
+        } else {
+            joined(selected)
+        };
+        format!("SELECT {selected} FROM {}", self.name)
+    }
+
+    /// What follows ORDER BY for the order of the keys in a data cluster.
+    pub fn key_order(&self) -> String {
+        let key = self
+            .table
+            .key_positions()
+            .into_iter()
+            .map(|it| &self.columns[it]);
+        // Without its table, the name could mean the column of the result.
+        joined(key.map(|it| {
+            it.sorted
+                .replace(PLAIN, &format!("{}.{}", self.name, it.name))
+        }))
+    }
+}
+
+/// Whether an import has made a check or index of this name, to refuse what the source would refuse.
+pub fn is_limit(name: &str) -> bool {
+    name.starts_with("pyql_")
+}

@@ -1,0 +1,356 @@
+//! Answers the leader's requests about a source.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use pyql_base::runtime::{Instant, Runtime};
+use pyql_catalog::SequenceValues;
+use pyql_db_server::connection::Server;
+use pyql_sqlite::StorageError;
+use pyql_types::id::ClusterId;
+use tokio::sync::Mutex;
+
+use crate::engine::{Connection, Engine};
+use crate::in_place::{self, InPlace};
+use crate::message::{Poll, Setback, SnapshotStep, SourceAnswer, SourceRequest, SwitchStep};
+use crate::snapshot::Snapshot;
+use crate::state::{self, Claim, claim_of};
+use crate::stream::Stream;
+use crate::switch::Switch;
+
+/// The default for the bytes of its log that a server may keep for the change stream.
+pub const RETAINED_BYTES_MAX: u64 = 10 << 30;
+
+/// The time without a request after which the snapshot and the stream are closed.
+const IDLE_MAX: Duration = Duration::from_secs(300);
+
+/// The number of connections that are kept for later requests, and for how long.
+const POOL_MAX: usize = 3;
+const POOLED_MAX: Duration = Duration::from_secs(30);
+
+pub struct SourceService {
+    engine: Arc<dyn Engine>,
+    runtime: Runtime,
+    database: uuid::Uuid,
+    retained_bytes_max: u64,
+    pool: parking_lot::Mutex<Vec<(Box<dyn Connection>, Instant)>>,
+    snapshot: Mutex<Option<Snapshot>>,
+    stream: Mutex<Option<Stream>>,
+    /// Held during the steps that change the source.
+    switching: Mutex<()>,
+    may_repair: Arc<AtomicBool>,
+    asked: parking_lot::Mutex<Instant>,
+    /// Whether the database had a claim at the last look.
+    is_claimed: AtomicBool,
+    leaves_no_trace: AtomicBool,
+}
+
+impl SourceService {
+    pub fn new(
+        engine: Arc<dyn Engine>,
+        database: uuid::Uuid,
+        retained_bytes_max: u64,
+        runtime: &Runtime,
+    ) -> SourceService {
+        SourceService {
+            engine,
+            runtime: runtime.clone(),
+            database,
+            retained_bytes_max,
+            pool: parking_lot::Mutex::default(),
+            snapshot: Mutex::default(),
+            stream: Mutex::default(),
+            switching: Mutex::default(),
+            may_repair: Arc::default(),
+            asked: parking_lot::Mutex::new(runtime.now()),
+            is_claimed: AtomicBool::new(false),
+            leaves_no_trace: AtomicBool::new(false),
+        }
+    }
+
+    /// The location of the database without the password.
+    pub fn location(&self) -> String {
+        self.engine.location()
+    }
+
+    /// The data cluster whose source the database is.
+    pub async fn claim(&self) -> Result<Option<Claim>, StorageError> {
+        let claim = claim_of(&mut *self.engine.connect(&self.runtime).await?).await?;
+        self.is_claimed.store(claim.is_some(), Ordering::Relaxed);
+        Ok(claim)
+    }
+
+    /// The source's tables as a replica.
+    pub fn replica(&self) -> Arc<dyn Server> {
+        Arc::new(InPlace::new(self.engine.clone(), self.may_repair.clone()))
+    }
+
+    pub async fn answer(
+        &self,
+        cluster: ClusterId,
+        request: SourceRequest,
+    ) -> Result<SourceAnswer, Setback> {
+        *self.asked.lock() = self.runtime.now();
+        let gone = |what: &str| Setback::Failed(format!("the {what} was closed"));
+        match request {
+            SourceRequest::OpenSnapshot(request) => {
+                let mut current = self.snapshot.lock().await;
+                *current = None;
+                let (snapshot, position) =
+                    Snapshot::open(&*self.engine, &request, &self.runtime).await?;
+                Ok(SourceAnswer::Snapshot(
+                    current.insert(snapshot).id,
+                    position,
+                ))
+            }
+            SourceRequest::Snapshot(id, step) => {
+                let mut current = self.snapshot.lock().await;
+                let mut snapshot = current
+                    .take_if(|it| it.id == id)
+                    .ok_or_else(|| gone("snapshot"))?;
+                let stays = !matches!(step, SnapshotStep::Close);
+                let answer = snapshot.answer(step).await?;
+                *current = stays.then_some(snapshot);
+                Ok(answer)
+            }
+            SourceRequest::Follow(following) => {
+                let mut current = self.stream.lock().await;
+                *current = None;
+                let stream = Stream::open(&self.engine, following, &self.runtime);
+                Ok(SourceAnswer::Number(current.insert(stream).id()))
+            }
+            SourceRequest::Changes(request) => {
+                let mut current = self.stream.lock().await;
+                let stream = current.as_mut().ok_or_else(|| gone("change stream"))?;
+                stream.page(request).await.map(SourceAnswer::Changes)
+            }
+            SourceRequest::LeaveNoTrace => {
+                self.leaves_no_trace.store(true, Ordering::Relaxed);
+                Ok(SourceAnswer::Done)
+            }
+            request => {
+                let mut connection = self.connection().await?;
+                let answer = self.answer_in(&mut *connection, cluster, request).await?;
+                self.keep(connection);
+                Ok(answer)
+            }
+        }
+    }
+
+    async fn answer_in(
+        &self,
+        connection: &mut dyn Connection,
+        cluster: ClusterId,
+        request: SourceRequest,
+    ) -> Result<SourceAnswer, Setback> {
+        Ok(match request {
+            SourceRequest::Examine(scope) => {
+                let examined = connection.examine(&scope).await?;
+                SourceAnswer::Examined(Box::new(examined.definitions))
+            }
+            SourceRequest::Claim { write_to } => {
+                let _alone = self.switching.lock().await;
+                if claim_of(connection).await?.is_none() {
+                    connection.enter().await?;
+                    let claim = Claim {
+                        cluster,
+                        is_ended: false,
+                    };
+                    state::create(connection, claim, self.database, &write_to).await?;
+                }
+                self.is_claimed.store(true, Ordering::Relaxed);
+                expect_claim(connection, cluster).await?;
+                SourceAnswer::Done
+            }
+            SourceRequest::AllowRepair => {
+                expect_claim(connection, cluster).await?;
+                self.may_repair.store(true, Ordering::Relaxed);
+                SourceAnswer::Done
+            }
+            SourceRequest::Poll => SourceAnswer::Polled(Poll {
+                fingerprint: connection.fingerprint().await?,
+                retained_bytes: connection.retained_bytes().await?,
+                is_capture_impaired: connection.is_capture_impaired().await?,
+            }),
+            SourceRequest::Marker => SourceAnswer::Position(connection.marker().await?),
+            SourceRequest::Counters(counters) => {
+                SourceAnswer::Counters(connection.counters(&counters).await?)
+            }
+            SourceRequest::Accept {
+                schema,
+                changes,
+                has_written,
+            } => {
+                in_place::accept(connection, &schema, &changes, has_written).await?;
+                SourceAnswer::Done
+            }
+            SourceRequest::Switch(number, step) => {
+                let _alone = self.switching.lock().await;
+                expect_claim(connection, cluster).await?;
+                if matches!(step, SwitchStep::OpenGuard | SwitchStep::Adopt { .. }) {
+                    self.may_repair.store(false, Ordering::Relaxed);
+                }
+                let ends_stream = matches!(step, SwitchStep::StopCapture);
+                let answer = self.switch(connection).step(number, step).await?;
+                if ends_stream {
+                    *self.stream.lock().await = None;
+                }
+                answer
+            }
+            _ => {
+                return Err(Setback::Failed(
+                    "the request needs no connection".to_owned(),
+                ));
+            }
+        })
+    }
+
+    fn switch<'a>(&'a self, connection: &'a mut dyn Connection) -> Switch<'a> {
+        Switch {
+            connection,
+            engine: &*self.engine,
+            runtime: &self.runtime,
+        }
+    }
+
+    /// Ends the database's part in a data cluster, and removes all that pyql has stored in it.
+    /// Sequences continue at these positions if the tables are a replica.
+    pub async fn release(&self, values: &SequenceValues) -> Result<(), Setback> {
+        let _alone = self.switching.lock().await;
+        self.close().await;
+        let mut connection = self.engine.connect(&self.runtime).await?;
+        if let Some(claim) = claim_of(&mut *connection).await? {
+            self.switch(&mut *connection).release(claim, values).await?;
+        }
+        self.is_claimed.store(false, Ordering::Relaxed);
+        Ok(connection.forget_identity().await?)
+    }
+
+    /// Whether [`SourceRequest::LeaveNoTrace`] was asked since the last call.
+    pub fn take_leaves_no_trace(&self) -> bool {
+        self.leaves_no_trace.swap(false, Ordering::Relaxed)
+    }
+
+    /// Does what must not wait for a leader: closes what it has abandoned, finishes an interrupted
+    /// release, and keeps the server's log from filling its disk.
+    pub async fn tend(&self) -> Result<(), Setback> {
+        let asked = *self.asked.lock();
+        if self.runtime.now().since(asked) > IDLE_MAX {
+            self.close().await;
+        }
+        if !self.is_claimed.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let mut connection = self.connection().await?;
+        if claim_of(&mut *connection)
+            .await?
+            .is_some_and(|it| it.is_ended)
+        {
+            return self.release(&SequenceValues::default()).await;
+        }
+        if let Some(bytes) = connection.retained_bytes().await?
+            && bytes > self.retained_bytes_max
+        {
+            tracing::error!(
+                bytes,
+                "the source keeps too much of its log for pyql; it is given up, and all tables will be imported again"
+            );
+            connection.stop_capture().await?;
+        }
+        self.keep(connection);
+        Ok(())
+    }
+
+    /// Closes the connections, except for a snapshot's that is being read.
+    pub async fn close(&self) {
+        self.pool.lock().clear();
+        *self.stream.lock().await = None;
+        if let Ok(mut snapshot) = self.snapshot.try_lock() {
+            *snapshot = None;
+        }
+    }
+
+    async fn connection(&self) -> Result<Box<dyn Connection>, StorageError> {
+        let pooled = {
+            let mut pool = self.pool.lock();
+            pool.retain(|(it, since)| {
+                !it.is_closed() && self.runtime.now().since(*since) < POOLED_MAX
+            });
+            pool.pop()
+        };
+        match pooled {
+            Some((connection, _)) => Ok(connection),
+            None => self.engine.connect(&self.runtime).await,
+        }
+    }
+
+    fn keep(&self, connection: Box<dyn Connection>) {
+        let mut pool = self.pool.lock();
+        if pool.len() < POOL_MAX {
+            pool.push((connection, self.runtime.now()));
+        }
+    }
+}
+
+async fn expect_claim(connection: &mut dyn Connection, cluster: ClusterId) -> Result<(), Setback> {
+    match claim_of(connection).await? {
+        Some(claim) if claim.cluster == cluster && !claim.is_ended => Ok(()),
+        _ => Err(Setback::Refused(
+            "the database is not the source of this data cluster any more".to_owned(),
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::Scope;
+    use crate::sqlite::SourceFile;
+
+    #[tokio::test]
+    async fn a_late_step_cannot_open_the_guard() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("own.db");
+        let application = rusqlite::Connection::open(&path).unwrap();
+        application
+            .execute_batch("CREATE TABLE t (id INTEGER PRIMARY KEY)")
+            .unwrap();
+        let (engine, runtime) = (Arc::new(SourceFile(path)), Runtime::real());
+        let schema = engine
+            .connect(&runtime)
+            .await
+            .unwrap()
+            .examine(&Scope::default())
+            .await
+            .unwrap()
+            .schema;
+        let service = SourceService::new(engine, uuid::Uuid::nil(), RETAINED_BYTES_MAX, &runtime);
+        let cluster = ClusterId(uuid::Uuid::from_u128(1));
+        let step = |number, step| service.answer(cluster, SourceRequest::Switch(number, step));
+        let write = || application.execute("INSERT INTO t DEFAULT VALUES", []);
+        service
+            .answer(
+                cluster,
+                SourceRequest::Claim {
+                    write_to: "elsewhere".to_owned(),
+                },
+            )
+            .await
+            .unwrap();
+        step(0, SwitchStep::InstallGuard(schema)).await.unwrap();
+        assert!(write().is_ok());
+        step(3, SwitchStep::CloseGuard).await.unwrap();
+        assert!(matches!(
+            step(2, SwitchStep::OpenGuard).await,
+            Err(Setback::Refused(_))
+        ));
+        assert!(write().unwrap_err().to_string().contains("elsewhere"));
+        step(4, SwitchStep::OpenGuard).await.unwrap();
+        assert!(matches!(
+            step(3, SwitchStep::CloseGuard).await,
+            Err(Setback::Refused(_))
+        ));
+        assert!(write().is_ok());
+    }
+}

@@ -1,0 +1,264 @@
+//! A connection to a source file. Its calls run on other threads.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use pyql_base::runtime::{Runtime, Task};
+use pyql_catalog::schema::Schema;
+use pyql_db_server::connection::Result;
+use pyql_sqlite::StorageError;
+use pyql_types::{Row, row_bytes};
+use rusqlite::config::DbConfig;
+use rusqlite::fallible_iterator::FallibleIterator;
+use rusqlite::functions::FunctionFlags;
+use rusqlite::{Batch, Connection, ErrorCode, OpenFlags};
+use tokio::sync::mpsc;
+
+use super::values;
+use crate::engine::{Capture, Queries};
+use crate::layout::{StoredColumn, Syntax};
+use crate::message::Position;
+
+/// The time for which a statement waits for another program's transaction.
+const BUSY_MAX: Duration = Duration::from_secs(1);
+
+/// The number of rows, and about the number of bytes, that are read at a time.
+const PAGE_ROWS: usize = 2000;
+const PAGE_BYTES: usize = 1 << 20;
+
+/// The table with the counters of AUTOINCREMENT, which exists only if there is one.
+const COUNTERS: &str = "sqlite_sequence";
+
+static SYNTAX: Syntax = Syntax {
+    own_prefix: "_pyql_",
+    bytes_type: "blob",
+    table_options: "",
+    // The snapshot is taken by the first read.
+    begin_read: "BEGIN; SELECT 1 FROM sqlite_schema LIMIT 1",
+    begin_write: "BEGIN IMMEDIATE",
+    wait_for_writers: "",
+    before_values: "",
+    row_address: Some("_rowid_"),
+    has_transactional_ddl: true,
+    literal: values::literal,
+    set_counter: |counter, value| {
+        let last = value.last_value.saturating_sub(i64::from(!value.is_called));
+        let table = values::text(counter.table.as_deref().unwrap_or_default());
+        format!("UPDATE {COUNTERS} SET seq = {last} WHERE name = {table}")
+    },
+};
+
+type Pages = mpsc::Receiver<Result<Vec<Row>>>;
+
+pub(super) struct FileConnection {
+    connection: Arc<Mutex<Connection>>,
+    runtime: Runtime,
+    /// The pages of the open query. Its thread ends when they are not received any more.
+    query: Option<(Pages, Task<()>)>,
+    /// Whether the triggers of virtual tables were copied for this connection.
+    pub(super) is_writer: bool,
+}
+
+pub(super) fn storage_error(error: rusqlite::Error) -> StorageError {
+    let message = error.to_string();
+    match error.sqlite_error_code() {
+        Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => StorageError::Locked {
+            message,
+            change: None,
+        },
+        Some(ErrorCode::ConstraintViolation | ErrorCode::TypeMismatch) => {
+            StorageError::Tampered(message)
+        }
+        _ if message.contains("no such ") => StorageError::Tampered(message),
+        _ => StorageError::Failed(message),
+    }
+}
+
+pub(super) fn no_stream() -> StorageError {
+    StorageError::failed("a SQLite file has no change stream")
+}
+
+impl FileConnection {
+    pub(super) async fn open(path: &Path, runtime: &Runtime) -> Result<FileConnection> {
+        let path = path.to_owned();
+        let open = move || {
+            let connection = Connection::open_with_flags(
+                path,
+                OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX,
+            )?;
+            connection.busy_timeout(BUSY_MAX)?;
+            connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
+            connection.execute_batch("PRAGMA foreign_keys = OFF; PRAGMA synchronous = FULL")?;
+            let flags = FunctionFlags::SQLITE_DETERMINISTIC;
+            connection.create_scalar_function(values::REAL, 1, flags, |call| {
+                Ok(f64::from_bits(call.get::<i64>(0)? as u64))
+            })?;
+            Ok(connection)
+        };
+        let connection = runtime.blocking(open).await.map_err(storage_error)?;
+        Ok(FileConnection {
+            connection: Arc::new(Mutex::new(connection)),
+            runtime: runtime.clone(),
+            query: None,
+            is_writer: false,
+        })
+    }
+
+    /// Ends the open query, and works with the connection.
+    pub(super) async fn with<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&Connection) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        self.end_query().await;
+        let connection = self.connection.clone();
+        self.runtime
+            .blocking(move || work(&connection.lock()))
+            .await
+    }
+
+    async fn end_query(&mut self) {
+        if let Some((pages, reading)) = self.query.take() {
+            drop(pages);
+            let _ = reading.await;
+        }
+    }
+}
+
+fn run(connection: &Connection, sql: &str) -> rusqlite::Result<u64> {
+    let (mut statements, mut written) = (Batch::new(connection, sql), 0);
+    while let Some(mut statement) = statements.next()? {
+        let before = connection.total_changes();
+        statement.raw_query().next()?;
+        // This leaves out the rows that triggers have written.
+        written += if connection.total_changes() == before {
+            0
+        } else {
+            connection.changes()
+        };
+    }
+    Ok(written)
+}
+
+/// Passes the rows of a query on in pages, as long as these are taken.
+fn read(
+    connection: &Connection,
+    sql: &str,
+    columns: &[StoredColumn],
+    mut take: impl FnMut(Vec<Row>) -> bool,
+) -> Result<()> {
+    let mut statement = connection.prepare(sql).map_err(storage_error)?;
+    let mut rows = statement.raw_query();
+    loop {
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        while page.len() < PAGE_ROWS
+            && bytes < PAGE_BYTES
+            && let Some(found) = rows.next().map_err(storage_error)?
+        {
+            let mut row = Row::with_capacity(columns.len() + 1);
+            for (position, column) in columns.iter().enumerate() {
+                let value = values::decode(
+                    found.get_ref(position).map_err(storage_error)?,
+                    &column.ty,
+                    &column.form,
+                );
+                row.push(value.ok_or_else(|| {
+                    StorageError::Unreadable(format!(
+                        "a value of column {} is not of the type {}",
+                        column.name, column.ty
+                    ))
+                })?);
+            }
+            bytes += row_bytes(&row);
+            page.push(row);
+        }
+        let is_last = page.len() < PAGE_ROWS && bytes < PAGE_BYTES;
+        if page.is_empty() || !take(page) || is_last {
+            return Ok(());
+        }
+    }
+}
+
+#[async_trait]
+impl Queries for FileConnection {
+    fn syntax(&self) -> &'static Syntax {
+        &SYNTAX
+    }
+
+    fn is_closed(&self) -> bool {
+        false
+    }
+
+    async fn run(&mut self, sql: &str) -> Result<u64> {
+        let sql = sql.to_owned();
+        self.with(move |connection| run(connection, &sql).map_err(storage_error))
+            .await
+    }
+
+    async fn run_briefly(&mut self, sql: &str) -> Result<()> {
+        match self.run(sql).await {
+            Err(StorageError::Tampered(message))
+                if message.contains(&format!("no such table: {COUNTERS}")) =>
+            {
+                Ok(())
+            }
+            done => done.map(drop),
+        }
+    }
+
+    async fn open(&mut self, sql: &str, columns: &Arc<[StoredColumn]>) -> Result<()> {
+        self.end_query().await;
+        let (sender, pages) = mpsc::channel(1);
+        let (connection, sql, columns, runtime) = (
+            self.connection.clone(),
+            sql.to_owned(),
+            columns.clone(),
+            self.runtime.clone(),
+        );
+        let send = move || {
+            if let Err(error) = read(&connection.lock(), &sql, &columns, |page| {
+                sender.blocking_send(Ok(page)).is_ok()
+            }) {
+                let _ = sender.blocking_send(Err(error));
+            }
+        };
+        self.query = Some((
+            pages,
+            self.runtime
+                .spawn("read rows", async move { runtime.blocking(send).await }),
+        ));
+        Ok(())
+    }
+
+    async fn next(&mut self) -> Result<Vec<Row>> {
+        match &mut self.query {
+            Some((pages, _)) => pages.recv().await.unwrap_or(Ok(Vec::new())),
+            None => Ok(Vec::new()),
+        }
+    }
+}
+
+#[async_trait]
+impl Capture for FileConnection {
+    async fn capture_preparation(&mut self, _: &Schema) -> Result<Vec<String>> {
+        Err(no_stream())
+    }
+
+    async fn start_capture(&mut self, _: &Schema) -> Result<()> {
+        Err(no_stream())
+    }
+
+    async fn stop_capture(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    async fn marker(&mut self) -> Result<Position> {
+        Err(no_stream())
+    }
+
+    async fn retained_bytes(&mut self) -> Result<Option<u64>> {
+        Ok(None)
+    }
+}

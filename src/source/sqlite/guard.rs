@@ -1,0 +1,147 @@
+//! The guard of a source file: three triggers on each table. A file has one writer at a time, so closing
+//! the guard waits for it.
+
+use async_trait::async_trait;
+use pyql_catalog::schema::Schema;
+use pyql_db_server::connection::Result;
+use pyql_sqlite::existing::programs;
+use pyql_types::name::quote;
+use pyql_types::{Row, Type, Value};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::connection::{FileConnection, storage_error};
+use super::values::text;
+use crate::engine::{Guard, Queries};
+use crate::layout::stores_rows;
+use crate::state;
+
+/// The beginning of the names of the guard's triggers.
+const PREFIX: &str = "_pyql_guard_";
+
+/// The entry that says that the file had no write-ahead log.
+const HAD_JOURNAL: &str = "journal mode";
+
+impl FileConnection {
+    async fn texts<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>> {
+        let rows = self
+            .fetch(sql, &state::columns([const { Type::Text }; N]))
+            .await?;
+        let text = |row: &Row, at: usize| {
+            if let Value::Text(text) = &row[at] {
+                text.to_string()
+            } else {
+                String::new()
+            }
+        };
+        Ok(rows
+            .iter()
+            .map(|row| std::array::from_fn(|at| text(row, at)))
+            .collect())
+    }
+
+    /// The names of the guard's triggers, each with its table.
+    async fn triggers(&mut self) -> Result<Vec<[String; 2]>> {
+        self.texts(&format!("SELECT name, tbl_name FROM sqlite_schema WHERE type = 'trigger' AND instr(name, '{PREFIX}') = 1")).await
+    }
+}
+
+#[async_trait]
+impl Guard for FileConnection {
+    async fn has_state(&mut self) -> Result<bool> {
+        Ok(state::number(
+            self,
+            "SELECT 1 FROM sqlite_schema WHERE name = '_pyql_source'",
+        )
+        .await?
+        .is_some())
+    }
+
+    async fn enter(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    async fn leave(&mut self) -> Result<()> {
+        let had_journal = state::get::<()>(self, HAD_JOURNAL).await?.is_some();
+        state::drop_all(self).await?;
+        if had_journal && let Err(error) = self.run("PRAGMA journal_mode = DELETE").await {
+            tracing::info!(%error, "the file keeps its write-ahead log, since it is open elsewhere");
+        }
+        Ok(())
+    }
+
+    async fn forget_identity(&mut self) -> Result<()> {
+        state::drop_identity(self).await
+    }
+
+    async fn missing_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
+        let mut statements = Vec::new();
+        if self.texts("PRAGMA journal_mode").await? != [["wal"]] {
+            state::put(self, HAD_JOURNAL, &()).await?;
+            statements.push("PRAGMA journal_mode = WAL".to_owned());
+        }
+        let found = self.triggers().await?;
+        let [write_to] = self
+            .texts("SELECT write_to FROM _pyql_guard")
+            .await?
+            .pop()
+            .unwrap_or_default();
+        let message = text(&format!("this table is a replica: write to {write_to}"));
+        for table in schema
+            .tables
+            .values()
+            .filter(|it| stores_rows(schema, it.id))
+        {
+            for event in ["insert", "update", "delete"] {
+                if found
+                    .iter()
+                    .any(|[name, of]| name.ends_with(event) && *of == table.name)
+                {
+                    continue;
+                }
+                let number = xxh3_64(format!("{} {}", table.id, table.name).as_bytes());
+                statements.push(format!(
+                    "CREATE TRIGGER {PREFIX}{number:016x}_{event} BEFORE {event} ON {} WHEN (SELECT is_closed FROM _pyql_guard) BEGIN \
+                     SELECT RAISE(ABORT, {message}) FROM _pyql_guard WHERE refuses; \
+                     INSERT INTO _pyql_edits SELECT 0 WHERE NOT EXISTS (SELECT 1 FROM _pyql_edits); END",
+                    quote(&table.name)
+                ));
+            }
+        }
+        Ok(statements)
+    }
+
+    async fn removal(&mut self) -> Result<Vec<String>> {
+        Ok(self
+            .triggers()
+            .await?
+            .iter()
+            .map(|[name, _]| format!("DROP TRIGGER {}", quote(name)))
+            .collect())
+    }
+
+    /// Temporary triggers fire although those of the file are switched off.
+    async fn become_writer(&mut self, _: &Schema) -> Result<()> {
+        if !self.is_writer {
+            self.with(|connection| {
+                let kept = programs::of_virtual_tables(connection)?;
+                let copies = kept.iter().map(|sql| {
+                    sql.replacen("CREATE TRIGGER", "CREATE TEMP TRIGGER IF NOT EXISTS", 1) + ";"
+                });
+                connection
+                    .execute_batch(&copies.collect::<String>())
+                    .map_err(storage_error)
+            })
+            .await?;
+            self.is_writer = true;
+        }
+        Ok(())
+    }
+
+    async fn set_aside(&mut self, _: &Schema) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
+    async fn restoration(&mut self) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+}

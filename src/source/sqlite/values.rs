@@ -1,0 +1,253 @@
+//! Reads values in the forms in which programs store them, and writes them in the same.
+//!
+//! The form of a column is one of its values, as text. New truth values and times look like it.
+
+use pyql_types::datetime::{MICROSECONDS_PER_SECOND, UNIX_EPOCH};
+use pyql_types::settings::Io;
+use pyql_types::{Numeric, Type, Value, modifier};
+use rusqlite::types::ValueRef;
+
+use crate::layout::{NUL_SUBSTITUTE, StoredColumn};
+
+/// The function that makes a float of its bits, since SQLite may round the digits of a literal.
+pub(super) const REAL: &str = "pyql_real";
+
+/// The form of a column whose numbers are stored as texts, so that they keep all digits.
+pub(super) const DIGITS: &str = "digits";
+
+/// The form of a column of bytes that its programs store as texts, which SQLite tells apart.
+pub(super) const AS_TEXT: &str = "text";
+
+/// The length of a date such as 2024-01-31.
+const DATE_BYTES: usize = 10;
+
+/// The pairs of texts that stand for false and true.
+const TRUTH_TEXTS: [[&str; 2]; 3] = [["f", "t"], ["false", "true"], ["0", "1"]];
+
+pub(super) fn text(text: &str) -> String {
+    if text.contains('\0') {
+        return format!("CAST({} AS TEXT)", bytes(text.as_bytes()));
+    }
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+fn bytes(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    format!(
+        "x'{}'",
+        digits
+            .map(|it| char::from(b"0123456789abcdef"[usize::from(it)]))
+            .collect::<String>()
+    )
+}
+
+fn real(number: f64) -> Option<String> {
+    // SQLite stores a NaN as NULL.
+    (!number.is_nan()).then(|| format!("{REAL}({})", number.to_bits() as i64))
+}
+
+/// A stored value as text; `None` for NULL, and for bytes that are no UTF-8.
+pub(super) fn printed(stored: ValueRef<'_>) -> Option<String> {
+    match stored {
+        ValueRef::Null => None,
+        ValueRef::Integer(number) => Some(number.to_string()),
+        ValueRef::Real(number) => Some(format!("{number:?}")),
+        ValueRef::Text(bytes) | ValueRef::Blob(bytes) => {
+            std::str::from_utf8(bytes).ok().map(str::to_owned)
+        }
+    }
+}
+
+/// The microseconds in the unit of a time that is stored as a number. The type has as many digits.
+fn unit(digits: Option<u8>) -> i64 {
+    MICROSECONDS_PER_SECOND / 10_i64.pow(digits.unwrap_or(6).min(6).into())
+}
+
+/// Returns a stored value as one of a type; `None` if something of it would be lost.
+pub(super) fn decode(stored: ValueRef<'_>, ty: &Type, form: &str) -> Option<Value> {
+    let input = |text: &str| pyql_types::text::input(text, ty, Io::stored()).ok();
+    match (stored, ty) {
+        (ValueRef::Null, _) => Some(Value::Null),
+        (ValueRef::Integer(number), Type::Int2 | Type::Int4 | Type::Int8) => {
+            Some(Value::Int(number))
+        }
+        (_, Type::Int2 | Type::Int4 | Type::Int8) => None,
+        (ValueRef::Real(number), Type::Float4 | Type::Float8) => Some(Value::Float(number)),
+        (ValueRef::Integer(number), Type::Float4 | Type::Float8) => {
+            (number as f64 as i64 == number).then_some(Value::Float(number as f64))
+        }
+        (_, Type::Float4 | Type::Float8) => None,
+        (ValueRef::Text(bytes) | ValueRef::Blob(bytes), Type::Bytea) => {
+            Some(Value::Bytes(bytes.into()))
+        }
+        (_, Type::Bytea) => Some(Value::Bytes(printed(stored)?.into_bytes().into())),
+        (ValueRef::Blob(_), _) => None,
+        (_, Type::Bool) => {
+            let text = printed(stored)?;
+            TRUTH_TEXTS
+                .iter()
+                .find_map(|pair| pair.iter().position(|it| *it == text))
+                .map(|it| Value::Bool(it == 1))
+        }
+        (ValueRef::Text(_), Type::Numeric(_)) if form != DIGITS => None,
+        (_, Type::Numeric(_)) => {
+            let digits = if let ValueRef::Real(number) = stored {
+                number.to_string()
+            } else {
+                printed(stored)?
+            };
+            let exact = Value::Numeric(Numeric::parse(&digits).ok()?);
+            modifier::fit(exact.clone(), ty, false)
+                .ok()
+                .filter(|it| pyql_types::compare::is_equal(it, &exact))
+        }
+        (ValueRef::Integer(number), Type::Timestamptz(digits)) => {
+            let time = number.checked_mul(unit(*digits))?.checked_add(UNIX_EPOCH)?;
+            pyql_types::datetime::check_timestamp(time)
+                .ok()
+                .map(Value::Timestamptz)
+        }
+        (
+            ValueRef::Text(_),
+            Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::Timestamptz(_),
+        ) => time(&printed(stored)?, ty),
+        (_, Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::Timestamptz(_)) => None,
+        _ => input(&printed(stored)?.replace('\0', NUL_SUBSTITUTE)),
+    }
+}
+
+/// Reads a date or time in the form of ISO 8601, if the type has all its parts.
+fn time(text: &str, ty: &Type) -> Option<Value> {
+    let is_plain = |text: &str| {
+        text.chars()
+            .all(|it| it.is_ascii_digit() || matches!(it, ':' | '.' | ' ' | 'T'))
+    };
+    let clock = if matches!(ty, Type::Time(_)) {
+        Some(text)
+    } else {
+        text.get(DATE_BYTES..)
+            .filter(|_| text.as_bytes()[4] == b'-')
+    };
+    let is_whole = match ty {
+        _ if text.ends_with("infinity") || text.ends_with(" BC") => true,
+        Type::Date => clock?.is_empty(),
+        Type::Timestamptz(_) => is_plain(clock?.trim_end_matches('Z').split(['+', '-']).next()?),
+        _ => is_plain(clock?),
+    };
+    let exact = pyql_types::text::input(text, &ty.without_modifier(), Io::stored())
+        .ok()
+        .filter(|_| is_whole)?;
+    modifier::fit(exact.clone(), ty, false)
+        .ok()
+        .filter(|it| *it == exact)
+}
+
+/// Prints a timestamp like the `sample`: with its separator, its zone, and its zeros at the end.
+pub(super) fn timestamp_text(time: i64, ty: &Type, sample: &str) -> String {
+    let plain = pyql_types::text::to_text(&Value::Timestamp(time), &Type::TIMESTAMP, Io::stored());
+    if plain.as_bytes().get(DATE_BYTES) != Some(&b' ') || plain.ends_with(" BC") {
+        return plain;
+    }
+    let (whole, fraction) = plain.split_once('.').unwrap_or((&plain, ""));
+    let clock = sample.get(DATE_BYTES..).unwrap_or_default();
+    let whole = if clock.starts_with('T') {
+        whole.replace(' ', "T")
+    } else {
+        whole.to_owned()
+    };
+    let digits = match ty {
+        Type::Timestamp(Some(digits)) | Type::Timestamptz(Some(digits)) => usize::from(*digits),
+        _ if fraction.is_empty() && !clock.contains(".000000") => 0,
+        _ => 6,
+    };
+    let fraction = if digits == 0 {
+        String::new()
+    } else {
+        format!(".{fraction:0<digits$}")
+    };
+    let zone = match clock {
+        _ if clock.ends_with('Z') => "Z",
+        _ if clock.contains(['+', '-']) => "+00:00",
+        _ => "",
+    };
+    format!("{whole}{fraction}{zone}")
+}
+
+/// Writes a value; `None` if SQLite would change it.
+pub(super) fn literal(column: &StoredColumn, value: &Value) -> Option<String> {
+    let (ty, form) = (&column.ty, column.form.as_str());
+    let printed = || pyql_types::text::to_text(value, ty, Io::stored());
+    Some(match (value, ty) {
+        (Value::Null, _) => "NULL".to_owned(),
+        (Value::Int(number), _) => number.to_string(),
+        (Value::Float(number), _) => real(*number)?,
+        (Value::Bytes(content), _) if form == AS_TEXT => {
+            format!("CAST({} AS TEXT)", bytes(content))
+        }
+        (Value::Bytes(content), _) => bytes(content),
+        (Value::Bool(truth), _) => {
+            match TRUTH_TEXTS[..2].iter().find(|pair| pair.contains(&form)) {
+                Some(pair) => text(pair[usize::from(*truth)]),
+                None => u8::from(*truth).to_string(),
+            }
+        }
+        (Value::Numeric(number), _) if form != DIGITS => {
+            let digits = number.trimmed().to_string();
+            match (digits.parse::<i64>(), digits.parse::<f64>()) {
+                (Ok(_), _) => digits,
+                (_, Ok(near)) if near.to_string() == digits => real(near)?,
+                _ => return None,
+            }
+        }
+        (Value::Timestamptz(time), Type::Timestamptz(digits)) if form.parse::<i64>().is_ok() => {
+            (time.checked_sub(UNIX_EPOCH)? / unit(*digits)).to_string()
+        }
+        (Value::Timestamp(time) | Value::Timestamptz(time), _) => {
+            text(&timestamp_text(*time, ty, form))
+        }
+        _ => text(&printed().replace(NUL_SUBSTITUTE, "\0")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_written_as_the_program_has_written_them() {
+        let cases = [
+            (Type::Timestamptz(Some(3)), "2020-01-01T10:00:00.000Z"),
+            (Type::TIMESTAMPTZ, "2020-01-01 10:00:00.120000+00:00"),
+            (Type::TIMESTAMP, "2020-01-01 10:00:00"),
+            (Type::TIMESTAMP, "2020-01-01 10:00:00.000000"),
+            (Type::Bool, "t"),
+            (Type::Bool, "false"),
+        ];
+        for (ty, stored) in cases {
+            let value = decode(ValueRef::Text(stored.as_bytes()), &ty, stored).unwrap();
+            let column = StoredColumn {
+                form: stored.to_owned(),
+                ..StoredColumn::plain("c", ty)
+            };
+            assert_eq!(literal(&column, &value), Some(text(stored)));
+        }
+    }
+
+    #[test]
+    fn a_type_is_refused_if_it_would_lose_a_part_of_the_value() {
+        let cases = [
+            (Type::TIMESTAMP, "2020-01-01 10:00:00+02:00"),
+            (Type::Date, "2020-01-01 10:00"),
+            (Type::Timestamp(Some(3)), "2020-01-01 10:00:00.1234"),
+            (Type::TIMESTAMP, "yesterday"),
+            (Type::Int8, "12"),
+        ];
+        for (ty, stored) in cases {
+            assert_eq!(
+                decode(ValueRef::Text(stored.as_bytes()), &ty, ""),
+                None,
+                "{stored}"
+            );
+        }
+    }
+}

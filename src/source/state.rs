@@ -1,0 +1,211 @@
+//! pyql's own tables in a source. They are in the schema `pyql`, or their names begin with `_pyql_`.
+//!
+//! | table | contents |
+//! |---|---|
+//! | `source` | named entries, each a number and bytes: the claim, the log position, the schema |
+//! | `guard` | whether the guard is closed, and the owner's switch that lets writes through anyway |
+//! | `edits` | a mark of each session that has written in that way |
+//! | `source_outcomes` | the outcomes of recent log entries |
+//! | `source_rows` | the rows of tables without a key, with the keys that the data cluster gives them |
+
+use std::sync::Arc;
+
+use pyql_db_server::connection::Result;
+use pyql_sqlite::StorageError;
+use pyql_sqlite::position::{pack, unpack};
+use pyql_types::id::ClusterId;
+use pyql_types::{Row, Type, Value};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::engine::{Connection, Queries};
+use crate::layout::{StoredColumn, Syntax};
+
+/// The names of the entries that do not depend on the engine.
+pub(crate) mod entry {
+    pub(crate) const CLAIM: &str = "claim";
+    /// Its number is the highest that a step has had.
+    pub(crate) const SWITCH: &str = "switch";
+    /// Exists while the tables are a replica. Its number is the applied index.
+    pub(crate) const POSITION: &str = "position";
+    pub(crate) const SCHEMA: &str = "schema";
+    pub(crate) const SHAPES: &str = "shapes";
+    /// The progress of a schema change that is not transactional.
+    pub(crate) const JOURNAL: &str = "journal";
+}
+
+/// The tables, in the order in which they can be dropped.
+const TABLES: [&str; 5] = ["source_rows", "source_outcomes", "edits", "guard", "source"];
+
+/// The data cluster whose source the database is.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Claim {
+    pub cluster: ClusterId,
+    /// Whether the database has left it, and only pyql's traces remain to be removed.
+    pub is_ended: bool,
+}
+
+/// Describes the result of a query over these tables.
+pub fn columns<const N: usize>(types: [Type; N]) -> Arc<[StoredColumn]> {
+    types.map(|ty| StoredColumn::plain("", ty)).into()
+}
+
+pub(crate) fn integer(row: &Row, position: usize) -> Result<i64> {
+    match row.get(position) {
+        Some(Value::Int(number)) => Ok(*number),
+        _ => Err(damaged()),
+    }
+}
+
+pub(crate) fn bytes(row: &Row, position: usize) -> Result<&[u8]> {
+    match row.get(position) {
+        Some(Value::Bytes(bytes)) => Ok(bytes),
+        _ => Err(damaged()),
+    }
+}
+
+fn damaged() -> StorageError {
+    StorageError::Tampered("one of pyql's own tables is damaged".to_owned())
+}
+
+/// Runs a query for one integer.
+pub async fn number(connection: &mut dyn Queries, sql: &str) -> Result<Option<i64>> {
+    let rows = connection.fetch(sql, &columns([Type::Int8])).await?;
+    let row = rows.first().filter(|row| !row.iter().all(Value::is_null));
+    row.map(|row| integer(row, 0)).transpose()
+}
+
+/// Creates the tables anew. The claim comes last, so that it implies the rest.
+pub(crate) async fn create(
+    connection: &mut dyn Queries,
+    claim: Claim,
+    database: uuid::Uuid,
+    write_to: &str,
+) -> Result<()> {
+    drop_all(connection).await?;
+    let syntax = connection.syntax();
+    let bytes = syntax.bytes_type;
+    let definitions = [
+        format!("table_id bigint, row_key bigint, hash bigint NOT NULL, content {bytes} NOT NULL, \
+                 PRIMARY KEY (table_id, row_key), UNIQUE (table_id, hash, row_key)"),
+        format!("log_index bigint PRIMARY KEY, content {bytes} NOT NULL"),
+        "editor bigint PRIMARY KEY".to_owned(),
+        "id integer PRIMARY KEY, is_closed boolean NOT NULL, refuses boolean NOT NULL, write_to text NOT NULL".to_owned(),
+        format!("name varchar(32) PRIMARY KEY, number bigint NOT NULL, content {bytes} NOT NULL"),
+        "id integer PRIMARY KEY, uuid varchar(36) NOT NULL".to_owned(),
+    ];
+    for (name, parts) in TABLES.into_iter().chain(["identity"]).zip(definitions) {
+        let sql = format!(
+            "CREATE TABLE IF NOT EXISTS {} ({parts}) {}",
+            syntax.own(name),
+            syntax.table_options
+        );
+        connection.run(&sql).await?;
+    }
+    let (identity, guard) = (syntax.own("identity"), syntax.own("guard"));
+    let sql = [
+        syntax.begin_write.to_owned(),
+        format!("DELETE FROM {identity}; INSERT INTO {identity} VALUES (0, '{database}')"),
+        format!(
+            "INSERT INTO {guard} VALUES (0, false, true, {})",
+            syntax.constant(&Value::text(write_to))
+        ),
+        put_statements(syntax, entry::SWITCH, 0, &())?,
+        put_statements(syntax, entry::CLAIM, 0, &claim)?,
+        "COMMIT".to_owned(),
+    ];
+    connection.run(&sql.join("; ")).await.map(drop)
+}
+
+pub async fn drop_all(connection: &mut dyn Queries) -> Result<()> {
+    for name in TABLES {
+        let sql = format!("DROP TABLE IF EXISTS {}", connection.syntax().own(name));
+        connection.run(&sql).await?;
+    }
+    Ok(())
+}
+
+/// Drops the table with the database's uuid.
+pub async fn drop_identity(connection: &mut dyn Queries) -> Result<()> {
+    let sql = format!(
+        "DROP TABLE IF EXISTS {}",
+        connection.syntax().own("identity")
+    );
+    connection.run(&sql).await.map(drop)
+}
+
+/// Reads which data cluster has a database as its source.
+pub async fn claim_of(connection: &mut dyn Connection) -> Result<Option<Claim>> {
+    if !connection.has_state().await? {
+        return Ok(None);
+    }
+    Ok(get(connection, entry::CLAIM).await?.map(|(_, claim)| claim))
+}
+
+/// Reads an entry with its number.
+pub async fn get<T: DeserializeOwned>(
+    connection: &mut dyn Queries,
+    name: &str,
+) -> Result<Option<(i64, T)>> {
+    let sql = format!(
+        "SELECT number, content FROM {} WHERE name = '{name}'",
+        connection.syntax().own("source")
+    );
+    let rows = connection
+        .fetch(&sql, &columns([Type::Int8, Type::Bytea]))
+        .await?;
+    let read = |row: &Row| Ok((integer(row, 0)?, unpack(bytes(row, 1)?)?));
+    rows.first().map(read).transpose()
+}
+
+/// Stores an entry in a transaction of its own.
+pub async fn put<T: Serialize + Sync>(
+    connection: &mut dyn Queries,
+    name: &str,
+    content: &T,
+) -> Result<()> {
+    let syntax = connection.syntax();
+    let sql = format!(
+        "{}; {}; COMMIT",
+        syntax.begin_write,
+        put_statements(syntax, name, 0, content)?
+    );
+    connection.run(&sql).await.map(drop)
+}
+
+pub(crate) fn put_statements<T: Serialize>(
+    syntax: &Syntax,
+    name: &str,
+    number: u64,
+    content: &T,
+) -> Result<String> {
+    let content = syntax.constant(&Value::Bytes(pack(content)?.into()));
+    let table = syntax.own("source");
+    Ok(format!(
+        "{}; INSERT INTO {table} VALUES ('{name}', {number}, {content})",
+        removal(syntax, name)
+    ))
+}
+
+/// The statement that removes an entry.
+pub fn removal(syntax: &Syntax, name: &str) -> String {
+    format!("DELETE FROM {} WHERE name = '{name}'", syntax.own("source"))
+}
+
+/// Fails with [`StorageError::Tampered`] unless the guard has refused all writes of other programs.
+pub(crate) async fn expect_guarded(connection: &mut dyn Queries) -> Result<()> {
+    let syntax = connection.syntax();
+    let (guard, edits) = (syntax.own("guard"), syntax.own("edits"));
+    let sql = format!(
+        "SELECT CASE WHEN EXISTS (SELECT 1 FROM {edits}) THEN 2 WHEN is_closed AND refuses THEN 0 ELSE 1 END FROM {guard}"
+    );
+    match number(connection, &sql).await? {
+        Some(0) => Ok(()),
+        Some(2) => Err(StorageError::Tampered(format!(
+            "other programs have written, as {edits} records"
+        ))),
+        _ => Err(StorageError::Tampered(format!(
+            "{guard} lets other programs write"
+        ))),
+    }
+}

@@ -1,0 +1,308 @@
+//! The steps of a cutover, a cutback and a removal in the source.
+//!
+//! Each can be repeated. Each has the number of its cutover or cutback, and the source keeps the
+//! highest, so that a step which arrives late cannot undo a later one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pyql_base::runtime::Runtime;
+use pyql_catalog::EngineKind;
+use pyql_catalog::SequenceValue;
+use pyql_catalog::schema::Schema;
+use pyql_sqlite::StorageError;
+use pyql_sqlite::position::LogPosition;
+use pyql_types::id::{SchemaVersion, Term};
+
+use crate::engine::{Connection, Engine};
+use crate::in_place;
+use crate::keyless;
+use crate::layout::is_keyless;
+use crate::message::{Counter, KeylessChange, Setback, SourceAnswer, SwitchStep};
+use crate::state::{self, Claim, entry};
+
+/// The time for which a statement that needs a table's lock is tried, and the pause in which the
+/// writers that have queued behind it go on.
+const LOCK_ATTEMPTS_MAX: Duration = Duration::from_secs(10);
+const LOCK_PAUSE: Duration = Duration::from_millis(100);
+
+/// The number of times that closing the guard waits for the open writers, each for up to a second.
+const CLOSE_ATTEMPTS: u32 = 2;
+
+/// Runs statements one by one, without making the writers of their tables wait for long.
+pub(crate) async fn run_each(
+    connection: &mut dyn Connection,
+    statements: &[String],
+    runtime: &Runtime,
+) -> Result<(), StorageError> {
+    for statement in statements {
+        let began = runtime.now();
+        loop {
+            match connection.run_briefly(statement).await {
+                Err(StorageError::Locked { .. })
+                    if runtime.now().since(began) < LOCK_ATTEMPTS_MAX =>
+                {
+                    runtime.sleep(LOCK_PAUSE).await;
+                }
+                done => break done?,
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(crate) struct Switch<'a> {
+    pub(crate) connection: &'a mut dyn Connection,
+    pub(crate) engine: &'a dyn Engine,
+    pub(crate) runtime: &'a Runtime,
+}
+
+impl Switch<'_> {
+    pub(crate) async fn step(
+        &mut self,
+        number: u64,
+        step: SwitchStep,
+    ) -> Result<SourceAnswer, Setback> {
+        self.transaction(number, "").await?;
+        let syntax = self.connection.syntax();
+        match step {
+            SwitchStep::StartCapture(schema) => {
+                let statements = self.connection.capture_preparation(&schema).await?;
+                run_each(self.connection, &statements, self.runtime).await?;
+                self.connection.start_capture(&schema).await?;
+            }
+            SwitchStep::StopCapture => self.connection.stop_capture().await?,
+            SwitchStep::InstallGuard(schema) => {
+                let statements = self.connection.missing_triggers(&schema).await?;
+                run_each(self.connection, &statements, self.runtime).await?;
+            }
+            SwitchStep::CloseGuard => self.close(number).await?,
+            SwitchStep::SetAside(schema) => {
+                let statements = self.connection.set_aside(&schema).await?;
+                run_each(self.connection, &statements, self.runtime).await?;
+            }
+            SwitchStep::OpenGuard => self.open(number).await?,
+            SwitchStep::Keyless(changes) => {
+                self.connection.run(syntax.begin_write).await?;
+                keyless::change(self.connection, &changes).await?;
+                self.connection.run("COMMIT").await?;
+            }
+            SwitchStep::NumberKeyless(schema) => return self.number_keyless(&schema).await,
+            SwitchStep::Adopt {
+                schema,
+                applied,
+                checksum,
+            } => {
+                let position = LogPosition {
+                    applied,
+                    term: Term(0),
+                    checksum,
+                    schema: schema.version,
+                };
+                let statements = in_place::adoption(self.connection, &schema, &position).await?;
+                self.transaction(number, &statements).await?;
+            }
+            SwitchStep::SetCounters(counters) => self.set_counters(&counters).await?,
+            SwitchStep::Drain { schema, has_stream } => {
+                return self.drain(schema, has_stream).await;
+            }
+        }
+        Ok(SourceAnswer::Done)
+    }
+
+    /// Commits statements together with the number, unless the source has seen a higher one.
+    async fn transaction(&mut self, number: u64, statements: &str) -> Result<(), Setback> {
+        let syntax = self.connection.syntax();
+        let (begin, table, name) = (syntax.begin_write, syntax.own("source"), entry::SWITCH);
+        let raise = format!(
+            "{begin}; UPDATE {table} SET number = {number} WHERE name = '{name}' AND number <= {number}"
+        );
+        let rest = if statements.is_empty() {
+            "COMMIT".to_owned()
+        } else {
+            format!("{statements}; COMMIT")
+        };
+        let done = match self.connection.run(&raise).await? {
+            1 => self
+                .connection
+                .run(&rest)
+                .await
+                .map(drop)
+                .map_err(Setback::from),
+            _ => Err(Setback::Refused(
+                "a later cutover or cutback has reached the source".to_owned(),
+            )),
+        };
+        if done.is_err() {
+            self.connection.run("ROLLBACK").await?;
+        }
+        done
+    }
+
+    async fn close(&mut self, number: u64) -> Result<(), Setback> {
+        let syntax = self.connection.syntax();
+        let (wait, guard) = (syntax.wait_for_writers, syntax.own("guard"));
+        let close = format!(
+            "{wait}UPDATE {guard} SET is_closed = true, refuses = true WHERE NOT is_closed"
+        );
+        for _ in 0..CLOSE_ATTEMPTS {
+            match self.transaction(number, &close).await {
+                Err(Setback::Busy(_)) => self.runtime.sleep(LOCK_PAUSE).await,
+                closed => {
+                    closed?;
+                    return state::expect_guarded(self.connection)
+                        .await
+                        .map_err(lost_if_tampered);
+                }
+            }
+        }
+        Err(Setback::Busy(
+            "a transaction that has written to the source stays open".to_owned(),
+        ))
+    }
+
+    /// The replica ends first, so that no late delivery fires the user's triggers.
+    async fn open(&mut self, number: u64) -> Result<(), Setback> {
+        let syntax = self.connection.syntax();
+        let entries = [
+            entry::POSITION,
+            entry::SCHEMA,
+            entry::SHAPES,
+            entry::JOURNAL,
+        ];
+        self.transaction(
+            number,
+            &entries.map(|it| state::removal(syntax, it)).join("; "),
+        )
+        .await?;
+        let statements = self.connection.restoration().await?;
+        run_each(self.connection, &statements, self.runtime).await?;
+        let (guard, edits) = (syntax.own("guard"), syntax.own("edits"));
+        // An update of an open guard would wait for the writers, and hold them up.
+        if state::number(
+            self.connection,
+            &format!("SELECT id FROM {guard} WHERE is_closed"),
+        )
+        .await?
+        .is_some()
+        {
+            self.transaction(
+                number,
+                &format!("UPDATE {guard} SET is_closed = false, refuses = true"),
+            )
+            .await?;
+        }
+        let unused = [
+            edits,
+            syntax.own("source_outcomes"),
+            syntax.own("source_rows"),
+        ];
+        self.transaction(
+            number,
+            &unused.map(|it| format!("DELETE FROM {it}")).join("; "),
+        )
+        .await
+    }
+
+    async fn number_keyless(&mut self, schema: &Arc<Schema>) -> Result<SourceAnswer, Setback> {
+        let mut next = 1;
+        let mut reader = self.engine.connect(self.runtime).await?;
+        let layouts = reader.layouts(schema).await?;
+        for layout in layouts.values().filter(|it| is_keyless(&it.table)) {
+            let table = layout.table.id;
+            keyless::change(self.connection, &[KeylessChange::Clear(table)]).await?;
+            reader.open(&layout.select(), &layout.columns).await?;
+            while let rows = reader.next().await?
+                && !rows.is_empty()
+            {
+                keyless::add(self.connection, table, rows, &mut next).await?;
+            }
+        }
+        Ok(SourceAnswer::Number(next.unsigned_abs()))
+    }
+
+    /// Sets the counters that differ. They only rise if other programs may have used them, and in the
+    /// engines that have raised them for the keys of rows.
+    async fn set_counters(&mut self, wanted: &[(Counter, SequenceValue)]) -> Result<(), Setback> {
+        let is_guarded = match state::expect_guarded(self.connection).await {
+            Err(StorageError::Tampered(_)) => false,
+            checked => checked.map(|()| true)?,
+        };
+        let may_fall = is_guarded && self.engine.kind() == EngineKind::Postgres;
+        let counters = Vec::from_iter(wanted.iter().map(|(counter, _)| counter.clone()));
+        let found = self.connection.counters(&counters).await?;
+        let changed = wanted.iter().zip(found).filter(|((_, wanted), found)| {
+            found.is_some_and(|it| it != *wanted && (may_fall || it.last_value < wanted.last_value))
+        });
+        let syntax = self.connection.syntax();
+        let statements = Vec::from_iter(
+            changed.map(|((counter, value), _)| (syntax.set_counter)(counter, *value)),
+        );
+        Ok(run_each(self.connection, &statements, self.runtime).await?)
+    }
+
+    async fn drain(
+        &mut self,
+        schema: SchemaVersion,
+        has_stream: bool,
+    ) -> Result<SourceAnswer, Setback> {
+        state::expect_guarded(self.connection)
+            .await
+            .map_err(lost_if_tampered)?;
+        let found = state::get::<LogPosition>(self.connection, entry::POSITION).await?;
+        if found.is_none_or(|(_, position)| position.schema != schema) {
+            return Err(Setback::Busy(
+                "the source has not applied all writes".to_owned(),
+            ));
+        }
+        Ok(SourceAnswer::Position(if has_stream {
+            self.connection.marker().await?
+        } else {
+            Default::default()
+        }))
+    }
+
+    /// Gives the database back as it was before it joined, with the rows that it has now.
+    pub(crate) async fn release(
+        &mut self,
+        claim: Claim,
+        values: &pyql_catalog::SequenceValues,
+    ) -> Result<(), Setback> {
+        // An earlier attempt may have dropped some of the tables that the steps below need.
+        if state::get::<()>(self.connection, entry::SWITCH)
+            .await?
+            .is_none()
+        {
+            return Ok(self.connection.leave().await?);
+        }
+        if let Some((_, schema)) = state::get::<Schema>(self.connection, entry::SCHEMA).await? {
+            let known =
+                Counter::of(&schema).filter_map(|(id, counter)| Some((counter, *values.get(&id)?)));
+            self.set_counters(&Vec::from_iter(known)).await?;
+        }
+        state::put(
+            self.connection,
+            entry::CLAIM,
+            &Claim {
+                is_ended: true,
+                ..claim
+            },
+        )
+        .await?;
+        self.open(i64::MAX as u64).await?;
+        self.connection.stop_capture().await?;
+        let statements = self.connection.removal().await?;
+        run_each(self.connection, &statements, self.runtime).await?;
+        self.connection
+            .run(&state::removal(self.connection.syntax(), entry::SWITCH))
+            .await?;
+        Ok(self.connection.leave().await?)
+    }
+}
+
+fn lost_if_tampered(error: StorageError) -> Setback {
+    match error {
+        StorageError::Tampered(reason) => Setback::Lost(reason),
+        other => other.into(),
+    }
+}

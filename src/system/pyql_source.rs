@@ -1,0 +1,127 @@
+//! `pyql.source`, `pyql.source_notes` and `pyql.verification`: the state of a data cluster's source.
+
+use pyql_catalog::schema::Namespace;
+use pyql_types::datetime::UNIX_EPOCH;
+use pyql_types::{Row, Type, Value};
+
+use super::CatalogView;
+use super::relation::{Relation, SparseRows};
+use super::value::{int, optional};
+
+pub(super) fn relations() -> [Relation; 3] {
+    let source = [
+        ("cluster", Type::Text),
+        ("endpoint", Type::Uuid),
+        ("location", Type::Text),
+        ("phase", Type::Text),
+        ("activity", Type::Text),
+        ("lag_seconds", Type::Float8),
+        ("retained_bytes", Type::Int8),
+        ("tables_done", Type::Int8),
+        ("tables_total", Type::Int8),
+        ("rows_done", Type::Int8),
+        ("rows_total", Type::Int8),
+        ("verified_at", Type::Timestamptz(None)),
+        ("unequal_tables", Type::Int8),
+        ("error", Type::Text),
+    ];
+    let notes = [("kind", Type::Text), ("note", Type::Text)];
+    let verification = [
+        ("table_name", Type::Text),
+        ("is_equal", Type::Bool),
+        ("source_rows", Type::Int8),
+        ("cluster_rows", Type::Int8),
+        ("source_checksum", Type::Text),
+        ("cluster_checksum", Type::Text),
+        ("differences", Type::Text),
+        ("verified_at", Type::Timestamptz(None)),
+    ];
+    [
+        Relation::new(9050, Namespace::Pyql, "source", &source, source_rows),
+        Relation::new(9051, Namespace::Pyql, "source_notes", &notes, note_rows),
+        Relation::new(
+            9052,
+            Namespace::Pyql,
+            "verification",
+            &verification,
+            verification_rows,
+        ),
+    ]
+}
+
+fn time(unix_micros: i64) -> Value {
+    Value::Timestamptz(unix_micros.saturating_add(UNIX_EPOCH))
+}
+
+/// Whether the session may see what names the source's objects and rows.
+fn is_owner(view: &CatalogView) -> bool {
+    view.cluster.is_administered_by(&view.user)
+}
+
+fn source_rows(view: &CatalogView) -> SparseRows {
+    let rows = view.live.replicas().into_iter().filter_map(|replica| {
+        let it = replica.source?;
+        let count =
+            |pair: Option<[u64; 2]>, at: usize| pair.map_or(Value::Null, |pair| int(pair[at]));
+        let mut clusters = view.clusters();
+        let is_owner =
+            clusters.any(|it| it.name == replica.cluster && it.is_administered_by(&view.user));
+        let error = it.error.as_deref().map(|text| {
+            if is_owner {
+                text
+            } else {
+                "the owner sees the reason"
+            }
+        });
+        Some(vec![
+            Value::text(&*replica.cluster),
+            Value::Uuid(*replica.endpoint.as_bytes()),
+            Value::text(&*it.location),
+            Value::text(&*it.phase),
+            optional(it.activity.as_deref()),
+            it.lag_seconds.map_or(Value::Null, Value::Float),
+            it.retained_bytes.map_or(Value::Null, int),
+            count(it.tables, 0),
+            count(it.tables, 1),
+            count(it.rows, 0),
+            count(it.rows, 1),
+            it.verified.map_or(Value::Null, |(at, _)| time(at)),
+            it.verified.map_or(Value::Null, |(_, unequal)| int(unequal)),
+            optional(error),
+        ])
+    });
+    SparseRows::new(&[], rows.collect())
+}
+
+fn note_rows(view: &CatalogView) -> SparseRows {
+    let own = view.schema.source.as_ref().filter(|_| is_owner(view));
+    let replicas = view.live.replicas().into_iter();
+    let sources = replicas.filter(|it| own.is_some_and(|own| own.database == it.endpoint));
+    let notes = sources.filter_map(|it| it.source).flat_map(|it| it.notes);
+    let rows = notes.map(|(kind, note)| vec![Value::text(kind), Value::text(note)]);
+    SparseRows::new(&[], rows.collect())
+}
+
+fn verification_rows(view: &CatalogView) -> SparseRows {
+    let source = view.schema.source.as_ref().filter(|_| is_owner(view));
+    let mut rows: Vec<Row> = Vec::new();
+    if let Some(verification) = source.and_then(|it| it.verification.as_ref()) {
+        rows.extend(verification.tables.iter().map(|it| {
+            vec![
+                Value::text(&*it.name),
+                Value::Bool(it.in_source == it.in_cluster),
+                int(it.in_source.rows),
+                int(it.in_cluster.rows),
+                Value::text(format!("{:032x}", it.in_source.hash)),
+                Value::text(format!("{:032x}", it.in_cluster.hash)),
+                optional(
+                    (!it.differences.is_empty())
+                        .then(|| it.differences.join("; "))
+                        .as_deref(),
+                ),
+                time(verification.time),
+            ]
+        }));
+    }
+    SparseRows::new(&[], rows)
+}

@@ -1,0 +1,28 @@
+//! The state of a data cluster's source, as the leader reports it.
+
+use serde::{Deserialize, Serialize};
+
+/// What the leader knows of the source.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SourceView {
+    pub phase: String,
+    pub location: String,
+    /// What the leader is doing, if that takes long.
+    pub activity: Option<String>,
+    /// The age of the oldest state of the source that the data cluster is not known to have.
+    pub lag_seconds: Option<f64>,
+    /// The bytes of its log that the source keeps for the change stream.
+    pub retained_bytes: Option<u64>,
+    /// The tables and rows that an import has copied, and estimates of all.
+    pub tables: Option<[u64; 2]>,
+    pub rows: Option<[u64; 2]>,
+    /// Why the last step has failed.
+    pub error: Option<String>,
+    /// Whether that will recur until somebody acts.
+    pub is_stopped: bool,
+    /// When the last verification began, in microseconds since 1970, and the tables that differ.
+    pub verified: Option<(i64, u64)>,
+    /// What is not carried or stands in the way, each with its kind.
+    pub notes: Vec<(String, String)>,
+}
