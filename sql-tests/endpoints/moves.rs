@@ -174,7 +174,11 @@ impl Move {
             }
         };
         let dumped = dumped.expect("it can be dumped");
-        let lines = dumped.lines().filter(|it| !it.starts_with('\\'));
+        // MySQL 8 keeps the semicolon after a trigger of a script as a part of its text.
+        let lines = dumped
+            .lines()
+            .filter(|it| !it.starts_with('\\'))
+            .map(|it| it.trim_end_matches([';', ' ']));
         let words = lines.map(|line| {
             Vec::from_iter(
                 line.split(' ')

@@ -121,15 +121,13 @@ pub(crate) async fn bank(kind: Kind, seed: u64, rounds: usize) -> Vec<String> {
     assert_eq!(source.run(BOOKS).await, "400 0 0 0", "seed {seed}");
     let tokens = source.run("SELECT token FROM transfers").await;
     let tokens = BTreeSet::from_iter(tokens.split(' ').filter_map(|it| it.parse::<u32>().ok()));
-    let lost = bank
-        .lock()
-        .acknowledged
+    let bank = bank.lock();
+    bank.acknowledged
         .iter()
         .flatten()
         .filter(|it| !tokens.contains(it))
         .map(|it| format!("seed {seed}: transfer {it} is lost"))
-        .collect();
-    lost
+        .collect()
 }
 
 fn urls(moved: &Move) -> [String; 2] {

@@ -127,30 +127,7 @@ pub(crate) async fn round_trip(kind: Kind) -> Vec<String> {
 
 async fn over_and_back(shop: &Move, round: usize) {
     let (client, mut source) = (shop.client().await, shop.direct().await);
-    let counts = |users: usize| format!("{users} {users} {}", users + round);
-    source.run(&order(&format!("Source{round}"))).await;
-    if shop.kind != Kind::File {
-        assert_eq!(shop.followed(COUNTS).await, counts(2 * round + 2));
-        for write in [
-            &*order("Refused"),
-            "DELETE FROM users WHERE id = 1",
-            "DROP TABLE audit",
-            "TRUNCATE audit",
-        ] {
-            refused(
-                failure(&client, write).await,
-                "25006 this database is read-only: write to",
-            );
-        }
-        let report = shop.step(&["verify"]).expect("both are equal");
-        assert!(
-            report.contains("are equal") && report.contains("Next: `cutover`"),
-            "{report}"
-        );
-    }
-    if shop.kind == Kind::Mysql {
-        refused(shop.step(&["cutover"]), "trigger noted");
-    }
+    source_is_written(shop, round).await;
     run(&client, "CALL pyql.cutover(set_aside => true)").await;
     assert_eq!(answer(&client, PHASE).await, "serving");
     refused(
@@ -203,4 +180,32 @@ async fn over_and_back(shop: &Move, round: usize) {
         "no id is used again"
     );
     source.run("ROLLBACK").await;
+}
+
+async fn source_is_written(shop: &Move, round: usize) {
+    let (client, mut source) = (shop.client().await, shop.direct().await);
+    let counts = |users: usize| format!("{users} {users} {}", users + round);
+    source.run(&order(&format!("Source{round}"))).await;
+    if shop.kind != Kind::File {
+        assert_eq!(shop.followed(COUNTS).await, counts(2 * round + 2));
+        for write in [
+            &*order("Refused"),
+            "DELETE FROM users WHERE id = 1",
+            "DROP TABLE audit",
+            "TRUNCATE audit",
+        ] {
+            refused(
+                failure(&client, write).await,
+                "25006 this database is read-only: write to",
+            );
+        }
+        let report = shop.step(&["verify"]).expect("both are equal");
+        assert!(
+            report.contains("are equal") && report.contains("Next: `cutover`"),
+            "{report}"
+        );
+    }
+    if shop.kind == Kind::Mysql {
+        refused(shop.step(&["cutover"]), "trigger noted");
+    }
 }

@@ -61,7 +61,7 @@ pub(super) async fn check(
             )
         }));
     }
-    if !can_guard(connection.session().await?).await? {
+    if !names.is_empty() && !can_guard(connection.session().await?).await? {
         report.refusals.push(format!(
             "the user may not create the triggers that guard the tables. Run: GRANT TRIGGER ON {}.* TO {grantee}; SET GLOBAL log_bin_trust_function_creators = ON;",
             backquoted(connection.config.database())
