@@ -13,7 +13,7 @@ use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{ClusterState, EngineKind, ReplicaState, SequenceValue};
 use pyql_expression::context::constant_context;
-use pyql_leader::chunks::{ENTRY_BYTES_MAX, abandon, log_chunk_within};
+use pyql_leader::chunks::{ENTRY_BYTES_MAX, abandon, log_restored_chunk};
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::lock::{Contended, LockKey, Mode};
 use pyql_leader::order::{CommitContent, CommitRequest};
@@ -245,9 +245,14 @@ async fn growth(job: &Job, cluster: &DataCluster, staged: &StagedRestore) -> Res
 
 /// The entry that turns one schema into another, without its chunks.
 fn entry(cluster: &DataCluster, old: &Schema, new: &Schema) -> Result<SchemaEntry> {
-    if !old.imports.is_empty() || old.source.is_some() {
+    if old.source.is_some() {
         let message = "cannot restore in place while the data cluster has a source";
         let hint = "Restore under another name, or remove the source with pyql.remove.";
+        return Err(Error::new(SqlState::OBJECT_IN_USE, message).hint(hint));
+    }
+    if !old.imports.is_empty() {
+        let message = "cannot restore in place while an import of version 0.3.0 is unfinished";
+        let hint = "Restore under another name, or remove its database with pyql.remove.";
         return Err(Error::new(SqlState::OBJECT_IN_USE, message).hint(hint));
     }
     let entry = SchemaEntry {
@@ -298,6 +303,10 @@ async fn log_rows(
         .replicas
         .values()
         .any(|it| it.engine != EngineKind::Sqlite);
+    let of = list.of;
+    let log = |writes: Vec<Write>| async move {
+        log_restored_chunk(&cluster.log, cluster.id, of, &writes).await
+    };
     let mut writes = Vec::new();
     let mut bytes = 0;
     for table in staged.definitions.schema.tables.values() {
@@ -311,16 +320,8 @@ async fn log_rows(
                 let size = estimated_bytes(&row);
                 if bytes > 0 && bytes + size > ENTRY_BYTES_MAX {
                     job.check_client()?;
-                    list.chunks.push(
-                        log_chunk_within(
-                            pyql_log::MAX_CHUNK_BYTES,
-                            &cluster.log,
-                            (cluster.id, list.of),
-                            &writes,
-                        )
-                        .await?,
-                    );
-                    (writes, bytes) = (Vec::new(), 0);
+                    list.chunks.push(log(std::mem::take(&mut writes)).await?);
+                    bytes = 0;
                 }
                 bytes += size;
                 match writes.last_mut() {
@@ -335,15 +336,7 @@ async fn log_rows(
         }
     }
     if !writes.is_empty() {
-        list.chunks.push(
-            log_chunk_within(
-                pyql_log::MAX_CHUNK_BYTES,
-                &cluster.log,
-                (cluster.id, list.of),
-                &writes,
-            )
-            .await?,
-        );
+        list.chunks.push(log(writes).await?);
     }
     Ok(list)
 }

@@ -54,6 +54,9 @@ const DESCRIBE_MAX: Duration = Duration::from_secs(15);
 /// The time limit for a request to a source that does not read whole tables.
 const SOURCE_STEP_MAX: Duration = Duration::from_secs(600);
 
+/// The time limit for one that does.
+const SOURCE_SCAN_MAX: Duration = Duration::from_secs(6 * 3600);
+
 /// The time limit for hashing a part of a table. The leader has a lower one, by the table's size.
 const HASH_MAX: Duration = Duration::from_secs(6 * 3600);
 
@@ -369,7 +372,7 @@ fn order(apply: Apply) -> DeliveryHeader {
 impl Endpoint for Remote {
     async fn ask_source(&self, request: SourceRequest) -> Result<SourceAnswer, Setback> {
         let limit = if request.reads_tables() {
-            HASH_MAX
+            SOURCE_SCAN_MAX
         } else {
             SOURCE_STEP_MAX
         };

@@ -4,9 +4,9 @@
 use std::slice;
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::Result;
 use pyql_log::command::{ChunkEntry, Command};
-use pyql_log::{Log, MAX_CHUNK_BYTES, MAX_COMMAND_BYTES};
+use pyql_log::{Log, MAX_COMMAND_BYTES, entry_too_large};
 use pyql_types::chunk;
 use pyql_types::chunk::ChunkRef;
 use pyql_types::id::{ClusterId, TransactionId};
@@ -25,38 +25,26 @@ pub async fn log_chunk(
     of: TransactionId,
     writes: &[Write],
 ) -> Result<ChunkRef> {
+    let bytes = chunk::pack(writes)?;
     let has_source = log.with_cluster(|it| it.schema.source.is_some()) == Some(true);
-    log_chunk_within(
-        if has_source {
-            MAX_CHUNK_BYTES
-        } else {
-            MAX_COMMAND_BYTES
-        },
-        log,
-        (cluster, of),
-        writes,
-    )
-    .await
+    if bytes.len() > MAX_COMMAND_BYTES && !has_source {
+        return Err(entry_too_large(MAX_COMMAND_BYTES));
+    }
+    propose(log, ChunkEntry { cluster, of, bytes }, writes).await
 }
 
-/// Like [`log_chunk`], with a limit on its bytes.
-pub async fn log_chunk_within(
-    limit: usize,
+/// Like [`log_chunk`] for rows that a data cluster has had before. Only the log limits their size.
+pub async fn log_restored_chunk(
     log: &Log,
-    (cluster, of): (ClusterId, TransactionId),
+    cluster: ClusterId,
+    of: TransactionId,
     writes: &[Write],
 ) -> Result<ChunkRef> {
-    let entry = ChunkEntry {
-        cluster,
-        of,
-        bytes: chunk::pack(writes)?,
-    };
-    if entry.bytes.len() > limit {
-        return Err(Error::new(
-            SqlState::PROGRAM_LIMIT_EXCEEDED,
-            format!("one log entry holds at most {limit} bytes"),
-        ));
-    }
+    let bytes = chunk::pack(writes)?;
+    propose(log, ChunkEntry { cluster, of, bytes }, writes).await
+}
+
+async fn propose(log: &Log, entry: ChunkEntry, writes: &[Write]) -> Result<ChunkRef> {
     let proposed = log.propose(Command::Chunk(Arc::new(entry))).await?;
     proposed.answer.check()?;
     Ok(ChunkRef {

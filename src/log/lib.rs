@@ -104,7 +104,7 @@ pub use start::LogConfig;
 pub const MAX_COMMAND_BYTES: usize = 8 << 20;
 
 /// The maximum size of a chunk, which only exceeds that of other commands for a single large row.
-pub const MAX_CHUNK_BYTES: usize = 32 << 20;
+const MAX_CHUNK_BYTES: usize = 32 << 20;
 
 /// The number of entries that a closed member may have to replay when it is opened.
 const REPLAYED_MAX: u64 = 32;
@@ -115,6 +115,12 @@ const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
 /// The time without a call from the leader after which the leader ends the sessions of this node's
 /// clients.
 const UNREACHED_MAX: Scaled = Scaled::from_secs(2);
+
+/// The error 54000 for a command of more than `limit` bytes.
+pub fn entry_too_large(limit: usize) -> Error {
+    let message = format!("one log entry holds at most {limit} bytes");
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+}
 
 /// The log of one group on this node. Clones share everything except the fencing entry under which
 /// they propose.
@@ -213,10 +219,7 @@ impl Log {
                 MAX_COMMAND_BYTES
             };
             if proposal.size() > limit {
-                return Err(Error::new(
-                    SqlState::PROGRAM_LIMIT_EXCEEDED,
-                    format!("one log entry holds at most {limit} bytes"),
-                ));
+                return Err(entry_too_large(limit));
             }
             let mut alone = None;
             if budget::concerns(&proposal.command) {
