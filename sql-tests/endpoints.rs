@@ -53,7 +53,7 @@ pub(crate) use joining::databases_join;
 pub(crate) use journey::the_original_journey;
 pub(crate) use large::{large_tables_are_copied, writers_pass_a_slow_index};
 pub(crate) use mixed::{clients_of_mixed, replicas_agree};
-pub(crate) use network::networks_lose_nothing;
+pub(crate) use network::{a_source_behind_a_bad_network, networks_lose_nothing};
 pub(crate) use objects::listings::{listings_match, pgadmin_works};
 pub(crate) use objects::objects_match;
 pub(crate) use spread::{followers_read_joined_databases, long_reads_spread};

@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use super::alone::consists_of;
 use super::called::Served;
-use super::faults::{Load, create, leaves, repaired};
+use super::faults::{Load, TABLES, create, leaves, repaired};
 use super::proxy::Proxy;
-use super::{Engine, LOOK_EVERY, REACH_MAX, Testbed, run};
+use super::{Engine, LOOK_EVERY, REACH_MAX, Testbed, becomes, run};
 
 /// An agent with a proxy on each side.
 pub(super) struct Proxied {
@@ -20,6 +20,10 @@ pub(super) struct Proxied {
 /// Lets a new database join a data cluster over SQL.
 pub(super) async fn found(testbed: &Testbed, cluster: &str, embedded: bool) -> Proxied {
     create(testbed, cluster).await;
+    join(testbed, cluster, embedded).await
+}
+
+async fn join(testbed: &Testbed, cluster: &str, embedded: bool) -> Proxied {
     let behind = Proxy::to(testbed.port_of(testbed.engine)).await;
     let database = testbed.engine.url(behind.port, cluster);
     let mut served = Served::start(testbed, &database, cluster).await;
@@ -42,15 +46,36 @@ pub(super) async fn found(testbed: &Testbed, cluster: &str, embedded: bool) -> P
 pub(crate) async fn networks_lose_nothing(engine: Engine) -> Vec<String> {
     let testbed = Testbed::with(engine).await;
     let (cut, silent, lost) = tokio::join!(
-        cut_and_slow(&testbed),
+        async { cut_and_slow(&testbed, &found(&testbed, "cut", true).await).await },
         silent_server(&testbed),
         lost_answers(&testbed)
     );
     [cut, silent, lost].concat()
 }
 
-async fn cut_and_slow(testbed: &Testbed) -> Vec<String> {
-    let proxied = found(testbed, "cut", true).await;
+/// The source is a replica first. Then it is followed, while each of its connections is cut.
+pub(crate) async fn a_source_behind_a_bad_network() -> Vec<String> {
+    let testbed = Testbed::start().await;
+    let source = testbed.create("cut", TABLES).await;
+    testbed.create_cluster("cut", "").await;
+    let proxied = join(&testbed, "cut", true).await;
+    let wrong = cut_and_slow(&testbed, &proxied).await;
+    let client = testbed.client("cut").await;
+    run(&client, "CALL pyql.cutback()").await;
+    for (round, proxy) in (1..).zip([&proxied.before, &proxied.behind].repeat(3)) {
+        for is_cut in [true, false] {
+            run(&source, "UPDATE idle SET v = v || '.' WHERE id = 1").await;
+            proxy.is_cut.store(is_cut, SeqCst);
+            tokio::time::sleep(2 * LOOK_EVERY).await;
+        }
+        let dots = "SELECT length(v) - 2 FROM idle WHERE id = 1";
+        becomes(&client, dots, &(2 * round).to_string()).await;
+    }
+    becomes(&client, "CALL pyql.verify()", "").await;
+    wrong
+}
+
+async fn cut_and_slow(testbed: &Testbed, proxied: &Proxied) -> Vec<String> {
     let load = Load::start(testbed, "cut", 0).await;
     proxied.before.is_cut.store(true, SeqCst);
     leaves(testbed, "cut").await;

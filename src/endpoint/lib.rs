@@ -438,7 +438,8 @@ pub enum Fault {
     Incarnation(Incarnation),
     #[error("the leader of a later term has called it")]
     StaleTerm(Term),
-    #[error("the database was changed by another program: {0}")]
+    /// Another program has changed the database, or a source refuses a row.
+    #[error("the database differs from its data cluster: {0}")]
     Tampered(String),
     #[error("the database failed: {0}")]
     Failed(String),

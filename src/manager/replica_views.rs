@@ -45,8 +45,9 @@ impl ClusterManager {
         let definition = self.cluster.definition().ok()?;
         let source = definition.schema.source.as_ref()?;
         let status = self.source.status.lock().clone();
-        let out_of_sync =
-            known_replica(&definition, source.database).and_then(|it| it.reason.clone());
+        let logged = known_replica(&definition, source.database).and_then(|it| it.reason.clone());
+        let private = || self.cluster.replicas.source()?.status().private_reason;
+        let out_of_sync = logged.map(|it| private().unwrap_or(it));
         let verified = source.verification.as_ref();
         Some(SourceView {
             phase: source.phase.name().to_owned(),

@@ -576,7 +576,7 @@ impl Replicas {
             state,
             incarnation,
             diverged_at,
-            reason,
+            reason: reason.map(|it| self.public_reason(replica, it)),
         };
         match self.log.propose(command).await {
             Ok(proposed) => match proposed.answer.refused {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use pyql_base::runtime::Scaled;
 use pyql_catalog::{Replica, ReplicaLocation, ReplicaState};
 use pyql_endpoint::{Fault, ReplicaPosition};
 use pyql_types::id::Index;
@@ -22,6 +23,10 @@ const REPAIR_RETRY: Duration = Duration::from_millis(500);
 /// The number of missing entries with which a replica may become in sync.
 /// Writes then wait until it has applied them.
 const NEAR_ENTRIES: u64 = 8;
+
+/// So may one that has just applied all entries within this time, however many have followed. Under
+/// steady writes a replica with slow deliveries never comes nearer.
+const NEAR_TIME: Scaled = Scaled::from_secs(1);
 
 /// A replica without any rows that lacks more entries than this is copied, because
 /// replaying a large transaction takes longer.
@@ -45,45 +50,50 @@ impl Replicas {
             ReplicaState::CatchingUp => self.catch_up(member, replica).await,
             _ => self.start_repair(member).await,
         };
-        match step {
-            Ok(more) => more,
-            Err(fault) if self.is_up_to_owner(member, &fault) => {
-                self.await_owner(member, &fault.to_string()).await;
-                false
-            }
-            Err(fault) => {
-                let away = matches!(
-                    fault,
-                    Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)
-                );
-                if !self.is_stalled() && !away {
-                    self.warn(member, "the repair of a replica failed", &fault.to_string());
-                }
-                // A replica with a new incarnation, or one that returns, may still
-                // replay the log. After any other failure it must be copied.
-                let copy = !away && !matches!(fault, Fault::Incarnation(_));
-                let failed_copies = member.update(|status| {
-                    status.position = None;
-                    status.must_copy |= copy;
-                    if status.copying_after.take().is_some() && copy {
-                        status.failed_copies += 1;
-                    }
-                    status.failed_copies
-                });
-                let state = self.replica(member.id).map(|it| it.state);
-                if matches!(
-                    state,
-                    Some(ReplicaState::Copying | ReplicaState::CatchingUp)
-                ) {
-                    let reason = Some(fault.to_string());
-                    self.log_state(member.id, ReplicaState::OutOfSync, None, false, reason)
-                        .await;
-                }
-                let doublings = failed_copies.min(DOUBLINGS_MAX);
-                self.runtime.sleep(REPAIR_RETRY * (1 << doublings)).await;
-                true
-            }
+        let fault = match step {
+            Ok(more) => return more,
+            Err(fault) => fault,
+        };
+        let is_up_to_owner = self.end_failed_repair(member, &fault);
+        if is_up_to_owner {
+            self.await_owner(member, &fault.to_string()).await;
+        } else {
+            self.prepare_retry(member, &fault).await;
         }
+        !is_up_to_owner
+    }
+
+    /// Records the failure of a repair, and pauses before the next.
+    async fn prepare_retry(&self, member: &Member, fault: &Fault) {
+        let away = matches!(
+            fault,
+            Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)
+        );
+        if !self.is_stalled() && !away {
+            self.warn(member, "the repair of a replica failed", &fault.to_string());
+        }
+        // A replica with a new incarnation, or one that returns, may still
+        // replay the log. After any other failure it must be copied.
+        let copy = !away && !matches!(fault, Fault::Incarnation(_));
+        let failed_copies = member.update(|status| {
+            status.position = None;
+            status.must_copy |= copy;
+            if status.copying_after.take().is_some() && copy {
+                status.failed_copies += 1;
+            }
+            status.failed_copies
+        });
+        let state = self.replica(member.id).map(|it| it.state);
+        if matches!(
+            state,
+            Some(ReplicaState::Copying | ReplicaState::CatchingUp)
+        ) {
+            let reason = Some(fault.to_string());
+            self.log_state(member.id, ReplicaState::OutOfSync, None, false, reason)
+                .await;
+        }
+        let doublings = failed_copies.min(DOUBLINGS_MAX);
+        self.runtime.sleep(REPAIR_RETRY * (1 << doublings)).await;
     }
 
     /// Chooses between replaying the log and copying.
@@ -266,7 +276,9 @@ impl Replicas {
         if replica.incarnation != Some(position.incarnation) {
             return Err(Fault::Incarnation(position.incarnation));
         }
+        let began = self.runtime.now();
         let more = self.deliver(member, &position, replica).await;
+        let is_quick = self.runtime.now().since(began) < NEAR_TIME.get();
         let Some(now) = member.status().position else {
             return Ok(true);
         };
@@ -275,7 +287,7 @@ impl Replicas {
         let behind = self.behind(now.applied, target);
         // One that waits for the others has not shown that it can apply anything.
         let has_moved = now.applied > position.applied;
-        if more || behind > NEAR_ENTRIES || behind > 0 && !has_moved {
+        if more || behind > NEAR_ENTRIES && !is_quick || behind > 0 && !has_moved {
             return Ok(more || has_moved);
         }
         let succeeds = behind == 0 && self.may_succeed_the_others(member, replica);
@@ -448,6 +460,12 @@ impl Replicas {
                 || (other.applied >= last && position.applied >= last);
             together.then_some(other.checksum == position.checksum)
         });
-        direct.or_else(|| self.with_results(|results| results.compare(member.id, &in_sync)))
+        direct.or_else(|| {
+            self.with_results(|results| {
+                let settled = results.settled_at(position.applied);
+                let agrees = settled.map(|it| it == position.checksum);
+                agrees.or_else(|| results.compare(member.id, &in_sync))
+            })
+        })
     }
 }

@@ -5,7 +5,7 @@
 //! size, it is the group with the replica that has been in sync for longest. The other replicas
 //! must be taken out of sync, and the entry is decided without them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use pyql_catalog::{EngineKind, Replica};
 use pyql_types::id::{Index, ReplicaId};
@@ -13,6 +13,9 @@ use pyql_types::write::Outcome;
 
 /// The number of indexes for which running checksums are stored.
 const CHECKSUMS_MAX: usize = 64;
+
+/// The number of settled running checksums with which a replica that catches up can be compared.
+const SETTLED_MAX: usize = 4096;
 
 /// A replica whose results take part in the comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +57,8 @@ pub(crate) struct Decision {
 pub(crate) struct ResultComparison {
     entries: BTreeMap<Index, Vec<(ReplicaId, Vec<Outcome>)>>,
     checksums: BTreeMap<Index, Vec<(ReplicaId, u128)>>,
-    settled_checksum: Index,
+    /// The last running checksums on which the replicas in sync have agreed, by rising index.
+    settled: VecDeque<(Index, u128)>,
 }
 
 impl ResultComparison {
@@ -68,7 +72,7 @@ impl ResultComparison {
 
     /// Stores the running checksum of a replica at an index.
     pub(crate) fn report_checksum(&mut self, replica: ReplicaId, index: Index, checksum: u128) {
-        if index < self.settled_checksum {
+        if self.settled.back().is_some_and(|(last, _)| index < *last) {
             return;
         }
         let checksums = self.checksums.entry(index).or_default();
@@ -102,6 +106,13 @@ impl ResultComparison {
                 .find_map(|id| of(*id))?;
             Some(own == other)
         })
+    }
+
+    /// The running checksum that was settled at an index. Under steady writes a replica that catches
+    /// up gets there only after the others have left.
+    pub(crate) fn settled_at(&self, index: Index) -> Option<u128> {
+        let at = self.settled.binary_search_by_key(&index, |it| it.0).ok()?;
+        Some(self.settled[at].1)
     }
 
     /// Decides all entries that every reporter has applied. `hold` is the applied index of a
@@ -161,8 +172,12 @@ impl ResultComparison {
             decision.checksum = counted.first().map(|(_, checksum)| (*index, **checksum));
             break;
         }
-        if let Some((index, _)) = decision.checksum {
-            self.settled_checksum = index;
+        if let Some((index, checksum)) = decision.checksum {
+            self.settled.pop_back_if(|(last, _)| *last == index);
+            if self.settled.len() == SETTLED_MAX {
+                self.settled.pop_front();
+            }
+            self.settled.push_back((index, checksum));
             self.checksums = self.checksums.split_off(&index);
         }
     }
@@ -346,6 +361,19 @@ mod tests {
         assert_eq!(
             results.decide(&reporters([5, 5, 5])[..2], None).checksum,
             Some((Index(5), 7))
+        );
+    }
+
+    #[test]
+    fn a_settled_checksum_outlasts_later_ones() {
+        let mut results = ResultComparison::default();
+        for index in [5, 7] {
+            results.report_checksum(ReplicaId(1), Index(index), index.into());
+            results.decide(&reporters([index; 3])[..1], None);
+        }
+        assert_eq!(
+            [5, 6, 7].map(|it| results.settled_at(Index(it))),
+            [Some(5), None, Some(7)]
         );
     }
 }

@@ -12,7 +12,10 @@ use pyql_types::id::{Index, ReplicaId};
 use super::{Member, ReplicaStatus, Replicas, RowCheck};
 
 const ADVICE: &str = "The source stays as it is until CALL pyql.repair_source() overwrites the rows that differ, \
-    or CALL pyql.cutback(discard => true) imports its rows again";
+    or CALL pyql.cutback(discard => true) imports its rows again. A row that it refuses must first be changed in the data cluster";
+
+/// What all users see as the reason why a source is out of sync.
+const PUBLIC_REASON: &str = "its owner finds the reason in pyql.source, and in the leader's log";
 
 impl Replicas {
     /// The replica in the source.
@@ -30,13 +33,24 @@ impl Replicas {
         self.source().is_some_and(|it| it.id == replica)
     }
 
+    /// Returns the reason for the log, and keeps that of a source for its owner.
+    pub(super) fn public_reason(&self, replica: ReplicaId, reason: String) -> String {
+        let source = self
+            .source()
+            .filter(|it| it.id == replica && reason != PUBLIC_REASON);
+        let Some(source) = source else { return reason };
+        source.update(|status| status.private_reason = Some(reason));
+        PUBLIC_REASON.to_owned()
+    }
+
     /// Whether a replica must not be copied over.
     pub(super) fn is_protected(&self, member: &Member) -> bool {
         self.is_source(member.id) && !member.status().may_overwrite
     }
 
-    /// Whether a failure of a repair leaves a source to its owner. A copy has one attempt.
-    pub(super) fn is_up_to_owner(&self, member: &Member, fault: &Fault) -> bool {
+    /// Ends the owner's permission for a copy, which has one attempt. Returns whether the failure of a
+    /// repair leaves a source to its owner.
+    pub(super) fn end_failed_repair(&self, member: &Member, fault: &Fault) -> bool {
         let was_allowed = member.update(|status| std::mem::take(&mut status.may_overwrite));
         self.is_source(member.id) && (was_allowed || matches!(fault, Fault::Tampered(_)))
     }

@@ -68,6 +68,8 @@ pub struct ReplicaStatus {
     pub lag: Lag,
     /// The number of [builds](crate::builds) under way that it has left until their schema change.
     pub declined_builds: u32,
+    /// Why a source is out of sync. It may name rows, so the log does not have it.
+    pub private_reason: Option<String>,
 }
 
 /// The comparison of a replica's rows with those of the replicas in sync.
