@@ -22,6 +22,7 @@ pub(crate) async fn rules_of_postgres() -> Vec<String> {
     a_slot_that_is_ahead_is_not_trusted(&mut moved).await;
     differences_are_named(&moved).await;
     a_cutover_neither_stalls_nor_cascades(&moved).await;
+    others_run_no_code_in_the_source(&moved).await;
     an_opened_guard_is_left_to_the_owner(&moved).await;
     moved.remove().await;
     assert_eq!(moved.direct().await.run(SLOTS).await, "0");
@@ -184,6 +185,21 @@ async fn a_cutover_neither_stalls_nor_cascades(moved: &Move) {
     );
 }
 
+async fn others_run_no_code_in_the_source(moved: &Move) {
+    let grants = "CREATE USER bob PASSWORD 'bob12345'; GRANT CONNECT ON DATABASE rules TO bob";
+    run(&moved.bed.client("pyql").await, grants).await;
+    run(
+        &moved.client().await,
+        "GRANT CREATE ON SCHEMA public TO bob",
+    )
+    .await;
+    let bob = moved.bed.node.client_as("bob", "bob12345", "rules").await;
+    let bob = bob.expect("he may connect");
+    let function = "CREATE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 1'";
+    refused(failure(&bob, function).await, "42501 only the owner");
+    run(&bob, "CREATE TEMPORARY TABLE own (n int)").await;
+}
+
 async fn an_opened_guard_is_left_to_the_owner(moved: &Move) {
     let (client, mut source) = (moved.client().await, moved.direct().await);
     for (side, step, expected) in [
@@ -197,6 +213,8 @@ async fn an_opened_guard_is_left_to_the_owner(moved: &Move) {
             .await;
         run(&client, &format!("UPDATE t SET n = -{side} WHERE id = 100")).await;
         becomes(&client, STATE, "quarantined").await;
+        let reasons = "SELECT error ~ 'other programs', reason ~ 'other programs' FROM pyql.source JOIN pyql.replicas USING (endpoint)";
+        assert_eq!(answer(&client, reasons).await, "t f");
         assert_eq!(
             source.run("SELECT n FROM t WHERE id = 100").await,
             side.to_string()

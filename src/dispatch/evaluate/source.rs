@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result};
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Table;
 use pyql_endpoint::QueryRows;
 use pyql_leader::refused::Refused;
@@ -20,8 +20,8 @@ use super::queries::all_rows;
 use crate::read;
 
 impl Evaluator<'_> {
-    /// Fails with 0A000 if the source could not make a user's schema change in its own tables, and
-    /// with 57P03 if it cannot be asked.
+    /// Fails with 0A000 if the source could not make a user's schema change in its own tables, with
+    /// 57P03 if it cannot be asked, and with 42501 if the user does not administer the data cluster.
     pub(super) async fn check_source_follows(&mut self, statement: &SchemaStatement) -> Result<()> {
         let transaction = &*self.transaction;
         let source = transaction.cluster.replicas.source();
@@ -30,6 +30,18 @@ impl Evaluator<'_> {
         else {
             return Ok(());
         };
+        // The source runs what a definition calls with the privileges of its agent's user.
+        let (catalog, entry) = (
+            transaction.cluster.log.node.catalog(),
+            transaction.cluster.entry()?,
+        );
+        let user = transaction.user.and_then(|it| catalog.users.get(&it));
+        if !statement.changes.is_empty() && !user.is_some_and(|it| entry.is_administered_by(it)) {
+            self.schema.check_open()?;
+            let message =
+                "only the owner of the database can change its schema while it has a source";
+            return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+        }
         // If it could not replay the change, only its rows could be repaired.
         if transaction
             .cluster
