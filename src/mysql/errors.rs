@@ -8,9 +8,9 @@ pub(super) const LOCKED: [u16; 2] = [1205, 1213];
 /// The server's errors for a table, column or index that is missing or in the way, a value that
 /// does not fit, a violated constraint, and a trigger's signal. Every write was checked before,
 /// so another program has changed the tables.
-const TAMPERED: [u16; 21] = [
+const TAMPERED: [u16; 22] = [
     1017, 1048, 1051, 1054, 1060, 1061, 1062, 1072, 1091, 1146, 1176, 1264, 1265, 1292, 1364, 1366,
-    1406, 1644, 1932, 3819, 4025,
+    1406, 1416, 1644, 1932, 3819, 4025,
 ];
 
 /// The server's errors for a missing privilege on a database or a table, and for a missing SUPER

@@ -44,10 +44,7 @@ pub(crate) async fn examine(
     names: &[String],
     known: &Schema,
 ) -> Result<Existing> {
-    let mut findings = Findings {
-        is_mysql: !session.is_mariadb,
-        ..Findings::default()
-    };
+    let mut findings = Findings::default();
     findings
         .notes
         .extend(catalog::stored_programs(session).await?);

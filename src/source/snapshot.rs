@@ -127,23 +127,22 @@ impl Snapshot {
             .connection
             .open(&layout.select(), &layout.columns)
             .await;
-        opened.map_err(|error| of_table(table, error))?;
+        opened.map_err(|error| self.of_table(table, error))?;
         Ok(layout)
     }
 
     async fn next(&mut self, table: TableId) -> Result<Vec<Row>, Setback> {
-        self.connection
-            .next()
-            .await
-            .map_err(|error| of_table(table, error))
+        let rows = self.connection.next().await;
+        rows.map_err(|error| self.of_table(table, error))
     }
-}
 
-fn of_table(table: TableId, error: StorageError) -> Setback {
-    match error {
-        StorageError::Unreadable(reason) | StorageError::Tampered(reason) => {
-            Setback::Outdated(vec![table], reason)
+    fn of_table(&self, table: TableId, error: StorageError) -> Setback {
+        match (error, self.layouts.get(&table)) {
+            (StorageError::Unreadable(reason) | StorageError::Tampered(reason), Some(layout)) => {
+                let name = layout.table.flat_name();
+                Setback::Outdated(vec![table], format!("table {name}: {reason}"))
+            }
+            (other, _) => other.into(),
         }
-        other => other.into(),
     }
 }

@@ -8,6 +8,9 @@ const TABLES: &str = "
         name varchar(9) UNIQUE, flags set('a', 'b'), day date, big longblob) CHARSET utf8mb4 COLLATE utf8mb4_general_ci;
     CREATE TABLE child (id int PRIMARY KEY, parent int, FOREIGN KEY (parent) REFERENCES parent (id) ON DELETE CASCADE ON UPDATE CASCADE);
     CREATE TABLE leaf (child int, FOREIGN KEY (child) REFERENCES child (id) ON DELETE SET NULL);
+    CREATE TABLE odd (id uuid, four inet4, six inet6, spot point, doc json, swedish varchar(9) CHARSET latin1 UNIQUE);
+    CREATE TABLE lax (doc json); INSERT INTO lax VALUES ('[1.]');
+    INSERT INTO odd (six, swedish) VALUES ('::1.2.3.4', 'y');
     CREATE TABLE Tt (id int PRIMARY KEY); CREATE TABLE tt (id int PRIMARY KEY);
     INSERT INTO parent (id, name, big) VALUES (1, 'Ann', repeat('x', 10000000)), (2, 'Bob', NULL), (3, 'Eve', NULL);
     INSERT INTO child VALUES (1, 1), (2, 2), (3, 3); INSERT INTO leaf VALUES (1), (2), (2)";
@@ -27,10 +30,12 @@ pub(crate) async fn rules_of_mysql() -> Vec<String> {
     moved.join(FOLLOW).await;
     what_the_binlog_leaves_out_is_derived(&moved).await;
     a_collation_does_not_hide_a_cascade(&moved).await;
+    a_written_table_without_transactions_is_copied(&moved).await;
     a_statement_in_the_binlog_stops_following(&moved).await;
     a_purged_binlog_means_a_new_import(&mut moved).await;
     an_open_writer_keeps_the_source_open(&moved).await;
     what_the_source_would_alter_is_refused(&moved).await;
+    odd_values_are_refused_or_kept(&moved).await;
     triggers_are_set_aside_unnoticed(&moved).await;
     Vec::new()
 }
@@ -89,6 +94,25 @@ async fn a_collation_does_not_hide_a_cascade(moved: &Move) {
         .run("INSERT INTO uses VALUES ('\u{e9}'), ('f'); DELETE FROM word WHERE k = 'e'")
         .await;
     assert_eq!(moved.followed("SELECT * FROM uses").await, "f");
+}
+
+async fn a_written_table_without_transactions_is_copied(moved: &Move) {
+    let (client, mut source) = (moved.client().await, moved.direct().await);
+    source
+        .run("CREATE TABLE search (id int PRIMARY KEY) ENGINE = MyISAM")
+        .await;
+    let writing = async {
+        loop {
+            source
+                .run("REPLACE INTO search VALUES (1); DO sleep(0.002)")
+                .await;
+        }
+    };
+    tokio::select! {
+        () = run(&client, "CALL pyql.verify()") => {}
+        () = writing => unreachable!(),
+    }
+    moved.direct().await.run("DROP TABLE search").await;
 }
 
 async fn a_statement_in_the_binlog_stops_following(moved: &Move) {
@@ -160,7 +184,7 @@ async fn what_the_source_would_alter_is_refused(moved: &Move) {
         "23505",
     );
     refused(
-        failure(&client, "CREATE VIEW odd AS SELECT 1").await,
+        failure(&client, "CREATE VIEW one AS SELECT 1").await,
         "0A000",
     );
     run(
@@ -174,6 +198,51 @@ async fn what_the_source_would_alter_is_refused(moved: &Move) {
         moved.direct().await.run("SELECT count(*) FROM child").await,
         "1"
     );
+    run(&client, "CALL pyql.verify()").await;
+    assert_eq!(answer(&client, STATE).await, "in_sync");
+}
+
+async fn odd_values_are_refused_or_kept(moved: &Move) {
+    let client = moved.client().await;
+    let nested = |depth| format!("(repeat('[', {depth}) || repeat(']', {depth}))::json");
+    let point = r"'\x000000000101000000000000000000f03f0000000000000040'";
+    for (column, kept, refusals) in [
+        (
+            "id",
+            "'00000000-0000-8000-8100-000000000000'",
+            &["'00000000-0000-8000-0100-000000000000'"][..],
+        ),
+        ("four", "'1.2.3.4'", &["'::1'", "'1.2.3.4/8'", "'x'"]),
+        (
+            "six",
+            "'2001:db8::1'",
+            &["'2001:0DB8::1'", "'1.2.3.4'", "'::1.2.3.4'"],
+        ),
+        ("six", "'::ffff:1.2.3.4'", &["'::ffff:102:304'"]),
+        (
+            "spot",
+            point,
+            &[
+                r"'\x00'",
+                &point.replace("0101", "0102"),
+                &point.replace("40'", "'"),
+            ],
+        ),
+        ("doc", &nested(31), &[&nested(32)]),
+        (
+            "doc",
+            r#"'["\ud83d\ude00 \\ud800 [[", 1e999999]'"#,
+            &[r#"'"\ud83d"'"#, r#"'"\uDC00"'"#],
+        ),
+        ("swedish", "'\u{e4}'", &["'\u{dc}'", "'\u{c6}'"]),
+    ] {
+        let insert = |value| format!("INSERT INTO odd ({column}) VALUES ({value})");
+        run(&client, &insert(kept)).await;
+        for value in refusals {
+            refused(failure(&client, &insert(value)).await, "2");
+        }
+    }
+    run(&client, "UPDATE odd SET four = '0.0.0.0'").await;
     run(&client, "CALL pyql.verify()").await;
     assert_eq!(answer(&client, STATE).await, "in_sync");
 }

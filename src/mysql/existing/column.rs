@@ -16,7 +16,6 @@ pub(super) struct SourceColumn<'a> {
     pub(super) table: &'a ListedTable,
     pub(super) field: &'a ListedColumn,
     pub(super) finding: ColumnFindings,
-    pub(super) is_mysql: bool,
 }
 
 impl SourceColumn<'_> {
@@ -36,9 +35,6 @@ impl SourceColumn<'_> {
             );
             MappedType::default()
         });
-        if self.is_mysql && mapped.ty == Some(Type::Json) {
-            mapped.ty = Some(Type::Jsonb);
-        }
         let has_zero = self.finding.has_zero_date || field.has_zero_default();
         let mut column = Column {
             name: field.name.clone(),

@@ -99,12 +99,30 @@ fn obstacle(listed: &ListedTable, key: &ListedKey) -> Option<&'static str> {
         })
 }
 
-/// Letters with accents, and the letters that they equal in all collations that ignore accents.
-const ACCENTED: &str = "àáâãäåçèéêëìíîïñòóôõöùúûüýÿāăąćčďēėęěğīįńňōőřśşšţťūůűźżž";
-const UNACCENTED: &str = "aaaaaaceeeeiiiinooooouuuuyyaaaccdeeeegiinnoorsssttuuuzzz";
+/// Letters with accents, and the letters that they equal in Unicode's collations that ignore accents.
+const ACCENTED: &str = "àáâãäåçèéêëìíîïñòóôõöùúûüýÿāăąćčďēėęěğīįńňōőřśşšţťūůűźżžёάέήίόύώς";
+const UNACCENTED: &str = "aaaaaaceeeeiiiinooooouuuuyyaaaccdeeeegiinnoorsssttuuuzzzеαεηιουωσ";
+
+/// The small letters that a collation takes for others, and these others.
+fn equal_letters(collation: &str) -> Option<(String, String)> {
+    let unicode = |from: &str, to: &str| (ACCENTED.to_owned() + from, UNACCENTED.to_owned() + to);
+    match collation.split_once('_')? {
+        ("latin1", "swedish_ci") => Some((
+            r"àáâãäåæçèéêëìíîïðñòóôõöùúûüý".to_owned(),
+            r"aaaa\[\ceeeeiiiidnoooo]uuuyy".to_owned(),
+        )),
+        ("latin1", "german1_ci") => Some(unicode("ß", "s")),
+        (charset, _) if !charset.starts_with("utf8") => None,
+        (_, "general_ci") => Some(unicode("ß", "s")),
+        (_, "unicode_ci" | "unicode_520_ci" | "0900_ai_ci" | "uca1400_ai_ci") => {
+            Some(unicode("", ""))
+        }
+        _ => None,
+    }
+}
 
 /// The index that refuses the keys which only the server takes for equal: those that differ in
-/// trailing blanks, or in the accents of Latin letters.
+/// trailing blanks, or in the accents of common letters.
 fn folded_index(listed: &ListedTable, key: &ListedKey, naming: &mut Naming) -> Option<Index> {
     let mut is_needed = false;
     let mut parts = Vec::new();
@@ -121,17 +139,14 @@ fn folded_index(listed: &ListedTable, key: &ListedKey, naming: &mut Naming) -> O
             if field.ignores_case() {
                 text = format!("lower({text})");
             }
-            let kind = collation
-                .strip_prefix("utf8")
-                .and_then(|it| it.split_once('_'))
-                .map(|(_, kind)| kind);
-            if matches!(
-                kind,
-                Some(
-                    "general_ci" | "unicode_ci" | "unicode_520_ci" | "0900_ai_ci" | "uca1400_ai_ci"
-                )
-            ) {
-                text = format!("translate({text}, '{ACCENTED}', '{UNACCENTED}')");
+            if ["unicode_", "_ai_ci"]
+                .iter()
+                .any(|it| collation.contains(it))
+            {
+                text = format!("replace({text}, 'ß', 'ss')");
+            }
+            if let Some((from, to)) = equal_letters(collation) {
+                text = format!("translate({text}, '{from}', '{to}')");
             }
         }
         parts.push((format!("({text})"), false));

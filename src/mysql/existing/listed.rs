@@ -115,8 +115,6 @@ pub(crate) struct Findings {
     pub(crate) columns: HashMap<ColumnName, ColumnFindings>,
     pub(crate) refusals: Vec<Refusal>,
     pub(crate) notes: Vec<String>,
-    /// Whether the server is MySQL, which keeps JSON in a form of its own.
-    pub(crate) is_mysql: bool,
 }
 
 #[derive(Clone, Default)]

@@ -99,7 +99,6 @@ fn add_columns(
             table: listed,
             field,
             finding: finding.cloned().unwrap_or_default(),
-            is_mysql: findings.is_mysql,
         };
         let (column, own) = source.describe(naming, found);
         table.columns.push(column);

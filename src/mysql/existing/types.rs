@@ -9,6 +9,7 @@ use super::charset::Charset;
 use super::listed::ListedColumn;
 use super::printed::labels;
 use crate::names::backquoted;
+use crate::native::Literal;
 
 /// The beginning of the name of a check that limits a number.
 const RANGE_LIMIT: &str = "pyql_range_";
@@ -22,17 +23,25 @@ const VALUES_LIMIT: &str = "pyql_values_";
 /// The beginning of the name of a check that limits the characters of a text.
 const TEXT_LIMIT: &str = "pyql_text_";
 
-const SPATIAL: [&str; 9] = [
-    "geometry",
-    "point",
-    "linestring",
-    "polygon",
-    "multipoint",
-    "multilinestring",
-    "multipolygon",
-    "geometrycollection",
-    "geomcollection",
+/// The spatial types with their numbers in WKB, as a regular expression.
+const SPATIAL: [(&str, &str); 9] = [
+    ("geometry", "[1-7]"),
+    ("point", "1"),
+    ("linestring", "2"),
+    ("polygon", "3"),
+    ("multipoint", "4"),
+    ("multilinestring", "5"),
+    ("multipolygon", "6"),
+    ("geometrycollection", "7"),
+    ("geomcollection", "7"),
 ];
+
+/// The number of nested arrays and objects that MariaDB accepts, and that of MySQL.
+const MARIADB_JSON_DEPTH_MAX: usize = 31;
+const MYSQL_JSON_DEPTH_MAX: usize = 100;
+
+/// The words of JSON, for PCRE. MariaDB also accepts others, such as `1.` and `"\x"`.
+const JSON_WORDS: &str = r#"^(?:[][{},:\s]++|true|false|null|-?\d++(?:\.\d++)?(?:[eE][+-]?\d++)?|"(?:[^"\\\x00-\x1f]++|\\["\\/bfnrt]|\\u[0-9a-fA-F]{4})*+")*+$"#;
 
 /// The length of the longest text of an IP address.
 const ADDRESS_CHARACTERS: u32 = 45;
@@ -88,7 +97,11 @@ pub(super) fn wide_condition(field: &ListedColumn) -> Option<String> {
         )),
         // The empty text that the server stores in place of a wrong label.
         "enum" => Some(format!("{name} + 0 = 0")),
-        "json" => Some(format!("NOT json_valid({name})")),
+        // MariaDB's json is a text, and only that has a collation.
+        "json" if !field.collation.is_empty() => Some(format!(
+            "NOT (json_valid({name}) AND {name} REGEXP CONVERT({} USING utf8mb4))",
+            Literal::Bytes(JSON_WORDS.as_bytes().into())
+        )),
         _ => None,
     }
 }
@@ -182,15 +195,65 @@ pub(super) fn map_type(field: &ListedColumn, is_wide: bool) -> Option<MappedType
         "longblob" => MappedType::plain(Type::Bytea),
         "enum" | "set" => labelled(field, is_wide),
         "json" if is_wide => MappedType::plain(Type::Text).altered("it becomes a text, since it has invalid JSON"),
-        "json" => MappedType::plain(Type::Json),
-        "uuid" => MappedType::plain(Type::Uuid),
-        "inet4" | "inet6" => MappedType::plain(Type::Varchar(Some(ADDRESS_CHARACTERS)))
-            .altered("it becomes a text, which is not checked to be an address"),
-        base if SPATIAL.contains(&base) => {
-            MappedType::plain(Type::Bytea).altered("it becomes bytea: four bytes of SRID, then WKB")
-        }
-        _ => return None,
+        "json" if field.collation.is_empty() => json_of_mysql(&name),
+        "json" => json_of_mariadb(&name),
+        // MariaDB has no place for a version from 8 on with a variant up to 0x80.
+        "uuid" => MappedType::limited(Type::Uuid, VALUES_LIMIT, format!("{name}::text !~ '^.{{14}}[89a-f].{{4}}(0[1-9a-f]|[1-7].|80)'")),
+        "inet4" | "inet6" => address(field),
+        base => spatial(field, SPATIAL.iter().find(|it| it.0 == base)?.1),
     })
+}
+
+fn json_of_mysql(name: &str) -> MappedType {
+    let too_deep = format!(
+        r#"strict $.**{{{MYSQL_JSON_DEPTH_MAX}}} ? (@.type() == "array" || @.type() == "object")"#
+    );
+    MappedType::limited(
+        Type::Jsonb,
+        VALUES_LIMIT,
+        format!("NOT jsonb_path_exists({name}, '{too_deep}')"),
+    )
+}
+
+/// Limits the depth, and refuses halves of surrogate pairs. A cast to jsonb would fail for other values.
+fn json_of_mariadb(name: &str) -> MappedType {
+    let brackets = format!(
+        r#"translate(regexp_replace({name}::text, '"([^"\\]|\\.)*"|[^][{{}}"]+', '', 'g'), '{{}}[]', '<><>')"#
+    );
+    let shallow = "(<".repeat(MARIADB_JSON_DEPTH_MAX) + &">)*".repeat(MARIADB_JSON_DEPTH_MAX);
+    let unpaired =
+        format!(r"regexp_replace({name}::text, '\\\\|\\ud[89ab]..\\ud[c-f]..', '', 'gi')");
+    let condition = format!(r"{brackets} ~ '^{shallow}$' AND {unpaired} !~* '\\ud[89a-f]'");
+    MappedType::limited(Type::Json, VALUES_LIMIT, condition)
+}
+
+/// An address must be written as it will be read back, in the form of RFC 5952.
+fn address(field: &ListedColumn) -> MappedType {
+    let name = quote(&field.name);
+    let family = &field.base["inet".len()..];
+    // PostgreSQL prints the addresses that begin with 96 zeros in another way.
+    let condition = format!(
+        "family({name}::inet) = {family} AND CASE WHEN host({name}::inet) ~ '^::[0-9]+[.]' \
+         THEN {name} ~ '^::[1-9a-f][0-9a-f]*:(0|[1-9a-f][0-9a-f]*)$' ELSE host({name}::inet) = {name} END"
+    );
+    MappedType::limited(
+        Type::Varchar(Some(ADDRESS_CHARACTERS)),
+        VALUES_LIMIT,
+        condition,
+    )
+    .altered("it becomes a text, with the address in its shortest form")
+}
+
+/// Checks the byte order and the kind of a shape, and the size of a point. The rows that are older than
+/// their column have no bytes.
+fn spatial(field: &ListedColumn, kinds: &str) -> MappedType {
+    let name = quote(&field.name);
+    let condition = format!(
+        "{name} = '' OR encode(substr({name}, 5, 5), 'hex') ~ '^010{kinds}000000$' \
+         AND CASE substr({name}, 6, 1) WHEN '\\x01' THEN octet_length({name}) = 25 ELSE octet_length({name}) >= 13 END"
+    );
+    MappedType::limited(Type::Bytea, VALUES_LIMIT, condition)
+        .altered("it becomes bytea: four bytes of SRID, then WKB")
 }
 
 fn integer(field: &ListedColumn, bits: u64, is_wide: bool) -> MappedType {

@@ -165,11 +165,12 @@ pub(super) async fn open_snapshot(
         .filter(|it| !it.is_transactional())
         .enumerate()
     {
+        // With the usual priority it would queue behind the writers that wait for the lock.
         let copy = format!("_pyql_copy_{number}");
         let columns = joined(table.fields.iter().map(|it| quote(&it.name)));
         connection
             .run(&format!(
-                "CREATE TEMPORARY TABLE {copy} ENGINE = MyISAM SELECT {columns} FROM {}",
+                "CREATE TEMPORARY TABLE {copy} ENGINE = MyISAM SELECT HIGH_PRIORITY {columns} FROM {}",
                 quote(&table.name)
             ))
             .await?;
