@@ -33,6 +33,8 @@ pub struct Definition {
     /// The statement that removes the object with all that depends on it. The object exists if this
     /// can be planned.
     pub drop: String,
+    /// The source's own text, if `create` is its translation.
+    pub original: Option<String>,
     /// A weaker form of `create`, for rows that violate it.
     pub fallback: Option<String>,
     /// What else makes it another object when it changes, such as the id of a table's file.
@@ -115,6 +117,11 @@ impl Definition {
         }
     }
 
+    /// The text by which its owner knows it.
+    pub fn text(&self) -> &str {
+        self.original.as_ref().unwrap_or(&self.create)
+    }
+
     pub fn hash(&self) -> u64 {
         xxh3_64(format!("{}\0{}", self.create, self.version).as_bytes())
     }
@@ -140,7 +147,7 @@ impl Report {
         const TEXT_CHARACTERS_MAX: usize = 2000;
         let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let text: String = words.chars().take(TEXT_CHARACTERS_MAX).collect();
-        let mut line = format!("{object} is not carried: {reason}");
+        let mut line = format!("{object} is not carried: {}", reason.trim_end_matches('.'));
         if !text.is_empty() {
             line += &format!(". Its text: {text}");
         }

@@ -103,7 +103,7 @@ impl Draft {
         for (it, error) in self.waiting {
             self.found
                 .failing
-                .leave_out(&it.object, it.importance, error.message(), &it.create);
+                .leave_out(&it.object, it.importance, error.message(), it.text());
             self.found.after_rows.push(it);
         }
         Examination {

@@ -61,14 +61,18 @@ fn view(view: &ForeignView, rewriter: &Rewriter<'_>) -> Translated<Definition> {
     let query = tree::parse(&view.query, rewriter.dialect)?;
     let name = public(&view.name);
     let columns = joined(view.columns.iter().map(|it| quote(it)));
-    Ok(Definition::new(
+    let definition = Definition::new(
         format!("view {}", view.name),
         format!(
             "CREATE VIEW {name} ({columns}) AS {}",
             rewriter.statement(&query)?
         ),
         format!("DROP VIEW {name} CASCADE"),
-    ))
+    );
+    Ok(Definition {
+        original: Some(view.query.clone()),
+        ..definition
+    })
 }
 
 fn trigger(
@@ -82,10 +86,10 @@ fn trigger(
     let table = table.ok_or("its table is not carried")?;
     // The server checks the statements of a function only when it runs them.
     let context = definition_context(schema);
-    for statement in script::translate(trigger, &rewriter.with_null_rows(table))?.statements {
+    for statement in script::translate(trigger, &rewriter.for_trigger(table, true))?.statements {
         plan(&context, &statement).map_err(|error| error.message().to_owned())?;
     }
-    let body = script::translate(trigger, rewriter)?.body;
+    let body = script::translate(trigger, &rewriter.for_trigger(table, false))?.body;
     Ok(trigger_definitions(
         &trigger.name,
         &trigger.table,

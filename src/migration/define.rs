@@ -135,7 +135,7 @@ pub(crate) async fn create(
                     &definition.object,
                     definition.importance,
                     &failure.reason(),
-                    &definition.create,
+                    definition.text(),
                 );
             }
             Err(failure) => return Err(failure),

@@ -128,7 +128,8 @@ impl SchemaReader<'_> {
             && column.declared.eq_ignore_ascii_case("INTEGER")
             && !listed.without_rowid
         {
-            column.not_null = true;
+            // SQLite never uses the default of such a column.
+            (column.not_null, column.default) = (true, None);
             column.identity = Some(Identity { always: false });
         }
         if !key.is_empty() {

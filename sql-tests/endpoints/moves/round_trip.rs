@@ -49,6 +49,8 @@ const FILE: &str = "
     CREATE TABLE habits (id INTEGER PRIMARY KEY, iso DATETIME, epoch DATETIME, flag BOOLEAN, anything);
     INSERT INTO habits VALUES (1, '2020-01-01T10:00:00.000Z', 1577872800, 't', 5);
     CREATE TABLE pages (title BLOB DEFAULT '' PRIMARY KEY, made DATETIME NOT NULL DEFAULT '0000-00-00 00:00:00');
+    CREATE TABLE stamps (id INTEGER DEFAULT 0 PRIMARY KEY, n INT, changed TIMESTAMP); INSERT INTO stamps VALUES (1, 1, NULL), (2, 2, NULL);
+    CREATE TRIGGER stamped AFTER UPDATE ON stamps BEGIN UPDATE stamps SET changed = DATETIME('NOW') WHERE rowid = new.rowid; END;
     CREATE VIRTUAL TABLE search USING fts5 (body)";
 
 /// What the application does on either side.
@@ -83,6 +85,10 @@ pub(crate) async fn round_trip(kind: Kind) -> Vec<String> {
         assert!(report.contains("search"), "{report}");
         let habits = "SELECT iso = epoch, flag, anything FROM habits";
         assert_eq!(answer(&shop.client().await, habits).await, "t t 5");
+        let stamped =
+            "UPDATE stamps SET n = 0 WHERE id = 2; SELECT id FROM stamps WHERE changed IS NOT NULL";
+        assert_eq!(answer(&shop.client().await, stamped).await, "2");
+        assert!(!report.contains("not carried: column"), "{report}");
         run(
             &shop.client().await,
             "INSERT INTO pages (title) VALUES ('Main')",

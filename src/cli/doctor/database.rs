@@ -4,10 +4,12 @@ use std::io::Write;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
+use pyql_catalog::EngineKind;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_endpoint::user_database::room_needed;
 use pyql_existing::definitions::Report;
 use pyql_rest::DatabaseLocation;
+use pyql_source::layout::is_limit;
 use pyql_source::message::Scope;
 use pyql_source::sizes::refuse_large_rows;
 use pyql_sqlite::StorageError;
@@ -73,7 +75,7 @@ pub(super) async fn examine(
         );
         return Ok(());
     }
-    print(&text(&examined.schema, &report));
+    print(&text(database.source().kind(), &examined.schema, &report));
     match report.refusals.len() + report.cutover_obstacles.len() {
         0 => Ok(()),
         count => Err(Error::new(
@@ -86,7 +88,7 @@ pub(super) async fn examine(
 fn check_room(needed: u64, free: Option<u64>, report: &mut Report) {
     let mebibytes = needed >> 20;
     match free {
-        None if mebibytes > 0 => report.notes.push(format!("the import is refused unless the nodes have {mebibytes} MiB of disk space free")),
+        None if mebibytes > 0 => report.notes.push(format!("the tables need about {mebibytes} MiB of disk space on each node")),
         Some(free) if free < needed => report.refusals.push(format!(
             "the tables: they need about {mebibytes} MiB on each node, and one has {} MiB free. Add disk space, or join with --no-embedded.",
             free >> 20
@@ -102,15 +104,22 @@ fn section(title: &str, lines: &[String]) -> String {
     }
 }
 
-fn text(schema: &Schema, report: &Report) -> String {
+fn text(engine: EngineKind, schema: &Schema, report: &Report) -> String {
     let tables = schema
         .visible_tables()
         .filter(|it| !schema.views.contains_key(&it.id));
     let mut carried = Vec::from_iter(tables.map(|it| describe(it)));
-    let triggers = schema.triggers.values().map(|it| it.len()).sum();
+    // The import makes triggers of its own, and a function for each that it translates.
+    let triggers = schema.triggers.values().flat_map(|it| it.iter());
+    let triggers = triggers.filter(|it| !is_limit(&it.name)).count();
+    let routines = if engine == EngineKind::Postgres {
+        schema.routines.len()
+    } else {
+        0
+    };
     let others = [
         ("views", schema.views.len()),
-        ("routines", schema.routines.len()),
+        ("routines", routines),
         ("triggers", triggers),
     ];
     carried.extend(

@@ -86,8 +86,8 @@ pub(super) fn call(name: &str, arguments: &Arguments, dialect: Dialect) -> Resul
         ("now" | "current_timestamp", []) => now(dialect).to_owned(),
         ("now" | "current_timestamp", [digits]) => format!("current_timestamp({digits})"),
         ("curdate", []) => "current_date".to_owned(),
-        ("datetime", [time]) if time == "'now'" => now(dialect).to_owned(),
-        ("date", [time]) if time == "'now'" => format!("{}::date", now(dialect)),
+        ("datetime", [time]) if time.eq_ignore_ascii_case("'now'") => now(dialect).to_owned(),
+        ("date", [time]) if time.eq_ignore_ascii_case("'now'") => format!("{}::date", now(dialect)),
         ("cast", [value]) => match arguments.target.as_deref() {
             Some("text" | "char") => format!("({value})::text"),
             Some("real" | "double") => format!("({value})::float8"),

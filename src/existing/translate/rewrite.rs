@@ -72,8 +72,9 @@ pub(super) struct Rewriter<'a> {
     /// The names of tables, views and columns, whose case the dialects ignore.
     names: Vec<&'a str>,
     booleans: Vec<&'a str>,
-    /// The table of a trigger, if the fields of NEW and OLD are to be replaced by NULLs.
-    null_rows: Option<&'a Table>,
+    /// The table of a trigger, and whether the fields of NEW and OLD are to be replaced by NULLs.
+    table: Option<&'a Table>,
+    has_null_rows: bool,
 }
 
 impl<'a> Rewriter<'a> {
@@ -92,14 +93,16 @@ impl<'a> Rewriter<'a> {
             dialect,
             names: names.map(String::as_str).collect(),
             booleans: booleans.map(|it| it.name.as_str()).collect(),
-            null_rows: None,
+            table: None,
+            has_null_rows: false,
         }
     }
 
-    /// Returns a rewriter whose statements can be planned outside a trigger of this table.
-    pub(super) fn with_null_rows(&self, table: &'a Table) -> Rewriter<'a> {
+    /// Returns a rewriter for a trigger. With `has_null_rows` its statements can be planned outside one.
+    pub(super) fn for_trigger(&self, table: &'a Table, has_null_rows: bool) -> Rewriter<'a> {
         Rewriter {
-            null_rows: Some(table),
+            table: Some(table),
+            has_null_rows,
             ..self.clone()
         }
     }
@@ -124,6 +127,14 @@ impl<'a> Rewriter<'a> {
     fn next(&self, before: &[Node], rest: &[Node]) -> Result<(String, usize), String> {
         let is_qualified = before.last().is_some_and(|it| it.is("."));
         Ok(match rest {
+            [own, sign, row, dot, other]
+                if [own, other].iter().all(|it| it.is("rowid"))
+                    && sign.is("=")
+                    && row.is("new")
+                    && dot.is(".") =>
+            {
+                (self.same_row(before, row)?, 5)
+            }
             [row, dot, field, ..] if row.is_among(&["new", "old"]) && dot.is(".") => {
                 (self.field(row, field)?, 3)
             }
@@ -211,7 +222,7 @@ impl<'a> Rewriter<'a> {
 
     fn field(&self, row: &Node, field: &Node) -> Result<String, String> {
         let name = field.name().unwrap_or_default();
-        let Some(table) = self.null_rows else {
+        let Some(table) = self.table.filter(|_| self.has_null_rows) else {
             return Ok(format!(
                 "{}.{}",
                 row.name().unwrap_or_default().to_uppercase(),
@@ -221,6 +232,31 @@ impl<'a> Rewriter<'a> {
         let column = table.column_named(self.known(name).unwrap_or(name));
         let (_, column) = column.ok_or_else(|| format!("the column {name} is not carried"))?;
         Ok(format!("(NULL::{})", column.ty))
+    }
+
+    /// Rewrites the `rowid = new.rowid` with which a trigger's UPDATE finds the row that has fired it.
+    fn same_row(&self, before: &[Node], row: &Node) -> Result<String, String> {
+        let is_updated = |table: &&Table| {
+            before
+                .first()
+                .and_then(Node::name)
+                .is_some_and(|it| it.eq_ignore_ascii_case(&table.name))
+        };
+        let table = self
+            .table
+            .filter(is_updated)
+            .filter(|it| it.primary_key().is_some());
+        let table = table.ok_or("a data cluster has no rowid")?;
+        let equal = |position: usize| {
+            let name = &table.columns[position].name;
+            Ok(format!(
+                "{} = {}",
+                quote(name),
+                self.field(row, &Node::Quoted(name.clone()))?
+            ))
+        };
+        let parts: Result<Vec<_>, String> = table.key_positions().into_iter().map(equal).collect();
+        Ok(format!("({})", parts?.join(" AND ")))
     }
 
     /// Rewrites 0 and 1 after a column that has become boolean.

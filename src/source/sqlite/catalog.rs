@@ -79,7 +79,7 @@ fn describe(connection: &Connection, chosen: &[String]) -> Result<Existing> {
                 .filter(|ty| column_type(&column.declared).is_none_or(|it| !it.same_base(ty)))
             {
                 notes.push(format!(
-                    "column {} of table {} is altered: it gets the type {ty} of its values",
+                    "column {} of table {} is altered: it gets the type {ty}, which holds its values and its default",
                     column.name, table.name
                 ));
             }
