@@ -88,16 +88,18 @@ tests! {
     a_move_of_a_file_leaves_it_as_it_was: moves::round_trip(Kind::File).await,
     a_move_keeps_the_rules_of_postgresql: moves::rules_of_postgres().await,
     a_move_keeps_the_rules_of_mysql: moves::rules_of_mysql().await,
+    a_move_can_be_backed_up: moves::backups().await,
+    a_move_survives_a_bad_network: endpoints::a_source_behind_a_bad_network().await,
     a_move_can_end_without_pyql: moves::endings().await,
     a_move_of_postgresql_follows_random_writes: moves::random_writes(Kind::Postgres, seed()).await,
     a_move_of_mysql_follows_random_writes: moves::random_writes(Kind::Mysql, seed()).await,
-    a_move_of_a_bank_on_postgresql_survives_kills: moves::bank(Kind::Postgres, seed(), 6).await,
-    a_move_of_a_bank_on_mysql_survives_kills: moves::bank(Kind::Mysql, seed(), 6).await,
-    a_move_of_a_bank_in_a_file_survives_kills: moves::bank(Kind::File, seed(), 4).await,
+    a_move_of_a_bank_on_postgresql_survives_kills: moves::bank(Kind::Postgres, 3, seed(), 6).await,
+    a_move_of_a_bank_on_mysql_survives_kills: moves::bank(Kind::Mysql, 1, seed(), 6).await,
+    a_move_of_a_bank_in_a_file_survives_kills: moves::bank(Kind::File, 1, seed(), 4).await,
     #[ignore = "long; runs with ./test all"]
-    many_moves_of_a_bank_on_postgresql: moves::bank(Kind::Postgres, seed() + 1, 60).await,
+    many_moves_of_a_bank_on_postgresql: moves::bank(Kind::Postgres, 1, seed() + 1, 60).await,
     #[ignore = "long; runs with ./test all"]
-    many_moves_of_a_bank_on_mysql: moves::bank(Kind::Mysql, seed() + 1, 60).await,
+    many_moves_of_a_bank_on_mysql: moves::bank(Kind::Mysql, 3, seed() + 1, 60).await,
 }
 
 // Joined databases.

@@ -2,6 +2,7 @@
 //!
 //! The source belongs to a user who is no superuser, as `docs/moving.md` describes.
 
+mod backups;
 mod bank;
 mod direct;
 mod endings;
@@ -14,6 +15,7 @@ use std::process::Command;
 
 use tokio_postgres::Client;
 
+pub(crate) use self::backups::backups;
 pub(crate) use self::bank::bank;
 use self::direct::Direct;
 pub(crate) use self::endings::endings;
@@ -133,18 +135,24 @@ impl Move {
 
     /// Runs a step of `pyql move`, and returns what it prints.
     fn step(&self, step: &[&str]) -> Result<String, String> {
-        let login = ["--user", "admin", "--password", PASSWORD];
+        self.command("move", &[&["--cluster", self.name], step].concat())
+    }
+
+    /// Runs a command of the program as the admin.
+    fn command(&self, name: &str, arguments: &[&str]) -> Result<String, String> {
+        let login = [
+            "--url",
+            &self.bed.node.url(),
+            "--user",
+            "admin",
+            "--password",
+            PASSWORD,
+        ];
         output(
             Command::new(crate::program())
-                .args([
-                    "move",
-                    "--url",
-                    &self.bed.node.url(),
-                    "--cluster",
-                    self.name,
-                ])
+                .arg(name)
                 .args(login)
-                .args(step),
+                .args(arguments),
         )
     }
 

@@ -10,10 +10,12 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::source::Phase;
 use pyql_catalog::{Catalog, Cluster, Replica, ReplicaLocation, ReplicaState, SequenceValues};
 use pyql_endpoint::CopySource;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::dropped;
+use pyql_manager::source::Order;
 use pyql_sqlite::copy::discard;
 use pyql_sqlite::transfer::TransferSource;
 use pyql_types::Row;
@@ -35,6 +37,9 @@ const STABLE_MAX: Duration = Duration::from_secs(60);
 
 /// The time limit for copying a replica; then another one is tried.
 const COPY_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// The time limit for getting the counters of a source that is followed.
+const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 
 /// The number of the first part that contains rows.
 const FIRST_ROWS: u32 = 2;
@@ -113,6 +118,14 @@ async fn snapshot(job: &Job, cluster: &DataCluster) -> Result<(CopyFile, Head, D
             message,
         ));
     }
+    if copy
+        .schema
+        .source
+        .as_ref()
+        .is_some_and(|it| it.phase == Phase::Following)
+    {
+        sequence_values = counters_of_source(job, cluster).await?;
+    }
     let schema = copy.schema.without_imports();
     let head = Head {
         format: catalog.common_format(),
@@ -131,6 +144,18 @@ async fn snapshot(job: &Job, cluster: &DataCluster) -> Result<(CopyFile, Head, D
         head,
         definitions(&job.dispatch.catalog(), &entry, schema, sequence_values),
     ))
+}
+
+/// The positions of sequences after the rows that were followed. These arrive before their counters.
+async fn counters_of_source(job: &Job, cluster: &DataCluster) -> Result<SequenceValues> {
+    let manager = job.dispatch.manager()?;
+    let caught_up = cluster
+        .runtime
+        .timeout(CATCH_UP_MAX, manager.source.order(Order::CatchUp));
+    if !matches!(caught_up.await, Ok(Ok(_))) {
+        tracing::warn!(cluster = %cluster.id, "the source does not answer, so the sequences of a backup may be behind its rows");
+    }
+    Ok(cluster.definition()?.sequence_values.clone())
 }
 
 fn definitions(

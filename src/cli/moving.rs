@@ -87,6 +87,9 @@ enum Step {
     HandOver {
         /// The endpoint of that database, which "pyql move" shows
         endpoint: uuid::Uuid,
+        /// Accepts that MySQL or SQLite lacks the views, routines and triggers
+        #[arg(long)]
+        set_aside: bool,
     },
 }
 
@@ -193,7 +196,7 @@ fn standing(cluster: &str, state: &Json) -> String {
     });
     format!(
         "{cluster} is {}.\n{}",
-        cell(source, "phase"),
+        cell(source, "phase").replace("standby", "on standby"),
         String::from_iter(facts)
     )
 }
@@ -269,7 +272,10 @@ fn next(state: &Json) -> &'static str {
             "wait until the source is in sync. If it is quarantined: `repair`, or `cutback --discard`."
         }
         (Some("handed over"), _) => {
-            "point the application at that database, and drop the data cluster."
+            "point the application at that database. Once it works there, drop the data cluster."
+        }
+        _ if !source["error"].is_null() => {
+            "mend the error above; the step is tried again. `remove` gives it up."
         }
         _ => "wait; `pyql status --watch` shows the progress.",
     }

@@ -164,8 +164,9 @@ impl Procedure {
             Procedure::Cutback => vec![option("discard")],
             Procedure::Verify | Procedure::CatchUp | Procedure::RepairSource => Vec::new(),
             Procedure::Reimport => vec![parameter("tables", texts, Some(Value::Null))],
-            Procedure::Remove | Procedure::HandOver => {
-                vec![parameter("endpoint", Type::Uuid, None)]
+            Procedure::Remove => vec![parameter("endpoint", Type::Uuid, None)],
+            Procedure::HandOver => {
+                vec![parameter("endpoint", Type::Uuid, None), option("set_aside")]
             }
             Procedure::RemoveNode => vec![parameter("id", Type::Int8, None)],
             Procedure::SetEmbedded => vec![parameter("embedded", Type::Bool, None)],

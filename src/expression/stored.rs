@@ -11,7 +11,7 @@ use std::fmt::Write;
 
 use pyql_base::error::Result;
 use pyql_catalog::routine::{self, Routine};
-use pyql_catalog::schema::{Namespace, Schema, Table};
+use pyql_catalog::schema::{Column, Namespace, Schema, Sequence, Table};
 use pyql_catalog::stored_sql::{Fragment, ObjectRef, RangeEntry, StoredSql};
 use pyql_parser::parse::{self, MAX_IDENTIFIER_BYTES, literal};
 use pyql_parser::syntax::{FromItem, Query, QueryBody};
@@ -210,4 +210,54 @@ fn path_of(oid: u32, schema: &Schema) -> Option<RelationPath<'_>> {
 fn push_path(out: &mut String, path: Option<RelationPath<'_>>) {
     let (namespace, name) = path.unwrap_or((&Namespace::PgCatalog, DROPPED));
     let _ = write!(out, "{}.{}", identifier(namespace.name()), identifier(name));
+}
+
+/// Whether a default is a literal, possibly with a cast.
+pub fn is_literal(default: &StoredSql, schema: &Schema) -> bool {
+    is_literal_text(&text(default, None, schema))
+}
+
+fn is_literal_text(default: &str) -> bool {
+    let literal = default.rfind("'::").map_or(default, |end| &default[..=end]);
+    let quoted = literal
+        .strip_prefix('\'')
+        .and_then(|it| it.strip_suffix('\''));
+    match quoted {
+        Some(text) => !text.replace("''", "").contains('\''),
+        None => matches!(default, "true" | "false") || default.parse::<f64>().is_ok(),
+    }
+}
+
+/// The sequence whose next value is the default of a column. Old schemas name it by a text.
+pub fn numbering_sequence<'a>(column: &Column, schema: &'a Schema) -> Option<&'a Sequence> {
+    let id = column.identity.as_ref().map(|it| it.sequence);
+    if let Some(id) = id.or_else(|| column.default.as_ref()?.serial_sequence()) {
+        return schema.sequences.get(&id).map(|it| &**it);
+    }
+    let default = text(column.default.as_ref()?, None, schema).replace(['(', ')'], "");
+    let name = default.strip_prefix("nextval'")?.split_once('\'');
+    let (name, _) = name.filter(|(_, casts)| matches!(*casts, "::text" | "::text::regclass"))?;
+    schema
+        .sequence_named(Namespace::Public, name)
+        .map(|it| &**it)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn constant_defaults() {
+        for default in ["'a''b'::text", "5", "-1.5", "true", "'2020-02-29'::date"] {
+            assert!(is_literal_text(default), "{default}");
+        }
+        for default in [
+            "now()",
+            "nextval('s'::regclass)",
+            "'a'::text || 'b'::text",
+            "inf(",
+        ] {
+            assert!(!is_literal_text(default), "{default}");
+        }
+    }
 }

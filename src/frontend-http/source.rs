@@ -38,6 +38,8 @@ enum Step {
     Remove {},
     HandOver {
         endpoint: uuid::Uuid,
+        #[serde(default)]
+        set_aside: bool,
     },
 }
 
@@ -112,7 +114,13 @@ async fn take_step(
         Step::Reimport { tables } => Order::Reimport(tables),
         Step::Repair {} => Order::Repair,
         Step::Remove {} => Order::Detach,
-        Step::HandOver { endpoint } => Order::HandOver(endpoint),
+        Step::HandOver {
+            endpoint,
+            set_aside,
+        } => Order::HandOver {
+            database: endpoint,
+            sets_aside: set_aside,
+        },
     };
     let _lead = http.dispatch.group.keep_lead();
     let notes = http.manager()?.source.order(order).await;

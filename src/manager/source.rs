@@ -24,7 +24,7 @@ pub enum Order {
     Verify,
     /// Stores the result of a verification.
     Record(Verification),
-    /// Waits until the data cluster has all that the source has committed.
+    /// Waits until the data cluster has all that the source has committed, and its counters.
     CatchUp,
     /// Imports these tables again; all if there are none.
     Reimport(Vec<String>),
@@ -32,8 +32,12 @@ pub enum Order {
     Repair,
     /// Gives the source back, and keeps the data cluster's tables if their import is complete.
     Detach,
-    /// Closes the data cluster for writes, and leaves its tables to the database with this uuid.
-    HandOver(uuid::Uuid),
+    /// Closes the data cluster for writes, and leaves its tables to the database with this uuid. With
+    /// `sets_aside`, the owner accepts that it lacks what its engine cannot have.
+    HandOver {
+        database: uuid::Uuid,
+        sets_aside: bool,
+    },
 }
 
 pub struct Attachment {

@@ -82,7 +82,6 @@ pub(crate) async fn apply(
     keyless: &mut KeylessLog,
 ) -> Result<()> {
     work.progress.has_followed |= !changes.is_empty();
-    work.bytes += changes.iter().map(Change::bytes).sum::<usize>();
     let mut applier = Applier {
         evaluator: work.statements.evaluator(),
         last_key: &mut work.progress.last_key,

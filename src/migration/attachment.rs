@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, SqlState};
+use pyql_catalog::ReplicaState;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{Phase, Source};
-use pyql_catalog::{ReplicaLocation, ReplicaState};
 use pyql_endpoint::user_database::room_needed;
 use pyql_existing::definitions::Definitions;
 use pyql_manager::joining::known_replica;
@@ -20,7 +20,7 @@ use crate::cutover::{check_report, refuse_any};
 use crate::failure::{Failure, Result};
 use crate::migration::Migration;
 use crate::work::{Statements, Work};
-use crate::{counters, define};
+use crate::{counters, define, losses};
 
 /// The time limit for taking the last changes of a source that is removed.
 const LAST_CHANGES_MAX: Duration = Duration::from_secs(10);
@@ -164,9 +164,7 @@ impl Migration {
             self.import().await?;
         }
         self.catch_up().await?;
-        let mut work = Work::begin(&self.site).await?;
-        counters::take_from_source(&mut work, &self.agent()?).await?;
-        work.commit().await
+        self.take_counters().await
     }
 
     /// Removes the replica in a database, and waits until its agent has released the tables. Returns a
@@ -216,19 +214,19 @@ impl Migration {
     }
 
     /// Closes the data cluster for writes, and makes the tables of a replica ordinary ones.
-    pub(crate) async fn hand_over(&mut self, database: uuid::Uuid) -> Result<Vec<String>> {
+    pub(crate) async fn hand_over(
+        &mut self,
+        database: uuid::Uuid,
+        sets_aside: bool,
+    ) -> Result<Vec<String>> {
         let definition = self.site.cluster.definition()?;
-        let replica = known_replica(&definition, database)
-            .filter(|it| matches!(it.location, ReplicaLocation::Remote(_)));
-        let replica = replica.ok_or_else(|| {
-            Error::new(
-                SqlState::UNDEFINED_OBJECT,
-                format!("no joined database has the endpoint {database}"),
-            )
-        })?;
+        let agent = self
+            .manager
+            .joins
+            .connect_to_replica(&definition, database)?;
         let refusal = if definition.schema.source.is_some() {
             Some("the data cluster has a source: remove that first")
-        } else if replica.state != ReplicaState::InSync {
+        } else if definition.in_sync().all(|it| it.endpoint != database) {
             Some("the database is not in sync")
         } else if definition.in_sync().count() < 2 {
             Some("the database is the only replica in sync: DROP DATABASE leaves the tables to it")
@@ -243,19 +241,16 @@ impl Migration {
             None
         };
         refusal.map_or(Ok(()), |it| Err(Failure::refused(it)))?;
-        let described = self
-            .manager
-            .joins
-            .connect_to_replica(&definition, database)?
+        let described = agent
             .describe()
-            .await;
+            .await
+            .map_err(|fault| Error::unavailable(fault.to_string()))?;
+        let lost = losses::check(&definition.schema, described.engine, sets_aside)?;
         let source = Source {
             database,
             phase: Phase::HandedOver,
             number: 0,
-            location: described
-                .map_err(|fault| Error::unavailable(fault.to_string()))?
-                .location,
+            location: described.location,
             has_stream: false,
             chosen: Vec::new(),
             automatic: None,
@@ -264,7 +259,7 @@ impl Migration {
             verification: None,
         };
         self.set_source(Some(source)).await?;
-        self.end_handover().await
+        Ok([lost, self.end_handover().await?].concat())
     }
 
     /// Completes a handover if the database has all writes, and otherwise undoes it.

@@ -67,7 +67,7 @@ impl Migration {
         let refusal = if source.phase != Phase::Serving {
             "the data cluster does not accept the writes now"
         } else if !discards && self.replica_state(&source)? != Some(ReplicaState::InSync) {
-            "the source is not in sync; pyql.replicas says why. If it is quarantined, repair it or discard what it lacks"
+            "the source is not in sync; pyql.source says why. If it is quarantined, repair it or discard what it lacks"
         } else if cluster
             .definition()?
             .in_sync()

@@ -19,8 +19,10 @@ use crate::verify::{unstreamed, verdict};
 use crate::work::Work;
 use crate::{counters, load};
 
-/// The guard is only closed once catching up takes less than this.
+/// The guard is only closed once catching up takes less than this. Each failed attempt allows
+/// [`NEAR_STEP`] more, since a distant source or busy nodes never get that near.
 const NEAR: Duration = Duration::from_millis(250);
+const NEAR_STEP: Duration = Duration::from_millis(100);
 
 /// The number of times that the stream is followed to a marker, to get that near.
 const APPROACHES_MAX: u32 = 20;
@@ -41,7 +43,7 @@ pub(crate) fn check_report(report: &Report, options: CutoverOptions) -> Result<(
         "there can be no cutover",
         report.refusals.iter().chain(&report.cutover_obstacles),
     )?;
-    let consent = "a cutover needs --set-aside, or set_aside => true, since these have no effect on writes through pyql";
+    let consent = "a cutover needs --set-aside, or set_aside => true, because of these";
     refuse_any(
         consent,
         report.set_aside.iter().filter(|_| !options.sets_aside),
@@ -104,11 +106,11 @@ impl Migration {
         self.follower
             .iter_mut()
             .for_each(|it| it.keyless = Some(Vec::new()));
-        for _ in 0..APPROACHES_MAX {
+        for attempt in 0..APPROACHES_MAX {
             let began = self.now();
             self.catch_up().await?;
             self.send_keyless_changes(agent, number).await?;
-            if self.now().since(began) < NEAR {
+            if self.now().since(began) < NEAR + NEAR_STEP * attempt {
                 return Ok(());
             }
         }

@@ -23,7 +23,7 @@ use crate::verify::verdict;
 use crate::work::{Site, Work};
 
 /// The pause after a failure. It doubles with each further one, up to the second value; and for one
-/// that will recur, up to the third.
+/// that will recur or that repeats an import, up to the third.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 const STOPPED_PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -202,11 +202,12 @@ impl Driver {
                 "the next step with the source is not prepared"
             );
         }
-        let limit = if failure.is_lasting() {
-            STOPPED_PAUSE_MAX
-        } else {
-            RETRY_PAUSE_MAX
-        };
+        let limit =
+            if failure.is_lasting() || matches!(failure, Failure::Source(Setback::Outdated(..))) {
+                STOPPED_PAUSE_MAX
+            } else {
+                RETRY_PAUSE_MAX
+            };
         (RETRY_PAUSE * (1 << self.failures.min(12))).min(limit)
     }
 
@@ -293,7 +294,10 @@ impl Driver {
                 .await
                 .map(|()| Vec::new()),
             Order::Detach => self.migration.detach().await,
-            Order::HandOver(database) => self.migration.hand_over(database).await,
+            Order::HandOver {
+                database,
+                sets_aside,
+            } => self.migration.hand_over(database, sets_aside).await,
             Order::Cutback { discards } => self.migration.cut_back(discards).await,
             Order::Repair => self.migration.repair_source().await,
             Order::Record(verification) => {
@@ -321,7 +325,7 @@ impl Driver {
             Order::CatchUp => match self.migration.site.source().map(|it| it.phase) {
                 Ok(Phase::Serving) => Ok(Vec::new()),
                 _ => {
-                    self.while_following(|it| Box::pin(it.catch_up_with_definitions()))
+                    self.while_following(|it| Box::pin(it.catch_up_fully()))
                         .await
                 }
             },

@@ -23,8 +23,7 @@ impl Failure {
         match self {
             Failure::Source(setback) => matches!(setback, Setback::Refused(_)),
             Failure::Cluster(error) => {
-                let is_full =
-                    [SqlState::DISK_FULL, SqlState::OUT_OF_MEMORY].contains(&error.state());
+                let is_full = error.state().class() == *b"53";
                 is_full
                     || !matches!(
                         error.kind(),

@@ -44,8 +44,7 @@ impl Migration {
                 })
                 .await?;
         }
-        let is_fresh = Work::begin(&self.site).await?.progress.position.is_none();
-        if is_fresh {
+        if self.site.progress().await?.position.is_none() {
             // The server may have lost a part of its log, and an owner may have opened the guard.
             agent.switch(source.number, SwitchStep::StopCapture).await?;
             agent.switch(source.number, SwitchStep::OpenGuard).await?;

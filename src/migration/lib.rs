@@ -8,10 +8,10 @@
 //!
 //! A file only imports files that are further down in this list:
 //! - `driver` takes orders and chooses the next step;
-//! - `attachment`, `cutover` and `cutback` change the phase;
+//! - `attachment`, `cutover` and `cutback` change the phase, and `losses` checks a hand-over;
 //! - `import` brings definitions and rows up to date, and `verify` compares the rows;
 //! - `migration` is what the steps share, with `lag`;
-//! - `define` creates objects, `load` copies rows, `counters` carries sequences;
+//! - `define` creates objects, `load` copies rows through a `pipeline`, `counters` carries sequences;
 //! - `follow` reads the change stream, and `apply` writes its changes;
 //! - `work` is a transaction of the data cluster, `agent` calls the source, and `failure` is their error.
 //!
@@ -33,7 +33,9 @@ mod follow;
 mod import;
 mod lag;
 mod load;
+mod losses;
 mod migration;
+mod pipeline;
 mod verify;
 mod work;
 

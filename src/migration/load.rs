@@ -3,22 +3,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use futures::future::join;
+use futures::future::try_join;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_existing::definitions::Definitions;
 use pyql_manager::source::SourceLink;
 use pyql_source::layout::is_keyless;
 use pyql_source::message::{KeylessChange, SwitchStep};
 use pyql_types::id::TableId;
-use pyql_types::value::row_bytes;
 use pyql_types::{Row, Value};
 
 use crate::agent::{Agent, Snapshot};
 use crate::failure::Result;
+use crate::pipeline::Pipeline;
 use crate::work::{Site, Statements, Work};
-
-/// The bytes of rows from which an import that clients do not see commits.
-const CHECKPOINT_BYTES: usize = 1 << 20;
 
 /// The maximum number of changes in one request.
 const KEYLESS_CHANGES_MAX: usize = 4096;
@@ -44,6 +41,10 @@ pub(crate) async fn load(
         .filter(|it| names.contains(&(&*it.namespace, &*it.name)));
     let estimate = wanted.fold(0, |sum: u64, it| sum.saturating_add(it.rows));
     let mut done = 0;
+    let cluster = work.statements.transaction.cluster.clone();
+    let mut pipeline = work
+        .is_hidden()
+        .then(|| Pipeline::new(cluster, schema.clone()));
     for (finished, table) in (0..).zip(&tables) {
         let mut rows = snapshot.rows(table, 0).await?;
         for page in 1.. {
@@ -59,31 +60,39 @@ pub(crate) async fn load(
                 break;
             }
             done += rows.len() as u64;
-            let (next, written) = join(snapshot.rows(table, page), write(work, table, rows)).await;
-            (work, rows) = (written?, next?);
+            let written = write(&mut work, pipeline.as_mut(), table, rows);
+            (rows, ()) = try_join(snapshot.rows(table, page), written).await?;
         }
         work.progress.unloaded.remove(&table.id);
+        // Small tables share a checkpoint.
+        let is_last = finished + 1 == tables.len() as u64;
+        if let Some(pipeline) = pipeline.as_mut().filter(|it| is_last || it.has_submitted()) {
+            pipeline.drain().await?;
+            work = work.checkpoint().await?;
+        }
     }
     let mut status = link.status.lock();
     (status.tables, status.rows) = (Some([tables.len() as u64; 2]), Some([done; 2]));
     Ok(work)
 }
 
-async fn write(mut work: Work, table: &Arc<Table>, mut rows: Vec<Row>) -> Result<Work> {
+async fn write(
+    work: &mut Work,
+    pipeline: Option<&mut Pipeline>,
+    table: &Arc<Table>,
+    mut rows: Vec<Row>,
+) -> Result<()> {
     if is_keyless(table) {
         for row in &mut rows {
             work.progress.last_key += 1;
             row.push(Value::Int(work.progress.last_key));
         }
     }
-    work.bytes += rows.iter().map(|it| row_bytes(it)).sum::<usize>();
     let mut evaluator = work.statements.evaluator();
     let rules = evaluator.take_table(table).await?;
-    evaluator.load_unchecked(&rules, rows).await?;
-    if work.bytes < CHECKPOINT_BYTES {
-        Ok(work)
-    } else {
-        work.checkpoint().await
+    match pipeline {
+        Some(pipeline) => pipeline.insert(&rules, rows).await,
+        None => Ok(evaluator.load_unchecked(&rules, rows).await?),
     }
 }
 

@@ -188,13 +188,21 @@ impl Migration {
         self.follow_until(&marker).await
     }
 
-    /// Like [`Migration::catch_up`], but fails with [`Setback::Outdated`] if definitions have changed.
-    pub(crate) async fn catch_up_with_definitions(&mut self) -> Result<Vec<String>> {
+    /// Like [`Migration::catch_up`], and then takes the counters. Fails with [`Setback::Outdated`] if
+    /// definitions have changed.
+    pub(crate) async fn catch_up_fully(&mut self) -> Result<Vec<String>> {
         self.poll().await?;
         if self.known.is_none() {
             self.follower = None;
         }
-        self.catch_up().await.map(|()| Vec::new())
+        self.catch_up().await?;
+        self.take_counters().await.map(|()| Vec::new())
+    }
+
+    pub(crate) async fn take_counters(&self) -> Result<()> {
+        let mut work = Work::begin(&self.site).await?;
+        counters::take_from_source(&mut work, &self.agent()?).await?;
+        work.commit().await
     }
 
     /// Logs the next page of changes, with the rest of its last transaction.
@@ -226,6 +234,7 @@ impl Migration {
             work.progress.position = Some(follower.reached.clone());
             if let Some(page) = page {
                 follower.write(&mut work, page, until).await?;
+                counters::continue_hidden_keys(&mut work);
             }
             if is_due {
                 counters::take_from_source(&mut work, &agent).await?;

@@ -239,8 +239,6 @@ pub(crate) struct Work {
     /// The row of the progress table in the log.
     stored: Option<Row>,
     pub(crate) progress: Progress,
-    /// The bytes of the rows that it has written.
-    pub(crate) bytes: usize,
 }
 
 impl Work {
@@ -272,7 +270,6 @@ impl Work {
             logged,
             stored,
             progress,
-            bytes: 0,
         })
     }
 
@@ -339,9 +336,14 @@ impl Work {
         self.statements.commit().await
     }
 
+    /// Whether clients see no tables, so that it may commit in parts.
+    pub(crate) fn is_hidden(&self) -> bool {
+        self.logged.hides_all()
+    }
+
     /// Commits and begins anew if clients see no tables. Otherwise they must see all of it at once.
     pub(crate) async fn checkpoint(self) -> Result<Work> {
-        if !self.logged.hides_all() {
+        if !self.is_hidden() {
             return Ok(self);
         }
         let site = self.statements.site.clone();
@@ -355,6 +357,11 @@ fn progress_table(schema: &Schema, source: &Source) -> Option<Arc<Table>> {
 }
 
 impl Site {
+    /// The progress that the log has.
+    pub(crate) async fn progress(&self) -> Result<Progress> {
+        Ok(Work::begin(self).await?.progress)
+    }
+
     /// Logs a change of the source's state.
     pub(crate) async fn update(&self, change: impl FnOnce(&mut Source)) -> Result<()> {
         let mut work = Work::begin(self).await?;

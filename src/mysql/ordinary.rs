@@ -8,7 +8,7 @@ mod field;
 use std::sync::Arc;
 
 use pyql_catalog::schema::{
-    Action, Check, Column, CommentTarget, ForeignKey, Index, IndexKey, Schema, Sequence, Table,
+    Action, Check, CommentTarget, ForeignKey, Index, IndexKey, Schema, Sequence, Table,
 };
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::stored;
@@ -151,7 +151,8 @@ impl Ordinary {
             .fields
             .iter()
             .filter(|it| it.column.ty.is_integer() && it.column.not_null);
-        let counted = integers.filter_map(|it| Some((it, sequence_of(&it.column, &self.schema)?)));
+        let counted = integers
+            .filter_map(|it| Some((it, stored::numbering_sequence(&it.column, &self.schema)?)));
         counted
             .filter(|(_, sequence)| sequence.increment > 0)
             .min_by_key(|(it, _)| !key.contains(&it.column.id))
@@ -267,13 +268,4 @@ impl Ordinary {
             words(key.on_update)?
         ))
     }
-}
-
-/// The sequence whose next value is the default of a column.
-fn sequence_of<'a>(column: &Column, schema: &'a Schema) -> Option<&'a Sequence> {
-    let id = match &column.identity {
-        Some(identity) => identity.sequence,
-        None => column.default.as_ref()?.serial_sequence()?,
-    };
-    schema.sequences.get(&id).map(Arc::as_ref)
 }

@@ -14,7 +14,8 @@ use rand::{Rng, SeedableRng};
 
 use super::direct::Direct;
 use super::{FOLLOW, Kind, Move, PHASE, failure};
-use crate::endpoints::{LOOK_EVERY, REACH_MAX, answer, run};
+use crate::cluster::Sandbox;
+use crate::endpoints::{LOOK_EVERY, REACH_MAX, answer, becomes, run};
 use crate::nodes::PASSWORD;
 
 const TABLES: &str = "
@@ -65,7 +66,7 @@ async fn teller(bank: Arc<Mutex<Bank>>, side: usize) {
     }
 }
 
-pub(crate) async fn bank(kind: Kind, seed: u64, rounds: usize) -> Vec<String> {
+pub(crate) async fn bank(kind: Kind, nodes: usize, seed: u64, rounds: usize) -> Vec<String> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut moved = Move::new(kind, "bank", TABLES).await;
     if kind == Kind::Mysql {
@@ -85,14 +86,17 @@ pub(crate) async fn bank(kind: Kind, seed: u64, rounds: usize) -> Vec<String> {
         ..Bank::default()
     }));
     let tellers = [0, 1].map(|side| tokio::spawn(teller(bank.clone(), side)));
+    let mut others = Vec::from_iter((1..nodes).map(|number| further_node(&moved, number)));
     moved.join(flags).await;
+    let in_sync = "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync' AND endpoint <> (SELECT endpoint FROM pyql.source)";
+    becomes(&moved.client().await, in_sync, &nodes.to_string()).await;
     for _ in 0..2 * rounds {
         let side = usize::from(answer(&moved.client().await, PHASE).await != "serving");
         let step = ["CALL pyql.cutback()", "CALL pyql.cutover()"][side];
         let (client, victim) = (moved.client().await, random.random_range(0..4));
         let stepping = tokio::spawn(async move { failure(&client, step).await });
         tokio::time::sleep(Duration::from_millis(random.random_range(0..500))).await;
-        kill(&mut moved, victim, flags).await;
+        kill(&mut moved, &mut others, victim, flags).await;
         bank.lock().urls = urls(&moved);
         let _ = stepping.await;
         complete(&moved, step, side).await;
@@ -140,12 +144,51 @@ fn urls(moved: &Move) -> [String; 2] {
     ]
 }
 
-async fn kill(moved: &mut Move, victim: u32, flags: &[&str]) {
+fn further_node(moved: &Move, number: usize) -> Sandbox {
+    let bed = &moved.bed;
+    let flags = [
+        "--peer",
+        "127.0.0.1:0",
+        "--join",
+        &bed.node.url(),
+        "--join-token",
+        &bed.token,
+    ];
+    Sandbox::node(
+        &bed.directory.path().join(format!("node{number}")),
+        &flags.map(str::to_owned),
+    )
+}
+
+/// Waits until one of some nodes leads the data cluster.
+async fn leader(nodes: &[&mut Sandbox]) -> usize {
+    let began = Instant::now();
+    loop {
+        for (number, node) in nodes.iter().enumerate() {
+            if node
+                .metric("pyql_clusters_led")
+                .await
+                .is_some_and(|it| it > 0)
+            {
+                return number;
+            }
+        }
+        assert!(began.elapsed() < REACH_MAX, "no node leads");
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+async fn kill(moved: &mut Move, others: &mut [Sandbox], victim: u32, flags: &[&str]) {
     match (victim, moved.kind) {
         (0, _) => drop(moved.join(flags).await),
         (1, _) => {
-            moved.bed.node.kill();
-            moved.bed.node.restart();
+            let mut nodes = Vec::from_iter(others.iter_mut().chain([&mut moved.bed.node]));
+            let killed = nodes.remove(leader(&nodes).await);
+            killed.kill();
+            if !nodes.is_empty() {
+                leader(&nodes).await;
+            }
+            killed.restart();
         }
         (2, Kind::Postgres) => {
             moved

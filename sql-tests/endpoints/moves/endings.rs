@@ -17,6 +17,7 @@ pub(crate) async fn endings() -> Vec<String> {
     a_released_source_is_not_filled_again(&mut moved).await;
     moved.create("leaving", TABLES).await;
     only_the_new_database_remains(&mut moved).await;
+    losses_of_a_hand_over_are_named(&mut moved).await;
     Vec::new()
 }
 
@@ -165,4 +166,38 @@ async fn only_the_new_database_remains(moved: &mut Move) {
     let used = "INSERT INTO items (name) VALUES ('Bolt') RETURNING id; SELECT count(*) FROM names WHERE name = 'NAIL';
         SELECT count(*) FROM pg_namespace WHERE nspname LIKE 'pyql%'; SELECT count(*) FROM pg_class WHERE relname ~ '^_pyql|pyql_source'";
     assert_eq!(answer(&target, used).await, "3 1 0 0");
+}
+
+async fn losses_of_a_hand_over_are_named(moved: &mut Move) {
+    let tables = "CREATE SEQUENCE users_seq; CREATE VIEW one AS SELECT 1;
+        CREATE TABLE users (id int DEFAULT nextval('users_seq'::text) PRIMARY KEY, made timestamp DEFAULT now());
+        CREATE TABLE days (day int) PARTITION BY RANGE (day); INSERT INTO users DEFAULT VALUES";
+    moved.bed.create_cluster("lossy", tables).await;
+    (moved.kind, moved.name) = (Kind::File, "lossy");
+    moved.join(&[]).await;
+    moved.bed.is_in_sync("lossy").await.expect("it is filled");
+    let client = moved.client().await;
+    let endpoint = answer(
+        &client,
+        "SELECT endpoint FROM pyql.replicas ORDER BY id DESC LIMIT 1",
+    )
+    .await;
+    refused(
+        moved.step(&["hand-over", &endpoint, "--set-aside"]),
+        "partitioned tables",
+    );
+    run(&client, "DROP TABLE days").await;
+    refused(
+        moved.step(&["hand-over", &endpoint]),
+        "view one\nthe default of column made of table users",
+    );
+    let said = moved.step(&["hand-over", &endpoint, "--set-aside"]);
+    assert!(
+        said.as_ref()
+            .is_ok_and(|it| it.contains("view one is left out")),
+        "{said:?}"
+    );
+    let mut file = moved.direct().await;
+    file.run("INSERT INTO users DEFAULT VALUES").await;
+    assert_eq!(file.run("SELECT max(id) FROM users").await, "2");
 }

@@ -134,7 +134,11 @@ impl Evaluator<'_> {
             _ => it.table() == Some(id),
         };
         let builds = match change {
-            SchemaChange::AddIndex { .. } => true,
+            // No writer waits for an import, and a replica sorts faster when it applies the change.
+            // A build still saves the check of a unique index.
+            SchemaChange::AddIndex { index, .. } => {
+                index.unique || stored.source.as_ref().is_none_or(|it| !it.hides_all())
+            }
             SchemaChange::AddPrimaryKey { .. } => is_unwritten,
             SchemaChange::SetType { .. } => {
                 is_unwritten

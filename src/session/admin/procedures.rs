@@ -76,8 +76,11 @@ impl Administration<'_> {
             (Procedure::CatchUp, []) => Order::CatchUp,
             (Procedure::Reimport, [tables]) => Order::Reimport(names(tables)?.unwrap_or_default()),
             (Procedure::RepairSource, []) => Order::Repair,
-            (Procedure::HandOver, [Value::Uuid(endpoint)]) => {
-                Order::HandOver(uuid::Uuid::from_bytes(*endpoint))
+            (Procedure::HandOver, [Value::Uuid(endpoint), Value::Bool(sets_aside)]) => {
+                Order::HandOver {
+                    database: uuid::Uuid::from_bytes(*endpoint),
+                    sets_aside: *sets_aside,
+                }
             }
             _ => return Err(null_argument()),
         };

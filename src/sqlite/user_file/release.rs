@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use pyql_base::error::Error;
 use pyql_catalog::schema::{Column, Identity, Index, IndexKey, Namespace, Schema, Table};
-use pyql_catalog::stored_sql::StoredSql;
 use pyql_executor::layout::{all_names, key_columns, names as column_names};
 use pyql_expression::stored;
 use pyql_types::Type;
@@ -125,12 +124,9 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
         for column in &mut table.columns {
             // A table of SQLite needs a column.
             column.hidden &= old.visible().next().is_some();
+            let is_numbered = stored::numbering_sequence(column, schema).is_some();
             let default = column.default.take();
             let is_key = key == [column.id] && column.ty.is_integer();
-            let is_numbered = default
-                .as_ref()
-                .and_then(StoredSql::serial_sequence)
-                .is_some();
             column.identity = match column.identity.take() {
                 Some(identity) if is_key => Some(identity),
                 None if is_key && is_numbered => Some(Identity {
@@ -139,9 +135,8 @@ fn ordinary_schema(connection: &Connection, schema: &Schema) -> Result<Schema, S
                 }),
                 _ => None,
             };
-            column.default = default.filter(|sql| {
-                is_constant(&stored::text(sql, None, schema)) && column.ty != Type::Bytea
-            });
+            column.default =
+                default.filter(|sql| stored::is_literal(sql, schema) && column.ty != Type::Bytea);
             if matches!(
                 column.ty,
                 Type::Array(_) | Type::Defined(_) | Type::Packed(..)
@@ -183,38 +178,6 @@ fn fits(connection: &Connection, table: &Table, column: &Column) -> Result<bool,
     Ok(true)
 }
 
-/// Whether the text of a default is a literal, possibly with a cast.
-fn is_constant(default: &str) -> bool {
-    let literal = default.rfind("'::").map_or(default, |end| &default[..=end]);
-    let quoted = literal
-        .strip_prefix('\'')
-        .and_then(|it| it.strip_suffix('\''));
-    match quoted {
-        Some(text) => !text.replace("''", "").contains('\''),
-        None => matches!(default, "true" | "false") || default.parse::<f64>().is_ok(),
-    }
-}
-
 fn failed(error: Error) -> StorageError {
     StorageError::failed(error.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn constant_defaults() {
-        for default in ["'a''b'::text", "5", "-1.5", "true", "'2020-02-29'::date"] {
-            assert!(is_constant(default), "{default}");
-        }
-        for default in [
-            "now()",
-            "nextval('s'::regclass)",
-            "'a'::text || 'b'::text",
-            "inf(",
-        ] {
-            assert!(!is_constant(default), "{default}");
-        }
-    }
 }

@@ -1,0 +1,70 @@
+//! What a database would lack if the data cluster were handed over to it.
+
+use pyql_catalog::EngineKind;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_expression::stored;
+use pyql_source::layout::is_limit;
+
+use crate::cutover::refuse_any;
+use crate::failure::Result;
+
+/// Names what is left out. Fails if rows would not be where applications look for them, or if something
+/// is left out without the owner's consent.
+pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Result<Vec<String>> {
+    if engine == EngineKind::Postgres {
+        return Ok(Vec::new());
+    }
+    let partitioned = schema
+        .visible_tables()
+        .filter(|it| schema.is_partitioned(it.id));
+    refuse_any(
+        "only PostgreSQL can take partitioned tables. Move their rows to plain tables first",
+        Vec::from_iter(partitioned.map(|it| it.flat_name().into_owned())).iter(),
+    )?;
+    let views = schema
+        .view_headings()
+        .map(|it| format!("view {}", it.flat_name()));
+    let routines = schema
+        .routines
+        .values()
+        .map(|it| format!("routine {}", it.name));
+    let parts = schema.visible_tables().flat_map(|table| {
+        let lost = lost_parts(schema, table, engine).into_iter();
+        lost.map(|it| format!("{it} of table {}", table.flat_name()))
+    });
+    let lost = Vec::from_iter(views.chain(routines).chain(parts));
+    let consent = "a hand-over needs --set-aside, or set_aside => true, since that database cannot have these";
+    refuse_any(consent, lost.iter().filter(|_| !sets_aside))?;
+    let notices = lost.iter().map(|it| format!("{it} is left out"));
+    let more =
+        "the agent's log names the types that were changed, and what else the database has refused";
+    Ok(notices.chain([more.to_owned()]).collect())
+}
+
+fn lost_parts(schema: &Schema, table: &Table, engine: EngineKind) -> Vec<String> {
+    let triggers = schema.triggers.get(&table.id).into_iter().flatten();
+    let mut lost = Vec::from_iter(triggers.map(|it| format!("trigger {}", it.name)));
+    let policies = schema
+        .privileges
+        .get(&table.id.0)
+        .into_iter()
+        .flat_map(|it| &it.policies);
+    lost.extend(policies.map(|it| format!("policy {}", it.name)));
+    let generated = table.visible().filter(|(_, it)| it.generated.is_some());
+    lost.extend(generated.map(|(_, it)| format!("the expression of column {}", it.name)));
+    if engine == EngineKind::Sqlite {
+        let checks = table.checks.iter().filter(|it| !is_limit(&it.name));
+        lost.extend(checks.map(|it| format!("constraint {}", it.name)));
+        for (position, column) in table.visible() {
+            let is_kept = match stored::numbering_sequence(column, schema) {
+                Some(_) => table.key_positions() == [position],
+                None => column
+                    .default
+                    .as_ref()
+                    .is_none_or(|it| stored::is_literal(it, schema)),
+            };
+            lost.extend((!is_kept).then(|| format!("the default of column {}", column.name)));
+        }
+    }
+    lost
+}
