@@ -8,12 +8,12 @@ import { button, failure, field, toast } from "./widgets.js";
 /**
  * Opens a dialog. `act` gets the values of the fields, and a signal that is aborted if the dialog
  * is closed. It returns a text, which closes the dialog, or elements, which it then shows. If it
- * throws, the user can try again.
+ * throws, the user can try again. Without an `action` it acts at once.
  */
 export function ask({ title, text, fields, action, isDangerous, act }) {
   const closed = new AbortController();
   const problem = h("div");
-  const go = button(action, null, { kind: isDangerous ? "danger" : "primary", type: "submit" });
+  const go = button(action ?? "Try again", null, { kind: isDangerous ? "danger" : "primary", type: "submit" });
   const cancel = button("Cancel", () => dialog.close());
   const body = h("div.body", text && h("p.muted", text), fields, problem);
   const footer = h("footer", cancel, go);
@@ -34,7 +34,7 @@ export function ask({ title, text, fields, action, isDangerous, act }) {
           footer,
           button("Done", () => dialog.close(), { kind: "primary" }),
         );
-        footer.firstChild.focus();
+        footer.firstChild.focus({ preventScroll: true });
       }
       await refresh();
       // The button that opened the dialog may have gone with its object.
@@ -50,6 +50,7 @@ export function ask({ title, text, fields, action, isDangerous, act }) {
   dialog.addEventListener("close", () => (closed.abort(), dialog.remove()));
   document.body.append(dialog);
   dialog.showModal();
+  if (!action) form.requestSubmit();
 }
 
 /** The outcome of statements for `ask`: `done`, unless the server has more to say. */

@@ -59,7 +59,8 @@ export function callout(tone, title, lines = [], ...more) {
 
 /** Shows the error of a request or a statement. */
 export function failure({ message, detail, hint, context, code }, ...more) {
-  const shown = callout("bad", message, [detail, hint, context], more, code && h("p.code", `SQLSTATE ${code}`));
+  const [title, ...lines] = message.split("\n");
+  const shown = callout("bad", title, [...lines, detail, hint, context], more, code && h("p.code", `SQLSTATE ${code}`));
   shown.setAttribute("role", "alert");
   return shown;
 }

@@ -40,40 +40,48 @@ function beginning() {
 function move(cluster) {
   const source = live.status.source?.find((it) => cluster.replicas.some((own) => own.endpoint === it.endpoint));
   if (!source) return handovers(cluster);
-  const { reason } = cluster.replicas.find((it) => it.endpoint === source.endpoint);
+  const { state } = cluster.replicas.find((it) => it.endpoint === source.endpoint);
+  const isBehind = source.phase === "serving" && state !== "in_sync";
+  const standing = isBehind
+    ? [badge(words(state), "warn"), " pyql accepts the writes, but the source does not get them now."]
+    : [badge(words(source.phase), TONES[source.phase] ?? "warn"), " ", MEANINGS[source.phase]];
   return card(
-    { title: cluster.name, note: source.location, actions: cluster.may_manage && steps(cluster.name, source) },
+    { title: cluster.name, note: source.location, actions: cluster.may_manage && steps(cluster.name, source, state) },
     h(
       "div.padded.stack",
-      h("p", badge(words(source.phase), TONES[source.phase] ?? "warn"), " ", MEANINGS[source.phase]),
+      h("p", standing),
       source.activity && h("p", sentence(source.activity)),
       source.phase === "importing" && progress(source.rows_done, source.rows_total, "Rows copied"),
       h("p.muted", figures(source)),
-      source.error && callout("bad", "The last step has failed", [sentence(source.error)]),
-      reason && callout("bad", "The source is not in sync", [sentence(reason)]),
+      source.unequal_tables > 0 && callout("bad", `The last verification has found ${count(source.unequal_tables, "table")} not equal`),
+      source.error && callout("bad", isBehind ? "The source is not in sync" : "The last step has failed", [sentence(source.error)]),
     ),
   );
 }
 
 function figures({ phase, rows_done, rows_total, lag_seconds, retained_bytes, verified_at, unequal_tables }) {
-  const verdict = unequal_tables > 0 ? `${count(unequal_tables, "table")} not equal` : "all tables equal";
+  const verdict = unequal_tables > 0 ? "" : ": all tables were equal";
   return [
     phase === "importing" && rows_done !== null && `${number(rows_done)} of about ${number(rows_total)} rows.`,
     lag_seconds !== null && `Lag: ${duration(lag_seconds)}.`,
     phase !== "serving" && retained_bytes !== null && `The source keeps ${number(Math.ceil(retained_bytes / 2 ** 20))} MiB for pyql.`,
-    verified_at === null ? "Not verified yet." : `Verified at ${verified_at}: ${verdict}.`,
+    verified_at === null ? "Not verified yet." : `Verified on ${new Date(verified_at).toLocaleString()}${verdict}.`,
   ]
     .filter(Boolean)
     .join(" ");
 }
 
-function steps(name, { phase, endpoint }) {
+function steps(name, { phase, endpoint, error, unequal_tables }, state) {
   const may = (...phases) => phases.includes(phase);
+  const differs = unequal_tables > 0;
+  const isQuarantined = state === "quarantined";
   return [
     button("Notes", () => notes(name)),
     may("following", "serving") && button("Verify", () => verify(name)),
-    may("following", "standby") && button("Cut over", () => cutOver(name), { kind: "primary" }),
-    may("serving") && button("Cut back", () => cutBack(name)),
+    may("following") && (differs || error) && button("Import again", () => reimport(name), { kind: "primary" }),
+    may("following", "standby") && !differs && button("Cut over", () => cutOver(name), { kind: "primary" }),
+    may("serving") && (differs || isQuarantined) && button("Repair", () => repair(name)),
+    may("serving") && button("Cut back", () => cutBack(name, isQuarantined)),
     button("Remove the source", () => remove(name, endpoint)),
   ];
 }
@@ -81,7 +89,6 @@ function steps(name, { phase, endpoint }) {
 function notes(name) {
   ask({
     title: `What ${name} does not carry`,
-    action: "Show",
     act: async (_, signal) => {
       const [rows] = (await sql(name, "SELECT * FROM pyql.source_notes", [], signal)).results;
       const columns = [
@@ -103,35 +110,58 @@ function verify(name) {
       await sql(name, "CALL pyql.verify()", [], signal).catch((error) => {
         if (error.code !== "22000") throw error;
       });
-      const [rows] = (await sql(name, "SELECT * FROM pyql.verification", [], signal)).results;
+      const [rows] = (await sql(name, "SELECT * FROM pyql.verification ORDER BY is_equal, table_name", [], signal)).results;
       const columns = [
         ["Table", (it) => it.table_name],
         ["Source", (it) => number(it.source_rows), "number"],
         ["pyql", (it) => number(it.cluster_rows), "number"],
         ["Result", (it) => (it.is_equal === "t" ? badge("Equal", "good") : [badge("Differs", "bad"), " ", it.differences])],
       ];
-      return table(columns, rows);
+      const unequal = rows.filter((it) => it.is_equal !== "t").length;
+      return [h("p", unequal > 0 ? `${count(unequal, "table")} not equal.` : "All tables are equal."), table(columns, rows)];
     },
+  });
+}
+
+function reimport(name) {
+  ask({
+    title: `Import ${name} again`,
+    text: "All tables are copied from the source again. Until that is done, clients of pyql see none.",
+    action: "Import",
+    act: async (_, signal) => outcome("The tables were imported.", await sql(name, "CALL pyql.reimport()", [], signal)),
+  });
+}
+
+function repair(name) {
+  ask({
+    title: `Repair the source of ${name}`,
+    text: "The rows in which the source differs are overwritten with those of pyql. What other programs wrote there is lost.",
+    action: "Overwrite",
+    isDangerous: true,
+    act: async (_, signal) => outcome("The source is in sync.", await sql(name, "CALL pyql.repair_source()", [], signal)),
   });
 }
 
 function cutOver(name) {
   ask({
-    title: `Cut ${name} over?`,
+    title: `Cut ${name} over`,
     text: "From then on the source refuses writes, and pyql accepts them. Have the application ready to use pyql.",
-    fields: checkbox("Set the source's triggers aside until the cutback, if that is needed", "aside"),
+    fields: checkbox("Set aside the triggers, defaults and constraints that the notes list", "aside"),
     action: "Cut over",
     act: async ({ aside }, signal) =>
       outcome("pyql accepts the writes.", await sql(name, "CALL pyql.cutover($1)", [String(Boolean(aside))], signal)),
   });
 }
 
-function cutBack(name) {
+function cutBack(name, isQuarantined) {
   ask({
-    title: `Cut ${name} back?`,
+    title: `Cut ${name} back`,
     text: "From then on pyql refuses writes, and the source accepts them.",
+    fields: isQuarantined && checkbox("Discard the writes that the source lacks", "discard"),
     action: "Cut back",
-    act: async (_, signal) => outcome("The source accepts the writes.", await sql(name, "CALL pyql.cutback()", [], signal)),
+    isDangerous: isQuarantined,
+    act: async ({ discard }, signal) =>
+      outcome("The source accepts the writes.", await sql(name, "CALL pyql.cutback($1)", [String(Boolean(discard))], signal)),
   });
 }
 
@@ -150,7 +180,7 @@ function handovers({ name, replicas, may_manage }) {
   const joined = replicas.filter((it) => it.state === "in_sync" && !live.status.nodes.some((node) => node.address === it.address));
   if (!may_manage || joined.length === 0) return null;
   const columns = [
-    ["Database", (it) => `${engine(it.engine)} at ${it.address}`],
+    ["Database", (it) => `${engine(it.engine)} with the agent ${it.address}`],
     ["", (it) => button("Hand over", () => handOver(name, it))],
   ];
   return card({ title: name, note: "It can be left to one of its databases, without pyql" }, table(columns, joined));
@@ -160,8 +190,10 @@ function handOver(name, { endpoint, address }) {
   ask({
     title: `Hand ${name} over to ${address}?`,
     text: "pyql stops accepting writes, and that database becomes an ordinary one with all rows.",
+    fields: checkbox("Set aside the views, routines and triggers that MySQL and SQLite cannot take", "aside"),
     action: "Hand over",
     isDangerous: true,
-    act: async (_, signal) => outcome("The database accepts the writes.", await sql(name, "CALL pyql.hand_over($1)", [endpoint], signal)),
+    act: async ({ aside }, signal) =>
+      outcome("The database accepts the writes.", await sql(name, "CALL pyql.hand_over($1, $2)", [endpoint, String(Boolean(aside))], signal)),
   });
 }
