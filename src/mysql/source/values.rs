@@ -66,7 +66,13 @@ pub(super) fn stored(table: &Table, column: &Column, field: &ListedColumn) -> St
             }
             _ => Some(PLAIN),
         },
-        exact: if is_text { UTF8 } else { PLAIN }.to_owned(),
+        // The server prints some addresses in another way than they are read.
+        exact: if field.collation.is_empty() {
+            PLAIN
+        } else {
+            UTF8
+        }
+        .to_owned(),
         sorted: match ty {
             _ if ty.is_enum() => format!("FIELD({UTF8}, {})", labels()),
             _ if ty.is_citext() => UTF8.replace(PLAIN, "lower({})"),
