@@ -21,7 +21,7 @@ use pyql_types::write::{RowChange, Write};
 
 use crate::failure::Result;
 
-/// The size in bytes from which rows are submitted. They still fit into one entry with a large row.
+/// The size in bytes from which rows are submitted. It leaves room in an entry for the last of them.
 const TRANSACTION_BYTES: usize = ENTRY_BYTES_MAX / 8 * 7;
 
 /// What the log needs for a change beside its values, in bytes.
