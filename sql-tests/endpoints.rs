@@ -220,10 +220,17 @@ impl Testbed {
         self.server.get_or_init(Postgres::start).port
     }
 
-    /// Connects to a data cluster as the user who owns it.
+    /// Connects to a data cluster as the user who owns it. Tries again while it has no leader.
     async fn client(&self, cluster: &str) -> Client {
-        let login = self.node.client_as("admin", PASSWORD, cluster);
-        login.await.expect("the admin can log in")
+        let began = Instant::now();
+        loop {
+            let login = self.node.client_as("admin", PASSWORD, cluster).await;
+            let state = login.as_ref().err().and_then(|it| it.code());
+            if state.is_none_or(|it| it.code() != "57P03") || began.elapsed() > REACH_MAX {
+                return login.expect("the admin can log in");
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
     }
 
     /// Connects to a database directly.

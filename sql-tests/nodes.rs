@@ -32,8 +32,9 @@ use crate::cluster::{Sandbox, http};
 /// The password of the user `admin`.
 pub(crate) const PASSWORD: &str = "secret1234";
 
-/// The time limit for a group to reach a state.
-const REACH_MAX: Duration = Duration::from_secs(30);
+/// The time limit for a group to reach a state. The balancer alone waits until each node has
+/// answered for ten seconds, and waits again after one late answer on a busy machine.
+const REACH_MAX: Duration = Duration::from_secs(90);
 
 /// A group of nodes with the user, the data cluster and the sample data of a
 /// sandbox. The data cluster is on every node, and the first one leads it at the beginning.

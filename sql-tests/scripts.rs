@@ -30,11 +30,26 @@ impl Connection {
     }
 }
 
+/// An error that prints what the server has said. The driver's own prints only `db error`.
+#[derive(Debug)]
+pub(crate) struct Failure(pub(crate) tokio_postgres::Error);
+
+impl std::fmt::Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.0.as_db_error() {
+            Some(error) => write!(f, "{}: {error}", error.code().code()),
+            None => self.0.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for Failure {}
+
 type Output = DBOutput<DefaultColumnType>;
 
 #[async_trait]
 impl AsyncDB for Connection {
-    type Error = tokio_postgres::Error;
+    type Error = Failure;
     type ColumnType = DefaultColumnType;
 
     async fn run(&mut self, sql: &str) -> Result<Output, Self::Error> {
@@ -42,6 +57,7 @@ impl AsyncDB for Connection {
             Protocol::Simple => simple(&self.client, sql).await,
             Protocol::Extended => extended(&self.client, sql).await,
         }
+        .map_err(Failure)
     }
 
     async fn shutdown(&mut self) {}
@@ -58,7 +74,7 @@ impl AsyncDB for Connection {
     }
 
     fn error_sql_state(error: &Self::Error) -> Option<String> {
-        error.code().map(|code| code.code().to_owned())
+        error.0.code().map(|code| code.code().to_owned())
     }
 }
 
@@ -198,7 +214,10 @@ pub(crate) async fn run(sandbox: &Sandbox, protocol: Protocol) -> Vec<String> {
             .await
             .expect("a data cluster is made");
         let mut runner = sqllogictest::Runner::new(|| async {
-            let client = sandbox.client_as("demo", "demo1234", &database).await?;
+            let client = sandbox
+                .client_as("demo", "demo1234", &database)
+                .await
+                .map_err(Failure)?;
             Ok(Connection::new(client, protocol))
         });
         if let Err(error) = runner.run_file_async(&script).await {

@@ -11,7 +11,7 @@ use super::{Agent, Engine, Testbed, answer, becomes, check, run};
 use crate::cluster;
 use crate::isolation::postgres::Postgres;
 use crate::nodes::{self, Group, PASSWORD, join_token};
-use crate::scripts::{Connection, Protocol, selected};
+use crate::scripts::{Connection, Failure, Protocol, selected};
 
 /// The time in which a database takes over when another one is lost.
 const LOSS_MAX: Duration = Duration::from_secs(10);
@@ -389,7 +389,12 @@ pub(crate) async fn scripts_alone(joined: Joined) -> Vec<String> {
     run(&admin, "ALTER DATABASE scripts OWNER TO demo").await;
     let login = || async { testbed.node.client_as("demo", "demo1234", "scripts").await };
     let client = login().await.expect("the user can log in");
-    let connect = || async { Ok(Connection::new(login().await?, Protocol::Extended)) };
+    let connect = || async {
+        Ok(Connection::new(
+            login().await.map_err(Failure)?,
+            Protocol::Extended,
+        ))
+    };
     let wrong = run_scripts(&client, &ALWAYS, connect).await;
     print_share(&client).await;
     wrong

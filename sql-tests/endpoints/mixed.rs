@@ -15,7 +15,7 @@ use super::alone::{consists_of, run_scripts};
 use super::{Agent, Engine, Testbed, answer, check, rows, run};
 use crate::property;
 use crate::replicas;
-use crate::scripts::{Connection, Protocol};
+use crate::scripts::{Connection, Failure, Protocol};
 
 /// The replicas of the data cluster, in the order of their ids.
 const IN_SYNC: &str = "sqlite in_sync postgres in_sync mysql in_sync sqlite in_sync";
@@ -86,7 +86,7 @@ pub(crate) async fn replicas_agree() -> Vec<String> {
         found: Mutex::default(),
     });
     let connect = || async {
-        let connection = Connection::new(mixed.login().await?, Protocol::Extended);
+        let connection = Connection::new(mixed.login().await.map_err(Failure)?, Protocol::Extended);
         let comparison = comparison.clone();
         Ok(Compared {
             connection,
@@ -138,7 +138,7 @@ struct Compared {
 
 #[async_trait]
 impl AsyncDB for Compared {
-    type Error = tokio_postgres::Error;
+    type Error = Failure;
     type ColumnType = DefaultColumnType;
 
     async fn run(&mut self, sql: &str) -> Result<DBOutput<DefaultColumnType>, Self::Error> {
@@ -171,7 +171,7 @@ impl AsyncDB for Compared {
 
 impl Compared {
     /// Whether a statement only reads tables, and calls no volatile functions.
-    async fn is_repeatable(&mut self, sql: &str) -> Result<bool, tokio_postgres::Error> {
+    async fn is_repeatable(&mut self, sql: &str) -> Result<bool, Failure> {
         let words = sql.split(|c: char| !c.is_alphanumeric() && c != '_');
         let words: Vec<String> = words
             .filter(|it| !it.is_empty())
@@ -188,11 +188,7 @@ impl Compared {
         Ok(plan.first().is_some_and(is_read))
     }
 
-    async fn compare(
-        &mut self,
-        sql: &str,
-        expected: &[Vec<String>],
-    ) -> Result<(), tokio_postgres::Error> {
+    async fn compare(&mut self, sql: &str, expected: &[Vec<String>]) -> Result<(), Failure> {
         let comparison = self.comparison.clone();
         let is_ordered = is_ordered(sql);
         // On a busy machine, a replica may be out of sync for a while.
@@ -202,7 +198,7 @@ impl Compared {
             let choose = format!("SET pyql.replica = {replica}");
             self.connection.run(&choose).await?;
             let found = match self.connection.run(sql).await {
-                Err(error) if error.code() == Some(&SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE) => {
+                Err(error) if error.0.code() == Some(&SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE) => {
                     continue;
                 }
                 found => answers(found?),
