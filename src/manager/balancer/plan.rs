@@ -53,10 +53,9 @@ pub(super) fn next_moves(
     );
     for cluster in clusters {
         let record = &cluster.group;
-        if record
-            .successor
-            .is_some_and(|it| loads.health(it) <= Health::Down)
-        {
+        // A node may have been elected while its move was logged, and then reports nothing new.
+        let is_void = |it| loads.health(it) <= Health::Down || record.report.leader == Some(it);
+        if record.successor.is_some_and(is_void) {
             moves.push(CatalogCommand::MoveLeader {
                 cluster: cluster.id,
                 to: None,

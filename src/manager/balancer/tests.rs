@@ -225,3 +225,15 @@ fn no_order_waits_for_nodes_that_are_lost() {
         [order(None)]
     );
 }
+
+#[test]
+fn an_order_for_the_node_that_leads_is_withdrawn() {
+    let mut world = World::new(&[""; 3], 1);
+    let order = |to| CatalogCommand::MoveLeader { cluster: FIRST, to };
+    let leader = world.catalog.cluster(FIRST).unwrap().group.report.leader;
+    world.apply(&order(leader));
+    assert_eq!(
+        next_moves(&world.catalog, &world.health, &[]),
+        [order(None)]
+    );
+}
