@@ -168,13 +168,17 @@ class Rehearsal:
 
     def endpoints(self):
         script = self.directory / "tables.sql"
-        script.write_text("CREATE TABLE brought (id int PRIMARY KEY); INSERT INTO brought VALUES (7);")
+        script.write_text("CREATE TABLE brought (id int PRIMARY KEY); INSERT INTO brought VALUES (7);"
+                          "CREATE TABLE written (id int AUTO_INCREMENT PRIMARY KEY, number int);")
+        # A seed needs a data cluster without tables, so writes fail until it has brought its own.
+        sql(self.pod(0), "DROP TABLE written")
+        self.acknowledged.clear()
         database = docker("run", "--detach", "--label", NETWORK, "--network", NETWORK, "--network-alias", SEED["dbhost"],
                           "--env=MYSQL_DATABASE=company", "--env=MYSQL_USER=ann", f"--env=MYSQL_PASSWORD={PASSWORD}",
                           f"--env=MYSQL_ROOT_PASSWORD={PASSWORD}", f"--volume={script}:/docker-entrypoint-initdb.d/1.sql", "mariadb:10.11")
         flags = SEED | {"dbpassword": PASSWORD, "token": rest(self.pod(0), "aNewUser", "/auth/token/join")["join"]}
         self.cluster.apply(self.generate("pyql-rest/generate-pyql-rest.py", **flags))
-        with self.step("a seed", databases=1):
+        with self.step("a seed", may_fail=True, databases=1):
             self.cluster.apply(load(self.directory / "pyql-rest-cluster-seed-ss-init-cluster-data1-sitea.yaml"))
         with self.step("replicas with side-cars", databases=3):
             self.cluster.apply(load(self.directory / "pyql-rest-replica-ss-cluster-data1.yaml"))
