@@ -168,7 +168,8 @@ impl Generator<'_> {
             for output in outputs {
                 parts.extend([Tree::text(", "), output]);
             }
-            parts.push(Tree::Text(format!(" FROM {from}")));
+            // The order decides which of several conflicting rows is inserted.
+            parts.push(Tree::Text(format!(" FROM {from} ORDER BY {from}.id")));
         } else {
             let rows = (0..self.random.random_range(1..4)).map(|_| {
                 let values = chosen.iter().map(|(name, ty)| self.value(name, ty, &scope));
