@@ -111,6 +111,8 @@
 //!   are compared, a part of a table.
 //! - **closure**: the directory's note that a data cluster is unused, so that nodes close it. A
 //!   *demand* of a client or of another member opens it again.
+//! - **collator**: how a collation compares texts, unless by their bytes. The binder replaces such
+//!   texts by their *sort keys*.
 //! - **constant folding**: evaluating the parts of an expression that refer to no column. For a
 //!   point write it includes volatile functions, so that all replicas receive the same values.
 //! - **cutover**: the step after which a data cluster accepts the writes instead of its source. The

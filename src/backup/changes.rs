@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pyql_catalog::change::{Remark, SchemaChange};
+use pyql_catalog::collation::CollationChange;
 use pyql_catalog::object_privileges::PrivilegeChange;
 use pyql_catalog::partition::Partitioning;
 use pyql_catalog::properties::Properties;
@@ -53,6 +54,15 @@ pub(super) fn removal(schema: &Schema) -> Vec<SchemaChange> {
             .map(|id| SchemaChange::DropRoutine(*id)),
     );
     changes.extend(schema.types.keys().map(|id| SchemaChange::DropType(*id)));
+    let collations = schema
+        .collations
+        .keys()
+        .map(|id| CollationChange::Drop(*id));
+    let locale = schema
+        .locale
+        .as_ref()
+        .map(|_| CollationChange::Locale(None));
+    changes.extend(collations.chain(locale).map(SchemaChange::Collations));
     changes.extend(
         schema
             .extensions
@@ -81,6 +91,8 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
         created_namespaces,
         is_public_dropped,
         extensions,
+        locale,
+        collations,
         types,
         routines,
         sequences,
@@ -113,6 +125,11 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
         name: name.clone(),
         state: Some(it.clone()),
     }));
+    let collations = collations
+        .values()
+        .map(|it| CollationChange::Put(Box::new(owned(it))));
+    let locale = locale.clone().map(|it| CollationChange::Locale(Some(it)));
+    changes.extend(collations.chain(locale).map(SchemaChange::Collations));
     changes.push(SchemaChange::PutTypes(types.values().map(owned).collect()));
     changes.extend(
         routines

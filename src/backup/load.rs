@@ -85,7 +85,7 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -
             let hidden = restoring_name(dispatch.runtime().random_u64());
             let filled = async {
                 let id = admin
-                    .create_cluster(&hidden, *owner, Some(dispatch.node()))
+                    .create_cluster(&hidden, *owner, Some(dispatch.node()), None)
                     .await?;
                 let first = dispatch.services.first_term(id).await?;
                 let _lead = first.group.keep_lead();

@@ -178,6 +178,7 @@ impl Schema {
                 };
             }
             SchemaChange::Privileges(change) => self.change_privileges(change),
+            SchemaChange::Collations(change) => self.change_collations(change),
             other => return self.column_step(other),
         }
         Ok(())
@@ -245,6 +246,11 @@ impl Schema {
             } => self.edit_column(*table, *column, |it| {
                 (it.ty, it.domain) = (declared.base(), declared.as_domain());
             })?,
+            SchemaChange::SetCollation {
+                table,
+                column,
+                collation,
+            } => self.edit_column(*table, *column, |it| it.collation = *collation)?,
             SchemaChange::PutTypes(types) => {
                 for ty in types {
                     self.use_object(ty.last_object());

@@ -6,7 +6,9 @@ use pyql_types::write::Write;
 use pyql_types::{Type, Value};
 use serde::{Deserialize, Serialize};
 
+use super::collation::{Collation, CollationChange};
 use super::extension::Extension;
+use super::group::Format;
 use super::object_privileges::PrivilegeChange;
 use super::partition::Partitioning;
 use super::properties::Properties;
@@ -89,6 +91,13 @@ pub enum SchemaChange {
         column: ColumnId,
         declared: Type,
     },
+    /// Changes the collation of a column. Other steps drop its indexes, and create them again.
+    SetCollation {
+        table: TableId,
+        column: ColumnId,
+        collation: Option<Collation>,
+    },
+    Collations(CollationChange),
     /// Creates types, or replaces those with the same ids. Other steps change their columns.
     PutTypes(Vec<UserType>),
     /// Drops a type that nothing uses any more.
@@ -216,6 +225,22 @@ pub enum Remark {
 }
 
 impl SchemaChange {
+    /// The oldest format that can read and apply the step.
+    pub fn format(&self) -> Format {
+        let is_collated = |it: &Column| it.collation.is_some_and(|it| !it.is_basic());
+        match self {
+            SchemaChange::SetCollation { .. } | SchemaChange::Collations(_) => Format::COLLATIONS,
+            SchemaChange::CreateTable(it)
+                if it.columns.iter().any(is_collated)
+                    || it.indexes.iter().any(Index::is_collated) =>
+            {
+                Format::COLLATIONS
+            }
+            SchemaChange::Source(_) => Format::SOURCES,
+            _ => Format::OLDEST,
+        }
+    }
+
     /// The step that gives a column a [wider](Type::widens_to) type. `None` if rows or the entries
     /// of an index may change with it.
     pub fn widening(table: &Table, column: ColumnId, ty: &Type) -> Option<SchemaChange> {
@@ -294,6 +319,7 @@ impl SchemaChange {
             | SchemaChange::DropColumn { table, .. }
             | SchemaChange::SetType { table, .. }
             | SchemaChange::Redeclare { table, .. }
+            | SchemaChange::SetCollation { table, .. }
             | SchemaChange::SetDefault { table, .. }
             | SchemaChange::SetGenerated { table, .. }
             | SchemaChange::SetNotNull { table, .. }
@@ -325,6 +351,7 @@ impl SchemaChange {
             | SchemaChange::Source(_)
             | SchemaChange::Import { .. }
             | SchemaChange::Privileges(_)
+            | SchemaChange::Collations(_)
             | SchemaChange::Extension { .. }
             | SchemaChange::Comment { .. } => None,
         }

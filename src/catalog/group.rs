@@ -26,8 +26,10 @@ impl Format {
 
     /// The first format in which a data cluster can have a [source](super::source).
     pub const SOURCES: Format = Format(13);
+    /// The first format with [collations](super::collation) that do not order by bytes.
+    pub const COLLATIONS: Format = Format(14);
     /// The format of this version.
-    const LATEST: Format = Format::SOURCES;
+    const LATEST: Format = Format::COLLATIONS;
 
     /// The format of an imaginary next release, with which tests rehearse a rolling upgrade.
     pub const SIMULATED: Format = Format(Format::LATEST.0 + 1);

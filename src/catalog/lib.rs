@@ -14,6 +14,8 @@ pub mod budget;
 mod budget_lookup;
 mod certificate;
 pub mod change;
+pub mod collation;
+mod collation_lookup;
 mod default_lookup;
 pub mod defaults;
 pub mod definitions;
@@ -246,6 +248,10 @@ pub struct Cluster {
     pub group: GroupRecord,
     /// The uuids of its joined databases. A database is a replica of one data cluster only.
     pub joined: BTreeSet<uuid::Uuid>,
+    /// The locale with which it was created; `None` stands for `C`. The first schema change copies
+    /// it to the schema, which decides from then on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locale: Option<Arc<collation::Definition>>,
 }
 
 /// The state of a data cluster's own group, of which each of its members has a copy.
@@ -422,6 +428,7 @@ impl Catalog {
             guests: BTreeSet::new(),
             created: String::new(),
             created_by: String::new(),
+            locale: None,
             created_at: Index(0),
             placement: Placement::default(),
             group: GroupRecord::default(),

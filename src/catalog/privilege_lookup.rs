@@ -47,7 +47,7 @@ impl Schema {
         self.privileges_of(column.map_or(oid, |it| it.0.0)).owner
     }
 
-    /// Returns the kind of an object. `None` for types, which have an owner but no privileges, and
+    /// Returns the kind of an object. `None` for types and collations, which have an owner but no privileges, and
     /// for unknown oids.
     pub fn privilege_kind(&self, oid: u32) -> Option<Kind> {
         let id = ObjectId(oid);
@@ -66,7 +66,10 @@ impl Schema {
 
     /// Whether an object that can have an owner has this oid.
     pub fn has_object(&self, oid: u32) -> bool {
-        self.privilege_kind(oid).is_some() || self.types.contains_key(&ObjectId(oid))
+        let id = ObjectId(oid);
+        self.privilege_kind(oid).is_some()
+            || self.types.contains_key(&id)
+            || self.collations.contains_key(&id)
     }
 
     /// Returns the oid of the table or type to which an index, a constraint or the relation of a
@@ -84,7 +87,11 @@ impl Schema {
     /// The oids of all objects that can have an owner, without temporary ones.
     pub fn stored_objects(&self) -> BTreeSet<u32> {
         let relations = self.tables.keys().chain(self.views.keys()).map(|it| it.0);
-        let others = self.sequences.keys().chain(self.routines.keys());
+        let others = self
+            .sequences
+            .keys()
+            .chain(self.routines.keys())
+            .chain(self.collations.keys());
         let namespaces = self
             .namespaces()
             .filter(|it| !it.is_system() && *it != Namespace::Temporary);
@@ -102,6 +109,9 @@ impl Schema {
         }
         if let Some(it) = self.types.get(&id) {
             return ("type", it.defined.name.clone(), Some(it.namespace));
+        }
+        if let Some(it) = self.collations.get(&id) {
+            return ("collation", it.name.clone(), Some(it.namespace));
         }
         if let Some(it) = self.namespaces().find(|it| it.oid() == oid) {
             return ("schema", it.name().to_owned(), None);

@@ -1,9 +1,10 @@
-//! Properties of objects that affect no result. Like comments, they are kept for the system
+//! Properties of objects that affect no stored row. Like comments, they are kept for the system
 //! catalogs and for dumps. Replicas ignore them.
 
 use pyql_types::id::ObjectId;
 use serde::{Deserialize, Serialize};
 
+use super::collation::Collation;
 use super::index_method::Parameters;
 
 /// The properties of a relation, column or domain. `None` stands for the default.
@@ -18,6 +19,7 @@ pub struct Properties {
     pub clustered_on: Option<ObjectId>,
     /// CACHE of a sequence.
     pub cache: Option<i64>,
+    /// The collation of a domain. Version 0.3.0 has also recorded those of columns here.
     pub collation: Option<Collation>,
     pub statistics_target: Option<i64>,
     /// `pg_attribute.attstorage`.
@@ -35,15 +37,6 @@ pub const INTERVAL_FIELDS: [(&str, i32); 3] = [
     ("day to second", 0x1c08),
 ];
 
-/// The collations that exist. All of them order by bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Collation {
-    Default,
-    C,
-    Posix,
-    UcsBasic,
-}
-
 impl Properties {
     /// Sets parameters, or with `is_set` false removes those of these names.
     pub fn change_parameters(&mut self, parameters: &[(String, String)], is_set: bool) {
@@ -53,28 +46,6 @@ impl Properties {
             if is_set && !parameter.0.contains('.') && parameter.0 != "oids" {
                 self.parameters.push(parameter.clone());
             }
-        }
-    }
-}
-
-impl Collation {
-    pub const ALL: [Collation; 4] = [Self::Default, Self::C, Self::Posix, Self::UcsBasic];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Default => "default",
-            Self::C => "C",
-            Self::Posix => "POSIX",
-            Self::UcsBasic => "ucs_basic",
-        }
-    }
-
-    pub fn oid(self) -> u32 {
-        match self {
-            Self::Default => 100,
-            Self::C => 950,
-            Self::Posix => 951,
-            Self::UcsBasic => 12342,
         }
     }
 }

@@ -8,18 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pyql_types::Type;
+use pyql_types::collation::Collator;
 use pyql_types::digest::Digest;
 use pyql_types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
 use serde::{Deserialize, Serialize};
 
 use super::authors::Authors;
+use super::collation::{Collation, Definition, UserCollation};
 use super::extension::{AVAILABLE, Available, Extension};
 use super::index_method::{ChosenClass, IndexMethod, OperatorClass};
 use super::indexed::Indexed;
 pub use super::namespace::Namespace;
 use super::object_privileges::{DefaultGrants, ObjectPrivileges};
 use super::partition::Partitioning;
-use super::properties::{Collation, Properties};
+use super::properties::Properties;
 use super::routine::Routine;
 use super::shared_map::SharedMap;
 use super::stored_sql::StoredSql;
@@ -63,6 +65,11 @@ pub struct Schema {
     pub source: Option<Arc<super::source::Source>>,
     /// The extensions that users have created, by name.
     pub extensions: BTreeMap<String, Extension>,
+    /// What the collation `default` stands for; `None` for `C`, unless the schema [is new](Schema::is_new).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locale: Option<Arc<Definition>>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub collations: BTreeMap<ObjectId, Arc<UserCollation>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub routines: BTreeMap<ObjectId, Arc<Routine>>,
     /// The triggers of each table that has any, ordered by name.
@@ -226,6 +233,9 @@ pub struct Column {
     /// type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub domain: Option<Type>,
+    /// The collation with which the column or its domain was declared.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub collation: Option<Collation>,
     /// Whether the column is internal: clients neither see nor name it.
     pub hidden: bool,
     /// See [`Column::storage_name`]. Applying a schema change sets it.
@@ -271,6 +281,9 @@ pub struct IndexOptions {
     pub classes: Vec<Option<ChosenClass>>,
     /// For each column the collation that it names. May be empty.
     pub collations: Vec<Option<Collation>>,
+    /// For each column how it is compared, unless by bytes. Empty if all are.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub collators: Vec<Option<Collator>>,
     /// For each column its operator, if this is an exclusion constraint. Only the leader enforces
     /// it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -525,19 +538,6 @@ impl Schema {
     pub fn relation_properties(&self, oid: u32) -> Properties {
         self.properties_of(CommentTarget::Relation(ObjectId(oid)))
     }
-
-    /// The collation that a column or its domain was declared with.
-    pub fn column_collation(&self, table: &Table, column: ColumnId) -> Option<Collation> {
-        let own = self
-            .properties_of(CommentTarget::Column(table.id, column))
-            .collation;
-        own.or_else(|| self.type_collation(table.column(column)?.declared()))
-    }
-
-    pub fn type_collation(&self, ty: &Type) -> Option<Collation> {
-        self.properties_of(CommentTarget::Type(ObjectId(ty.element().oid())))
-            .collation
-    }
 }
 
 impl Table {
@@ -633,8 +633,11 @@ impl Table {
         finds(self.key_positions()) || whole.map(columns).any(finds)
     }
 
-    pub fn has_exclusion(&self) -> bool {
-        self.indexes.iter().any(Index::is_exclusion)
+    /// Whether rows can conflict in a way that only the leader notices: by an exclusion constraint,
+    /// or by texts that a collation takes as equal.
+    pub fn has_leader_conflicts(&self) -> bool {
+        let mut indexes = self.indexes.iter();
+        indexes.any(|it| it.is_exclusion() || it.unique && it.is_nondeterministic())
     }
 
     /// Whether a column is part of a primary, unique or foreign key.
@@ -683,6 +686,7 @@ impl Column {
             identity: None,
             generated: None,
             domain: None,
+            collation: None,
             hidden: false,
             is_stored_by_id: false,
         }

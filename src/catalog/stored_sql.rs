@@ -47,7 +47,8 @@ pub enum Fragment {
     Literal(u32, String),
     /// The name in a call of a routine.
     Routine(ObjectId),
-    /// The oid of an object, within a constant of a type such as `regclass`.
+    /// The oid of an object, within a constant of a type such as `regclass`, or as the name of a
+    /// collation.
     Oid(ObjectRef),
     /// The name of a relation in FROM whose alias lists the names of its columns.
     Relation(u32),
@@ -85,6 +86,7 @@ pub enum ObjectRef {
     Type(u32),
     Routine(ObjectId),
     Namespace(u32),
+    Collation(ObjectId),
 }
 
 impl StoredSql {
@@ -253,6 +255,7 @@ impl ObjectRef {
             ObjectRef::Relation(oid)
             | ObjectRef::Type(oid)
             | ObjectRef::Routine(ObjectId(oid))
+            | ObjectRef::Collation(ObjectId(oid))
             | ObjectRef::Namespace(oid) => oid,
         }
     }

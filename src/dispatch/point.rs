@@ -12,6 +12,7 @@ use pyql_base::error::Result;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::temporary::names_temporary;
 use pyql_expression::apply_cost::{self, COST_MAX};
+use pyql_expression::collated;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::{Total, evaluate, evaluate_all, is_evaluable, is_immutable};
 use pyql_expression::expression::{Expression, ExpressionKind};
@@ -173,7 +174,8 @@ impl PointContext<'_> {
         let mut rules = named.clone();
         // Replicas check the parents of a point write, but not for all keys.
         let mut keys = rules.parents.iter().map(|parent| &parent.key);
-        if keys.any(|key| key.deferrable || !key.holds_on_replicas()) || table.has_exclusion() {
+        let has_late_key = keys.any(|key| key.deferrable || !key.holds_on_replicas());
+        if has_late_key || table.has_leader_conflicts() {
             return Ok(None);
         }
         let mut locks = vec![(LockKey::table(rules.table.id), Mode::Intent)];
@@ -277,11 +279,9 @@ impl PointContext<'_> {
                     if cost > COST_MAX {
                         return Ok(None);
                     }
-                    let row = Some((&*update.table, update.relation));
-                    let text = deparse::expression(&folded.expression, self.schema, row);
-                    if self.schema.extends.is_some() && names_temporary(&text) {
+                    let Some(text) = self.text_for_replicas(&folded.expression, update) else {
                         return Ok(None);
-                    }
+                    };
                     Assigned::Expression {
                         text: text.into(),
                         parameters: folded.parameters,
@@ -306,6 +306,15 @@ impl PointContext<'_> {
             growth,
             returning: Vec::new(),
         }))
+    }
+
+    /// The text of an assigned value, if replicas would bind it to the same expression.
+    fn text_for_replicas(&self, value: &Expression, update: &Update) -> Option<String> {
+        if collated::may_apply(value, &update.table, self.schema) {
+            return None;
+        }
+        let text = deparse::expression(value, self.schema, Some((&update.table, update.relation)));
+        (self.schema.extends.is_none() || !names_temporary(&text)).then_some(text)
     }
 
     /// Whether the growth of the row can be estimated from the parameters of an assignment. A cast

@@ -109,6 +109,7 @@ pub fn query(select: Select) -> Query {
     let column = |expression: &Expression| OutputColumn {
         name: "?column?".to_owned(),
         ty: expression.ty.clone(),
+        collation: Default::default(),
         origin: None,
         domain: None,
     };

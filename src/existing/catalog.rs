@@ -70,6 +70,7 @@ fn described(table: &Table, id: TableId, schema: &mut Schema) -> catalog::Table 
             always: identity.always,
             sequence: next(schema),
         }),
+        collation: None,
         generated: None,
         domain: None,
         hidden: false,

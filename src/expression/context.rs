@@ -11,6 +11,7 @@ use pyql_base::limits::{Limits, scope};
 use pyql_catalog::Catalog;
 use pyql_catalog::actor::Actor;
 use pyql_catalog::authors::Authors;
+use pyql_catalog::collation::Definition;
 use pyql_catalog::schema::Schema;
 use pyql_parser::call_stack::Frame;
 use pyql_types::Value;
@@ -90,6 +91,18 @@ pub trait Routines: Send + Sync {
 }
 
 impl Context {
+    /// The locale of the data cluster with a version of its schema; `None` stands for `C`.
+    pub fn locale<'a>(&'a self, schema: &'a Schema) -> Option<&'a Arc<Definition>> {
+        if !schema.is_new() {
+            return schema.locale.as_ref();
+        }
+        let mut clusters = self.catalog.clusters.values();
+        clusters
+            .find(|it| it.id.oid() == self.database_oid)?
+            .locale
+            .as_ref()
+    }
+
     /// Runs a routine that needs no session, within the limits.
     pub fn run_alone(&self, invocation: &Invocation) -> Result<Value> {
         let routines = self.calling.routines.as_ref();

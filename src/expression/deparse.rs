@@ -22,7 +22,8 @@ use super::expression::{Aggregate, Expression, ExpressionKind, Frame, FrameBound
 use super::function::FunctionRef;
 use super::function::names::stored_name;
 use super::query::{CommonTableId, Query, RelationId};
-use crate::function::Intrinsic;
+use crate::collated;
+use crate::function::{CollationCall, Intrinsic, collation};
 
 /// Returns the SQL of an expression over the columns of one table, or without
 /// columns.
@@ -149,9 +150,10 @@ impl<'a> Deparser<'a> {
             ExpressionKind::Call {
                 function,
                 arguments,
-            } => match expression.called_routine() {
-                Some((oid, arguments)) => self.routine_call(oid, arguments),
-                None => self.call(*function, arguments),
+            } => match (expression.called_routine(), collated::as_call(expression)) {
+                (Some((oid, arguments)), _) => self.routine_call(oid, arguments),
+                (_, Some((kind, value))) => self.collated(expression, kind, value),
+                _ => self.call(*function, arguments),
             },
             ExpressionKind::Aggregate(aggregate) => self.aggregate(aggregate),
             ExpressionKind::Window(window) => self.window(window),
@@ -452,6 +454,20 @@ impl<'a> Deparser<'a> {
             self.expression(argument);
         }
         self.push(")");
+    }
+
+    /// Prints what the call was made from. Keys are left out, since binding the text adds them again.
+    fn collated(&mut self, call: &Expression, kind: CollationCall, value: &Expression) {
+        let values = std::slice::from_ref(value);
+        match (kind, collated::as_clause(call)) {
+            (_, Some((_, named))) => {
+                let name = identifier(&collation::stored_name(named));
+                self.prefixed("(", values, &format!(" COLLATE {name})"));
+            }
+            (CollationCall::Lower, _) => self.prefixed("lower(", values, ")"),
+            (CollationCall::Upper, _) => self.prefixed("upper(", values, ")"),
+            _ => self.expression(value),
+        }
     }
 
     fn call(&mut self, function: FunctionRef, arguments: &[Expression]) {

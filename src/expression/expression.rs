@@ -7,6 +7,7 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use pyql_catalog::collation::Collation;
 use pyql_catalog::schema::Table;
 use pyql_parser::keywords::{Exclusion, FrameUnits, JoinKind, LockStrength, LockWait, SetOperator};
 use pyql_types::{Type, Value};
@@ -371,6 +372,36 @@ pub struct OutputColumn {
     pub origin: Option<(u32, u16)>,
     /// The domain, or array of one, whose base `ty` is.
     pub domain: Option<Type>,
+    #[serde(default, skip_serializing_if = "Derivation::is_default")]
+    pub collation: Derivation,
+}
+
+/// The collation of an expression, and whether a COLLATE clause has chosen it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Derivation {
+    pub collation: Collation,
+    pub is_explicit: bool,
+}
+
+impl Derivation {
+    /// The result of different implicit collations, under which nothing can be compared.
+    pub const CONFLICT: Derivation = Derivation::implicit(Collation::Other(0));
+
+    pub const fn implicit(collation: Collation) -> Derivation {
+        Derivation {
+            collation,
+            is_explicit: false,
+        }
+    }
+
+    fn is_default(&self) -> bool {
+        *self == Derivation::default()
+    }
+
+    /// The collation of a column with these values; `None` for the default.
+    pub fn of_column(self) -> Option<Collation> {
+        Some(self.collation).filter(|it| *it != Collation::Default)
+    }
 }
 
 /// WITH name AS \[NOT\] \[MATERIALIZED\] (query).

@@ -7,6 +7,7 @@
 
 pub mod apply_cost;
 pub mod coerce;
+pub mod collated;
 pub mod context;
 pub mod deparse;
 pub mod effects;

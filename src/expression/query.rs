@@ -7,6 +7,6 @@
 //! The types are defined beside expressions, because each contains the other.
 
 pub use super::expression::{
-    Body, CommonTable, CommonTableId, Distinct, From, OutputColumn, Query, RelationId, RowLock,
-    Select, SortBy, SortKey, copied_queries,
+    Body, CommonTable, CommonTableId, Derivation, Distinct, From, OutputColumn, Query, RelationId,
+    RowLock, Select, SortBy, SortKey, copied_queries,
 };

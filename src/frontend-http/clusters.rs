@@ -63,7 +63,9 @@ pub(super) async fn create_named(
     let allowed = caller.user.check_creates_databases();
     allowed.map_err(|error| Failure::request(&error))?;
     let admin = http.admin(&caller.user)?.for_request(request);
-    let created = admin.create_cluster(name, caller.user.id, leader).await;
+    let created = admin
+        .create_cluster(name, caller.user.id, leader, None)
+        .await;
     created.map_err(|error| Failure::request(&error))
 }
 

@@ -89,12 +89,14 @@ mod tests {
             OutputColumn {
                 name: "a".to_owned(),
                 ty: Type::Varchar(Some(20)),
+                collation: Default::default(),
                 origin: Some((16384, 2)),
                 domain: None,
             },
             OutputColumn {
                 name: "?column?".to_owned(),
                 ty: Type::Int8,
+                collation: Default::default(),
                 origin: None,
                 domain: None,
             },

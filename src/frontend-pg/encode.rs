@@ -219,6 +219,7 @@ mod tests {
         OutputColumn {
             name: "c".to_owned(),
             ty,
+            collation: Default::default(),
             origin: None,
             domain: None,
         }

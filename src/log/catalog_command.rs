@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pyql_catalog::budget::Limit;
+use pyql_catalog::collation::Definition;
 use pyql_catalog::defaults::{DefaultChange, DefaultScope};
 use pyql_catalog::group::{Format, Version};
 use pyql_catalog::joins::JoinChange;
@@ -11,6 +12,7 @@ use pyql_catalog::role::{Attributes, RoleChange, RoleOptions};
 use pyql_catalog::{PeerAddress, ScramVerifier, TokenKey, UserKind};
 use pyql_types::id::{ClusterId, Index, NodeId, UserId};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// In debug builds, creating a data cluster with this name simulates a feature of
 /// [`Format::SIMULATED`].
@@ -89,6 +91,8 @@ pub enum CatalogCommand {
         created_by: String,
         /// The nodes of the first voters, the first leader first, each with its number of replicas.
         founders: Vec<(NodeId, u32)>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        locale: Option<Arc<Definition>>,
     },
     DropCluster {
         id: ClusterId,
@@ -185,6 +189,9 @@ impl CatalogCommand {
             {
                 Format::SIMULATED
             }
+            CatalogCommand::CreateCluster {
+                locale: Some(_), ..
+            } => Format::COLLATIONS,
             _ => Format::OLDEST,
         }
     }

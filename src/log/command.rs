@@ -124,7 +124,7 @@ impl Command {
     pub fn format(&self) -> Format {
         match self {
             Command::Catalog(change) => change.command.format(),
-            Command::Schema(entry) if entry.changes_source() => Format::SOURCES,
+            Command::Schema(entry) => entry.format(),
             Command::Adopt { .. } => Format::SOURCES,
             _ => Format::OLDEST,
         }
@@ -220,10 +220,10 @@ impl SchemaEntry {
         self.changes.iter().chain(then).cloned().collect()
     }
 
-    fn changes_source(&self) -> bool {
+    fn format(&self) -> Format {
         let then = self.then.iter().flat_map(|step| &step.changes);
-        let mut changes = self.changes.iter().chain(then);
-        changes.any(|it| matches!(it, SchemaChange::Source(_)))
+        let formats = self.changes.iter().chain(then).map(SchemaChange::format);
+        formats.max().unwrap_or(Format::OLDEST)
     }
 
     /// All writes that are in the entry itself, not in chunks.

@@ -52,6 +52,7 @@ pub fn create_cluster(
         owner,
         created: "2026-01-01".to_owned(),
         created_by: "one".to_owned(),
+        locale: None,
         founders: founders
             .iter()
             .map(|(node, count)| (NodeId(*node), *count))

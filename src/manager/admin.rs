@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Scaled;
 use pyql_catalog::actor::memberships;
+use pyql_catalog::collation::Definition;
 use pyql_catalog::role::RoleOptions;
 use pyql_catalog::{Catalog, ScramVerifier, UserKind};
 use pyql_log::command::{Answer, CatalogChange, CatalogCommand, Command};
@@ -328,6 +329,7 @@ impl CatalogAdmin {
         name: &'a str,
         owner: UserId,
         leader: Option<NodeId>,
+        locale: Option<Arc<Definition>>,
     ) -> BoxFuture<'a, Result<ClusterId>> {
         Box::pin(async move {
             check_cluster_name(name)?;
@@ -343,6 +345,7 @@ impl CatalogAdmin {
                 owner,
                 created: iso_date(days),
                 created_by: created_by.unwrap_or_default(),
+                locale,
                 founders: balancer::founders(&catalog, &health, leader, Some(group.node)),
             };
             self.change(command).await?;

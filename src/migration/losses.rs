@@ -1,7 +1,7 @@
 //! What a database would lack if the data cluster were handed over to it.
 
 use pyql_catalog::EngineKind;
-use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::schema::{Index, Schema, Table};
 use pyql_expression::stored;
 use pyql_source::layout::is_limit;
 
@@ -11,6 +11,10 @@ use crate::failure::Result;
 /// Names what is left out. Fails if rows would not be where applications look for them, or if something
 /// is left out without the owner's consent.
 pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Result<Vec<String>> {
+    refuse_any(
+        "a hand-over cannot carry collations yet",
+        collated(schema).iter(),
+    )?;
     if engine == EngineKind::Postgres {
         return Ok(Vec::new());
     }
@@ -39,6 +43,29 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
     let more =
         "the agent's log names the types that were changed, and what else the database has refused";
     Ok(notices.chain([more.to_owned()]).collect())
+}
+
+/// Names what compares texts in another way than by their bytes, which is how replicas store them.
+fn collated(schema: &Schema) -> Vec<String> {
+    let has_order = schema
+        .locale
+        .as_ref()
+        .is_some_and(|it| it.collator.is_some());
+    let of_cluster = has_order.then(|| "the locale of the data cluster".to_owned());
+    let created = schema
+        .collations
+        .values()
+        .map(|it| format!("collation {}", it.name));
+    let tables = schema.visible_tables().filter(|table| {
+        let mut collations = table.columns.iter().filter_map(|it| it.collation);
+        collations.any(|it| !it.is_basic()) || table.indexes.iter().any(Index::is_collated)
+    });
+    let tables = tables.map(|it| format!("table {}", it.flat_name()));
+    of_cluster
+        .into_iter()
+        .chain(created)
+        .chain(tables)
+        .collect()
 }
 
 fn lost_parts(schema: &Schema, table: &Table, engine: EngineKind) -> Vec<String> {

@@ -48,7 +48,7 @@ pub fn prepare(dispatch: &Arc<Dispatch>) -> BoxFuture<'_, Result<()>> {
         }
         let demo = user(DEMO.0).ok_or_else(|| Error::internal("the sandbox's user is missing"))?;
         if dispatch.catalog().clusters_named(CLUSTER, &demo).is_empty() {
-            admin.create_cluster(CLUSTER, demo.id, None).await?;
+            admin.create_cluster(CLUSTER, demo.id, None, None).await?;
         }
         let cluster = resolve_name(&dispatch.catalog(), CLUSTER, &demo)?;
         let dispatch = dispatch.services.first_term(cluster).await?;

@@ -1,5 +1,8 @@
 //! The statements about users, roles and data clusters, which the session runs itself.
 
+use std::sync::Arc;
+
+use pyql_catalog::collation::Definition;
 use pyql_catalog::privilege::Privileges;
 use pyql_catalog::role::Attributes;
 
@@ -8,6 +11,8 @@ pub enum AdminStatement {
     CreateDatabase {
         name: String,
         owner: Option<String>,
+        /// `None` stands for `C`.
+        locale: Option<Arc<Definition>>,
     },
     DropDatabase {
         name: String,

@@ -11,6 +11,7 @@ mod aggregate;
 mod alter;
 mod build;
 
+mod collation;
 mod comment;
 mod create;
 mod expression;

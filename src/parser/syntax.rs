@@ -7,6 +7,7 @@
 
 mod cascade;
 mod clause;
+mod collation;
 mod drop;
 mod extension;
 mod index;
@@ -32,6 +33,7 @@ pub use clause::{
     Comment, CommentObject, Cycle, GroupBy, GroupItem, Over, Sample, Search, WindowBound,
     WindowFrame, WindowSpec,
 };
+pub use collation::{CollationAction, CollationModel, CollationStatement};
 pub use drop::{Drop, DropKind};
 pub use extension::{ExtensionAction, ExtensionStatement};
 pub use index::{CreateIndex, KeyOptions};
@@ -397,6 +399,7 @@ pub struct Lock {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Statement {
     Extension(ExtensionStatement),
+    Collation(CollationStatement),
     Namespace(NamespaceStatement),
     Empty,
     Query(Box<Query>),

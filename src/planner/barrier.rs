@@ -29,6 +29,7 @@ pub(crate) fn around(
     let column = |(at, it): (usize, &Expression)| OutputColumn {
         name: format!("c{at}"),
         ty: it.ty.clone(),
+        collation: Default::default(),
         origin: None,
         domain: None,
     };

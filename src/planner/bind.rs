@@ -17,6 +17,10 @@ mod call;
 mod callers;
 mod canonical;
 mod checked;
+mod collated;
+mod collated_query;
+mod collation;
+mod collations_in_use;
 mod column;
 mod comment;
 mod composite;
@@ -24,6 +28,7 @@ mod compound;
 mod constraint;
 mod constructor;
 mod copy;
+mod create_collation;
 mod current_of;
 mod define;
 mod defined_columns;
@@ -40,6 +45,7 @@ mod grant;
 mod grouping;
 mod grouping_sets;
 mod index;
+mod index_collation;
 mod index_method;
 mod inline;
 mod insert;
@@ -135,6 +141,7 @@ use super::statement::Statement as Planned;
 use super::{Plan, reads, routine_effects};
 
 pub use canonical::mean_the_same;
+use collations_in_use::Collations;
 pub use lone::{argument, canonical_expression, table_expression};
 pub use record_type::row_type;
 use scope::{CommonEntry, Scope};
@@ -245,6 +252,7 @@ struct Binder<'a> {
     /// Whether replicas compute the expressions of an index, which then cannot call routines.
     is_computed_key: bool,
     checked: checked::PrivilegeChecks,
+    collations: Collations,
 }
 
 impl<'a> Binder<'a> {
@@ -286,6 +294,7 @@ impl<'a> Binder<'a> {
             inlined: 0,
             is_computed_key: true,
             checked: checked::PrivilegeChecks::new(&binding.context.actor),
+            collations: Collations::new(binding.context.locale(binding.schema)),
         }
     }
 

@@ -1,4 +1,5 @@
-//! The indexes that SQLite cannot build itself: those over expressions, partial and inverted ones.
+//! The indexes that SQLite cannot build itself: those over expressions, partial and inverted ones,
+//! and those in the order of a collation.
 //!
 //! Each is stored as an ordinary table of *entries*, which end with the key of their row. Replicas
 //! compute them while they apply writes, and the optimizer adds searches in them to queries.
@@ -26,8 +27,9 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::portable::is_portable;
 use pyql_expression::inverted::TokenClass;
 use pyql_expression::query::RelationId;
-use pyql_expression::{stored, visit};
-use pyql_types::id::{ColumnId, TableId};
+use pyql_expression::{collated, stored, visit};
+use pyql_types::collation::Collator;
+use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::value::estimated_bytes;
 use pyql_types::{Row, Type, Value};
 
@@ -52,6 +54,10 @@ pub struct EntryTable {
     pub predicate: Option<Expression>,
     /// If the index is inverted, the class of each key that has tokens.
     pub classes: Option<Vec<Option<TokenClass>>>,
+    /// For each key its collator, if the key is that of a collation. May be empty.
+    pub collators: Vec<Option<Collator>>,
+    /// Whether a B-tree has the same columns by their bytes.
+    pub has_plain_tree: bool,
     /// The positions of the key in the rows of the indexed table.
     pub row_key: Vec<usize>,
     /// The positions of the columns that the keys and the predicate use.
@@ -66,14 +72,14 @@ impl EntryTable {
         compiled.collect()
     }
 
-    /// Returns `None` if the index is a [plain tree](Index::is_plain_tree), or if replicas cannot compute it.
+    /// Returns `None` unless the index [needs entries](Index::needs_entries), and if replicas cannot compute it.
     pub fn of(
         index: &Index,
         table: &Arc<Table>,
         schema: &Arc<Schema>,
     ) -> Result<Option<EntryTable>> {
         let is_inverted = matches!(index.options.method, IndexMethod::Gin | IndexMethod::Gist);
-        let is_sorted = index.options.method.is_built() && !index.is_plain_tree();
+        let is_sorted = index.options.method.is_built() && index.needs_entries();
         if !(is_inverted || is_sorted)
             || index.is_exclusion()
             || table.id.is_temporary()
@@ -107,6 +113,8 @@ impl EntryTable {
             keys,
             predicate,
             classes,
+            collators: index.options.collators.clone(),
+            has_plain_tree: index.is_plain_tree(),
             row_key: table.key_positions(),
             used,
         }))
@@ -232,6 +240,12 @@ fn bind(
         }
         IndexKey::Expression(sql, _) => bound(sql),
     });
+    let keys = keys
+        .enumerate()
+        .map(|(at, value)| match index.collator(at) {
+            Some(collator) => Ok(collated::key(value?, collator)),
+            None => value,
+        });
     Ok((
         keys.collect::<Result<_>>()?,
         index.predicate.as_ref().map(bound).transpose()?,
@@ -280,7 +294,7 @@ fn sorted_layout(index: &Index, keys: &[Expression], indexed: &Table, schema: &S
     }
     Table {
         indexes: vec![Index {
-            id: index.id,
+            id: entry_tree_id(index),
             name: index.name.clone(),
             columns: sorting,
             unique: false,
@@ -290,6 +304,16 @@ fn sorted_layout(index: &Index, keys: &[Expression], indexed: &Table, schema: &S
             options: IndexOptions::default(),
         }],
         ..layout(index, indexed, columns, keys.len() + 1)
+    }
+}
+
+/// The id of the B-tree over the entries. If the index also has a tree over its table, which has
+/// the index's own id, this is one that no object can have.
+fn entry_tree_id(index: &Index) -> ObjectId {
+    if index.is_plain_tree() {
+        ObjectId(u32::MAX - index.id.0)
+    } else {
+        index.id
     }
 }
 
@@ -329,6 +353,7 @@ fn column(id: u16, name: String, ty: &Type) -> Column {
         not_null: false,
         default: None,
         identity: None,
+        collation: None,
         generated: None,
         domain: None,
         hidden: false,

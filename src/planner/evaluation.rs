@@ -186,6 +186,7 @@ pub fn of_select(select: Select) -> Query {
         .map(|(position, expression)| OutputColumn {
             name: format!("c{position}"),
             ty: expression.ty.clone(),
+            collation: Default::default(),
             origin: None,
             domain: None,
         });
@@ -269,6 +270,7 @@ pub fn of_locks(query: &Query) -> Result<(Arc<Query>, Vec<LockedKey>)> {
         query.columns.push(OutputColumn {
             name,
             ty: expression.ty.clone(),
+            collation: Default::default(),
             origin: None,
             domain: None,
         });

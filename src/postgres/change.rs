@@ -184,6 +184,7 @@ impl ServerSchemaChange<'_> {
             SchemaChange::SetDefault { .. }
             | SchemaChange::SetGenerated { .. }
             | SchemaChange::Redeclare { .. }
+            | SchemaChange::SetCollation { .. }
             | SchemaChange::PutTypes(_)
             | SchemaChange::DropType(_)
             | SchemaChange::SetIdentity { .. }
@@ -194,6 +195,7 @@ impl ServerSchemaChange<'_> {
             | SchemaChange::PutRoutine(_)
             | SchemaChange::Privileges(_)
             | SchemaChange::DropRoutine(_)
+            | SchemaChange::Collations(_)
             | SchemaChange::Validate { .. }
             | SchemaChange::AddCheck { .. }
             | SchemaChange::DropConstraint { .. }

@@ -218,6 +218,7 @@ mod tests {
             not_null,
             default: None,
             identity: None,
+            collation: None,
             generated: None,
             domain: None,
             hidden: false,

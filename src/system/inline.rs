@@ -101,6 +101,7 @@ impl Inlining<'_> {
         let columns = table.columns.iter().map(|column| OutputColumn {
             name: column.name.clone(),
             ty: column.ty.clone(),
+            collation: Default::default(),
             origin: None,
             domain: None,
         });
@@ -144,6 +145,7 @@ fn no_rows(table: &Table) -> Query {
     let columns = table.columns.iter().map(|column| OutputColumn {
         name: column.name.clone(),
         ty: column.ty.clone(),
+        collation: Default::default(),
         origin: None,
         domain: None,
     });

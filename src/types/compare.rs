@@ -1,4 +1,4 @@
-//! SQL's order and equality of values, under collation "C".
+//! SQL's order and equality of values, with texts by their bytes; see [`super::collation`].
 //!
 //! Values of `char(n)` are stored without trailing blanks, so they need no
 //! special treatment here.

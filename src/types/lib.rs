@@ -6,6 +6,7 @@ pub mod array;
 pub mod binary;
 pub mod cast;
 pub mod chunk;
+pub mod collation;
 pub mod compare;
 pub mod datetime;
 mod defined;

@@ -33,7 +33,9 @@ const SUBSETS: &[(&str, usize)] = &[
     (r"\dFd+", 2),
     (r"\dFt+", 2),
     (r"\dLS+", 3),
-    (r"\dOS+", 4),
+    // The other collations depend on the locales of the machine.
+    (r"\dOS+ (de|en|sv|und)*icu", 15),
+    (r#"\dOS+ (default|"C"|"POSIX"|ucs_basic)"#, 4),
     (r"\dtS pg_catalog.*", 60),
     (r"\dvS pg_catalog.*", 50),
     (
@@ -54,6 +56,7 @@ const OWN: &[&str] = &[
     r"\dfwS",
     r"\dftS",
     r"\dnS+",
+    r"\dOS+",
     r"\duS+",
     r"\ddS",
     r"\dDS+",

@@ -126,6 +126,7 @@ fn is_index_of(index: &Index, table: &Table, schema: &Schema) -> bool {
     let lengths = [
         options.classes.len(),
         options.collations.len(),
+        options.collators.len(),
         options.operators.len(),
     ];
     count > 0

@@ -126,6 +126,7 @@ pub async fn schema_changes_write_rows<R: TestServer>() {
             not_null: true,
             default: None,
             identity: None,
+            collation: None,
             generated: None,
             domain: None,
             hidden: false,

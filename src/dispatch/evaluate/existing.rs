@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Table;
+use pyql_expression::collated;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
 use pyql_expression::query::{From, RelationId};
@@ -150,7 +151,12 @@ impl Evaluator<'_> {
         let mut conditions: Vec<Expression> =
             known.map(|column| not(is_null(column.clone()))).collect();
         conditions.extend(filter.cloned());
-        let mut select = plain(columns.to_vec(), from, Some(and(conditions)));
+        let shown = Vec::from_iter(
+            columns
+                .iter()
+                .map(|it| collated::as_key(it).unwrap_or(it).clone()),
+        );
+        let mut select = plain(shown.clone(), from, Some(and(conditions)));
         let counted = count_of_rows()?;
         let more = resolve::operator(">", &[Type::Int8, Type::Int8])?.function;
         let one = Expression::constant(Value::Int(1), Type::Int8);
@@ -166,11 +172,11 @@ impl Evaluator<'_> {
         let Some(row) = self.first_now(select).await? else {
             return Ok(());
         };
-        let names = columns.iter().map(|column| match &column.kind {
+        let names = shown.iter().map(|column| match &column.kind {
             ExpressionKind::Column { column, .. } => &*table.columns[*column].name,
             _ => "expression",
         });
-        let key = self.key_text(names, columns, &row);
+        let key = self.key_text(names, &shown, &row);
         Err(violation::not_unique(table, name, &key).into())
     }
 

@@ -113,7 +113,7 @@ impl Evaluator<'_> {
                     bytes
                 }
                 SchemaChange::AddIndex { index, .. } => {
-                    if !index.is_plain_tree() {
+                    if index.needs_entries() {
                         return None;
                     }
                     tables_bytes.saturating_mul(index.columns.len() as u64 + 1)

@@ -194,6 +194,7 @@ impl Evaluator<'_> {
             OutputColumn {
                 name: column.name.clone(),
                 ty,
+                collation: Default::default(),
                 origin: None,
                 domain: None,
             }

@@ -49,7 +49,7 @@ impl Evaluator<'_> {
             })
         };
         changes().next().is_some()
-            && (changes().all(|it| matches!(it, SchemaChange::AddIndex { .. }))
+            && (changes().all(is_checked_by_replicas)
                 || changes().all(|it| matches!(it, SchemaChange::Validate { .. })))
             && !statement.is_temporary()
             && self.transaction.changes.is_empty()
@@ -185,4 +185,9 @@ fn subject(check: &SchemaCheck) -> Option<(TableId, &str)> {
         } => Some((*table, name)),
         _ => None,
     }
+}
+
+/// Whether a change adds an index whose uniqueness, if it has any, the replicas can check.
+fn is_checked_by_replicas(change: &SchemaChange) -> bool {
+    matches!(change, SchemaChange::AddIndex { index, .. } if !(index.unique && index.is_nondeterministic()))
 }

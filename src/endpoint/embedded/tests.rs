@@ -54,6 +54,7 @@ fn schema(index: u64) -> Delivery {
             not_null: true,
             default: None,
             identity: None,
+            collation: None,
             generated: None,
             domain: None,
             hidden: false,
@@ -208,6 +209,7 @@ fn select(position: &ReplicaPosition, level: ReadLevel) -> Read {
         columns: vec![OutputColumn {
             name: "id".to_owned(),
             ty: Type::Int8,
+            collation: Default::default(),
             origin: None,
             domain: None,
         }],

@@ -67,6 +67,12 @@ fn described(call: &Call<'_>, oid: &Value, catalog: &str) -> Result<Value> {
                 .and_then(|(_, it)| it.comment)
                 .map_or(Value::Null, Value::text)
         }
+        "pg_collation" => {
+            let collation = call.context.schema.collations.get(&ObjectId(oid));
+            collation
+                .and_then(|it| it.comment.as_deref())
+                .map_or(Value::Null, Value::text)
+        }
         "pg_proc" => {
             let routine = call.context.schema.routines.get(&ObjectId(oid));
             routine

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::collation::Collation;
 use pyql_catalog::index_method::{ChosenClass, IndexMethod, Parameters};
-use pyql_catalog::properties::Collation;
 use pyql_catalog::schema::{
     Action, Column, ForeignKey, Index, IndexKey, PrimaryKey, Schema, Table,
 };
@@ -281,7 +281,8 @@ fn show<'a>(
             .copied()
             .flatten()
             .filter(|it| *it != inherited.unwrap_or(Collation::Default));
-        let collate = named.map(|it| format!(" COLLATE {}", quote_identifier(it.name())));
+        let collate =
+            named.map(|it| format!(" COLLATE {}", super::collation::display_name(it, context)));
         let chosen = index.options.classes.get(at).and_then(Option::as_ref);
         collate.into_iter().chain(chosen.map(class)).collect()
     });

@@ -9,6 +9,7 @@ use crate::replay::Repetition;
 pub enum Intrinsic {
     /// Calls the routine whose oid is its first argument.
     Routine(RoutineCall),
+    Collation(CollationCall),
 
     Count,
     /// `regr_count`, which counts pairs.
@@ -70,4 +71,29 @@ pub enum RoutineCall {
     Session(Repetition),
     /// The routine runs in the session and returns a set.
     SessionSet(Repetition),
+}
+
+/// The calls by which the binder applies collations; see [`crate::collated`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum CollationCall {
+    /// COLLATE, with the oid of the collation.
+    Clause,
+    SortKey,
+    EqualityKey,
+    FromSortKey,
+    Lower,
+    Upper,
+}
+
+impl CollationCall {
+    pub const fn name(self) -> &'static str {
+        match self {
+            CollationCall::Clause => "pyql_collate",
+            CollationCall::SortKey => "pyql_sort_key",
+            CollationCall::EqualityKey => "pyql_equality_key",
+            CollationCall::FromSortKey => "pyql_from_sort_key",
+            CollationCall::Lower => "pyql_lower",
+            CollationCall::Upper => "pyql_upper",
+        }
+    }
 }

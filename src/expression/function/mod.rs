@@ -32,6 +32,7 @@ mod bits;
 pub mod built_in;
 mod citext;
 mod clock;
+pub mod collation;
 mod comment;
 mod compare;
 mod conversion;
@@ -118,7 +119,7 @@ use crate::context::Context;
 use crate::effects::Effects;
 use crate::replay::Repetition;
 
-pub use intrinsic::{Intrinsic, RoutineCall};
+pub use intrinsic::{CollationCall, Intrinsic, RoutineCall};
 pub use system::SERVER_VERSION;
 
 /// A function, operator or aggregate.

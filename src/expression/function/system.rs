@@ -117,13 +117,8 @@ const TYPES: &[Definition] = &[
     scalar!("to_regnamespace", fn(Call, text) -> regnamespace, |call, name| {
         to_reg(call, name, &Type::Regnamespace)
     }).stable(),
-    scalar!("pg_collation_for", fn(Call, any) -> text, |call, _| {
-        Ok(if call.argument_type(0).is_string() {
-            Some("\"C\"")
-        } else {
-            None
-        })
-    }).non_strict().stable(),
+    // The binder replaces its calls for the types that have a collation.
+    scalar!("pg_collation_for", fn(any) -> text, |_| Ok(None::<&str>)).non_strict().stable(),
     scalar!("num_nulls", fn(variadic<any>) -> int4, |values| {
         Ok(values.iter().filter(|value| value.is_null()).count() as i64)
     }).non_strict(),
@@ -151,7 +146,6 @@ const VISIBLE: &[Definition] = &[
         let found = OperatorClass::all().find(|it| i64::from(it.family) == oid);
         Ok(member_is_visible(call, found.map(|it| it.extension)))
     }).stable(),
-    scalar!("pg_collation_is_visible", fn(oid) -> bool, yes).stable(),
     scalar!("pg_conversion_is_visible", fn(oid) -> bool, yes).stable(),
     scalar!("pg_statistics_obj_is_visible", fn(oid) -> bool, yes).stable(),
     scalar!("pg_ts_config_is_visible", fn(oid) -> bool, yes).stable(),

@@ -12,6 +12,7 @@ use super::{
 const TOPICS: &[&[&[Definition]]] = &[
     bits::TABLES,
     comment::TABLES,
+    super::collation::TABLES,
     degrees::TABLES,
     description::TABLES,
     super::view::TABLES,

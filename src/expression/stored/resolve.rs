@@ -12,19 +12,20 @@ use std::ops::Range;
 use pyql_base::error::Result;
 use pyql_catalog::routine::stored_id;
 use pyql_catalog::schema::{FIRST_USER_OID, Table};
-use pyql_catalog::stored_sql::{Fragment, RangeEntry, StoredSql};
+use pyql_catalog::stored_sql::{Fragment, ObjectRef, RangeEntry, StoredSql};
 use pyql_parser::parse;
 use pyql_parser::syntax::{
     Alias, CommonBody, Distinct, Expr, FromItem, GroupItem, JoinCondition, Location, Name, Node,
     Query, QueryBody, Select, SelectItem, TypeName, With,
 };
-use pyql_types::id::{ColumnId, TableId};
+use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value};
 
 use super::object_kind;
 use crate::context::Context;
 use crate::evaluate::cast::{cast, read_reg};
+use crate::function::collation::stored_collation;
 use crate::function::names;
 
 /// Converts an expression over the columns of `table`, for the schema of `context`.
@@ -117,6 +118,7 @@ impl<'a> NameResolver<'a> {
             Node::Column(path) => self.column(path)?,
             Node::Star(path) => path.iter().try_for_each(|name| self.qualifier(name))?,
             Node::Cast { operand, ty } => self.cast(operand, ty)?,
+            Node::Collate { collation, .. } => self.collation(collation)?,
             Node::Call(call) => {
                 if let Some(name) = call.name.last()
                     && let Some(id) = stored_id(&name.text)
@@ -133,6 +135,20 @@ impl<'a> NameResolver<'a> {
 
     fn expressions<'e>(&mut self, all: impl IntoIterator<Item = &'e mut Expr>) -> Result<()> {
         all.into_iter().try_for_each(|expr| self.expression(expr))
+    }
+
+    fn collation(&mut self, path: &[Name]) -> Result<()> {
+        if let [name] = path
+            && let Some(collation) = stored_collation(&name.text, &self.context.schema)
+        {
+            let quote = || Fragment::Text("\"".to_owned());
+            let oid = Fragment::Oid(ObjectRef::Collation(ObjectId(collation.oid())));
+            self.replace(
+                self.path_bytes(name.location, 1)?,
+                vec![quote(), oid, quote()],
+            );
+        }
+        Ok(())
     }
 
     fn column(&mut self, path: &[Name]) -> Result<()> {

@@ -85,6 +85,7 @@ fn catalog(last: ReplicaState) -> (Catalog, States) {
         guests: Default::default(),
         created: "2026-11-22".to_owned(),
         created_by: "node".to_owned(),
+        locale: None,
         created_at: Index(1),
         placement: Default::default(),
         group: Default::default(),

@@ -170,6 +170,7 @@ mod tests {
             .map(|name| OutputColumn {
                 name: (*name).to_owned(),
                 ty: Type::Text,
+                collation: Default::default(),
                 origin: None,
                 domain: None,
             })

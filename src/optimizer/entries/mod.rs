@@ -12,7 +12,7 @@ mod sorted;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use pyql_catalog::schema::Table;
+use pyql_catalog::schema::{Index, Table};
 use pyql_expression::expression::{AddedBy, Expression, ExpressionKind};
 use pyql_expression::query::{Body, From, Query, RelationId};
 use pyql_expression::visit;
@@ -277,7 +277,7 @@ impl EntrySearches<'_, '_> {
 
 /// Whether a table has an index that may have an entry table.
 pub(crate) fn has_entry_tables(table: &Table) -> bool {
-    table.indexes.iter().any(|it| !it.is_plain_tree())
+    table.indexes.iter().any(Index::needs_entries)
 }
 
 /// Builds UNION ALL or INTERSECT.

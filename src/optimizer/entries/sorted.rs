@@ -6,7 +6,7 @@ use pyql_catalog::schema::IndexKey;
 use pyql_expression::evaluate::walk::each_child;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select, SortBy};
-use pyql_expression::visit;
+use pyql_expression::{collated, visit};
 use pyql_parser::keywords::JoinKind;
 use pyql_planner::evaluation::from_table;
 use pyql_types::{Type, Value};
@@ -21,6 +21,9 @@ use crate::terms::{all_of, as_column, compare, conjuncts, mentioned};
 
 /// A partial index with at most this part of the rows is read for its condition alone.
 const PARTIAL_SHARE_MAX: f64 = 0.25;
+
+/// The id of `=` for two texts.
+const TEXT_EQUALITY: &str = "texteq_text_text";
 
 impl EntrySearches<'_, '_> {
     /// Joins the tables of a SELECT with those indexes that it can search or follow, and that have
@@ -67,6 +70,9 @@ impl EntrySearches<'_, '_> {
             return None;
         };
         let terms = Join::of(select)?.filter;
+        if !needs_entries(index, &terms, &order) {
+            return None;
+        }
         let searches = Vec::from_iter(
             terms
                 .iter()
@@ -143,6 +149,9 @@ impl EntrySearches<'_, '_> {
 
     /// The query for the keys of the rows that satisfy those terms which the index can decide.
     pub(super) fn by_values(&mut self, index: &IndexUse, terms: &[&Expression]) -> Option<Query> {
+        if !needs_entries(index, terms, &[]) {
+            return None;
+        }
         let entries = self.new_relation();
         // Otherwise the transaction's rows would be listed again for each row of another table.
         let may_join = !self.has_written_rows(index.relation, &index.table);
@@ -173,6 +182,7 @@ impl EntrySearches<'_, '_> {
             return None;
         }
         let mut term = term.clone();
+        self.compare_keys(&mut term, index);
         self.replace_keys(&mut term, index, entries);
         if mentioned(&term).contains(&index.relation) {
             return None;
@@ -211,6 +221,46 @@ impl EntrySearches<'_, '_> {
         rows.is_some_and(|(all, listed)| listed <= all * PARTIAL_SHARE_MAX)
     }
 
+    /// Makes an equality compare the keys of a deterministic collation, if the index has only these.
+    fn compare_keys(&self, term: &mut Expression, index: &IndexUse) {
+        let operands: Vec<&mut Expression> = match &mut term.kind {
+            ExpressionKind::Call {
+                function,
+                arguments,
+            } if function.sql_id == TEXT_EQUALITY => arguments.iter_mut().collect(),
+            ExpressionKind::InList {
+                operand,
+                list,
+                equal,
+                ..
+            } if equal.sql_id == TEXT_EQUALITY => {
+                std::iter::once(&mut **operand).chain(list).collect()
+            }
+            ExpressionKind::AnyArray {
+                operand,
+                array,
+                operator,
+                ..
+            } if operator.sql_id == TEXT_EQUALITY => {
+                vec![&mut **operand, &mut **array]
+            }
+            _ => return,
+        };
+        let collators = index.definition().collators.iter().flatten();
+        let found = collators.filter(|it| it.is_deterministic).find(|collator| {
+            let mut keys = operands
+                .iter()
+                .take(2)
+                .map(|it| collated::key((**it).clone(), collator));
+            keys.any(|it| index.key_of(&it, self.values).is_some())
+        });
+        if let Some(collator) = found {
+            operands
+                .into_iter()
+                .for_each(|it| *it = collated::key(it.clone(), collator));
+        }
+    }
+
     fn replace_keys(&self, part: &mut Expression, index: &IndexUse, entries: RelationId) {
         match index.key_of(part, self.values) {
             // The column may have a narrower type, whose values are stored alike.
@@ -224,6 +274,18 @@ impl EntrySearches<'_, '_> {
 struct KeySearch {
     key: usize,
     term: Expression,
+}
+
+/// Whether the entries can do something for a query that a B-tree over the same columns cannot.
+fn needs_entries(index: &IndexUse, terms: &[&Expression], order: &[usize]) -> bool {
+    let is_key = |it: &Expression| collated::as_key(it).is_some();
+    !index.definition().has_plain_tree
+        || order.iter().any(|at| is_key(&index.keys[*at]))
+        || terms.iter().any(|it| {
+            visit::any(it, &mut |part| {
+                is_key(part) && mentioned(part).contains(&index.relation)
+            })
+        })
 }
 
 /// Whether a key is a column of the primary key or of a B-tree over columns.

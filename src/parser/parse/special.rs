@@ -95,7 +95,10 @@ impl Parser<'_> {
                 let keys = self.parenthesized(Self::expression)?;
                 return Ok(expr(location, Node::Grouping(keys)));
             }
-            "collation" if self.word(1) == Some("for") => return self.unsupported("COLLATION FOR"),
+            "collation" if self.take_keywords(&["collation", "for"]) => {
+                let values = self.parenthesized(Self::expression)?;
+                return Ok(call(location, "pg_collation_for", values));
+            }
             "normalize" if followed_by_parenthesis => return self.unsupported("NORMALIZE"),
             "xmlelement" | "xmlforest" | "xmlconcat" | "xmlparse" | "xmlserialize"
             | "xmlexists" | "xmlpi" | "xmlroot"

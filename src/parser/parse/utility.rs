@@ -2,6 +2,8 @@
 //! statements.
 
 use pyql_base::error::Result;
+use pyql_catalog::collation::Definition;
+use std::sync::Arc;
 
 use super::Parser;
 use super::keywords::KeywordCategory;
@@ -13,7 +15,6 @@ use crate::syntax::{DropKind, Statement};
 /// The option values that CREATE DATABASE accepts. They are the only ones that
 /// this system supports.
 const UTF8: &[&str] = &["utf8", "utf-8", "unicode", "6", "default"];
-const LOCALE_C: &[&str] = &["c", "posix", "default"];
 const TEMPLATES: &[&str] = &["template0", "template1", "default"];
 
 impl Parser<'_> {
@@ -241,6 +242,7 @@ impl Parser<'_> {
             Some("user" | "role") => self.create_user(),
             Some("policy") => self.policy("create"),
             Some("extension") => self.create_extension(),
+            Some("collation") => self.create_collation(),
             Some("schema") => self.create_schema(),
             Some("type") => self.create_type(),
             Some("domain") => self.create_domain(),
@@ -260,11 +262,10 @@ impl Parser<'_> {
             Some("text") => "TEXT SEARCH",
             Some(
                 word @ ("view" | "schema" | "function" | "procedure" | "trigger" | "type"
-                | "domain" | "extension" | "rule" | "operator" | "cast" | "collation"
-                | "conversion" | "language" | "publication" | "subscription" | "server"
-                | "tablespace" | "statistics" | "access" | "transform" | "recursive"
-                | "constraint" | "system" | "group" | "owned" | "large" | "routine"
-                | "trusted"),
+                | "domain" | "extension" | "rule" | "operator" | "cast" | "conversion"
+                | "language" | "publication" | "subscription" | "server" | "tablespace"
+                | "statistics" | "access" | "transform" | "recursive" | "constraint"
+                | "system" | "group" | "owned" | "large" | "routine" | "trusted"),
             ) => {
                 let construct = format!("{verb} {}", word.to_ascii_uppercase());
                 return self.unsupported(&construct);
@@ -292,6 +293,7 @@ impl Parser<'_> {
     fn create_database(&mut self) -> Result<Statement> {
         let name = self.name()?.text;
         let mut owner = None;
+        let mut locale = Vec::new();
         self.take_keyword("with");
         while !self.at_end() {
             let option = self.label()?.text;
@@ -299,8 +301,10 @@ impl Parser<'_> {
             match option.as_str() {
                 "owner" => owner = Some(self.label()?.text),
                 "encoding" => self.fixed_option(UTF8, "an encoding other than UTF8")?,
-                "lc_collate" | "lc_ctype" | "locale" => {
-                    self.fixed_option(LOCALE_C, "a locale other than \"C\"")?;
+                "lc_collate" | "lc_ctype" | "locale" | "locale_provider" | "icu_locale" => {
+                    if !self.take_keyword("default") {
+                        locale.push((option, self.option_value()?));
+                    }
                 }
                 "template" => self.fixed_option(TEMPLATES, "a template")?,
                 "tablespace" | "allow_connections" | "is_template" | "strategy" => {
@@ -320,6 +324,7 @@ impl Parser<'_> {
         Ok(Statement::Admin(AdminStatement::CreateDatabase {
             name,
             owner,
+            locale: Definition::of_database(&locale)?.map(Arc::new),
         }))
     }
 
@@ -341,6 +346,7 @@ impl Parser<'_> {
             Some("user" | "role") => self.alter_user(),
             Some("policy") => self.policy("alter"),
             Some("extension") => self.alter_extension(),
+            Some("collation") => self.alter_collation(),
             Some("view" | "materialized") => self.alter_view(),
             Some("database") => self.alter_database(),
             Some("default") => self.alter_default_privileges(),
@@ -397,6 +403,7 @@ impl Parser<'_> {
             Some("domain") => DropKind::Domain,
             Some("schema") => DropKind::Schema,
             Some("extension") => DropKind::Extension,
+            Some("collation") => DropKind::Collation,
             Some(_) => return self.refused_object("DROP"),
             None => return self.unexpected(),
         };

@@ -105,6 +105,7 @@ pub struct Comment {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum CommentObject {
+    Collation,
     Extension,
     /// A `view` or `materialized view`.
     View(&'static str),

@@ -14,6 +14,7 @@ pub struct Drop {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DropKind {
     Extension,
+    Collation,
     Schema,
     View,
     MaterializedView,

@@ -59,6 +59,7 @@ pub enum Owned {
     Routine(Signature),
     /// A type, with whether it must be a domain.
     Type(Path, bool),
+    Collation(Path),
     Schema(String),
 }
 

@@ -124,6 +124,7 @@ impl DdlPlanner<'_> {
                 using,
             } => {
                 self.retype_properties(&table, column, ty, collation.as_ref())?;
+                let table = self.current(table.id)?;
                 self.set_type(&table, column, ty, using.as_ref())?;
                 self.redeclare(&table, column, ty)
             }

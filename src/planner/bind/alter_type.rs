@@ -170,6 +170,7 @@ impl DdlPlanner<'_> {
             for sql in index.expressions_mut() {
                 *sql = restated(sql)?;
             }
+            index.options.collators = self.collators(of, &index)?;
             if index != *old {
                 drops.push(SchemaChange::DropIndex {
                     table,

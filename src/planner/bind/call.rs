@@ -75,6 +75,9 @@ impl Binder<'_> {
             self.note_set_call(location)?;
         }
         self.only_plain(call, &name, location)?;
+        if name == "pg_collation_for" {
+            return self.collation_name(&arguments[0]);
+        }
         if name == "pg_typeof" {
             let oid = match &call.arguments[0].node {
                 Node::String(_) | Node::Null => Some(Type::Unknown.oid()),
@@ -107,7 +110,7 @@ impl Binder<'_> {
         let arguments = padded_for(&resolved.result, arguments);
         self.comparable_rows(resolved.function, &arguments, locations)?;
         let ty = self.with_fields(resolved.function, &arguments, resolved.result);
-        Ok(Expression {
+        self.collated(Expression {
             kind: ExpressionKind::Call {
                 function: resolved.function,
                 arguments,
@@ -286,10 +289,8 @@ impl Binder<'_> {
             Some(what) => format!("aggregate functions are not allowed in {what}"),
             None => {
                 let ty = unpadded(&result, &aggregate.arguments);
-                return Ok(coerce::padded(Expression {
-                    kind: ExpressionKind::Aggregate(Box::new(aggregate)),
-                    ty,
-                }));
+                let kind = ExpressionKind::Aggregate(Box::new(aggregate));
+                return self.collated(Expression { kind, ty }).map(coerce::padded);
             }
         };
         Err(self.error(SqlState::GROUPING_ERROR, location, message))

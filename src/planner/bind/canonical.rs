@@ -21,7 +21,7 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::deparse_stored;
 use pyql_expression::query::{Query as Bound, RelationId};
 use pyql_expression::stored::{self, resolve};
-use pyql_expression::visit;
+use pyql_expression::{collated, visit};
 use pyql_parser::parse;
 use pyql_parser::syntax::{Expr, Location, Name, Node, Query};
 
@@ -169,6 +169,9 @@ impl<'a> Rewriter<'a> {
 
 /// Removes what has no effect on the value of a part of an expression.
 fn level(part: &mut Expression) {
+    while let Some((operand, _)) = collated::as_clause(part) {
+        *part = operand.clone();
+    }
     match &mut part.kind {
         ExpressionKind::Cast { explicit, .. } => *explicit = true,
         ExpressionKind::Case { otherwise, .. } => {

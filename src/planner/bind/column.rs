@@ -49,6 +49,7 @@ impl Binder<'_> {
         qualifier: Option<String>,
     ) -> Result<()> {
         self.read_column(column)?;
+        self.collations.note_column(column);
         // A column of a view that is written to stands for its whole expression.
         self.count_copy(&column.expression)?;
         let scope = &mut self.scopes[level];

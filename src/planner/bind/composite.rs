@@ -278,6 +278,7 @@ impl Binder<'_> {
         let columns = item.columns.iter().map(|column| OutputColumn {
             name: column.name.clone(),
             ty: column.expression.ty.clone(),
+            collation: Default::default(),
             origin: None,
             domain: None,
         });
@@ -412,6 +413,7 @@ impl Binder<'_> {
                 expression,
                 origin: None,
                 domain: None,
+                collation: None,
                 hidden: false,
             }));
         }
@@ -454,6 +456,7 @@ impl Binder<'_> {
             },
             origin: None,
             domain: None,
+            collation: None,
             hidden: false,
         }))
     }
@@ -516,6 +519,7 @@ impl Binder<'_> {
             expression,
             origin: None,
             domain: None,
+            collation: None,
             hidden: false,
         })
     }
@@ -554,6 +558,7 @@ fn marked(item: From, relation: RelationId, mut columns: Vec<OutputColumn>) -> Q
     columns.push(OutputColumn {
         name: "mark".to_owned(),
         ty: Type::Bool,
+        collation: Default::default(),
         origin: None,
         domain: None,
     });

@@ -118,6 +118,7 @@ impl Binder<'_> {
         statement: &Statement,
     ) -> Result<&'static str> {
         let is_allowed = planner.authorize_named(statement)?;
+        planner.assume_locale();
         let tag = match statement {
             Statement::CreateTable(create) => planner.create_table(create)?,
             Statement::CreateTableAs(create) => {
@@ -157,6 +158,7 @@ impl Binder<'_> {
             Statement::Drop(drop) => planner.drop_relations(drop)?,
             Statement::Routine(statement) => planner.routine_statement(statement)?,
             Statement::Extension(statement) => planner.extension_statement(statement)?,
+            Statement::Collation(statement) => planner.collation_statement(statement)?,
             Statement::Comment(comment) => planner.comment(comment)?,
             Statement::Type(statement) => planner.type_statement(statement)?,
             Statement::Privileges(statement) => planner.privilege_statement(statement)?,
@@ -175,6 +177,8 @@ impl Binder<'_> {
         planner.count_cascades();
         planner.put_properties_and_comments()?;
         planner.record_authors()?;
+        planner.verify_collations()?;
+        planner.record_locale();
         Ok(tag)
     }
 }
@@ -208,7 +212,8 @@ impl<'a> DdlPlanner<'a> {
     }
 
     /// Adds a change and applies it to the working copy.
-    pub(super) fn change(&mut self, change: SchemaChange) -> Result<()> {
+    pub(super) fn change(&mut self, mut change: SchemaChange) -> Result<()> {
+        self.add_collators(&mut change)?;
         Arc::make_mut(&mut self.schema).apply_one(&change)?;
         self.check_persistence(&change)?;
         self.next_object = self.next_object.max(self.schema.next_object);
@@ -270,6 +275,7 @@ impl<'a> DdlPlanner<'a> {
         };
         let mut binder = Binder::new(&binding, self.text, &[]);
         binder.as_written = true;
+        binder.collations.keeps_clauses = true;
         let relation = binder.relation();
         binder.scopes.push(Scope {
             items: table

@@ -19,7 +19,6 @@ use pyql_types::ty::Shape;
 use super::Binding;
 use super::define::{DdlPlanner, TABLE_RELATION};
 use super::expression::boolean;
-use super::properties::collation;
 use super::scope::Clause;
 use super::typed_value::checked;
 use crate::statement::SchemaCheck;
@@ -57,8 +56,8 @@ impl DdlPlanner<'_> {
                     self.add_domain_check(&mut new, constraint.name.as_ref(), expr, false)?
                 }
                 ColumnConstraintKind::Collate(path) => {
-                    self.properties(CommentTarget::Type(new.id())).collation =
-                        Some(collation(path, &new.ty().base())?)
+                    let collation = self.collation_for(path, &new.ty().base())?;
+                    self.properties(CommentTarget::Type(new.id())).collation = Some(collation);
                 }
                 ColumnConstraintKind::Unique(_) => {
                     return refused("unique constraints not possible for domains");

@@ -3,6 +3,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::coerce;
 use pyql_expression::coerce::Strength;
+use pyql_expression::collated::{self, has_texts};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
 use pyql_parser::syntax::{Expr, Location, Node, TypeName};
@@ -21,7 +22,13 @@ impl Binder<'_> {
             .notes
             .as_mut()
             .map(|it| std::mem::take(&mut it.operands));
-        let bound = self.nested(|binder| binder.expression_here(expr));
+        let mut bound = self.nested(|binder| binder.expression_here(expr));
+        if let Ok(value) = &mut bound
+            && self.collations.matter()
+            && !has_texts(&value.ty)
+        {
+            self.collations.settle(value);
+        }
         let has_enum_domain = self.notes.is_some()
             && matches!(&bound, Ok(value) if value.ty.is_enum() && self.domain_of(value).is_some());
         if let (Some(notes), Some(beside), Ok(bound)) = (&mut self.notes, beside, &bound) {
@@ -83,13 +90,7 @@ impl Binder<'_> {
                 location,
                 "DEFAULT is not allowed in this context",
             )),
-            Node::Collate { operand, collation } => {
-                // It has no effect, since all collations order text by bytes.
-                let operand = self.expression(operand)?;
-                super::properties::collation(collation, &operand.ty)
-                    .map_err(|error| error.with_position(self.position(location)))?;
-                Ok(operand)
-            }
+            Node::Collate { operand, collation } => self.collate(operand, collation, location),
             _ => self.test_or_choice(expr),
         }
     }
@@ -188,7 +189,7 @@ impl Binder<'_> {
                     greatest: *greatest,
                     arguments,
                 };
-                Ok(Expression { kind, ty })
+                self.collated(Expression { kind, ty })
             }
             Node::NullIf(left, right) => self.null_if(left, right, location),
             Node::Array(elements) => self.array(elements, None, location),
@@ -262,6 +263,9 @@ impl Binder<'_> {
         location: Location,
     ) -> Result<Expression> {
         let declared = self.type_without_fields(name)?;
+        if declared.element().is_domain() {
+            self.collations.note_other();
+        }
         let ty = declared.base();
         if let (Node::Array(elements), Type::Array(element)) = (&operand.node, &ty) {
             let array = self.array(elements, Some(element.as_ref().clone()), location)?;
@@ -363,7 +367,10 @@ impl Binder<'_> {
             }
             None => None,
         };
-        let compared = operand.as_ref().map(case_operand);
+        let compared = operand
+            .as_ref()
+            .map(|it| self.case_operand(it))
+            .transpose()?;
         let mut conditions = Vec::with_capacity(branches.len());
         let mut results = Vec::with_capacity(branches.len() + 1);
         let mut locations = Vec::with_capacity(branches.len() + 1);
@@ -404,6 +411,18 @@ impl Binder<'_> {
         })
     }
 
+    /// Returns a reference to the operand of a simple CASE, for use in its conditions.
+    fn case_operand(&mut self, operand: &Expression) -> Result<Expression> {
+        let reference = Expression {
+            kind: ExpressionKind::CaseOperand,
+            ty: operand.ty.clone(),
+        };
+        Ok(match self.nondeterministic(operand)? {
+            Some(_) => self.with_clause(reference, self.derivation(operand)?.collation),
+            None => reference,
+        })
+    }
+
     fn null_if(&mut self, left: &Expr, right: &Expr, location: Location) -> Result<Expression> {
         let left_value = self.expression(left)?;
         let right_value = self.expression(right)?;
@@ -416,6 +435,13 @@ impl Binder<'_> {
             vec![left_value, right_value],
             &[location, location],
         )?;
+        if let Some(left) = compared
+            .as_binary_call()
+            .and_then(|it| collated::as_key(it.1))
+            .cloned()
+        {
+            return self.null_if_equal(compared, &left);
+        }
         let ExpressionKind::Call {
             function: equal,
             arguments,
@@ -643,15 +669,6 @@ pub(super) fn subscripted(array: Expression, indexes: Vec<Expression>) -> Expres
             indexes,
         },
         ty,
-    }
-}
-
-/// Returns a reference to the operand of a simple CASE, for use in its
-/// conditions.
-fn case_operand(operand: &Expression) -> Expression {
-    Expression {
-        kind: ExpressionKind::CaseOperand,
-        ty: operand.ty.clone(),
     }
 }
 

@@ -281,10 +281,14 @@ impl Binder<'_> {
                 None => row_columns(call, name, alone),
             })
             .collect();
+        if let ([column], [(call, _)]) = (&mut columns[..], &bound[..]) {
+            column.collation = self.derivation(call)?;
+        }
         if ordinality {
             columns.push(OutputColumn {
                 name: "ordinality".to_owned(),
                 ty: Type::Int8,
+                collation: Default::default(),
                 origin: None,
                 domain: None,
             });
@@ -476,6 +480,8 @@ impl Binder<'_> {
             }
             let left = self.using_column(name, left, "left")?;
             let right = self.using_column(name, right, "right")?;
+            self.collations.note_column(&left);
+            self.collations.note_column(&right);
             let types = [left.expression.ty.clone(), right.expression.ty.clone()];
             let ty = coerce::common_type(&types, "JOIN/USING")
                 .map_err(|error| error.with_position(self.position(name.location)))?;
@@ -508,6 +514,7 @@ impl Binder<'_> {
                 expression,
                 origin,
                 domain: left.domain.filter(|it| right.domain.as_ref() == Some(it)),
+                collation: None,
                 hidden: false,
             });
         }
@@ -632,6 +639,7 @@ pub(super) fn row_columns(
         let column = |(name, ty): &(String, Type)| OutputColumn {
             name: name.clone(),
             ty: ty.clone(),
+            collation: Default::default(),
             origin: None,
             domain: None,
         };
@@ -641,6 +649,7 @@ pub(super) fn row_columns(
     vec![OutputColumn {
         name: alias.map_or(name, |alias| &alias.name.text).to_owned(),
         ty: call.ty.clone(),
+        collation: Default::default(),
         origin: None,
         domain: unnested_domain(call),
     }]

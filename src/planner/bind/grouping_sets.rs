@@ -569,6 +569,7 @@ fn named(types: impl Iterator<Item = Type>) -> Vec<OutputColumn> {
     let column = |(at, ty)| OutputColumn {
         name: format!("column{}", at + 1),
         ty,
+        collation: Default::default(),
         origin: None,
         domain: None,
     };

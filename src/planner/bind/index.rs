@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::collation::Collation;
 use pyql_catalog::index_method::IndexMethod;
-use pyql_catalog::properties::Collation;
 use pyql_catalog::schema::{Index, IndexColumn, IndexKey, IndexOptions, Schema, Table};
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::expression::{Expression, ExpressionKind};
@@ -20,7 +20,6 @@ use super::Binder;
 use super::define::{DdlPlanner, TABLE_RELATION};
 use super::naming::joined;
 use super::output::{UNNAMED, name_of};
-use super::properties::collation;
 use super::scope::Clause;
 use super::typed_value::uses_label;
 use super::volatility::{is_declared_immutable, is_same_everywhere};
@@ -176,11 +175,28 @@ impl DdlPlanner<'_> {
                 include,
                 method,
                 classes: self.operator_classes(create, method, &keys)?,
-                collations: collations(create, &keys)?,
+                collations: self.named_collations(create, &keys)?,
                 ..IndexOptions::default()
             },
         };
         Ok((index, keys, filter))
+    }
+
+    /// Finds the collation that each key names.
+    fn named_collations(
+        &self,
+        create: &CreateIndex,
+        keys: &[Expression],
+    ) -> Result<Vec<Option<Collation>>> {
+        let named = create
+            .columns
+            .iter()
+            .zip(keys)
+            .map(|(item, key)| match &item.by.node {
+                Node::Collate { collation, .. } => self.collation_for(collation, &key.ty).map(Some),
+                _ => Ok(None),
+            });
+        named.collect()
     }
 
     /// Returns the id for a new index with these storage parameters.
@@ -241,9 +257,13 @@ impl DdlPlanner<'_> {
         table: &Arc<Table>,
         is_computed: bool,
     ) -> Result<(IndexColumn, Expression)> {
+        let key = match &item.by.node {
+            Node::Collate { operand, .. } => operand,
+            _ => &item.by,
+        };
         let usage = (Clause::Index, "expression");
         let bound = self.index_expression(table, usage, is_computed, |binder| {
-            if let Node::Column(path) = &item.by.node
+            if let Node::Column(path) = &key.node
                 && let [name] = path.as_slice()
                 && table.column_named(&name.text).is_none()
             {
@@ -253,19 +273,12 @@ impl DdlPlanner<'_> {
                     format!("column \"{}\" does not exist", name.text),
                 ));
             }
-            let bound = binder.expression(&item.by)?;
+            let bound = binder.expression(key)?;
             binder.resolve_unknown(bound, item.by.location)
         })?;
-
         let key = match bound.kind {
             ExpressionKind::Column { column, .. } => IndexKey::Column(table.columns[column].id),
-            _ => {
-                let key = match &item.by.node {
-                    Node::Collate { operand, .. } => operand,
-                    _ => &item.by,
-                };
-                IndexKey::Expression(self.index_text(key, &bound, table)?, bound.ty.clone())
-            }
+            _ => IndexKey::Expression(self.index_text(key, &bound, table)?, bound.ty.clone()),
         };
         let column = IndexColumn {
             key,
@@ -310,21 +323,6 @@ impl DdlPlanner<'_> {
         let (namespace, name) = self.locate(path)?;
         self.schema.index_named(namespace, name)
     }
-}
-
-/// Finds the collation that each key names.
-fn collations(create: &CreateIndex, keys: &[Expression]) -> Result<Vec<Option<Collation>>> {
-    let named = create
-        .columns
-        .iter()
-        .zip(keys)
-        .map(|(item, key)| match &item.by.node {
-            Node::Collate {
-                collation: path, ..
-            } => collation(path, &key.ty).map(Some),
-            _ => Ok(None),
-        });
-    named.collect()
 }
 
 /// Finds the columns of INCLUDE.

@@ -2,8 +2,7 @@
 
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::index_method::{ChosenClass, IndexMethod, OperatorClass};
-use pyql_catalog::properties::Collation;
-use pyql_catalog::schema::{CommentTarget, Index, IndexKey, Table};
+use pyql_catalog::schema::{Index, IndexKey, Table};
 use pyql_expression::expression::Expression;
 use pyql_expression::function::names::type_name;
 use pyql_parser::syntax::{CreateIndex, Path};
@@ -71,10 +70,7 @@ impl DdlPlanner<'_> {
         let mut named = index.columns.iter().zip(&index.options.collations);
         let has_collation = named.any(|(column, collation)| match (&column.key, collation) {
             (IndexKey::Column(id), Some(collation)) => {
-                let own = self
-                    .schema
-                    .properties_of(CommentTarget::Column(table.id, *id));
-                own.collation.unwrap_or(Collation::Default) != *collation
+                self.schema.column_collation(table, *id).unwrap_or_default() != *collation
             }
             _ => false,
         });

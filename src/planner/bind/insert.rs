@@ -463,7 +463,9 @@ impl Binder<'_> {
             clause: Clause::Check,
             ..Scope::default()
         });
-        inner.expression(&syntax)
+        let mut bound = inner.expression(&syntax)?;
+        inner.collations.settle(&mut bound);
+        Ok(bound)
     }
 }
 

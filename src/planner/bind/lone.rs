@@ -7,7 +7,7 @@ use pyql_catalog::schema::Table;
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::Expression;
-use pyql_expression::query::RelationId;
+use pyql_expression::query::{Derivation, RelationId};
 use pyql_expression::stored;
 use pyql_parser::parse;
 use pyql_parser::syntax::Location;
@@ -36,6 +36,27 @@ pub fn canonical_expression(
     table: &Arc<Table>,
     binding: &Binding<'_>,
 ) -> Result<(Expression, RelationId)> {
+    let (mut bound, relation, binder) = bind(text, table, binding)?;
+    binder.collations.settle(&mut bound);
+    Ok((bound, relation))
+}
+
+/// The collation of a stored expression over the columns of a table.
+pub(super) fn table_collation(
+    sql: &StoredSql,
+    table: &Arc<Table>,
+    binding: &Binding<'_>,
+) -> Result<Derivation> {
+    let text = stored::text(sql, Some(table), binding.schema);
+    let (bound, _, binder) = bind(&text, table, binding)?;
+    binder.derivation(&bound)
+}
+
+fn bind<'a>(
+    text: &'a str,
+    table: &Arc<Table>,
+    binding: &Binding<'a>,
+) -> Result<(Expression, RelationId, Binder<'a>)> {
     let syntax = parse::parse_expression(text)?;
     let mut binder = Binder::new(binding, text, &[]);
     binder.stored = true;
@@ -46,7 +67,7 @@ pub fn canonical_expression(
         clause: scope::Clause::Check,
         ..Scope::default()
     });
-    Ok((binder.expression(&syntax)?, relation))
+    Ok((binder.expression(&syntax)?, relation, binder))
 }
 
 /// Binds an argument of EXECUTE: an expression without columns, converted to

@@ -146,6 +146,9 @@ impl DdlPlanner<'_> {
                 DropKind::Type => {
                     self.move_type(&*self.own_type(&member.path(old), false)?, new)?
                 }
+                DropKind::Collation => {
+                    self.move_collation(&*self.own_collation(&member.path(old))?, new)?
+                }
                 _ => self.move_object(&member.path(old), new)?,
             }
         }
@@ -274,6 +277,9 @@ impl DdlPlanner<'_> {
             .filter(|it| !it.ty().is_of_extension())
         {
             add(DropKind::Type, "type", ty.namespace, &ty.defined.name);
+        }
+        for it in self.schema.collations.values() {
+            add(DropKind::Collation, "collation", it.namespace, &it.name);
         }
         members
     }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 
+use pyql_catalog::collation::Collation;
 use pyql_catalog::schema::{FIRST_USER_OID, PrimaryKey, Schema, Table};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::RelationId;
@@ -41,6 +42,8 @@ pub(super) struct Notes {
     pub(super) called_types: BTreeMap<Location, Type>,
     /// The routine to which each call was resolved.
     pub(super) routines: BTreeMap<Location, ObjectId>,
+    /// The collation that each COLLATE names.
+    pub(super) collations: BTreeMap<Location, Collation>,
     /// The values of literals.
     pub(super) constants: HashMap<ExpressionKey, Expression>,
     /// The item of each ROW that each of its fields comes from.

@@ -394,7 +394,7 @@ impl Binder<'_> {
         let list = pairs
             .map(|(item, expr)| self.coerce(item, right, Strength::Implicit, expr.location))
             .collect::<Result<_>>()?;
-        Ok(boolean(ExpressionKind::InList {
+        self.collated(boolean(ExpressionKind::InList {
             operand: Box::new(operand),
             list,
             equal: resolved.function,
@@ -551,14 +551,14 @@ impl Binder<'_> {
             let types = [left.clone(), right.clone()];
             let equal = resolve::operator("=", &types)
                 .map_err(|e| e.with_position(self.position(location)))?;
-            return Ok(boolean(ExpressionKind::InList {
+            return self.collated(boolean(ExpressionKind::InList {
                 operand: Box::new(operand),
                 list: items.clone(),
                 equal: equal.function,
                 negated,
             }));
         }
-        Ok(boolean(ExpressionKind::AnyArray {
+        self.collated(boolean(ExpressionKind::AnyArray {
             operand: Box::new(operand),
             array: Box::new(array),
             operator: resolved.function,

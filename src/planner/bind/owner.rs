@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::actor::Actor;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::collation::CollationChange;
 use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
 use pyql_catalog::privilege::{Grants, Kind, Privileges, Role};
 use pyql_catalog::schema::Namespace;
@@ -134,6 +135,7 @@ impl DdlPlanner<'_> {
             Owned::Routine(signature) => (self.routine(signature)?.id.0, signature.kind.tags().0),
             Owned::Type(path, true) => (self.own_type(path, true)?.id().0, "ALTER DOMAIN"),
             Owned::Type(path, false) => (self.own_type(path, false)?.id().0, "ALTER TYPE"),
+            Owned::Collation(path) => (self.own_collation(path)?.id.0, "ALTER COLLATION"),
             Owned::Schema(name) => (self.own_namespace(name)?.oid(), "ALTER SCHEMA"),
         };
         self.transfer_ownership(oid, role).map(|()| tag)
@@ -285,13 +287,14 @@ impl DdlPlanner<'_> {
 }
 
 /// The kinds of objects in the order in which DROP OWNED drops them.
-const DROPPED: [(&str, Option<DropKind>); 7] = [
+const DROPPED: [(&str, Option<DropKind>); 8] = [
     ("view", Some(DropKind::View)),
     ("materialized view", Some(DropKind::MaterializedView)),
     ("table", Some(DropKind::Table)),
     ("sequence", Some(DropKind::Sequence)),
     ("function", None),
     ("type", Some(DropKind::Type)),
+    ("collation", Some(DropKind::Collation)),
     ("schema", Some(DropKind::Schema)),
 ];
 
@@ -304,6 +307,7 @@ fn defined(change: &SchemaChange) -> Vec<u32> {
         }
         SchemaChange::PutView(it) => vec![it.id.0],
         SchemaChange::PutRoutine(it) => vec![it.id.0],
+        SchemaChange::Collations(CollationChange::Put(it)) => vec![it.id.0],
         SchemaChange::PutTypes(all) => all.iter().map(|it| it.id().0).collect(),
         _ => Vec::new(),
     }

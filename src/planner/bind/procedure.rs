@@ -88,6 +88,7 @@ impl Binder<'_> {
                 outputs.push(OutputColumn {
                     name: output_name(parameter, outputs.len() + 1),
                     ty: value.ty.without_modifier(),
+                    collation: Default::default(),
                     origin: None,
                     domain: None,
                 });

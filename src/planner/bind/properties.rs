@@ -1,10 +1,11 @@
 //! Records the [`Properties`] of the objects that a statement defines.
 
+use std::sync::Arc;
+
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::{Remark, SchemaChange};
-use pyql_catalog::properties::{Collation, Properties};
+use pyql_catalog::properties::Properties;
 use pyql_catalog::schema::{CommentTarget, IndexKey, Namespace, Table};
-use pyql_expression::coerce;
 use pyql_parser::syntax::{
     ColumnConstraintKind, ColumnDefinition, ColumnStorage, LikeOption, Name, Path, StorageAction,
     TableOptions, TypeName,
@@ -130,34 +131,30 @@ impl DdlPlanner<'_> {
         let properties = self.properties(column);
         properties.interval_fields = interval_mask(&definition.ty)?;
         for constraint in &definition.constraints {
-            match &constraint.kind {
-                ColumnConstraintKind::Collate(path) => {
-                    properties.collation = Some(collation(path, ty)?)
-                }
-                ColumnConstraintKind::Storage(storage) => set_storage(properties, ty, storage)?,
-                _ => {}
+            if let ColumnConstraintKind::Storage(storage) = &constraint.kind {
+                set_storage(properties, ty, storage)?;
             }
         }
         Ok(())
     }
 
-    /// Replaces the properties that belong to the type of a column.
+    /// Replaces the collation and the properties that belong to the type of a column.
     pub(super) fn retype_properties(
         &mut self,
-        table: &Table,
+        table: &Arc<Table>,
         column: &Name,
         name: &TypeName,
         collate: Option<&Path>,
     ) -> Result<()> {
-        let ty = self.type_name(name)?;
         let properties = self.properties(CommentTarget::Column(
             table.id,
             self.column(table, column)?.id,
         ));
-        properties.collation = collate.map(|it| collation(it, &ty)).transpose()?;
+        properties.collation = None;
         properties.interval_fields = interval_mask(name)?;
         (properties.storage, properties.compression) = (None, None);
-        Ok(())
+        let collation = self.declared_collation(&self.declared_type(name)?, collate)?;
+        self.set_collation(table, column, collation)
     }
 
     /// Gives a column the type's properties of the column from which it comes, if any.
@@ -271,20 +268,6 @@ impl DdlPlanner<'_> {
         }
         Ok(())
     }
-}
-
-/// Finds the collation that COLLATE names for a value of this type.
-pub(super) fn collation(path: &Path, ty: &Type) -> Result<Collation> {
-    let written = super::dotted(path);
-    let name = written.strip_prefix("pg_catalog.").unwrap_or(&written);
-    let Some(found) = Collation::ALL.into_iter().find(|it| it.name() == name) else {
-        return Err(Error::unsupported(format!("collation \"{written}\"")));
-    };
-    if *ty != Type::Unknown && coerce::category(ty.element()) != coerce::STRING && !ty.is_string() {
-        let message = format!("collations are not supported by type {ty}");
-        return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
-    }
-    Ok(found)
 }
 
 fn set_storage(column: &mut Properties, ty: &Type, storage: &ColumnStorage) -> Result<()> {

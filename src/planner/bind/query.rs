@@ -26,6 +26,7 @@ impl Binder<'_> {
             let with = binder.with(query.with.as_ref());
             let bound = with.and_then(|with| {
                 let mut bound = binder.query_body(query, resolve_unknowns)?;
+                binder.collate_result(&mut bound)?;
                 if query.with_ties {
                     bound = binder.with_ties(bound, query)?;
                 }
@@ -215,9 +216,13 @@ impl Binder<'_> {
         }
         let mut bound = self.combine(*operator, *all, (left, right), syntax, query)?;
         if references > 0 {
+            self.check_recursive_collations(&bound)?;
             self.track(&mut bound, &tracking, id)?;
-        } else if query.with_ties {
-            bound = self.with_ties(bound, query)?;
+        } else {
+            self.collate_result(&mut bound)?;
+            if query.with_ties {
+                bound = self.with_ties(bound, query)?;
+            }
         }
         bound.with.splice(0..0, with);
         Ok((bound, references > 0))
@@ -294,6 +299,8 @@ impl Binder<'_> {
         pad_columns(&mut right, &types);
         let mut columns = left.columns.clone();
         for (column, other) in columns.iter_mut().zip(&right.columns) {
+            column.collation =
+                self.united(column, other, !all || operator != SetOperator::Union)?;
             column.origin = None;
             column
                 .domain
@@ -424,10 +431,15 @@ impl Binder<'_> {
             columns.push(OutputColumn {
                 name: format!("column{}", at + 1),
                 ty,
+                collation: self.common_derivation(bound.iter().map(|row| &row[at]))?,
                 origin: None,
                 domain: self.common_domain(bound.iter().map(|row| &row[at])),
             });
         }
+        bound
+            .iter_mut()
+            .flatten()
+            .for_each(|it| self.collations.settle(it));
         let order_by = self.order_by_columns(&query.order_by, &columns)?;
         let (limit, offset) = self.limits(query)?;
         if let Some(lock) = query.locks.first() {
@@ -533,6 +545,7 @@ impl Binder<'_> {
             .map(|(column, ty)| OutputColumn {
                 name: column.name.clone(),
                 ty: ty.clone(),
+                collation: column.collation,
                 origin: None,
                 domain: None,
             })

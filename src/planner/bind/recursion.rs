@@ -43,6 +43,7 @@ impl Tracking {
         let column = |name: &String, ty| OutputColumn {
             name: name.clone(),
             ty,
+            collation: Default::default(),
             origin: None,
             domain: None,
         };

@@ -48,6 +48,7 @@ pub(super) fn take_volatile(query: &mut Query, results: RelationId) -> Vec<(usiz
         query.columns.push(OutputColumn {
             name: format!("k{}", query.columns.len()),
             ty: column.ty.clone(),
+            collation: Default::default(),
             origin: None,
             domain: None,
         });

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use pyql_base::error::{Error, SqlState};
+use pyql_catalog::collation::Collation;
 use pyql_catalog::schema::Table;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{CommonTableId, OutputColumn, RelationId};
@@ -170,6 +171,8 @@ pub(super) struct ItemColumn {
     /// The table oid and attnum, if it is a stored column.
     pub(super) origin: Option<(u32, u16)>,
     pub(super) domain: Option<Type>,
+    /// `None` for the default.
+    pub(super) collation: Option<Collation>,
     pub(super) hidden: bool,
 }
 
@@ -205,6 +208,7 @@ impl Item {
             expression: Expression::column(relation, position, column.ty.clone()),
             origin: Some((table.id.0, column.id.0)).filter(|_| user || table.id.0 != 0),
             domain: column.domain.clone(),
+            collation: column.collation.or((!user).then_some(Collation::C)),
             hidden: column.hidden,
         };
         Item {
@@ -230,6 +234,7 @@ impl Item {
             expression: Expression::column(relation, position, column.ty.clone()),
             origin: column.origin,
             domain: column.domain.clone(),
+            collation: column.collation.of_column(),
             hidden: false,
         };
         Item {

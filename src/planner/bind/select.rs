@@ -10,6 +10,7 @@ use pyql_parser::syntax;
 use pyql_parser::syntax::{Expr, Location, Node, Query, Select, SelectItem, SortItem};
 use pyql_types::Type;
 
+use super::collated_query::collate_groups;
 use super::grouping_sets::Grouping;
 use super::lock::has_window;
 use super::scope::{Clause, Scope};
@@ -89,10 +90,13 @@ impl Binder<'_> {
             grouped,
             having,
         };
+        let collators =
+            self.collate_select(&mut body, &mut order_by, &mut grouping, !locks.is_empty())?;
         let mut with = Vec::new();
         if grouped {
             self.group_by_rows(&mut body, &mut grouping, &mut order_by)?;
             self.check_grouping(&body, &order_by, &grouping)?;
+            collate_groups(&mut body, &collators);
             (body, with) = self.settle_groups(body, &grouping, &mut order_by)?;
         }
         sort_by_rows(&mut body, &mut order_by);
@@ -201,6 +205,9 @@ impl Binder<'_> {
             };
             let source = (self.origin(&expression), self.domain_of(&expression));
             targets.push(expression, name, source, location);
+        }
+        for (column, value) in targets.columns.iter_mut().zip(&targets.expressions) {
+            column.collation = self.derivation(value)?;
         }
         if targets.expressions.len() > MAX_COLUMNS {
             return Err(pyql_base::error::Error::new(

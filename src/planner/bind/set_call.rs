@@ -157,6 +157,7 @@ impl Binder<'_> {
         let columns = calls.iter().map(|call| OutputColumn {
             name: "row".to_owned(),
             ty: call.ty.clone(),
+            collation: Default::default(),
             origin: None,
             domain: None,
         });

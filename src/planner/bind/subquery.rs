@@ -117,7 +117,7 @@ impl Binder<'_> {
         }
         let locations = vec![location; wanted.len()];
         self.coerce_columns(&mut query, &wanted, Strength::Implicit, &locations)?;
-        Ok(boolean(ExpressionKind::AnyQuery {
+        self.collated(boolean(ExpressionKind::AnyQuery {
             operands: bound,
             query: Box::new(query),
             operators,

@@ -18,6 +18,7 @@ use pyql_parser::syntax::{
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 
+use super::collated_query::stored_collation;
 use super::define::DdlPlanner;
 use super::scope::Clause;
 use super::sequence::{HIDDEN_KEY, new_sequence};
@@ -137,6 +138,7 @@ impl DdlPlanner<'_> {
         let mut column = Column {
             not_null: serial.is_some(),
             domain: ty.as_domain(),
+            collation: self.declared_collation(&ty, definition.collation())?,
             ..Column::new(
                 ColumnId(draft.table.next_column),
                 name.text.clone(),
@@ -587,6 +589,7 @@ impl DdlPlanner<'_> {
             let table = draft.edit();
             table.columns.push(Column {
                 domain: output.domain.clone(),
+                collation: stored_collation(output, &column)?,
                 ..Column::new(ColumnId(table.next_column), column, output.ty.clone())
             });
             self.inherit_properties(

@@ -26,6 +26,7 @@ impl Targets {
         self.columns.push(OutputColumn {
             name,
             ty: expression.ty.clone(),
+            collation: Default::default(),
             origin,
             domain,
         });

@@ -393,6 +393,7 @@ impl Binder<'_> {
             columns.push(OutputColumn {
                 name: column.name.clone(),
                 ty: column.expression.ty.clone(),
+                collation: Default::default(),
                 origin: column.origin,
                 domain: column.domain.clone(),
             });
@@ -520,6 +521,7 @@ fn column(name: &str, ty: Type) -> OutputColumn {
     OutputColumn {
         name: name.to_owned(),
         ty,
+        collation: Default::default(),
         origin: None,
         domain: None,
     }

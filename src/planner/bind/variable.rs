@@ -116,6 +116,7 @@ impl Binder<'_> {
                 expression: self.variable(&[&names[..], &[name.as_str()]].concat())?,
                 origin: None,
                 domain: None,
+                collation: None,
                 hidden: false,
             })
         });

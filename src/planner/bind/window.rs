@@ -130,10 +130,11 @@ impl Binder<'_> {
             },
         };
         let result = self.with_fields(window.function, &window.arguments, resolved.result);
-        Ok(coerce::padded(Expression {
+        let called = Expression {
             ty: super::call::unpadded(&result, &window.arguments),
             kind: ExpressionKind::Window(Box::new(window)),
-        }))
+        };
+        self.collated(called).map(coerce::padded)
     }
 
     fn partition(&mut self, spec: &WindowSpec) -> Result<Vec<Expression>> {

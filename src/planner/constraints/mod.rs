@@ -25,7 +25,7 @@ use pyql_expression::context::Context;
 use pyql_expression::evaluate::{RowScope, evaluate};
 use pyql_expression::expression::{Expression, Guard};
 use pyql_expression::query::{Query, RelationId};
-use pyql_expression::stored;
+use pyql_expression::{collated, stored};
 use pyql_types::id::ObjectId;
 use pyql_types::lock::{LockKey, PRIMARY_KEY};
 use pyql_types::{Row, Type, Value, compare};
@@ -108,6 +108,8 @@ pub struct UniqueKey {
     /// The hash of all values. It is `lock` unless the key is an exclusion constraint.
     identity: LockKey,
     pub values: Vec<Value>,
+    /// The values for error messages, if some of the others are keys of a collation.
+    texts: Option<Vec<Value>>,
 }
 
 impl UniqueKey {
@@ -146,6 +148,15 @@ pub enum KeyPart {
     /// An expression, the relation id that it uses for the table, and its SQL
     /// text.
     Expression(Expression, RelationId, String),
+}
+
+impl KeyPart {
+    fn name<'a>(&'a self, table: &'a Table) -> &'a str {
+        match self {
+            KeyPart::Column(position) => &table.columns[*position].name,
+            KeyPart::Expression(_, _, text) => text,
+        }
+    }
 }
 
 pub struct CompiledCheck {
@@ -381,11 +392,31 @@ impl Rules {
                     position,
                     lock: exclusion.map_or(identity, |it| hash(&it.equal_values(&values))),
                     identity,
+                    texts: self.texts(unique, &values, row)?,
                     values,
                 });
             }
         }
         Ok(keys)
+    }
+
+    /// See [`UniqueKey::texts`].
+    fn texts(&self, unique: &Unique, values: &[Value], row: &Row) -> Result<Option<Vec<Value>>> {
+        let mut texts = None;
+        for (at, part) in unique.parts.iter().enumerate() {
+            if let KeyPart::Expression(key, relation, _) = part
+                && let Some(text) = collated::as_key(key)
+            {
+                let scope = RowScope {
+                    relation: *relation,
+                    row,
+                    parameters: &[],
+                };
+                texts.get_or_insert_with(|| values.to_vec())[at] =
+                    evaluate(text, &scope, &self.context)?;
+            }
+        }
+        Ok(texts)
     }
 
     /// Returns the definition of a unique key.
@@ -419,7 +450,7 @@ impl Rules {
         violation::duplicate(
             &self.table,
             &unique.name,
-            &self.key_text(unique, &key.values, context),
+            &self.key_text(unique, key.texts.as_ref().unwrap_or(&key.values), context),
         )
     }
 
@@ -482,7 +513,7 @@ fn uniques(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Vec<Unique>> {
 fn unique_of(index: &Index, table: &Arc<Table>, binding: &Binding<'_>) -> Result<Unique> {
     let mut parts = Vec::with_capacity(index.columns.len());
     let mut sides = Vec::with_capacity(index.columns.len());
-    for column in &index.columns {
+    for (at, column) in index.columns.iter().enumerate() {
         match &column.key {
             IndexKey::Column(id) => {
                 let position = table
@@ -501,6 +532,11 @@ fn unique_of(index: &Index, table: &Arc<Table>, binding: &Binding<'_>) -> Result
                 let text = stored::text(text, Some(table), binding.schema);
                 parts.push(KeyPart::Expression(expression, relation, text));
             }
+        }
+        if let Some(collator) = index.collator(at).filter(|it| !it.is_deterministic) {
+            sides[at] = collated::key(sides[at].clone(), collator);
+            let name = parts[at].name(table).to_owned();
+            parts[at] = KeyPart::Expression(sides[at].clone(), LOOKUP, name);
         }
     }
     let predicate = match &index.predicate {

@@ -70,9 +70,9 @@ impl Partitions {
         let top = Level::new(table.id, table, binding, &mut leaves)?;
         let is_late = |key: &ForeignKey| key.deferrable || !key.holds_on_replicas();
         let has_late_keys = !schema.disabled_triggers.is_empty()
-            || leaves
-                .values()
-                .any(|it| it.table.foreign_keys.iter().any(is_late) || it.table.has_exclusion());
+            || leaves.values().any(|it| {
+                it.table.foreign_keys.iter().any(is_late) || it.table.has_leader_conflicts()
+            });
         let is_watched = |id: &TableId| schema.triggers.contains_key(id);
         let has_triggers = is_watched(&table.id) || leaves.keys().any(is_watched);
         Ok(Some(Arc::new(Partitions {

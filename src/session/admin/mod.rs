@@ -41,7 +41,14 @@ impl<'a> Administration<'a> {
         use AdminStatement as A;
         self.env.check_access()?;
         match statement {
-            A::CreateDatabase { name, owner } => self.create_database(name, owner.as_deref()).await,
+            A::CreateDatabase {
+                name,
+                owner,
+                locale,
+            } => {
+                self.create_database(name, owner.as_deref(), locale.clone())
+                    .await
+            }
             A::DropDatabase {
                 name,
                 if_exists,

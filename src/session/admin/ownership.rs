@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::collation::Definition;
 use pyql_catalog::privilege::Privileges;
 use pyql_catalog::role::{Granted, RoleChange};
 use pyql_catalog::schema::Schema;
@@ -196,14 +197,19 @@ impl Administration<'_> {
             .await
     }
 
-    pub(super) async fn create_database(&mut self, name: &str, owner: Option<&str>) -> Result<()> {
+    pub(super) async fn create_database(
+        &mut self,
+        name: &str,
+        owner: Option<&str>,
+        locale: Option<Arc<Definition>>,
+    ) -> Result<()> {
         let owner = self.role(owner.unwrap_or("current_user"))?;
         self.need_admin_unless(owner)?;
         self.env
             .identity
             .current_user()?
             .check_creates_databases()?;
-        let id = self.admin.create_cluster(name, owner, None).await?;
+        let id = self.admin.create_cluster(name, owner, None, locale).await?;
         self.reuse_name(id).await
     }
 

@@ -87,6 +87,7 @@ impl Session {
         let mut variables = SessionVariables::default();
         variables.start_limits(dispatch.limits());
         variables.know_user(&user);
+        variables.know_locale(found.locale.as_deref());
         let catalog = dispatch.catalog();
         // No user escapes the log by choosing another interface.
         let defaults = catalog.defaults_for(cluster.id, user.id);

@@ -149,7 +149,7 @@ static DEFINITIONS: &[SettingDefinition] = &[
         "lc_collate",
         "C",
         SettingKind::ReadOnly,
-        "Order of texts: by bytes.",
+        "The locale by which the database orders texts.",
     ),
     definition("lc_ctype", "C", SettingKind::ReadOnly, "Character classes."),
     definition(

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{KIB, Limits, NodeLimits};
+use pyql_catalog::collation::Definition;
 use pyql_catalog::{User, UserKind};
 use pyql_expression::context::Variables;
 use pyql_parser::command::Isolation;
@@ -96,6 +97,14 @@ impl SessionVariables {
         }
         if self.values == self.initial {
             self.initial = self.values.clone();
+        }
+    }
+
+    /// Sets the values that depend on the locale of the data cluster.
+    pub(crate) fn know_locale(&mut self, locale: Option<&Definition>) {
+        if let Some(locale) = locale {
+            self.fix("lc_collate", locale.collate.as_deref().unwrap_or("C"));
+            self.fix("lc_ctype", locale.ctype.as_deref().unwrap_or("C"));
         }
     }
 

@@ -145,6 +145,7 @@ impl FileSchemaChange<'_> {
             SchemaChange::SetDefault { .. }
             | SchemaChange::SetGenerated { .. }
             | SchemaChange::Redeclare { .. }
+            | SchemaChange::SetCollation { .. }
             | SchemaChange::PutTypes(_)
             | SchemaChange::DropType(_)
             | SchemaChange::SetIdentity { .. }
@@ -155,6 +156,7 @@ impl FileSchemaChange<'_> {
             | SchemaChange::PutRoutine(_)
             | SchemaChange::Privileges(_)
             | SchemaChange::DropRoutine(_)
+            | SchemaChange::Collations(_)
             | SchemaChange::AddCheck { .. }
             | SchemaChange::RenameConstraint { .. }
             | SchemaChange::CreateSequence(_)

@@ -1,6 +1,6 @@
 //! The relation `information_schema.columns`.
 
-use pyql_catalog::properties::Collation;
+use pyql_catalog::collation::Collation;
 use pyql_catalog::schema::{Column, Identity};
 use pyql_expression::function::names;
 use pyql_types::ty::Shape;
@@ -97,12 +97,14 @@ pub(super) fn columns(view: &CatalogView) -> SparseRows {
 
             row.extend(domain.into_iter().flat_map(|it| type_path(view, &it.ty())));
             let collation = view.schema.column_collation(relation.table, column.id);
-            if let Some(collation) = collation.filter(|it| *it != Collation::Default) {
+            let collation = collation.filter(|it| *it != Collation::Default);
+            if let Some((namespace, name)) = collation.and_then(|it| view.schema.collation_path(it))
+            {
                 row.resize(COLUMNS.len() - 3, Value::Null);
                 row.extend([
                     view.catalog_name(),
-                    Value::text("pg_catalog"),
-                    Value::text(collation.name()),
+                    Value::text(namespace.name()),
+                    Value::text(name),
                 ]);
             }
             rows.push(row);

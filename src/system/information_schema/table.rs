@@ -132,16 +132,17 @@ pub(crate) fn collations(view: &CatalogView) -> SparseRows {
         "collation_name",
         "pad_attribute",
     ];
-    let row = |name: &str| {
-        vec![
+    let row = |collation| {
+        let (namespace, name) = view.schema.collation_path(collation)?;
+        Some(vec![
             view.catalog_name(),
-            Value::text("pg_catalog"),
+            Value::text(namespace.name()),
             Value::text(name),
             Value::text("NO PAD"),
-        ]
+        ])
     };
     SparseRows::new(
         COLUMNS,
-        ["default", "C", "POSIX", "ucs_basic"].map(row).to_vec(),
+        view.schema.all_collations().filter_map(row).collect(),
     )
 }

@@ -1,7 +1,7 @@
 //! Tables, columns, defaults and indexes, which `\d` of psql reads first.
 
+use pyql_catalog::collation::Collation;
 use pyql_catalog::index_method::{IndexMethod, OperatorClass};
-use pyql_catalog::properties::Collation;
 use pyql_catalog::schema::{
     Column, CommentTarget, FIRST_USER_OID, IndexKey, Namespace, Sequence, Table,
 };

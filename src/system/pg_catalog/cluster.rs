@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pyql_catalog::collation::Definition;
 use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::role::RoleOptions;
 use pyql_catalog::{Cluster, User, UserKind};
@@ -16,12 +17,12 @@ use pyql_types::{Array, Row, Type, Value};
 use super::class::options;
 use crate::object::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
 use crate::relation::SparseRows;
-use crate::value::{letter, oid};
+use crate::value::{letter, oid, optional};
 use crate::{CatalogView, SettingView, access};
 
 /// The tablespace pg_default.
 const TABLESPACE: u32 = 1663;
-const UTF8: i64 = 6;
+pub(super) const UTF8: i64 = 6;
 
 pub(crate) fn databases(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
@@ -35,10 +36,20 @@ pub(crate) fn databases(view: &CatalogView) -> SparseRows {
         "dattablespace",
         "datcollate",
         "datctype",
+        "daticulocale",
+        "datcollversion",
         "datacl",
     ];
     let row = |cluster: &Cluster| {
         let is_system = view.catalog.system_cluster == Some(cluster.id);
+        // A restore gives a data cluster the locale of the backup, which only its schema records.
+        let locale = if cluster.id == view.cluster.id {
+            view.context.locale(&view.schema)
+        } else {
+            cluster.locale.as_ref()
+        };
+        let text =
+            |part: fn(&Definition) -> &Option<String>| locale.and_then(|it| part(it).as_deref());
         vec![
             oid(cluster.id.oid()),
             Value::text(view.database_name(cluster)),
@@ -48,12 +59,14 @@ pub(crate) fn databases(view: &CatalogView) -> SparseRows {
                 cluster.owner.oid()
             }),
             Value::Int(UTF8),
-            letter('c'),
+            letter(locale.map_or('c', |it| it.provider())),
             Value::Bool(true),
             Value::Int(-1),
             oid(TABLESPACE),
-            Value::text("C"),
-            Value::text("C"),
+            Value::text(text(|it| &it.collate).unwrap_or("C")),
+            Value::text(text(|it| &it.ctype).unwrap_or("C")),
+            optional(text(|it| &it.icu_locale)),
+            optional(text(|it| &it.version)),
             if is_system {
                 access::system_database(view)
             } else {

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pyql_catalog::collation::Collation;
 use pyql_catalog::extension::OWN_EXTENSION;
 use pyql_catalog::partition::KeyPart;
 use pyql_catalog::routine::Language;
@@ -17,8 +18,8 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::ty::Shape;
 
 use super::catalog_oid::{
-    CLASS, CONSTRAINT, DEFAULT, DEFAULT_PRIVILEGES, EXTENSION, FUNCTION, LANGUAGE, NAMESPACE,
-    OPERATOR_CLASS, POLICY, RULE, TRIGGER, TYPE,
+    CLASS, COLLATION, CONSTRAINT, DEFAULT, DEFAULT_PRIVILEGES, EXTENSION, FUNCTION, LANGUAGE,
+    NAMESPACE, OPERATOR_CLASS, POLICY, RULE, TRIGGER, TYPE,
 };
 use super::extension::members;
 use super::partition::links;
@@ -69,6 +70,7 @@ pub(super) fn dependencies(view: &CatalogView) -> SparseRows {
     found.types();
     found.routines();
     found.extensions();
+    found.collations();
     for (id, defaults) in &view.schema.default_grants {
         if let Some(namespace) = defaults.namespace {
             found.add(
@@ -147,6 +149,7 @@ impl Dependencies<'_> {
                 ObjectRef::Type(_) => TYPE,
                 ObjectRef::Routine(_) => FUNCTION,
                 ObjectRef::Namespace(_) => NAMESPACE,
+                ObjectRef::Collation(_) => COLLATION,
             };
             self.add(of, (catalog, object.oid(), 0), NORMAL);
         }
@@ -367,6 +370,20 @@ impl Dependencies<'_> {
                 self.add((CLASS, relation, 0), own, INTERNAL);
                 for (number, _, ty) in user.defined.attributes() {
                     self.on_type((CLASS, relation, number), ty.oid());
+                }
+            }
+        }
+    }
+
+    fn collations(&mut self) {
+        let schema = &self.view.schema;
+        for collation in schema.collations.values() {
+            let own = (COLLATION, collation.id.0, 0);
+            self.in_namespace(own, collation.namespace);
+            let is_it = |it: Option<Collation>| it.is_some_and(|it| it.oid() == own.1);
+            for table in schema.visible_tables() {
+                for column in table.columns.iter().filter(|it| is_it(it.collation)) {
+                    self.add((CLASS, table.id.0, column.id.0), own, NORMAL);
                 }
             }
         }

@@ -1,9 +1,8 @@
 //! Access methods, collations, conversions, languages, tablespaces and casts.
 
+use pyql_catalog::collation::{Collation, Definition};
 use pyql_catalog::index_method::IndexMethod;
-use pyql_catalog::properties::Collation;
 use pyql_catalog::routine::Language;
-use pyql_catalog::schema::Namespace;
 use pyql_expression::coerce;
 use pyql_expression::coerce::Strength;
 use pyql_expression::function::names::{INTERNAL_LANGUAGE, TABLESPACES};
@@ -63,8 +62,7 @@ pub(crate) fn conversions(_: &CatalogView) -> SparseRows {
     SparseRows::new(COLUMNS, lines.map(row).collect())
 }
 
-/// The collations that COLLATE accepts. All of them order by bytes.
-pub(crate) fn collations(_: &CatalogView) -> SparseRows {
+pub(crate) fn collations(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "collname",
@@ -75,27 +73,42 @@ pub(crate) fn collations(_: &CatalogView) -> SparseRows {
         "collencoding",
         "collcollate",
         "collctype",
+        "colliculocale",
+        "collversion",
     ];
+    let schema = &view.schema;
     let row = |collation: Collation| {
-        let name = collation.name();
-        let (provider, locale) = match collation {
-            Collation::Default => ('d', None),
-            Collation::Posix => ('c', Some(name)),
-            Collation::C | Collation::UcsBasic => ('c', Some("C")),
+        let (namespace, name) = schema.collation_path(collation)?;
+        let definition = schema.collation_definition(collation);
+        let definition = definition.as_ref();
+        let provider = definition.map_or('d', Definition::provider);
+        let is_for_utf8 = provider == 'c' && !matches!(collation, Collation::C | Collation::Posix);
+        let text = |part: fn(&Definition) -> &Option<String>| {
+            optional(definition.and_then(|it| part(it).as_deref()))
         };
-        vec![
+        Some(vec![
             oid(collation.oid()),
             Value::text(name),
-            oid(Namespace::PgCatalog.oid()),
-            oid(SYSTEM_ROLE),
+            oid(namespace.oid()),
+            oid(if namespace.is_system() {
+                SYSTEM_ROLE
+            } else {
+                view.owner_of(collation.oid())
+            }),
             letter(provider),
-            Value::Bool(true),
-            Value::Int(if name == "ucs_basic" { 6 } else { -1 }),
-            optional(locale),
-            optional(locale),
-        ]
+            Value::Bool(definition.is_none_or(Definition::is_deterministic)),
+            Value::Int(if is_for_utf8 {
+                super::cluster::UTF8
+            } else {
+                -1
+            }),
+            text(|it| &it.collate),
+            text(|it| &it.ctype),
+            text(|it| &it.icu_locale),
+            text(|it| &it.version),
+        ])
     };
-    SparseRows::new(COLUMNS, Collation::ALL.map(row).to_vec())
+    SparseRows::new(COLUMNS, schema.all_collations().filter_map(row).collect())
 }
 
 pub(crate) fn languages(_: &CatalogView) -> SparseRows {

@@ -8,6 +8,7 @@ use pyql_parser::syntax::{
 };
 
 use super::{Around, Form, Printer, type_named};
+use crate::function::collation::{display_name, stored_collation};
 use crate::function::string::quote_identifier;
 use crate::function::{names, registry};
 
@@ -113,7 +114,7 @@ impl Printer<'_> {
                 it.operand(operand, Around::Other);
                 it.push(" COLLATE ");
                 if let Some(name) = collation.last() {
-                    it.name(name);
+                    it.collation(name);
                 }
             }),
             Node::InList {
@@ -180,6 +181,13 @@ impl Printer<'_> {
         }
         self.query_after(test, query);
         self.push(")");
+    }
+
+    fn collation(&mut self, name: &Name) {
+        match stored_collation(&name.text, &self.context.schema) {
+            Some(own) if self.form != Form::Stored => self.push(&display_name(own, self.context)),
+            _ => self.name(name),
+        }
     }
 
     /// Prints a call that has no syntax of its own.

@@ -329,6 +329,7 @@ impl CatalogMachine {
             created,
             created_by,
             founders,
+            locale,
         } = command
         else {
             return Ok(());
@@ -350,6 +351,7 @@ impl CatalogMachine {
             guests: BTreeSet::new(),
             created: created.clone(),
             created_by: created_by.clone(),
+            locale: locale.clone(),
             created_at: index,
             placement: Placement::default(),
             group,

@@ -128,6 +128,7 @@ impl DdlPlanner<'_> {
         };
         let mut binder = Binder::new(&binding, stored.unwrap_or(self.text), &[]);
         (binder.stored, binder.notes) = (stored.is_some(), Some(Notes::new(stored.is_some())));
+        binder.collations.keeps_clauses = true;
         binder.scopes.push(Scope {
             items: table
                 .iter()

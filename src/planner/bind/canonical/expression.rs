@@ -2,6 +2,7 @@
 
 use pyql_base::error::Result;
 use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::collation::stored_name;
 use pyql_expression::function::{Parameter, names, registry};
 use pyql_expression::{deparse, visit};
 use pyql_parser::parse;
@@ -47,6 +48,10 @@ impl<'a> Rewriter<'a> {
                 if let Some(ty) = self.type_of(operand) {
                     self.rename_field(ty, field)?;
                 }
+            }
+            Node::Collate { collation, .. } => {
+                let named = self.notes.collations.get(&expr.location);
+                *collation = vec![name(&stored_name(*named.ok_or_else(unresolved)?))];
             }
             Node::Row(items) => {
                 for expr in std::mem::take(items) {

@@ -12,6 +12,7 @@ use pyql_types::id::{ColumnId, TableId};
 use pyql_types::{Type, text};
 
 use crate::bind::canonical::Analysed;
+use crate::bind::collated_query::stored_collation;
 use crate::bind::define::DdlPlanner;
 use crate::bind::lock::has_window;
 use crate::bind::set_call::yields_rows;
@@ -130,6 +131,7 @@ impl DdlPlanner<'_> {
             for (column, output) in columns.zip(&query.bound.columns) {
                 column.ty = output.ty.clone();
                 column.domain = output.domain.clone();
+                column.collation = stored_collation(output, &column.name)?;
                 self.inherit_properties(CommentTarget::Column(id, column.id), output.origin);
             }
         }

@@ -109,6 +109,7 @@ fn over_row(expression: &Expression, row: &[Expression]) -> Query {
     let output = |it: &Expression| OutputColumn {
         name: String::new(),
         ty: it.ty.clone(),
+        collation: Default::default(),
         origin: None,
         domain: None,
     };

@@ -1,0 +1,250 @@
+//! Collations: those that every data cluster has, those that users create, and the locale of a data
+//! cluster, which the collation `default` stands for.
+
+use std::sync::{Arc, LazyLock};
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_types::collation::{Collator, KEY_VERSION, Locale};
+use pyql_types::id::ObjectId;
+use serde::{Deserialize, Serialize};
+
+use super::namespace::Namespace;
+
+/// The oid of the first collation that is named after a locale.
+const FIRST_OF_LOCALES: u32 = 12_400;
+
+/// The locales for which there are collations. Oids follow this order, so it may only be extended.
+const LOCALES: &str = "af_ZA am_ET ar_AE ar_EG ar_SA az_AZ be_BY bg_BG bn_BD bs_BA ca_ES cs_CZ cy_GB \
+    da_DK de_AT de_CH de_DE el_GR en_AU en_CA en_GB en_IE en_IN en_NZ en_SG en_US en_ZA es_AR es_CL \
+    es_CO es_ES es_MX es_US et_EE eu_ES fa_IR fi_FI fo_FO fr_BE fr_CA fr_CH fr_FR ga_IE gl_ES gu_IN \
+    he_IL hi_IN hr_HR hu_HU hy_AM id_ID is_IS it_CH it_IT ja_JP ka_GE kk_KZ km_KH kn_IN ko_KR lt_LT \
+    lv_LV mk_MK ml_IN mn_MN mr_IN ms_MY mt_MT my_MM nb_NO ne_NP nl_BE nl_NL nn_NO pa_IN pl_PL pt_BR \
+    pt_PT ro_RO ru_RU si_LK sk_SK sl_SI sq_AL sr_RS sv_FI sv_SE sw_KE ta_IN te_IN th_TH tr_TR uk_UA \
+    ur_PK uz_UZ vi_VN zh_CN zh_HK zh_TW";
+
+/// The names that `initdb` gives to collations, each with its locale and whether that is of ICU.
+static OF_LOCALES: LazyLock<Vec<(String, String, bool)>> = LazyLock::new(|| {
+    let of_icu = |locale: &str| (format!("{locale}-x-icu"), locale.to_owned(), true);
+    let of_libc = |name: &str, locale: &str| (name.to_owned(), locale.to_owned(), false);
+    let mut all = vec![of_icu("und"), of_libc("C.utf8", "C.utf8")];
+    for locale in LOCALES.split(' ') {
+        let encoded = format!("{locale}.utf8");
+        let language = of_icu(&locale[..2]);
+        if !all.contains(&language) {
+            all.push(language);
+        }
+        all.push(of_icu(&locale.replace('_', "-")));
+        all.extend([of_libc(locale, &encoded), of_libc(&encoded, &encoded)]);
+    }
+    all
+});
+
+/// A reference to a collation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Collation {
+    /// The locale of the data cluster.
+    #[default]
+    Default,
+    C,
+    Posix,
+    UcsBasic,
+    /// The oid of one that is named after a locale, or that a user has created.
+    Other(u32),
+}
+
+/// What a collation or the locale of a data cluster is. The names are kept as they were written.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Definition {
+    pub collate: Option<String>,
+    pub ctype: Option<String>,
+    /// Set if the provider is ICU.
+    pub icu_locale: Option<String>,
+    /// `None` if texts are compared by their bytes.
+    pub collator: Option<Collator>,
+    /// The [`KEY_VERSION`] at the time of creation, if there is a collator.
+    pub version: Option<String>,
+}
+
+/// A collation of CREATE COLLATION.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct UserCollation {
+    pub id: ObjectId,
+    pub namespace: Namespace,
+    pub name: String,
+    pub definition: Definition,
+    pub comment: Option<String>,
+}
+
+/// The part of a schema change that concerns collations.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum CollationChange {
+    /// Creates a collation, or replaces the one with the same id.
+    Put(Box<UserCollation>),
+    /// Drops a collation that nothing uses any more.
+    Drop(ObjectId),
+    /// Sets the locale of a data cluster that has no tables; `None` stands for `C`.
+    Locale(Option<Arc<Definition>>),
+}
+
+impl Collation {
+    /// The collations that order by bytes in each data cluster of the locale `C`.
+    const BASIC: [Collation; 4] = [Self::Default, Self::C, Self::Posix, Self::UcsBasic];
+
+    /// The collations of `pg_catalog`.
+    pub fn built_in() -> impl Iterator<Item = Collation> {
+        let of_locales = (FIRST_OF_LOCALES..).take(OF_LOCALES.len());
+        Self::BASIC.into_iter().chain(of_locales.map(Self::Other))
+    }
+
+    pub fn built_in_named(name: &str) -> Option<Collation> {
+        Self::built_in().find(|it| it.built_in_name() == Some(name))
+    }
+
+    pub fn with_oid(oid: u32) -> Collation {
+        let basic = Self::BASIC.into_iter().find(|it| it.oid() == oid);
+        basic.unwrap_or(Self::Other(oid))
+    }
+
+    pub fn oid(self) -> u32 {
+        match self {
+            Self::Default => 100,
+            Self::C => 950,
+            Self::Posix => 951,
+            Self::UcsBasic => 12_342,
+            Self::Other(oid) => oid,
+        }
+    }
+
+    /// Whether version 0.3.0 knows it.
+    pub fn is_basic(self) -> bool {
+        !matches!(self, Self::Other(_))
+    }
+
+    pub fn built_in_name(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Default => "default",
+            Self::C => "C",
+            Self::Posix => "POSIX",
+            Self::UcsBasic => "ucs_basic",
+            Self::Other(oid) => &of_locale(oid)?.0,
+        })
+    }
+
+    /// `None` for the default, and for a collation of a user.
+    pub(super) fn built_in_definition(self) -> Option<Definition> {
+        let definition = match self {
+            Self::Default => return None,
+            Self::C | Self::UcsBasic => Definition::of_libc("C", "C"),
+            Self::Posix => Definition::of_libc("POSIX", "POSIX"),
+            Self::Other(oid) => match of_locale(oid)? {
+                (_, locale, true) => Definition::of_icu(locale, true),
+                (_, locale, false) => Definition::of_libc(locale, locale),
+            },
+        };
+        definition.ok()
+    }
+}
+
+fn of_locale(oid: u32) -> Option<&'static (String, String, bool)> {
+    OF_LOCALES.get(oid.checked_sub(FIRST_OF_LOCALES)? as usize)
+}
+
+impl Definition {
+    /// Fails with 22023 if a name is no locale in UTF-8. Its order is that of ICU for the language.
+    pub fn of_libc(collate: &str, ctype: &str) -> Result<Definition> {
+        let has_own_case = Locale::of_libc(ctype)?.is_some_and(|it| it.has_own_case());
+        let collator = Locale::of_libc(collate)?.map(|locale| Collator {
+            maps_case: has_own_case && locale.has_own_case(),
+            locale,
+            is_deterministic: true,
+        });
+        Ok(Definition {
+            collate: Some(collate.to_owned()),
+            ctype: Some(ctype.to_owned()),
+            icu_locale: None,
+            version: collator.as_ref().map(|_| KEY_VERSION.to_owned()),
+            collator,
+        })
+    }
+
+    /// Fails as [`Locale::of_icu`] does.
+    pub fn of_icu(locale: &str, is_deterministic: bool) -> Result<Definition> {
+        Ok(Definition {
+            collate: None,
+            ctype: None,
+            icu_locale: Some(locale.to_owned()),
+            collator: Some(Collator {
+                locale: Locale::of_icu(locale)?,
+                is_deterministic,
+                maps_case: true,
+            }),
+            version: Some(KEY_VERSION.to_owned()),
+        })
+    }
+
+    /// The locale that the options of CREATE DATABASE ask for; `None` if that is `C`.
+    pub fn of_database(options: &[(String, String)]) -> Result<Option<Definition>> {
+        let option = |name: &str| options.iter().find(|it| it.0 == name).map(|it| &*it.1);
+        let of_libc = |name| option(name).or(option("locale")).unwrap_or("C");
+        let libc = Definition::of_libc(of_libc("lc_collate"), of_libc("lc_ctype"));
+        let libc =
+            libc.map_err(|error| Error::new(SqlState::WRONG_OBJECT_TYPE, error.message()))?;
+        let invalid = |message| Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
+        match (is_icu(option("locale_provider"))?, option("icu_locale")) {
+            (false, Some(_)) => {
+                invalid("ICU locale cannot be specified unless locale provider is ICU")
+            }
+            (false, None) => {
+                let names = [&libc.collate, &libc.ctype];
+                let is_plain = names
+                    .iter()
+                    .all(|it| matches!(it.as_deref(), Some("C" | "POSIX")));
+                Ok((!is_plain).then_some(libc))
+            }
+            (true, locale) => match locale.or(option("locale")) {
+                None => invalid("ICU locale must be specified"),
+                Some(locale) => Ok(Some(Definition {
+                    collate: libc.collate,
+                    ctype: libc.ctype,
+                    ..Definition::of_icu(locale, true)?
+                })),
+            },
+        }
+    }
+
+    /// `pg_collation.collprovider`.
+    pub fn provider(&self) -> char {
+        if self.icu_locale.is_some() { 'i' } else { 'c' }
+    }
+
+    pub fn is_deterministic(&self) -> bool {
+        self.collator.as_ref().is_none_or(|it| it.is_deterministic)
+    }
+}
+
+/// Whether a provider is `icu` and not `libc`, which is the default. Fails with 42P17 for others.
+pub fn is_icu(provider: Option<&str>) -> Result<bool> {
+    match provider.map(str::to_ascii_lowercase).as_deref() {
+        None | Some("libc") => Ok(false),
+        Some("icu") => Ok(true),
+        Some(other) => {
+            let message = format!("unrecognized collation provider: {other}");
+            Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn built_in_collations_keep_their_oids_and_have_definitions() {
+        let oid = |name| Collation::built_in_named(name).map(Collation::oid);
+        assert_eq!(oid("und-x-icu"), Some(12_400));
+        assert_eq!(oid("af_ZA.utf8"), Some(12_405));
+        for collation in Collation::built_in().skip(1) {
+            assert!(collation.built_in_definition().is_some(), "{collation:?}");
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Expressions that compare texts by a collation.
+//!
+//! The binder replaces the operands of such a comparison by their [keys](pyql_types::collation), so
+//! everything after it compares bytes. The functions here build and recognise these calls.
+
+use pyql_catalog::collation::Collation;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_types::collation::Collator;
+use pyql_types::{Type, Value};
+
+use super::expression::{Expression, ExpressionKind};
+use super::function::{CollationCall, FunctionRef, Intrinsic, registry};
+use super::visit;
+
+/// Whether COLLATE applies to a type.
+pub fn is_collatable(ty: &Type) -> bool {
+    let element = ty.element().base();
+    element.is_string() && element != Type::InternalChar || element.is_citext()
+}
+
+/// Whether the order of a type depends on a collation. Rows use that of the data cluster.
+pub fn has_texts(ty: &Type) -> bool {
+    let element = ty.element();
+    let fields = element.fields();
+    is_collatable(ty)
+        || *element == Type::Record
+        || fields.is_some_and(|all| all.iter().any(|(_, ty)| has_texts(ty)))
+}
+
+/// The key of a value, which has the order and the equality of the collation.
+pub fn key(value: Expression, collator: &Collator) -> Expression {
+    let value = if value.ty.is_citext() {
+        call(lower(), vec![as_text(value)], Type::Text)
+    } else {
+        value
+    };
+    if collator.is_deterministic {
+        sort_key(value, collator)
+    } else {
+        with_locale(CollationCall::EqualityKey, as_text(value), collator)
+    }
+}
+
+/// A key in the order of the collation from which [`from_sort_key`] gets the value back.
+pub fn sort_key(value: Expression, collator: &Collator) -> Expression {
+    with_locale(CollationCall::SortKey, as_text(value), collator)
+}
+
+pub fn from_sort_key(key: Expression, ty: &Type) -> Expression {
+    let own = key.ty.clone();
+    cast(
+        call(function(CollationCall::FromSortKey), vec![key], own),
+        ty,
+    )
+}
+
+/// A call whose second argument is the locale, and whose result has the type of the first.
+pub fn with_locale(kind: CollationCall, value: Expression, collator: &Collator) -> Expression {
+    let ty = value.ty.clone();
+    let locale = Expression::constant(Value::text(collator.locale.tag()), Type::Text);
+    call(function(kind), vec![value, locale], ty)
+}
+
+/// `value COLLATE collation`, which has no effect on the value.
+pub fn clause(value: Expression, collation: Collation) -> Expression {
+    let ty = value.ty.clone();
+    let oid = Expression::constant(Value::Int(collation.oid().into()), Type::Oid);
+    call(function(CollationCall::Clause), vec![value, oid], ty)
+}
+
+/// The kind and the first argument, if this is one of the calls of this module.
+pub fn as_call(expression: &Expression) -> Option<(CollationCall, &Expression)> {
+    match &expression.kind {
+        ExpressionKind::Call {
+            function,
+            arguments,
+        } => match function.intrinsic? {
+            Intrinsic::Collation(kind) => Some((kind, arguments.first()?)),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// The value of which this is a key.
+pub fn as_key(expression: &Expression) -> Option<&Expression> {
+    let (kind, value) = as_call(expression)?;
+    matches!(kind, CollationCall::SortKey | CollationCall::EqualityKey).then_some(value)
+}
+
+/// The operand and the collation of a COLLATE clause.
+pub fn as_clause(expression: &Expression) -> Option<(&Expression, Collation)> {
+    let (function, operand, oid) = expression.as_binary_call()?;
+    match oid.kind {
+        ExpressionKind::Constant(Value::Int(oid))
+            if function.is(Intrinsic::Collation(CollationCall::Clause)) =>
+        {
+            Some((operand, Collation::with_oid(oid.try_into().ok()?)))
+        }
+        _ => None,
+    }
+}
+
+/// Whether the result of an expression over a table may depend on a collation. Its text then does
+/// not give the same result, since it has lost its COLLATE clauses.
+pub fn may_apply(expression: &Expression, table: &Table, schema: &Schema) -> bool {
+    let has_collations =
+        schema.locale.is_some() || table.columns.iter().any(|it| it.collation.is_some());
+    visit::any(expression, &mut |part| {
+        as_call(part).is_some() || has_collations && has_texts(&part.ty)
+    })
+}
+
+/// Replaces the COLLATE clauses in an expression by their operands, without entering subqueries.
+pub fn remove_clauses(expression: &mut Expression) {
+    visit::each_part_mut(expression, &mut |part| {
+        while let Some((operand, _)) = as_clause(part) {
+            *part = operand.clone();
+        }
+    });
+}
+
+/// Converts any kind of string to text, which no length limits and no blanks pad.
+fn as_text(value: Expression) -> Expression {
+    match value.ty {
+        _ if !is_collatable(&value.ty) => value,
+        Type::Array(_) => cast(value, &Type::Array(Box::new(Type::Text))),
+        _ => cast(value, &Type::Text),
+    }
+}
+
+fn cast(value: Expression, ty: &Type) -> Expression {
+    if value.ty == *ty {
+        return value;
+    }
+    let (operand, explicit) = (Box::new(value), false);
+    Expression {
+        kind: ExpressionKind::Cast { operand, explicit },
+        ty: ty.clone(),
+    }
+}
+
+fn call(function: FunctionRef, arguments: Vec<Expression>, ty: Type) -> Expression {
+    Expression {
+        kind: ExpressionKind::Call {
+            function,
+            arguments,
+        },
+        ty,
+    }
+}
+
+fn function(kind: CollationCall) -> FunctionRef {
+    let found = registry::named(kind.name()).next();
+    found.expect("each kind has a definition")
+}
+
+fn lower() -> FunctionRef {
+    registry::by_sql_id("lower_text").expect("it has a definition")
+}

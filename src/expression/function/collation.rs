@@ -1,0 +1,89 @@
+//! The functions behind collations, and the names of collations.
+
+use pyql_catalog::collation::Collation;
+use pyql_catalog::schema::{Namespace, Schema};
+use pyql_types::collation::{self, KEY_VERSION};
+
+use super::arguments::text;
+use super::definition::{Definition, scalar, untyped};
+use super::string::quote_identifier;
+use super::{CollationCall as Kind, Intrinsic, Visibility, names};
+use crate::context::Context;
+
+#[rustfmt::skip]
+pub(super) const TABLES: &[&[Definition]] = &[&[
+    internal(Kind::Clause, untyped!(Kind::Clause.name(), fn(anyelement, oid) -> anyelement, |_, a| {
+        Ok(a[0].clone())
+    })),
+    internal(Kind::SortKey, untyped!(Kind::SortKey.name(), fn(anyelement, text) -> anyelement, |_, a| {
+        collation::sort_key(&a[0], text(&a[1])?)
+    })),
+    internal(Kind::EqualityKey, untyped!(Kind::EqualityKey.name(), fn(anyelement, text) -> anyelement, |_, a| {
+        collation::equality_key(&a[0], text(&a[1])?)
+    })),
+    internal(Kind::FromSortKey, untyped!(Kind::FromSortKey.name(), fn(anyelement) -> anyelement, |_, a| {
+        collation::from_sort_key(&a[0])
+    })),
+    internal(Kind::Lower, scalar!(Kind::Lower.name(), fn(text, text) -> text, collation::lower)),
+    internal(Kind::Upper, scalar!(Kind::Upper.name(), fn(text, text) -> text, collation::upper)),
+    scalar!("pg_collation_actual_version", fn(Call, oid) -> text, |call, oid| {
+        Ok(version(call.context, oid))
+    }).stable(),
+    scalar!("pg_collation_is_visible", fn(Call, oid) -> bool, |call, oid| {
+        Ok(with_oid(oid).and_then(|it| is_visible(it, call.context)))
+    }).stable(),
+]];
+
+const fn internal(kind: Kind, definition: Definition) -> Definition {
+    definition
+        .intrinsic(Intrinsic::Collation(kind))
+        .visibility(Visibility::Internal)
+}
+
+/// The name of a collation in stored SQL: its oid, if a user has created it.
+pub fn stored_name(collation: Collation) -> String {
+    let built_in = collation.built_in_name();
+    built_in.map_or_else(|| collation.oid().to_string(), str::to_owned)
+}
+
+/// The collation of a user that a [stored name](stored_name) stands for.
+pub fn stored_collation(name: &str, schema: &Schema) -> Option<Collation> {
+    let collation = Collation::Other(name.parse().ok()?);
+    schema.user_collation(collation).map(|_| collation)
+}
+
+/// Finds a collation in the first of these namespaces that has one with the name.
+pub fn find(name: &str, namespaces: &[Namespace], schema: &Schema) -> Option<Collation> {
+    let mut namespaces = namespaces.iter();
+    namespaces.find_map(|namespace| schema.collation_named(*namespace, name))
+}
+
+/// The quoted name of a collation, with its schema if the search path would not find it.
+pub fn display_name(collation: Collation, context: &Context) -> String {
+    let Some((namespace, name)) = context.schema.collation_path(collation) else {
+        return collation.oid().to_string();
+    };
+    match is_visible(collation, context) {
+        Some(true) => quote_identifier(name),
+        _ => format!(
+            "{}.{}",
+            quote_identifier(namespace.name()),
+            quote_identifier(name)
+        ),
+    }
+}
+
+fn is_visible(collation: Collation, context: &Context) -> Option<bool> {
+    let (_, name) = context.schema.collation_path(collation)?;
+    let searched = names::searched_in(&context.schema, context);
+    Some(find(name, &searched, &context.schema) == Some(collation))
+}
+
+fn version(context: &Context, oid: i64) -> Option<&'static str> {
+    let definition = context.schema.collation_definition(with_oid(oid)?)?;
+    definition.collator.map(|_| KEY_VERSION)
+}
+
+fn with_oid(oid: i64) -> Option<Collation> {
+    oid.try_into().ok().map(Collation::with_oid)
+}

@@ -1,0 +1,234 @@
+//! Derives the collation of an expression from its COLLATE clauses and columns, by the rules of
+//! PostgreSQL's manual, section "Collation Support".
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::collation::Collation;
+use pyql_catalog::group::Format;
+use pyql_expression::collated::{self, has_texts, is_collatable};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::collation::{display_name, find, stored_collation};
+use pyql_expression::query::Derivation;
+use pyql_expression::visit;
+use pyql_parser::syntax::{Expr, Location, Name};
+use pyql_types::collation::Collator;
+use pyql_types::{Type, Value};
+
+use super::{Binder, Binding, dotted};
+
+impl Binder<'_> {
+    /// Finds a collation. Fails with 42704 if there is none with this name.
+    pub(super) fn collation_named(&self, path: &[Name]) -> Result<Collation> {
+        let schema = self.binding.schema;
+        let found = match path.split_last() {
+            Some((name, [])) if self.stored => Collation::built_in_named(&name.text)
+                .or_else(|| stored_collation(&name.text, schema)),
+            Some((name, qualifiers)) => find(&name.text, &self.searched(qualifiers)?, schema),
+            None => None,
+        };
+        let Some(found) = found else {
+            let name = dotted(&path.to_vec());
+            let message = format!("collation \"{name}\" for encoding \"UTF8\" does not exist");
+            return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
+        };
+        if !found.is_basic() && !self.stored {
+            self.binding
+                .context
+                .catalog
+                .require_format(Format::COLLATIONS)?;
+        }
+        Ok(found)
+    }
+
+    /// Finds the collation that COLLATE names for a value of this type.
+    pub(super) fn collation_for(&self, path: &[Name], ty: &Type) -> Result<Collation> {
+        let found = self.collation_named(path)?;
+        // Version 0.3.0 has accepted it for "char".
+        if !(is_collatable(ty) || self.stored && ty.is_string()) {
+            let message = format!(
+                "collations are not supported by type {}",
+                ty.without_modifier()
+            );
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+        }
+        Ok(found)
+    }
+
+    pub(super) fn collate(
+        &mut self,
+        operand: &Expr,
+        path: &[Name],
+        location: Location,
+    ) -> Result<Expression> {
+        let bound = self.expression(operand)?;
+        let bound = self.resolve_unknown(bound, operand.location)?;
+        let collation = self.collation_for(path, &bound.ty);
+        let collation = collation.map_err(|error| error.with_position(self.position(location)))?;
+        if let Some(notes) = &mut self.notes {
+            notes.collations.insert(location, collation);
+        }
+        Ok(self.with_clause(bound, collation))
+    }
+
+    pub(super) fn with_clause(&mut self, value: Expression, collation: Collation) -> Expression {
+        self.collations.note_clause();
+        collated::clause(value, collation)
+    }
+
+    /// The result of `pg_collation_for`.
+    pub(super) fn collation_name(&self, value: &Expression) -> Result<Expression> {
+        if value.ty != Type::Unknown && !is_collatable(&value.ty) {
+            let message = format!(
+                "collations are not supported by type {}",
+                value.ty.without_modifier()
+            );
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+        }
+        let name = match self.derive(value)? {
+            derived if derived == Derivation::CONFLICT || value.ty == Type::Unknown => Value::Null,
+            derived => Value::text(display_name(derived.collation, self.binding.context)),
+        };
+        Ok(Expression::constant(name, Type::Text))
+    }
+
+    /// The collation of a value. Fails with 42P21 if its parts have different explicit ones.
+    pub(super) fn derivation(&self, value: &Expression) -> Result<Derivation> {
+        if self.collations.matter() {
+            self.derive(value)
+        } else {
+            Ok(Derivation::default())
+        }
+    }
+
+    /// The collation of an operation on these values.
+    pub(super) fn common_derivation<'e>(
+        &self,
+        values: impl IntoIterator<Item = &'e Expression>,
+    ) -> Result<Derivation> {
+        let mut values = values.into_iter();
+        values.try_fold(Derivation::default(), |all, value| {
+            self.combined(all, self.derivation(value)?)
+        })
+    }
+
+    fn derive(&self, value: &Expression) -> Result<Derivation> {
+        use ExpressionKind as K;
+        if !is_collatable(&value.ty) {
+            return Ok(Derivation::default());
+        }
+        if let Some((_, collation)) = collated::as_clause(value) {
+            return Ok(Derivation {
+                collation,
+                is_explicit: true,
+            });
+        }
+        let implicit =
+            |collation: Option<Collation>| Derivation::implicit(collation.unwrap_or_default());
+        let derived = match &value.kind {
+            K::Column { relation, column } => {
+                implicit(self.collations.of_column(*relation, *column))
+            }
+            K::Scalar(query) | K::ArrayQuery(query) => {
+                implicit(query.columns.first().map(|it| it.collation.collation))
+            }
+            K::Checked { operand, guard } => {
+                match (
+                    self.derive(operand)?,
+                    self.binding.schema.type_collation(&guard.declared),
+                ) {
+                    (own, Some(of_domain)) if !own.is_explicit => Derivation::implicit(of_domain),
+                    (own, _) => own,
+                }
+            }
+            K::Case {
+                branches,
+                otherwise,
+                ..
+            } => {
+                self.common_derivation(branches.iter().map(|it| &it.1).chain(otherwise.as_deref()))?
+            }
+            K::Aggregate(aggregate) => self.common_derivation(&aggregate.arguments)?,
+            K::Window(window) => self.common_derivation(&window.arguments)?,
+            _ => {
+                let mut parts = Vec::new();
+                visit::children(value, &mut |part| parts.push(part));
+                self.common_derivation(parts)?
+            }
+        };
+        Ok(match value.ty.element() {
+            Type::Name if derived == Derivation::default() => Derivation::implicit(Collation::C),
+            _ => derived,
+        })
+    }
+
+    pub(super) fn combined(&self, one: Derivation, other: Derivation) -> Result<Derivation> {
+        // Version 0.3.0 has stored such conflicts, all of which order by bytes.
+        let is_tolerated = self.stored
+            && self.collations.has_plain_default()
+            && one.collation.is_basic()
+            && other.collation.is_basic();
+        Ok(match (one.is_explicit, other.is_explicit) {
+            (true, true) if one.collation != other.collation && !is_tolerated => {
+                return Err(self.mismatch("explicit", one, other));
+            }
+            (true, _) => one,
+            (_, true) => other,
+            _ if one.collation == Collation::Default => other,
+            _ if other.collation == Collation::Default || one == other || is_tolerated => one,
+            _ => Derivation::CONFLICT,
+        })
+    }
+
+    /// The error 42P21 for two `explicit` or `implicit` collations.
+    pub(super) fn mismatch(&self, how: &str, one: Derivation, other: Derivation) -> Error {
+        let schema = self.binding.schema;
+        let [one, other] =
+            [one, other].map(|it| schema.collation_path(it.collation).map_or("", |it| it.1));
+        let message =
+            format!("collation mismatch between {how} collations \"{one}\" and \"{other}\"");
+        Error::new(SqlState::COLLATION_MISMATCH, message)
+    }
+
+    /// How values of this type and collation are compared, unless by their bytes. Fails with 42P22
+    /// after a conflict of collations.
+    pub(super) fn collator(&self, derived: Derivation, ty: &Type) -> Result<Option<Collator>> {
+        if !self.collations.matter() || !has_texts(ty) {
+            return Ok(None);
+        }
+        if derived == Derivation::CONFLICT {
+            let message = "could not determine which collation to use for string comparison";
+            return Err(Error::new(SqlState::INDETERMINATE_COLLATION, message)
+                .hint("Use the COLLATE clause to set the collation explicitly."));
+        }
+        self.binding.collator(derived.collation)
+    }
+
+    /// How an operation compares these values, which have one type.
+    pub(super) fn collator_of(&self, values: &[&Expression]) -> Result<Option<Collator>> {
+        match values.first() {
+            Some(first) if self.collations.matter() && has_texts(&first.ty) => {
+                self.collator(self.common_derivation(values.iter().copied())?, &first.ty)
+            }
+            _ => Ok(None),
+        }
+    }
+}
+
+impl Binding<'_> {
+    /// How a collation compares texts, unless by their bytes.
+    pub(super) fn collator(&self, collation: Collation) -> Result<Option<Collator>> {
+        match collation {
+            Collation::Default => Ok(self
+                .context
+                .locale(self.schema)
+                .and_then(|it| it.collator.clone())),
+            Collation::C | Collation::Posix | Collation::UcsBasic => Ok(None),
+            Collation::Other(oid) => match self.schema.collation_definition(collation) {
+                Some(definition) => Ok(definition.collator),
+                None => {
+                    let message = format!("collation with OID {oid} does not exist");
+                    Err(Error::new(SqlState::UNDEFINED_OBJECT, message))
+                }
+            },
+        }
+    }
+}
