@@ -1,10 +1,13 @@
 //! Translates PostgreSQL's advanced regular expressions to the syntax of the
 //! regex crate.
 //!
-//! Not handled, and refused: back references, lookaround, collating elements,
-//! and embedded options other than at the start.
+//! That syntax has neither back references nor lookaround. Each becomes a [`Constraint`], and a
+//! group of the text marks its place.
+//!
+//! Not handled, and refused: collating elements, and embedded options other than at the start.
 
 mod alphabet;
+mod constraint;
 
 use pyql_base::error::{Error, Result, SqlState};
 
@@ -27,6 +30,7 @@ pub struct Flags {
 
 /// A translated expression, with the properties that determine how its matches
 /// are chosen.
+#[derive(Default)]
 pub struct Translated {
     pub text: String,
     pub lazy: usize,
@@ -34,6 +38,32 @@ pub struct Translated {
     pub alternation: bool,
     /// The number of capturing groups so far.
     pub groups: usize,
+    /// Whether the whole expression is non-greedy, by the rules of PostgreSQL's manual in
+    /// "Regular Expression Matching Rules".
+    pub prefers_shortest: bool,
+    /// Whether a quantifier gives a part, other than the whole, the opposite of its own preference.
+    pub overrides_preference: bool,
+    /// The group `c0` stands for the first one, and so on.
+    pub constraints: Vec<Constraint>,
+}
+
+/// A condition that no automaton can test.
+pub enum Constraint {
+    /// The text that the group with this number has matched must follow.
+    Reference(usize),
+    /// An expression must match, or not match, before or after the position.
+    Lookaround {
+        is_behind: bool,
+        is_negated: bool,
+        expression: Translated,
+    },
+}
+
+struct OpenLookaround {
+    is_behind: bool,
+    is_negated: bool,
+    /// The translation so far of the expression around it.
+    outer: Translated,
 }
 
 impl Flags {
@@ -100,15 +130,10 @@ pub fn translate(pattern: &str, flags: &mut Flags, reversed: bool) -> Result<Tra
         characters: rest.chars().collect(),
         offset: 0,
         open: vec![OpenGroup::default()],
+        closed: None,
         reversed,
         flags: *flags,
-        out: Translated {
-            text: String::with_capacity(rest.len() + 8),
-            lazy: 0,
-            greedy: 0,
-            alternation: false,
-            groups: 0,
-        },
+        out: Translated::default(),
     };
     if flags.literal {
         translator.out.text = ::regex::escape(rest);
@@ -124,6 +149,33 @@ pub fn translate(pattern: &str, flags: &mut Flags, reversed: bool) -> Result<Tra
 struct OpenGroup {
     start: usize,
     alternatives: Vec<usize>,
+    /// Its number, if it captures.
+    number: Option<usize>,
+    /// Whether its first part that has a preference is non-greedy, and the offset in the pattern
+    /// at which that part ends.
+    preference: Option<(bool, usize)>,
+    /// Set if it is a lookaround.
+    around: Option<OpenLookaround>,
+}
+
+/// The last group that had a preference.
+struct ClosedGroup {
+    is_lazy: bool,
+    /// Whether it begins the expression, and does not capture.
+    is_first: bool,
+    /// The offset after it in the pattern.
+    end: usize,
+}
+
+impl OpenGroup {
+    /// Whether it is non-greedy; `None` if it has no preference.
+    fn is_lazy(&self) -> Option<bool> {
+        if self.alternatives.is_empty() {
+            self.preference.map(|(is_lazy, _)| is_lazy)
+        } else {
+            Some(false)
+        }
+    }
 }
 
 struct Translator {
@@ -131,6 +183,7 @@ struct Translator {
     offset: usize,
     /// The open groups. The first entry is the whole expression.
     open: Vec<OpenGroup>,
+    closed: Option<ClosedGroup>,
     reversed: bool,
     flags: Flags,
     out: Translated,
@@ -160,16 +213,12 @@ impl Translator {
                     self.group()?;
                     quantifiable = false;
                 }
-                ')' if self.open.len() > 1 => {
-                    self.close();
-                    self.out.text.push(')');
-                    quantifiable = true;
-                }
+                ')' if self.open.len() > 1 => quantifiable = self.close_group(),
                 ')' => return Err(invalid("parentheses () not balanced")),
                 '*' | '+' | '?' => {
                     self.quantified(quantifiable)?;
                     self.out.text.push(c);
-                    self.laziness();
+                    self.laziness(self.offset - 1);
                     quantifiable = false;
                 }
                 '{' if self.peek().is_some_and(|c| c.is_ascii_digit()) => {
@@ -210,19 +259,51 @@ impl Translator {
         if self.open.len() > 1 {
             return Err(invalid("parentheses () not balanced"));
         }
-        self.close();
+        let whole = self.open.pop().unwrap_or_default();
+        self.out.prefers_shortest = whole.is_lazy() == Some(true);
+        self.reverse(&whole);
         Ok(())
     }
 
-    /// Ends a group or the whole expression.
-    fn close(&mut self) {
-        let Some(level) = self.open.pop() else { return };
+    /// Ends a group. Returns whether a quantifier may follow it.
+    fn close_group(&mut self) -> bool {
+        let mut level = self.open.pop().unwrap_or_default();
+        self.reverse(&level);
+        if let Some(around) = level.around.take() {
+            self.close_lookaround(around);
+            return false;
+        }
+        self.out.text.push(')');
+        if let Some(is_lazy) = level.is_lazy() {
+            self.prefer(is_lazy, self.offset);
+            let is_first = self.open.len() == 1 && level.start == "(?:".len();
+            self.closed = Some(ClosedGroup {
+                is_lazy,
+                is_first,
+                end: self.offset,
+            });
+        }
+        true
+    }
+
+    /// Records the preference of the part that ends here. A quantifier, which begins at `start`,
+    /// replaces that of its operand.
+    fn prefer(&mut self, is_lazy: bool, start: usize) {
+        if let Some(level) = self.open.last_mut()
+            && level.preference.is_none_or(|(_, end)| end == start)
+        {
+            level.preference = Some((is_lazy, self.offset));
+        }
+    }
+
+    /// Reverses the alternatives of a group or of the whole expression, if that is asked for.
+    fn reverse(&mut self, level: &OpenGroup) {
         if !self.reversed || level.alternatives.is_empty() {
             return;
         }
         let mut ends: Vec<usize> = level.alternatives.iter().map(|next| next - 1).collect();
         ends.push(self.out.text.len());
-        let starts = std::iter::once(level.start).chain(level.alternatives);
+        let starts = std::iter::once(level.start).chain(level.alternatives.iter().copied());
         let mut parts: Vec<&str> = starts
             .zip(ends)
             .map(|(start, end)| &self.out.text[start..end])
@@ -252,19 +333,29 @@ impl Translator {
         }
     }
 
-    /// Handles a `?` after a quantifier, which makes it non-greedy.
-    fn laziness(&mut self) {
-        if self.peek() == Some('?') {
+    /// Handles a `?` after the quantifier that begins at `start`, which makes it non-greedy.
+    fn laziness(&mut self, start: usize) {
+        let is_lazy = self.peek() == Some('?');
+        if is_lazy {
             self.offset += 1;
             self.out.text.push('?');
             self.out.lazy += 1;
         } else {
             self.out.greedy += 1;
         }
+        if let Some(group) = self
+            .closed
+            .take()
+            .filter(|it| it.end == start && it.is_lazy != is_lazy)
+        {
+            self.out.overrides_preference |= !group.is_first || self.peek().is_some();
+        }
+        self.prefer(is_lazy, start);
     }
 
     /// Parses `{m}`, `{m,}` or `{m,n}` after the opening brace.
     fn bound(&mut self) -> Result<()> {
+        let start = self.offset - 1;
         let mut inner = String::new();
         loop {
             match self.next() {
@@ -289,7 +380,7 @@ impl Translator {
         }
         self.out.text.push_str(&format!("{{{inner}}}"));
         match inner.contains(',') {
-            true => self.laziness(),
+            true => self.laziness(start),
             false if self.peek() == Some('?') => self.offset += 1,
             false => {}
         }
@@ -298,29 +389,39 @@ impl Translator {
 
     fn group(&mut self) -> Result<()> {
         if self.peek() != Some('?') {
-            self.out.groups += 1;
-            self.out
-                .text
-                .push_str(&format!("(?P<g{}>", self.out.groups));
-            self.open_level();
+            if self.is_in_lookaround() {
+                self.out.text.push_str("(?:");
+                self.open_level(None);
+            } else {
+                self.out.groups += 1;
+                self.out
+                    .text
+                    .push_str(&format!("(?P<g{}>", self.out.groups));
+                self.open_level(Some(self.out.groups));
+            }
             return Ok(());
         }
         self.offset += 1;
         match self.next() {
             Some(':') => {
                 self.out.text.push_str("(?:");
-                self.open_level();
+                self.open_level(None);
                 Ok(())
             }
-            Some('=' | '!' | '<') => Err(Error::unsupported("lookaround in a regular expression")),
+            Some(sign @ ('=' | '!')) => self.open_lookaround(false, sign == '!'),
+            Some('<') if matches!(self.peek(), Some('=' | '!')) => {
+                let is_negated = self.next() == Some('!');
+                self.open_lookaround(true, is_negated)
+            }
             _ => Err(invalid("quantifier operand invalid")),
         }
     }
 
-    fn open_level(&mut self) {
+    fn open_level(&mut self, number: Option<usize>) {
         self.open.push(OpenGroup {
             start: self.out.text.len(),
-            alternatives: Vec::new(),
+            number,
+            ..OpenGroup::default()
         });
     }
 
@@ -344,11 +445,7 @@ impl Translator {
         }
         match c {
             'd' | 'D' | 's' | 'S' | 'w' | 'W' => self.push_class(escaped_class(c)),
-            '1'..='9' => {
-                return Err(Error::unsupported(
-                    "a back reference in a regular expression",
-                ));
-            }
+            '1'..='9' => self.reference_or_octal()?,
             _ => {
                 let literal = self.character_escape(c)?;
                 push_literal(&mut self.out.text, literal);
@@ -369,7 +466,10 @@ impl Translator {
             'r' => return Ok('\r'),
             't' => return Ok('\t'),
             'v' => return Ok('\u{b}'),
-            '0' => return Ok('\0'),
+            '0' => {
+                self.offset -= 1;
+                return self.octal();
+            }
             'x' => 255,
             'u' => 4,
             'U' => 8,

@@ -113,7 +113,7 @@ fn test(
     };
     let source = padded(call, source, 0)?;
     let expression = Expression::get(pattern, flags, &source)?;
-    Ok(expression.is_match(&source) == wanted)
+    Ok(expression.is_match(&source)? == wanted)
 }
 
 fn parse_flags(letters: Option<&str>) -> Result<Flags> {
@@ -134,7 +134,7 @@ fn without_global(function: &str, flags: Flags) -> Result<Flags> {
 fn like(source: &str, pattern: &str, letters: Option<&str>) -> Result<bool> {
     let flags = without_global("regexp_like", parse_flags(letters)?)?;
     let expression = Expression::get(pattern, flags, source)?;
-    Ok(expression.is_match(source))
+    expression.is_match(source)
 }
 
 fn array(values: Vec<Value>) -> Value {
@@ -202,12 +202,12 @@ fn substring_similar(source: &str, pattern: &str, escape: &str) -> Result<Option
     let cuts = |from: usize| (from..=source.len()).filter(|at| source.is_char_boundary(*at));
     for start in cuts(0) {
         spend(source.len())?;
-        if !rest.is_match(&source[start..]) || !before.is_match(&source[..start]) {
+        if !rest.is_match(&source[start..])? || !before.is_match(&source[..start])? {
             continue;
         }
         for end in cuts(start).rev() {
             spend(source.len())?;
-            if after.is_match(&source[end..]) && wanted.is_match(&source[start..end]) {
+            if after.is_match(&source[end..])? && wanted.is_match(&source[start..end])? {
                 return Ok(Some(Arc::from(&source[start..end])));
             }
         }

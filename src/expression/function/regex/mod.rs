@@ -3,10 +3,11 @@
 //!
 //! The regex crate prefers the first alternative, PostgreSQL the longest match.
 //! Where this makes a difference, an automaton that finds all matches
-//! determines the end of the match. For expressions that mix greedy and
-//! non-greedy parts, PostgreSQL has additional rules. These expressions are
-//! refused, except where only the existence of a match matters.
+//! determines the end of the match. Expressions that mix greedy and
+//! non-greedy parts, or have lookaround or back references, are left to [`backtrack`].
 
+mod backtrack;
+mod found;
 pub(super) mod functions;
 mod similar;
 
@@ -16,7 +17,7 @@ use std::rc::Rc;
 use pyql_base::error::{Error, Result};
 use pyql_base::limits::spend;
 use pyql_types::regex::{Alphabet, Flags, invalid, translate};
-use regex::{Captures, Regex};
+use regex::Regex;
 use regex_automata::hybrid::dfa;
 use regex_automata::nfa::thompson;
 use regex_automata::util::syntax;
@@ -24,9 +25,8 @@ use regex_automata::{Anchored, Input, MatchKind};
 use regex_syntax::hir::{Hir, HirKind};
 
 use super::memo::Memo;
-
-/// The maximum size of a compiled expression in bytes.
-const MAXIMUM_PROGRAM: usize = 4 << 20;
+use backtrack::Backtracker;
+use found::{MAXIMUM_PROGRAM, Match};
 
 /// The work that compiling an expression counts as, for itself and for each byte
 /// of its text.
@@ -45,12 +45,15 @@ thread_local! {
 /// Whether a pattern matches a part of a text, with flags as in `regexp_like`.
 pub(super) fn is_like(source: &str, pattern: &str, flags: &str) -> Result<bool> {
     spend(source.len())?;
-    Ok(Expression::get(pattern, Flags::parse(flags)?, source)?.is_match(source))
+    Expression::get(pattern, Flags::parse(flags)?, source)?.is_match(source)
 }
 
 /// A compiled expression.
 struct Expression {
+    /// It ignores the constraints, if the expression has any.
     regex: Regex,
+    has_constraints: bool,
+    groups: usize,
     /// See [`positions`].
     positions: usize,
     text: String,
@@ -75,13 +78,12 @@ fn positions(expression: &Hir) -> usize {
 }
 
 /// How the end of a match is determined.
-#[derive(Clone, Copy, PartialEq, Eq)]
 enum Choice {
     /// The first match found has the end that PostgreSQL chooses.
     First,
     Longest,
-    /// PostgreSQL uses a rule that is not implemented.
-    Unknown,
+    /// The expression, and if its groups may depend on that, the one with reversed alternatives.
+    Backtracking(Box<(Backtracker, Option<Backtracker>)>),
 }
 
 impl Expression {
@@ -102,35 +104,43 @@ impl Expression {
         spend(COMPILE_UNITS + pattern.len() * COMPILE_UNITS_PER_BYTE)?;
         let translated = translate(pattern, &mut flags, false)?;
         let ambiguous = translated.alternation && translated.groups > 0;
-        let reversed = if ambiguous {
-            Some(translate(pattern, &mut flags, true)?.text)
-        } else {
-            None
-        };
+        let reversed = ambiguous
+            .then(|| translate(pattern, &mut flags, true))
+            .transpose()?;
         let regex = build(&translated.text, flags.ignore_case)?;
+        let has_constraints = !translated.constraints.is_empty();
         let choice = match (translated.lazy, translated.greedy, translated.alternation) {
-            (0, 0, false) | (0, 1, false) | (1, 0, false) => Choice::First,
-            (0, ..) => Choice::Longest,
-            _ => Choice::Unknown,
+            (0, 0, false) | (0, 1, false) | (1, 0, false) if !has_constraints => Choice::First,
+            (0, ..) if !has_constraints => Choice::Longest,
+            _ => {
+                let compiled = |it| Backtracker::new(it, flags.ignore_case);
+                let reversed = reversed.as_ref().map(compiled).transpose()?;
+                Choice::Backtracking(Box::new((compiled(&translated)?, reversed)))
+            }
         };
         Ok(Expression {
             regex,
+            has_constraints,
+            groups: translated.groups,
             positions: syntax::parse(&translated.text).map_or(pattern.len(), |it| positions(&it)),
             text: translated.text,
-            reversed,
+            reversed: reversed.map(|it| it.text),
             ignore_case: flags.ignore_case,
             choice,
             longest: OnceCell::new(),
         })
     }
 
-    fn is_match(&self, source: &str) -> bool {
-        self.regex.is_match(source)
+    fn is_match(&self, source: &str) -> Result<bool> {
+        match &self.choice {
+            Choice::Backtracking(both) if self.has_constraints => both.0.is_match(source),
+            _ => Ok(self.regex.is_match(source)),
+        }
     }
 
     /// Returns the number of groups, without the whole match.
     fn groups(&self) -> usize {
-        self.regex.captures_len() - 1
+        self.groups
     }
 
     /// Finds the first match at or after a byte offset, with its groups.
@@ -138,16 +148,24 @@ impl Expression {
         if from > source.len() {
             return Ok(None);
         }
+        if let Choice::Backtracking(both) = &self.choice {
+            let found = both.0.find(source, from)?;
+            if let Some((found, reversed)) = found.as_ref().zip(both.1.as_ref())
+                && reversed
+                    .find(source, found.whole().0)?
+                    .is_none_or(|it| it.0 != found.0)
+            {
+                return Err(ambiguous());
+            }
+            return Ok(found);
+        }
         let Some(captures) = self.regex.captures_at(source, from) else {
             return Ok(None);
         };
         let found = Match::new(&captures, 0);
         match self.choice {
-            Choice::First => Ok(Some(found)),
-            Choice::Unknown => Err(Error::unsupported(
-                "a regular expression of greedy and non-greedy parts here",
-            )),
             Choice::Longest => self.lengthen(source, found).map(Some),
+            _ => Ok(Some(found)),
         }
     }
 
@@ -201,9 +219,7 @@ impl Expression {
         if let Some(reversed) = &self.reversed
             && find(reversed)?.0 != found.0
         {
-            return Err(Error::unsupported(
-                "a regular expression whose groups depend on the choice of an alternative",
-            ));
+            return Err(ambiguous());
         }
         Ok(found)
     }
@@ -233,6 +249,10 @@ impl Expression {
     }
 }
 
+fn ambiguous() -> Error {
+    Error::unsupported("a regular expression whose groups depend on the choice of an alternative")
+}
+
 /// Compiles an expression. A short text can be a large program, such as
 /// `(\w{50}){50}`, so the work is counted as soon as it is known to be one.
 fn build(text: &str, ignore_case: bool) -> Result<Regex> {
@@ -250,25 +270,6 @@ fn build(text: &str, ignore_case: bool) -> Result<Regex> {
         built => built,
     }
     .map_err(|_| invalid("it is malformed or too complex"))
-}
-
-/// The byte ranges of a match and its groups.
-struct Match(Vec<Option<(usize, usize)>>);
-
-impl Match {
-    fn new(captures: &Captures<'_>, offset: usize) -> Match {
-        let range = |group: regex::Match<'_>| (group.start() + offset, group.end() + offset);
-        let groups = (1..captures.len()).map(|n| captures.name(&format!("g{n}")).map(range));
-        Match(
-            std::iter::once(captures.get(0).map(range))
-                .chain(groups)
-                .collect(),
-        )
-    }
-
-    fn whole(&self) -> (usize, usize) {
-        self.0.first().copied().flatten().unwrap_or_default()
-    }
 }
 
 /// The work that it takes to find and store one match.
