@@ -26,7 +26,8 @@ impl Format {
 
     /// The first format in which a data cluster can have a [source](super::source).
     pub const SOURCES: Format = Format(13);
-    /// The first format with [collations](super::collation) that do not order by bytes.
+    /// The first format with [collations](super::collation) that do not order by bytes, and with text
+    /// search in other languages than English.
     pub const COLLATIONS: Format = Format(14);
     /// The format of this version.
     const LATEST: Format = Format::COLLATIONS;

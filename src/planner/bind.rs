@@ -121,6 +121,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
 use pyql_catalog::actor::denied;
 use pyql_catalog::extension::STATEMENTS;
+use pyql_catalog::group::Format;
 use pyql_catalog::schema::{Namespace, Schema, Table};
 use pyql_expression::coerce::Strength;
 use pyql_expression::context::Context;
@@ -134,6 +135,8 @@ use pyql_parser::script::VisibleVariable;
 use pyql_parser::syntax::{Location, Name, Path, Statement};
 use pyql_types::datetime::parse::names_current_time;
 use pyql_types::id::TableId;
+use pyql_types::packed::Kind;
+use pyql_types::packed::configuration::Configuration;
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value};
 
@@ -602,9 +605,29 @@ impl<'a> Binder<'a> {
             clock_read.store(true, Ordering::Relaxed);
         }
         let coerced = coerce::coerce(expression, to, strength, self.io());
-        coerced
-            .map(|expression| self.fold_cast(expression))
-            .map_err(|error| error.with_position(self.position(location)))
+        let coerced = coerced.map_err(|error| error.with_position(self.position(location)))?;
+        let folded = self.fold_cast(coerced);
+        self.check_language(&folded)?;
+        Ok(folded)
+    }
+
+    /// Fails with 55000 for a language of text search that some node does not know yet.
+    fn check_language(&self, value: &Expression) -> Result<()> {
+        match &value.kind {
+            ExpressionKind::Constant(it @ Value::Packed(Kind::Regconfig, _))
+                if !self.stored
+                    && !matches!(
+                        Configuration::of(it),
+                        Configuration::Simple | Configuration::English
+                    ) =>
+            {
+                self.binding
+                    .context
+                    .catalog
+                    .require_format(Format::COLLATIONS)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Evaluates the cast of a constant, so that the conversion happens only

@@ -1,6 +1,6 @@
 //! The range types and the objects of text search.
 
-use pyql_expression::function::search::dictionary::{Dictionary, PARSER};
+use pyql_expression::function::search::dictionary::{Dictionary, PARSER, TEMPLATES};
 use pyql_types::Value;
 use pyql_types::packed::configuration::Configuration;
 use pyql_types::packed::{Kind, Subtype};
@@ -41,11 +41,11 @@ pub(crate) fn configurations(_: &CatalogView) -> SparseRows {
         let rest = [oid(SYSTEM_ROLE), oid(PARSER.0)];
         built_in((configuration.oid(), configuration.name()), rest)
     };
-    SparseRows::new(COLUMNS, Configuration::ALL.map(row).to_vec())
+    SparseRows::new(COLUMNS, Configuration::all().map(row).collect())
 }
 
 pub(crate) fn mappings(_: &CatalogView) -> SparseRows {
-    let rows = Configuration::ALL.into_iter().flat_map(|configuration| {
+    let rows = Configuration::all().flat_map(|configuration| {
         Dictionary::mapping(configuration).map(move |(token, it)| {
             vec![
                 oid(configuration.oid()),
@@ -72,20 +72,24 @@ pub(crate) fn dictionaries(_: &CatalogView) -> SparseRows {
     ];
     let row = |it: Dictionary| {
         built_in(
-            (it.oid, it.name),
-            [oid(SYSTEM_ROLE), oid(it.template.0), optional(it.options)],
+            (it.oid, &it.name),
+            [
+                oid(SYSTEM_ROLE),
+                oid(it.template),
+                optional(it.options.as_deref()),
+            ],
         )
     };
-    SparseRows::new(COLUMNS, Dictionary::ALL.map(row).to_vec())
+    SparseRows::new(COLUMNS, Dictionary::all().map(row).collect())
 }
 
 pub(crate) fn templates(_: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &["oid", "tmplname", "tmplnamespace", "tmplinit", "tmpllexize"];
-    let row = |it: Dictionary| {
-        let named = |step| function(&format!("d{}_{step}", it.template.1));
-        built_in(it.template, ["init", "lexize"].map(named))
+    let row = |template: (u32, &str)| {
+        let named = |step| function(&format!("d{}_{step}", template.1));
+        built_in(template, ["init", "lexize"].map(named))
     };
-    SparseRows::new(COLUMNS, Dictionary::ALL.map(row).to_vec())
+    SparseRows::new(COLUMNS, TEMPLATES.map(row).to_vec())
 }
 
 pub(crate) fn parsers(_: &CatalogView) -> SparseRows {

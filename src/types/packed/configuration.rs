@@ -4,34 +4,82 @@ use pyql_base::error::{Error, Result, SqlState};
 use serde::{Deserialize, Serialize};
 
 /// The other configurations that PostgreSQL 15 has.
-const UNBUILT: &str = "arabic armenian basque catalan danish dutch finnish french german greek \
-    hindi hungarian indonesian irish italian lithuanian nepali norwegian portuguese romanian \
-    russian serbian spanish swedish tamil turkish yiddish";
+const UNBUILT: &str =
+    "armenian basque catalan hindi indonesian irish lithuanian nepali serbian yiddish";
 
-/// How the words of a text become lexemes.
+/// The oid of the first language. In PostgreSQL those of languages depend on the installation.
+const FIRST_LANGUAGE: u32 = 13_164;
+
+/// How the words of a text become lexemes. All are converted to lower case. In a language they are
+/// also stemmed, and its stop words are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Configuration {
-    /// Words are converted to lower case.
     Simple,
-    /// Words are converted to lower case and stemmed, and stop words are removed.
     English,
+    Arabic,
+    Danish,
+    Dutch,
+    Finnish,
+    French,
+    German,
+    Greek,
+    Hungarian,
+    Italian,
+    Norwegian,
+    Portuguese,
+    Romanian,
+    Russian,
+    Spanish,
+    Swedish,
+    Tamil,
+    Turkish,
 }
 
-impl Configuration {
-    pub const ALL: [Configuration; 2] = [Configuration::Simple, Configuration::English];
+/// The configurations with their names, in the order of their declaration, which gives their oids.
+const NAMED: [(Configuration, &str); 19] = [
+    (Configuration::Simple, "simple"),
+    (Configuration::English, "english"),
+    (Configuration::Arabic, "arabic"),
+    (Configuration::Danish, "danish"),
+    (Configuration::Dutch, "dutch"),
+    (Configuration::Finnish, "finnish"),
+    (Configuration::French, "french"),
+    (Configuration::German, "german"),
+    (Configuration::Greek, "greek"),
+    (Configuration::Hungarian, "hungarian"),
+    (Configuration::Italian, "italian"),
+    (Configuration::Norwegian, "norwegian"),
+    (Configuration::Portuguese, "portuguese"),
+    (Configuration::Romanian, "romanian"),
+    (Configuration::Russian, "russian"),
+    (Configuration::Spanish, "spanish"),
+    (Configuration::Swedish, "swedish"),
+    (Configuration::Tamil, "tamil"),
+    (Configuration::Turkish, "turkish"),
+];
 
-    pub fn name(self) -> &'static str {
-        match self {
-            Configuration::Simple => "simple",
-            Configuration::English => "english",
-        }
+impl Configuration {
+    pub fn all() -> impl Iterator<Item = Configuration> {
+        NAMED.into_iter().map(|(configuration, _)| configuration)
     }
 
-    /// The configuration's oid. In PostgreSQL, that of `english` depends on the installation.
+    pub fn name(self) -> &'static str {
+        NAMED[self as usize].1
+    }
+
+    /// The configuration's oid. That of a language's dictionary is the one before it.
     pub fn oid(self) -> u32 {
         match self {
             Configuration::Simple => 3748,
-            Configuration::English => 13_164,
+            language => FIRST_LANGUAGE + 2 * (language as u32 - 1),
+        }
+    }
+
+    /// The language of the words that have only ASCII letters.
+    pub fn for_ascii(self) -> Configuration {
+        match self {
+            Configuration::Russian => Configuration::English,
+            other => other,
         }
     }
 
@@ -50,7 +98,7 @@ impl Configuration {
             .collect::<Vec<_>>()
             .join(".");
         let name = path.strip_prefix("pg_catalog.").unwrap_or(&path);
-        match Configuration::ALL.into_iter().find(|it| it.name() == name) {
+        match Configuration::all().find(|it| it.name() == name) {
             Some(found) => Ok(found),
             None if UNBUILT.split(' ').any(|it| it == name) => Err(Error::unsupported(format!(
                 "the text search configuration {name}"
@@ -60,7 +108,7 @@ impl Configuration {
     }
 
     pub(super) fn with_oid(oid: i64) -> Result<Configuration> {
-        let mut all = Configuration::ALL.into_iter();
+        let mut all = Configuration::all();
         all.find(|it| i64::from(it.oid()) == oid)
             .ok_or_else(|| missing(&oid.to_string()))
     }

@@ -1,12 +1,13 @@
 //! The parser and the dictionaries of text search, as the catalogs show them.
 
-use Token::{Other, Skipped, Word};
+use Token::{AsciiWord, Other, Skipped, Word};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::packed::configuration::Configuration;
 use pyql_types::{Row, Value};
 
 use super::super::definition::{Definition, rows};
 use super::super::names;
+use super::language;
 
 pub(in crate::function) const TABLES: &[&[Definition]] = &[&[
     rows!("ts_token_type", fn(raw<oid>) -> (tokid: int4, alias: text, description: text), token_types),
@@ -21,6 +22,8 @@ pub const PARSER: (u32, &str) = (3722, "default");
 enum Token {
     /// The dictionary of the language.
     Word,
+    /// That of the language for words in ASCII.
+    AsciiWord,
     /// The simple dictionary.
     Other,
     Skipped,
@@ -28,7 +31,7 @@ enum Token {
 
 /// The types of tokens in the order of their numbers, which begin with 1.
 const TOKENS: [(&str, &str, Token); 23] = [
-    ("asciiword", "Word, all ASCII", Word),
+    ("asciiword", "Word, all ASCII", AsciiWord),
     ("word", "Word, all letters", Word),
     ("numword", "Word, letters and digits", Other),
     ("email", "Email address", Other),
@@ -42,12 +45,16 @@ const TOKENS: [(&str, &str, Token); 23] = [
         Other,
     ),
     ("hword_part", "Hyphenated word part, all letters", Word),
-    ("hword_asciipart", "Hyphenated word part, all ASCII", Word),
+    (
+        "hword_asciipart",
+        "Hyphenated word part, all ASCII",
+        AsciiWord,
+    ),
     ("blank", "Space symbols", Skipped),
     ("tag", "XML tag", Skipped),
     ("protocol", "Protocol head", Skipped),
     ("numhword", "Hyphenated word, letters and digits", Other),
-    ("asciihword", "Hyphenated word, all ASCII", Word),
+    ("asciihword", "Hyphenated word, all ASCII", AsciiWord),
     ("hword", "Hyphenated word, all letters", Word),
     ("url_path", "URL path", Other),
     ("file", "File or path name", Other),
@@ -57,31 +64,45 @@ const TOKENS: [(&str, &str, Token); 23] = [
     ("entity", "XML entity", Skipped),
 ];
 
-/// A dictionary with the template that only it uses.
+/// The oids and names of the templates of dictionaries.
+pub const TEMPLATES: [(u32, &str); 2] = [(3727, "simple"), (13_162, "snowball")];
+
+/// The dictionary for the words of a configuration.
 pub struct Dictionary {
     pub oid: u32,
-    pub name: &'static str,
-    pub options: Option<&'static str>,
-    /// The oid and the name.
-    pub template: (u32, &'static str),
+    pub name: String,
+    pub options: Option<String>,
+    /// The oid of its template.
+    pub template: u32,
 }
 
-const SIMPLE: Dictionary = Dictionary {
-    oid: 3765,
-    name: "simple",
-    options: None,
-    template: (3727, "simple"),
-};
-
-const ENGLISH: Dictionary = Dictionary {
-    oid: 13_163,
-    name: "english_stem",
-    options: Some("language = 'english', stopwords = 'english'"),
-    template: (13_162, "snowball"),
-};
-
 impl Dictionary {
-    pub const ALL: [Dictionary; 2] = [SIMPLE, ENGLISH];
+    pub fn all() -> impl Iterator<Item = Dictionary> {
+        Configuration::all().map(Dictionary::of)
+    }
+
+    fn of(configuration: Configuration) -> Dictionary {
+        let name = configuration.name();
+        if configuration == Configuration::Simple {
+            return Dictionary {
+                oid: 3765,
+                name: name.to_owned(),
+                options: None,
+                template: TEMPLATES[0].0,
+            };
+        }
+        let stop_words =
+            language::has_stop_words(configuration).then(|| format!(", stopwords = '{name}'"));
+        Dictionary {
+            oid: configuration.oid() - 1,
+            name: format!("{name}_stem"),
+            options: Some(format!(
+                "language = '{name}'{}",
+                stop_words.unwrap_or_default()
+            )),
+            template: TEMPLATES[1].0,
+        }
+    }
 
     /// The oid of the dictionary that a regdictionary literal names.
     pub fn oid_named(text: &str) -> Result<u32> {
@@ -89,27 +110,26 @@ impl Dictionary {
             return Ok(oid);
         }
         let name = built_in_name(text)?;
-        let found = Dictionary::ALL.into_iter().find(|it| it.name == name);
+        let found = Dictionary::all().find(|it| it.name == name);
         found
             .map(|it| it.oid)
             .ok_or_else(|| missing("dictionary", &name))
     }
 
     pub fn name_of(oid: i64) -> Option<String> {
-        let found = Dictionary::ALL
-            .into_iter()
-            .find(|it| i64::from(it.oid) == oid);
-        found.map(|it| it.name.to_owned())
+        let found = Dictionary::all().find(|it| i64::from(it.oid) == oid);
+        found.map(|it| it.name)
     }
 
     /// The number of each type of tokens that a configuration keeps, with its dictionary.
     pub fn mapping(configuration: Configuration) -> impl Iterator<Item = (i64, Dictionary)> {
         (1..)
             .zip(TOKENS)
-            .filter_map(move |(number, it)| match (it.2, configuration) {
-                (Skipped, _) => None,
-                (Word, Configuration::English) => Some((number, ENGLISH)),
-                _ => Some((number, SIMPLE)),
+            .filter_map(move |(number, it)| match it.2 {
+                Skipped => None,
+                Word => Some((number, Dictionary::of(configuration))),
+                AsciiWord => Some((number, Dictionary::of(configuration.for_ascii()))),
+                Other => Some((number, Dictionary::of(Configuration::Simple))),
             })
     }
 }

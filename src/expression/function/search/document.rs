@@ -1,32 +1,12 @@
 //! Turns texts into lexemes, and documents into values of tsvector.
 
-use std::collections::HashSet;
-use std::sync::LazyLock;
-
 use pyql_base::error::Result;
 use pyql_types::packed::configuration::Configuration;
 use pyql_types::packed::tsvector::{POSITIONS_MAX, Position, Vector};
 use pyql_types::{Value, unicode};
-use rust_stemmers::{Algorithm, Stemmer};
 
 use super::scan::Class;
-use super::tokens;
-
-/// Longer words are not reduced to a stem.
-const STEMMED_BYTES_MAX: usize = 1000;
-
-/// The English words that are too frequent to be searched for.
-static STOP_WORDS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
-    "a about above after again against all am an and any are as at be because been before being \
-     below between both but by can did do does doing don down during each few for from further had \
-     has have having he her here hers herself him himself his how i if in into is it its itself \
-     just me more most my myself no nor not now of off on once only or other our ours ourselves out \
-     over own s same she should so some such t than that the their theirs them themselves then \
-     there these they this those through to too under until up very was we were what when where \
-     which while who whom why will with you your yours yourself yourselves"
-        .split(' ')
-        .collect()
-});
+use super::{language, tokens};
 
 /// Whether a token has a position in its document.
 pub(super) fn is_counted(class: Class) -> bool {
@@ -43,16 +23,10 @@ pub(super) fn lexeme(configuration: Configuration, class: Class, token: &str) ->
                 has_only_words: true
             }
     );
-    match configuration {
-        Configuration::English if is_word && lower.len() <= STEMMED_BYTES_MAX => {
-            let stem = || {
-                Stemmer::create(Algorithm::English)
-                    .stem(&lower)
-                    .into_owned()
-            };
-            (!STOP_WORDS.contains(lower.as_str())).then(stem)
-        }
-        _ => Some(lower),
+    if is_word {
+        language::lexeme(configuration, lower)
+    } else {
+        Some(lower)
     }
 }
 

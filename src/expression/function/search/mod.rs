@@ -6,6 +6,7 @@ mod document;
 pub(super) mod functions;
 mod headline;
 mod headline_options;
+mod language;
 mod markup;
 mod matching;
 mod queries;
