@@ -198,7 +198,9 @@ impl Compared {
             let choose = format!("SET pyql.replica = {replica}");
             self.connection.run(&choose).await?;
             let found = match self.connection.run(sql).await {
-                Err(error) if error.0.code() == Some(&SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE) => {
+                Err(error)
+                    if error.0.code() == Some(&SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE) =>
+                {
                     continue;
                 }
                 found => answers(found?),

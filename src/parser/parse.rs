@@ -23,6 +23,7 @@ mod lexer;
 mod maintenance;
 mod merge;
 mod namespace;
+mod normal_form;
 mod parameterize;
 mod partition;
 mod policy;

@@ -63,6 +63,7 @@ mod money;
 pub mod monitor;
 pub mod names;
 mod network;
+mod normalize;
 mod notation;
 pub mod oids;
 mod ordered;

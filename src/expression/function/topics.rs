@@ -17,6 +17,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     description::TABLES,
     super::view::TABLES,
     notation::TABLES,
+    super::normalize::TABLES,
     compare::TABLES,
     integer::TABLES,
     float::TABLES,

@@ -18,6 +18,13 @@ pub(super) fn call(location: Location, name: &str, arguments: Vec<Expr>) -> Expr
     )
 }
 
+/// A call of a built-in function that is printed like any other, although it was written with keywords.
+pub(super) fn ordinary_call(location: Location, name: &str, arguments: Vec<Expr>) -> Expr {
+    let text = name.to_owned();
+    let call = plain_call(vec![Name { text, location }], arguments, false);
+    expr(location, Node::Call(Box::new(call)))
+}
+
 pub(super) fn plain_call(name: Path, arguments: Vec<Expr>, has_keywords: bool) -> Call {
     Call {
         name,

@@ -282,9 +282,10 @@ impl Parser<'_> {
             Some("true") => Some(true),
             Some("false") => Some(false),
             Some("unknown") => None,
-            Some("json" | "document" | "normalized" | "nfc" | "nfd" | "nfkc" | "nfkd") => {
-                return self.unsupported("IS JSON, DOCUMENT or NORMALIZED");
+            Some("normalized" | "nfc" | "nfd" | "nfkc" | "nfkd") => {
+                return self.is_normalized(*operand, negated, location);
             }
+            Some("json" | "document") => return self.unsupported("IS JSON or IS DOCUMENT"),
             _ => return self.unexpected(),
         };
         self.advance();

@@ -4,7 +4,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 
 use super::Parser;
-use super::build::{call, expr, plain_call};
+use super::build::{call, expr, ordinary_call, plain_call};
 use super::keywords::KeywordCategory;
 use super::lexer::Token;
 use crate::keywords::{Exclusion, FrameUnits};
@@ -97,9 +97,9 @@ impl Parser<'_> {
             }
             "collation" if self.take_keywords(&["collation", "for"]) => {
                 let values = self.parenthesized(Self::expression)?;
-                return Ok(call(location, "pg_collation_for", values));
+                return Ok(ordinary_call(location, "pg_collation_for", values));
             }
-            "normalize" if followed_by_parenthesis => return self.unsupported("NORMALIZE"),
+            "normalize" if followed_by_parenthesis => return self.normalize(),
             "xmlelement" | "xmlforest" | "xmlconcat" | "xmlparse" | "xmlserialize"
             | "xmlexists" | "xmlpi" | "xmlroot"
                 if followed_by_parenthesis =>
