@@ -489,8 +489,7 @@ pub async fn commit(
     let temporary = transaction.temporary.take();
     let sequence_values = transaction.sequences.take_temporary();
     // The snapshots of the other levels are strong reads.
-    let unconfirmed = (transaction.has_evaluated
-        && transaction.isolation == Isolation::ReadCommitted)
+    let unconfirmed = (transaction.has_evaluated && !transaction.isolation.keeps_snapshot())
         .then(|| transaction.cluster.replicas.clone());
     let index = transaction.commit(&wait_limits.cancel).await?;
     if let Some(replicas) = unconfirmed.filter(|_| index.is_none()) {

@@ -10,7 +10,6 @@ use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::Refused;
 use pyql_leader::replica::Member;
 use pyql_leader::transaction::{HeldSnapshot, OpenTransaction};
-use pyql_parser::command::Isolation;
 use pyql_types::id::{SchemaVersion, UserId};
 
 use super::read::{ClusterReadRequest, ReplicaSearch, UNKNOWN, level_on, snapshot_gone};
@@ -111,7 +110,7 @@ pub(crate) async fn snapshot_of(
     transaction: &mut OpenTransaction,
     planned: &Arc<Schema>,
 ) -> Result<Option<HeldSnapshot>, Refused> {
-    if transaction.isolation == Isolation::ReadCommitted {
+    if !transaction.isolation.keeps_snapshot() {
         return Ok(None);
     }
     if transaction.snapshot_index().is_none() {

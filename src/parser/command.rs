@@ -69,17 +69,25 @@ pub struct TransactionModes {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Isolation {
-    /// READ UNCOMMITTED is treated as READ COMMITTED.
     ReadCommitted,
     RepeatableRead,
     Serializable,
+    /// Differs from READ COMMITTED only in its name, which version 0.3.0 cannot read.
+    #[serde(rename(serialize = "ReadCommitted"))]
+    ReadUncommitted,
 }
 
 impl Isolation {
+    /// Whether all statements of a transaction see the same snapshot.
+    pub fn keeps_snapshot(self) -> bool {
+        matches!(self, Isolation::RepeatableRead | Isolation::Serializable)
+    }
+
     /// The level's name in the values of settings.
     pub fn name(self) -> &'static str {
         match self {
             Isolation::ReadCommitted => "read committed",
+            Isolation::ReadUncommitted => "read uncommitted",
             Isolation::RepeatableRead => "repeatable read",
             Isolation::Serializable => "serializable",
         }
@@ -88,7 +96,8 @@ impl Isolation {
     /// Finds the level with this lower-case name.
     pub fn named(name: &str) -> Option<Isolation> {
         Some(match name {
-            "read committed" | "read uncommitted" => Isolation::ReadCommitted,
+            "read committed" => Isolation::ReadCommitted,
+            "read uncommitted" => Isolation::ReadUncommitted,
             "repeatable read" => Isolation::RepeatableRead,
             "serializable" => Isolation::Serializable,
             _ => return None,

@@ -88,9 +88,9 @@ impl Parser<'_> {
             Ok(Isolation::Serializable)
         } else if self.take_keywords(&["repeatable", "read"]) {
             Ok(Isolation::RepeatableRead)
-        } else if self.take_keywords(&["read", "committed"])
-            || self.take_keywords(&["read", "uncommitted"])
-        {
+        } else if self.take_keywords(&["read", "uncommitted"]) {
+            Ok(Isolation::ReadUncommitted)
+        } else if self.take_keywords(&["read", "committed"]) {
             Ok(Isolation::ReadCommitted)
         } else {
             self.unexpected()

@@ -1,6 +1,5 @@
 //! Decides for all statements of a request at once whether a follower can run them.
 
-use pyql_parser::command::Isolation;
 use pyql_parser::{parse, syntax};
 use pyql_types::Type;
 
@@ -11,7 +10,7 @@ impl Session {
     /// run or logged. `types` has the parameter types that the client specified.
     pub fn reads_all_anywhere(&mut self, statements: &[String], types: &[Option<Type>]) -> bool {
         let isolation = self.env.block.isolation(self.env.settings.parsed());
-        if statements.len() > 1 && isolation != Isolation::ReadCommitted {
+        if statements.len() > 1 && isolation.keeps_snapshot() {
             return false;
         }
         statements.iter().all(|sql| {

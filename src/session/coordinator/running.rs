@@ -11,7 +11,6 @@ use pyql_dispatch::{PlanCall, RunResult};
 use pyql_leader::refused::Refused;
 use pyql_leader::schema_turn::SchemaTurn;
 use pyql_leader::transaction::OpenTransaction;
-use pyql_parser::command::Isolation;
 use pyql_planner::Plan;
 use pyql_planner::statement::{SchemaStatement, Statement};
 use pyql_system::SessionObjects;
@@ -303,7 +302,7 @@ fn enter_block(env: &mut Environment, plan: &Plan) -> Result<()> {
     let only_reads =
         matches!(plan.statement, Statement::Query(_)) && !plan.locking && !plan.needs_session;
     // Each such read has a snapshot of its own, and leaves nothing behind.
-    if !only_reads || env.block.isolation(env.settings.parsed()) != Isolation::ReadCommitted {
+    if !only_reads || env.block.isolation(env.settings.parsed()).keeps_snapshot() {
         env.open_transaction();
     }
     env.block.deferred.expect_none_for(&plan.statement)

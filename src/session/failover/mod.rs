@@ -12,7 +12,6 @@ use pyql_dispatch::{Dispatch, runs_on_follower};
 use pyql_expression::effects::Effects;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::replica::TransactionEffect;
-use pyql_parser::command::Isolation;
 use pyql_planner::Plan;
 use pyql_types::id::{ClusterId, Index, UserId};
 use pyql_types::signal::{HeldLock, Turn};
@@ -174,9 +173,7 @@ impl Failover<'_> {
     /// Whether a follower may run a query at the isolation level of the open block.
     fn suits_isolation(&self, plan: &Plan) -> bool {
         let block = &self.env.block;
-        if !block.is_open()
-            || block.isolation(self.env.settings.parsed()) == Isolation::ReadCommitted
-        {
+        if !block.is_open() || !block.isolation(self.env.settings.parsed()).keeps_snapshot() {
             return true;
         }
         // Tools such as pg_dump begin with other queries, and then copy whole tables. The leader

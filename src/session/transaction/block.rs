@@ -332,7 +332,7 @@ impl TransactionBlock {
     /// Whether a query sees the latest committed state and nothing else: the
     /// transaction has not written anything and has no snapshot.
     pub(crate) fn reads_newest(&self) -> bool {
-        let is_read_committed = self.modes.isolation == Some(Isolation::ReadCommitted);
+        let is_read_committed = self.modes.isolation.is_some_and(|it| !it.keeps_snapshot());
         !self.is_open() || is_read_committed && self.transaction.is_none() && !self.is_failed
     }
 
