@@ -83,6 +83,8 @@ pub enum CopyHeader {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExplainFormat {
+    Xml,
+    Yaml,
     Text,
     Json,
 }

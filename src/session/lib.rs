@@ -40,6 +40,7 @@ mod cursor;
 mod database;
 mod effects;
 mod environment;
+mod explained;
 mod failover;
 mod hiding;
 mod identity;

@@ -8,7 +8,8 @@ use pyql_endpoint::RowStream;
 use pyql_parser::keywords::ExplainFormat;
 use pyql_planner::Plan;
 use pyql_planner::statement::{Copy, Statement};
-use pyql_types::Value;
+
+use crate::explained;
 
 /// The result of a statement.
 pub enum Reply {
@@ -101,14 +102,8 @@ pub(super) fn reply_of(plan: &Plan, ran: RunResult) -> Reply {
         },
         RunResult::Lines(lines) => {
             let rows = match &plan.statement {
-                Statement::Explain {
-                    format: ExplainFormat::Json,
-                    ..
-                } => vec![vec![explained_as_json(&lines)]],
-                _ => lines
-                    .into_iter()
-                    .map(|line| vec![Value::text(line)])
-                    .collect(),
+                Statement::Explain { format, .. } => explained::rows(&lines, *format),
+                _ => explained::rows(&lines, ExplainFormat::Text),
             };
             Reply::Rows {
                 rows: RowStream::Ready(rows),
@@ -138,11 +133,4 @@ pub(super) fn reply_of(plan: &Plan, ran: RunResult) -> Reply {
             }
         }
     }
-}
-
-/// Wraps the lines of EXPLAIN in the structure of PostgreSQL's JSON format.
-fn explained_as_json(lines: &[String]) -> Value {
-    let first = lines.first().map_or("", String::as_str);
-    let plan = serde_json::json!([{"Plan": {"Node Type": first, "Route": lines}}]);
-    Value::Json(format!("{plan:#}").into())
 }

@@ -1,7 +1,7 @@
 //! The start of a statement, which determines its kind; also administration
 //! statements.
 
-use pyql_base::error::Result;
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::collation::Definition;
 use std::sync::Arc;
 
@@ -149,7 +149,14 @@ impl Parser<'_> {
                         format = match parser.word_or_string()?.as_str() {
                             "text" => ExplainFormat::Text,
                             "json" => ExplainFormat::Json,
-                            _ => return parser.unsupported("this format of EXPLAIN"),
+                            "xml" => ExplainFormat::Xml,
+                            "yaml" => ExplainFormat::Yaml,
+                            other => {
+                                let message = format!(
+                                    "unrecognized value for EXPLAIN option \"format\": \"{other}\""
+                                );
+                                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+                            }
                         };
                     }
                     "verbose" | "costs" | "settings" | "buffers" | "wal" | "timing" | "summary" => {

@@ -16,6 +16,7 @@ use pyql_parser::parse;
 use pyql_parser::syntax::{Copy, CopySource, Path, Statement, TypeName};
 use pyql_types::Type;
 use pyql_types::id::TableId;
+use pyql_types::packed::Kind;
 
 use super::Binder;
 use super::scope::{Item, Scope};
@@ -53,7 +54,8 @@ impl Binder<'_> {
             format,
         };
         let ty = match format {
-            ExplainFormat::Text => Type::Text,
+            ExplainFormat::Text | ExplainFormat::Yaml => Type::Text,
+            ExplainFormat::Xml => Type::Packed(Kind::Xml, None),
             ExplainFormat::Json => Type::Json,
         };
         Ok((planned, vec![column("QUERY PLAN", ty)]))
