@@ -111,7 +111,7 @@ async fn snapshot(job: &Job, cluster: &DataCluster) -> Result<(CopyFile, Head, D
         }
     })
     .await?;
-    if copy.schema.source.as_ref().is_some_and(|it| it.hides_all()) {
+    if copy.schema.is_hidden() {
         let message = "the data cluster has no tables to back up until its source is imported";
         return Err(Error::new(
             SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,

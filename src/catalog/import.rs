@@ -42,9 +42,14 @@ impl Schema {
         table == Some(TableId(oid))
     }
 
+    /// Whether clients see none of the objects, because a source is not imported yet.
+    pub fn is_hidden(&self) -> bool {
+        self.source.as_ref().is_some_and(|it| it.hides_all())
+    }
+
     /// Whether a table, index or sequence is hidden from clients because of an import.
     pub fn is_importing(&self, oid: u32) -> bool {
-        self.source.as_ref().is_some_and(|it| it.hides_all()) || self.is_internal(oid)
+        self.is_hidden() || self.is_internal(oid)
     }
 
     /// Whether an import has created a relation for its own use.
@@ -57,7 +62,7 @@ impl Schema {
 
     /// The schema as clients see it, and as a backup has it: without a source.
     pub fn without_imports(&self) -> Schema {
-        if self.source.as_ref().is_some_and(|it| it.hides_all()) {
+        if self.is_hidden() {
             return Schema {
                 version: self.version,
                 next_object: self.next_object,

@@ -468,6 +468,14 @@ pub enum Fault {
 }
 
 impl Fault {
+    /// Whether the replica only cannot be reached by this leader, so that its rows may be sound.
+    pub fn is_absence(&self) -> bool {
+        matches!(
+            self,
+            Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)
+        )
+    }
+
     /// Whether the call has not reached the replica, or its answer has not come back.
     pub fn is_unreachable(&self) -> bool {
         matches!(self, Fault::Unreachable(_) | Fault::PairedElsewhere(_))

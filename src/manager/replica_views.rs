@@ -80,10 +80,11 @@ impl ClusterManager {
         let lease =
             granted.and_then(|at| LEASE.get().checked_sub(self.group.runtime.now().since(at)));
         let reads = self.group.parts.metrics.reads.of_all_nodes(replica.id.0);
+        let is_source = definition.schema.is_source(replica.endpoint);
         ReplicaView {
-            source: self
-                .source_view()
-                .filter(|_| definition.schema.is_source(replica.endpoint))
+            source: is_source
+                .then(|| self.source_view())
+                .flatten()
                 .map(Box::new),
             weight: Some(replica.weight),
             reads: reads.whole + reads.fetched,

@@ -136,9 +136,7 @@ impl Evaluator<'_> {
         let builds = match change {
             // No writer waits for an import, and a replica sorts faster when it applies the change.
             // A build still saves the check of a unique index.
-            SchemaChange::AddIndex { index, .. } => {
-                index.unique || stored.source.as_ref().is_none_or(|it| !it.hides_all())
-            }
+            SchemaChange::AddIndex { index, .. } => index.unique || !stored.is_hidden(),
             SchemaChange::AddPrimaryKey { .. } => is_unwritten,
             SchemaChange::SetType { .. } => {
                 is_unwritten

@@ -145,10 +145,7 @@ impl Replicas {
             Ok(position) => position,
             Err(fault) => {
                 // A replica that was only away may still replay the log.
-                let copy = !matches!(
-                    fault,
-                    Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)
-                );
+                let copy = !fault.is_absence();
                 return self.fail_permanently(member, fault.to_string(), copy).await;
             }
         };

@@ -65,16 +65,12 @@ impl Replicas {
 
     /// Records the failure of a repair, and pauses before the next.
     async fn prepare_retry(&self, member: &Member, fault: &Fault) {
-        let away = matches!(
-            fault,
-            Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)
-        );
-        if !self.is_stalled() && !away {
+        if !self.is_stalled() && !fault.is_absence() {
             self.warn(member, "the repair of a replica failed", &fault.to_string());
         }
         // A replica with a new incarnation, or one that returns, may still
         // replay the log. After any other failure it must be copied.
-        let copy = !away && !matches!(fault, Fault::Incarnation(_));
+        let copy = !fault.is_absence() && !matches!(fault, Fault::Incarnation(_));
         let failed_copies = member.update(|status| {
             status.position = None;
             status.must_copy |= copy;
@@ -134,9 +130,7 @@ impl Replicas {
     ) -> Result<ReplicaPosition, Fault> {
         Ok(match self.known_position(member).await {
             Ok(position) if self.may_replay(member, &position) => position,
-            Err(
-                fault @ (Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)),
-            ) => return Err(fault),
+            Err(fault) if fault.is_absence() => return Err(fault),
             Err(Fault::Tampered(_)) => {
                 member.update(|status| (status.must_copy, status.save_differences) = (true, true));
                 self.copy(member).await?
