@@ -4,6 +4,7 @@
 pub(crate) mod budgets;
 mod guests;
 mod names;
+mod role_options;
 mod routes;
 mod stored_code;
 
@@ -51,6 +52,9 @@ pub(crate) async fn tenants(sandbox: &Sandbox) -> Vec<String> {
     checks.stored_code().await;
     checks.routes_act_for_their_caller().await;
     checks.locks_need_privileges().await;
+    checks.created_roles().await;
+    checks.expired_passwords().await;
+    checks.connection_limits().await;
     checks.wrong
 }
 
@@ -150,8 +154,8 @@ impl Checks<'_> {
         for (sql, state) in [
             (md5, "0A000"),
             ("ALTER USER ann NOLOGIN", "42501"),
-            ("ALTER USER ann VALID UNTIL '2000-01-01'", "0A000"),
-            ("ALTER USER ann CONNECTION LIMIT 3", "0A000"),
+            ("ALTER USER ann VALID UNTIL '2000-01-01'", "42501"),
+            ("ALTER USER ann CONNECTION LIMIT 3", "42501"),
             ("ALTER USER admin PASSWORD 'mine-now'", "42501"),
             ("ALTER USER CURRENT_USER SUPERUSER", "42501"),
         ] {
@@ -343,7 +347,7 @@ impl Checks<'_> {
             ("ALTER USER ada RENAME TO demo", "42710"),
             ("ALTER DATABASE store RENAME TO shop", "42P04"),
             ("ALTER DATABASE store CONNECTION LIMIT 5", "0A000"),
-            ("ALTER USER ada CONNECTION LIMIT 5", "0A000"),
+            ("ALTER USER ada CONNECTION LIMIT -2", "22023"),
         ] {
             self.expect(&admin, sql, state).await;
         }

@@ -58,6 +58,27 @@ pub fn memberships(users: &Users, user: UserId, inherited: bool) -> Vec<UserId> 
     found
 }
 
+impl User {
+    /// Whether the user is an admin, or has CREATEROLE.
+    pub fn creates_roles(&self) -> bool {
+        self.kind == UserKind::Admin || self.options.creates_roles
+    }
+
+    /// Whether the user may alter, grant and drop a role. With CREATEROLE these are the roles that
+    /// it has created, unless an admin has given them more than it could, also by a membership.
+    pub fn manages(&self, role: &User, users: &Users) -> bool {
+        let is_ordinary = |id: &UserId| {
+            users
+                .get(id)
+                .is_none_or(|it| it.kind != UserKind::Admin && !it.options.bypasses_row_security)
+        };
+        self.kind == UserKind::Admin
+            || self.options.creates_roles
+                && role.options.creator == Some(self.id)
+                && memberships(users, role.id, false).iter().all(is_ordinary)
+    }
+}
+
 impl Roles {
     /// Returns the roles for a user's session in a data cluster. The system cluster has no
     /// objects, and counts as owned by that user.
@@ -227,7 +248,7 @@ impl Actor {
             member.is_some_and(|it| it.options.member_of.get(&role.id) == Some(&true))
         };
         self.user.as_ref().is_some_and(|user| {
-            user.kind == UserKind::Admin
+            user.manages(role, users)
                 || role.kind != UserKind::Admin
                     && memberships(users, user.id, false).iter().any(has_option)
         })

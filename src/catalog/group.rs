@@ -29,8 +29,11 @@ impl Format {
     /// The first format with [collations](super::collation) that do not order by bytes, and with text
     /// search in other languages than English.
     pub const COLLATIONS: Format = Format(14);
+    /// The first format with the definitions that the changelog lists for it, such
+    /// as range types of users and the limits of roles.
+    pub const MORE_DEFINITIONS: Format = Format(15);
     /// The format of this version.
-    const LATEST: Format = Format::COLLATIONS;
+    const LATEST: Format = Format::MORE_DEFINITIONS;
 
     /// The format of an imaginary next release, with which tests rehearse a rolling upgrade.
     pub const SIMULATED: Format = Format(Format::LATEST.0 + 1);

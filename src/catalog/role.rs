@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use pyql_types::id::{ClusterId, UserId};
 use serde::{Deserialize, Serialize};
 
+use super::group::Format;
 use super::privilege::Privileges;
 
 /// The predefined roles that may read or write all data. Each is created when it is first granted.
@@ -24,6 +25,18 @@ pub struct RoleOptions {
     pub no_inherit: bool,
     pub bypasses_row_security: bool,
     pub no_createdb: bool,
+    /// CREATEROLE: whether the role may create roles, and manage those that it has created.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub creates_roles: bool,
+    /// The role that has created this one, unless that was an admin.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub creator: Option<UserId>,
+    /// When the password expires, in microseconds since 2000-01-01 UTC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub valid_until: Option<i64>,
+    /// The maximum number of sessions of PostgreSQL clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connection_limit: Option<u32>,
     /// The roles of which this one is a member, each with whether it has ADMIN OPTION.
     pub member_of: BTreeMap<UserId, bool>,
 }
@@ -36,6 +49,10 @@ pub struct Attributes {
     pub inherit: Option<bool>,
     pub bypass_row_security: Option<bool>,
     pub createdb: Option<bool>,
+    pub createrole: Option<bool>,
+    pub valid_until: Option<i64>,
+    /// -1 stands for no limit.
+    pub connection_limit: Option<i32>,
 }
 
 /// A GRANT or REVOKE that the catalog records, as opposed to the schema of a data cluster.
@@ -65,7 +82,27 @@ impl RoleOptions {
         self.no_createdb = attributes.createdb.map_or(self.no_createdb, |may| !may);
         let bypasses = attributes.bypass_row_security;
         self.bypasses_row_security = bypasses.unwrap_or(self.bypasses_row_security);
+        self.creates_roles = attributes.createrole.unwrap_or(self.creates_roles);
+        self.valid_until = attributes.valid_until.or(self.valid_until);
+        if let Some(limit) = attributes.connection_limit {
+            self.connection_limit = limit.try_into().ok();
+        }
         self
+    }
+
+    /// Whether the password has expired at a time in microseconds since 2000-01-01 UTC.
+    pub fn has_expired(&self, now: i64) -> bool {
+        self.valid_until.is_some_and(|end| end < now)
+    }
+
+    /// The oldest format whose nodes observe these options.
+    pub fn format(&self) -> Format {
+        let is_limited = self.valid_until.is_some() || self.connection_limit.is_some();
+        if is_limited || self.creates_roles || self.creator.is_some() {
+            Format::MORE_DEFINITIONS
+        } else {
+            Format::OLDEST
+        }
     }
 }
 

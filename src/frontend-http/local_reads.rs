@@ -23,6 +23,7 @@ use pyql_types::id::ClusterId;
 use super::console::QUERY;
 use super::credentials::credentials;
 use super::place::Place;
+use super::request::may_log_in;
 use super::request::{RestCaller, check_ticket, check_token};
 use super::server::route;
 use super::{Http, audit};
@@ -89,7 +90,7 @@ impl LocalReads<'_> {
                 _ => Err(Declined::Other),
             },
             Credentials::Password { user, password } => {
-                let user = catalog.user_named(&user).filter(|it| !it.options.no_login);
+                let user = catalog.user_named(&user).filter(|it| may_log_in(it));
                 let user = user.ok_or(Declined::Other)?.clone();
                 let client = audit::client(&parts.extensions);
                 let is_known = self.http.node.passwords.is_verified(&user, &password);

@@ -16,6 +16,7 @@ use pyql_catalog::{Catalog, Cluster, ClusterState, SYSTEM_CLUSTER, User};
 use pyql_manager::Quorum;
 use pyql_planner::pyql;
 use pyql_session::ClientInfo;
+use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::{ClusterId, UserId};
 use pyql_types::idempotency::Relayed;
 use serde_json::json;
@@ -292,10 +293,12 @@ pub(super) async fn check_password(
     let known = user
         .as_ref()
         .and_then(|user| Some((user.id, user.verifier.as_ref()?)));
-    let checked = http.node.passwords.check(known, text).await.and_then(|()| {
-        user.filter(|it| !it.options.no_login)
-            .ok_or_else(wrong_password)
-    });
+    let checked = http
+        .node
+        .passwords
+        .check(known, text)
+        .await
+        .and_then(|()| user.filter(|it| may_log_in(it)).ok_or_else(wrong_password));
     audit::end_login(&http.node.logins, parts, Some(name), checked).await
 }
 
@@ -338,13 +341,16 @@ pub(super) fn check_ticket(catalog: &Catalog, headers: &HeaderMap) -> Result<Arc
 }
 
 /// Returns the key that signs a user's tokens, or `None` for a user without a
-/// password or with NOLOGIN.
+/// valid password or with NOLOGIN.
 pub(super) fn token_key(catalog: &Catalog, user: &User) -> Option<[u8; token::KEY_BYTES]> {
-    let key = catalog
-        .token_key
-        .as_ref()
-        .filter(|_| !user.options.no_login)?;
+    let key = catalog.token_key.as_ref().filter(|_| may_log_in(user))?;
     Some(token::key_of(&key.0, user.verifier.as_ref()?))
+}
+
+/// Whether a user has LOGIN, and a password that has not expired.
+pub(super) fn may_log_in(user: &User) -> bool {
+    let now = (now() * 1e6) as i64 + UNIX_EPOCH;
+    !user.options.no_login && !user.options.has_expired(now)
 }
 
 impl RestCaller {

@@ -7,6 +7,7 @@ use pgwire::error::PgWireError;
 use pgwire::messages::startup::Authentication;
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::{Catalog, User};
+use pyql_types::datetime::UNIX_EPOCH;
 
 use super::Server;
 use super::error::Stop;
@@ -78,6 +79,8 @@ pub(super) async fn authenticate(
         Err(_) => return Err(malformed()),
     };
     let client = introduction.client.address;
+    let now = server.parts().runtime.unix_micros() + UNIX_EPOCH;
+    let proof = proof.filter(|_| user.as_ref().is_some_and(|it| !it.options.has_expired(now)));
     let delayed = server.logins.delay(client, Some(name), proof.is_some());
     delayed.await.map_err(Stop::Fatal)?;
     let proof = proof.ok_or_else(refused)?;

@@ -355,6 +355,9 @@ async fn establish(
     }
     let catalog = dispatch.catalog();
     let user = authenticate(server, &catalog, wire, &parameters.user, introduction).await?;
+    check_connection_limit(dispatch, &user)
+        .await
+        .map_err(Stop::Fatal)?;
     let permit = session_permit(server, &user).map_err(Stop::Fatal)?;
     put(&mut wire.out, &Authentication::Ok);
     let mut session = Session::open_with(
@@ -369,6 +372,22 @@ async fn establish(
     let wait_limits = limits.authentication.as_millis();
     session.set_server_value("authentication_timeout", &wait_limits.to_string());
     Ok((session, permit, long_keys))
+}
+
+/// Fails with 53300 if a user has as many sessions as its CONNECTION LIMIT allows, on all nodes that
+/// answer. As in PostgreSQL, simultaneous logins may exceed the limit, and admins have none.
+async fn check_connection_limit(dispatch: &Dispatch, user: &User) -> Result<(), Error> {
+    let limit = user.options.connection_limit;
+    let Some(limit) = limit.filter(|_| !account::is_admin(user)) else {
+        return Ok(());
+    };
+    Box::pin(dispatch.gather()).await;
+    let sessions = dispatch.registry().views_with_reads();
+    if sessions.iter().filter(|it| it.user == user.name).count() >= limit as usize {
+        let message = format!("too many connections for role \"{}\"", user.name);
+        return Err(Error::new(SqlState::TOO_MANY_CONNECTIONS, message));
+    }
+    Ok(())
 }
 
 /// Reserves a session. The last few are for administrators, so that they can still connect when

@@ -192,6 +192,10 @@ impl CatalogCommand {
             CatalogCommand::CreateCluster {
                 locale: Some(_), ..
             } => Format::COLLATIONS,
+            CatalogCommand::CreateUser { options, .. } => options.format(),
+            CatalogCommand::AlterUser { attributes, .. } => {
+                RoleOptions::default().with(*attributes).format()
+            }
             _ => Format::OLDEST,
         }
     }

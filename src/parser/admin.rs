@@ -84,6 +84,8 @@ pub struct UserOptions {
     pub password: Option<NewPassword>,
     pub admin: Option<bool>,
     pub attributes: Attributes,
+    /// The text after VALID UNTIL, whose meaning depends on the session's settings.
+    pub valid_until: Option<String>,
     /// The roles of IN ROLE.
     pub member_of: Vec<String>,
 }

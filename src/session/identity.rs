@@ -16,7 +16,7 @@ use pyql_catalog::actor::{Actor, Roles};
 use pyql_catalog::authors::Authors;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::privilege::Role;
-use pyql_catalog::{Catalog, User, UserKind};
+use pyql_catalog::{Catalog, User};
 use pyql_parser::command::{ChannelStatement, SessionStatement};
 use pyql_planner::statement::Statement;
 use pyql_system::work::ClientInfo;
@@ -104,8 +104,12 @@ impl SessionIdentity {
 
     /// Whether the current role is an admin's. An admin's SECURITY DEFINER function does not count.
     pub(crate) fn acts_as_admin(&self) -> bool {
-        let kind = self.actor.user.as_ref().map(|user| user.kind);
-        kind == Some(UserKind::Admin) && self.definer.is_none()
+        self.acting_user().is_some_and(|user| is_admin(user))
+    }
+
+    /// Returns the user of the current role, unless a SECURITY DEFINER function has chosen it.
+    pub(crate) fn acting_user(&self) -> Option<&Arc<User>> {
+        self.actor.user.as_ref().filter(|_| self.definer.is_none())
     }
 
     /// Updates the user who has logged in from a newer catalog.

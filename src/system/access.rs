@@ -58,10 +58,14 @@ impl CatalogView {
             .collect()
     }
 
-    /// The roles of which a user is a member, and those whose privileges its actor has.
+    /// The roles of which a user is a member, those that it has created, and those whose privileges
+    /// its actor has.
     pub(crate) fn own_roles(&self, user: UserId, actor: &Actor) -> BTreeSet<UserId> {
         let held = actor.held().iter().copied().filter_map(user_of);
+        let all = self.catalog.users.values();
+        let created = all.filter(|it| it.options.creator == Some(user));
         held.chain(memberships(&self.catalog.users, user, false))
+            .chain(created.map(|it| it.id))
             .collect()
     }
 

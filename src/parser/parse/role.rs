@@ -1,9 +1,8 @@
 //! CREATE and ALTER ROLE, and their synonyms with USER.
 
-use pyql_base::error::Result;
+use pyql_base::error::{Error, Result, SqlState};
 
 use super::Parser;
-use super::lexer::Token;
 use crate::admin::{AdminStatement, NewDefault, NewPassword, UserOptions};
 use crate::command::{SessionStatement, SettingValue};
 use crate::syntax::Statement;
@@ -106,22 +105,20 @@ impl Parser<'_> {
                 "inherit" | "noinherit" => attributes.inherit = is_on,
                 "bypassrls" | "nobypassrls" => attributes.bypass_row_security = is_on,
                 "createdb" | "nocreatedb" => attributes.createdb = is_on,
-                "nocreaterole" | "noreplication" => {}
+                "createrole" | "nocreaterole" => attributes.createrole = is_on,
+                "noreplication" => {}
                 "in" if is_new && self.take_one_of(&["role", "group"]).is_some() => {
                     options.member_of = self.role_names()?;
                 }
                 "connection" => {
                     self.expect_keyword("limit")?;
-                    if self.signed_integer()? != -1 {
-                        self.at -= 1;
-                        return self.unsupported("a connection limit of a role");
-                    }
+                    attributes.connection_limit = Some(self.connection_limit()?);
                 }
-                "valid" if matches!(self.token(1), Token::String(it) if it == "infinity") => {
+                "valid" => {
                     self.expect_keyword("until")?;
-                    self.advance();
+                    options.valid_until = Some(self.string()?);
                 }
-                "createrole" | "replication" | "valid" | "role" | "admin" | "user" | "sysid" => {
+                "replication" | "role" | "admin" | "user" | "sysid" => {
                     self.at -= 1;
                     return self.unsupported(&format!("role option {}", word.to_uppercase()));
                 }
@@ -133,6 +130,15 @@ impl Parser<'_> {
             }
         }
         Ok(options)
+    }
+
+    fn connection_limit(&mut self) -> Result<i32> {
+        let limit = self.signed_integer()?;
+        let valid = i32::try_from(limit).ok().filter(|it| *it >= -1);
+        valid.ok_or_else(|| {
+            let message = format!("invalid connection limit: {limit}");
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+        })
     }
 
     pub(super) fn role_names(&mut self) -> Result<Vec<String>> {

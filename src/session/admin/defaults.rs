@@ -58,7 +58,7 @@ impl Administration<'_> {
         let role = role.filter(|it| *it != "all");
         let user = role.map(|it| self.role(it)).transpose()?;
         match (user, database) {
-            (Some(user), _) => self.need_admin_unless(user)?,
+            (Some(user), _) => self.need_manager_unless(user)?,
             (None, None) => self.need_admin()?,
             (None, Some(_)) => {}
         }

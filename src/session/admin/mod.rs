@@ -128,6 +128,30 @@ impl<'a> Administration<'a> {
         }
     }
 
+    /// Fails with 42501 unless the current role and all authors `may` do something to roles.
+    fn need_right(&self, action: &str, may: impl Fn(&User) -> bool) -> Result<()> {
+        if !self.env.identity.acting_user().is_some_and(|it| may(it)) {
+            let message = format!("permission denied to {action}");
+            return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+        }
+        self.check_authors(may)
+    }
+
+    /// Fails with 42501 unless the current role and all authors [manage](User::manages) a role.
+    fn need_manager(&self, verb: &str, role: UserId) -> Result<()> {
+        let catalog = self.env.catalog();
+        let role = catalog.users.get(&role);
+        self.need_right(&format!("{verb} role"), |it| {
+            role.is_some_and(|role| it.manages(role, &catalog.users))
+        })
+    }
+
+    /// Like [`Administration::need_admin_unless`], but also allows the role that manages `user`.
+    fn need_manager_unless(&self, user: UserId) -> Result<()> {
+        self.need_admin_unless(user)
+            .or_else(|_| self.need_manager("alter", user))
+    }
+
     /// Returns the user that a role specification names, which can be CURRENT_USER.
     fn role(&self, name: &str) -> Result<UserId> {
         match name {

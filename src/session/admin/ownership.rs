@@ -9,7 +9,7 @@ use pyql_catalog::collation::Definition;
 use pyql_catalog::privilege::Privileges;
 use pyql_catalog::role::{Granted, RoleChange};
 use pyql_catalog::schema::Schema;
-use pyql_catalog::{Catalog, Cluster};
+use pyql_catalog::{Catalog, Cluster, User};
 use pyql_expression::monitor::Interrupt;
 use pyql_leader::refused::ambiguous;
 use pyql_log::command::CatalogCommand;
@@ -182,8 +182,9 @@ impl Administration<'_> {
     }
 
     pub(super) async fn rename_user(&mut self, name: &str, to: &str) -> Result<()> {
-        self.need_admin()?;
+        self.need_right("rename role", User::creates_roles)?;
         let user = self.user_id(name)?;
+        self.need_manager("rename", user)?;
         if user == self.env.identity.user().id {
             return Err(Error::new(
                 SqlState::FEATURE_NOT_SUPPORTED,

@@ -7,25 +7,39 @@ use pyql_catalog::actor::Actor;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::role::{Attributes, Granted, PREDEFINED, RoleChange, RoleOptions};
 use pyql_catalog::schema::Schema;
-use pyql_catalog::{ScramVerifier, UserKind};
+use pyql_catalog::{ScramVerifier, User, UserKind};
 use pyql_dispatch::Dispatch;
 use pyql_log::command::CatalogCommand;
 use pyql_parser::admin::{NewPassword, UserOptions};
+use pyql_types::Type;
+use pyql_types::datetime::parse::timestamptz;
 use pyql_types::id::UserId;
 
 use super::Administration;
 use crate::transaction::role_changes;
 
+/// The maximum number of roles that stem from one role with CREATEROLE.
+const CREATED_ROLES_MAX: usize = 1000;
+
 impl Administration<'_> {
     pub(super) async fn create_user(&mut self, name: &str, given: &UserOptions) -> Result<()> {
-        self.need_admin()?;
+        self.need_right("create role", User::creates_roles)?;
+        let mut options = RoleOptions::default().with(self.attributes(given)?);
+        if self.need_admin().is_err() {
+            let creator = self.env.identity.current_user()?;
+            self.check_room_for_role(creator.id)?;
+            options.creator = Some(creator.id);
+            options.no_createdb |= creator.options.no_createdb;
+        }
         let verifier = match &given.password {
             Some(password) => self.verifier(password).await?,
             None => None,
         };
-        let mut options = RoleOptions::default().with(given.attributes);
         self.ensure_predefined(&given.member_of).await?;
         let roles = self.roles(&given.member_of)?;
+        roles
+            .iter()
+            .try_for_each(|it| self.need_admin_option(*it))?;
         options
             .member_of
             .extend(roles.into_iter().map(|it| (it, false)));
@@ -37,14 +51,64 @@ impl Administration<'_> {
         self.change_roles(command).await
     }
 
-    /// Runs ALTER ROLE. Users other than admins can only change their own password.
-    pub(super) async fn alter_user(&mut self, name: &str, given: &UserOptions) -> Result<()> {
-        let id = self
-            .role(name)
-            .or_else(|error| self.need_admin().and(Err(error)))?;
-        self.need_admin_unless(id)?;
-        if given.admin.is_some() || given.attributes != Attributes::default() {
+    /// Returns the attributes that a statement gives a role. Fails with 42501 for those that the
+    /// user may not give.
+    fn attributes(&self, given: &UserOptions) -> Result<Attributes> {
+        let attributes = given.attributes;
+        if given.admin == Some(true) || attributes.bypass_row_security == Some(true) {
             self.need_admin()?;
+        }
+        if attributes.createdb == Some(true) {
+            self.need_right("grant CREATEDB", |it| it.check_creates_databases().is_ok())?;
+        }
+        let io = self.env.io_for(&[Type::TIMESTAMPTZ]);
+        let valid_until = given.valid_until.as_ref();
+        Ok(Attributes {
+            valid_until: valid_until.map(|it| timestamptz(it, io)).transpose()?,
+            ..attributes
+        })
+    }
+
+    /// Fails with 53400 if a role has created too many. Those of its roles count for it, too.
+    fn check_room_for_role(&self, creator: UserId) -> Result<()> {
+        let catalog = self.env.catalog();
+        let first_creator = |id: UserId| {
+            let creator_of = |id: &UserId| catalog.users.get(id)?.options.creator;
+            std::iter::successors(Some(id), creator_of).last()
+        };
+        let own = first_creator(creator);
+        let related = catalog.users.keys().filter(|it| first_creator(**it) == own);
+        if related.count() > CREATED_ROLES_MAX {
+            let message = format!("a role can create at most {CREATED_ROLES_MAX} roles");
+            return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
+        }
+        Ok(())
+    }
+
+    /// Fails with 42501 unless the current role and all authors may grant a role.
+    fn need_admin_option(&self, role: UserId) -> Result<()> {
+        let catalog = self.env.catalog();
+        let Some(role) = catalog.users.get(&role) else {
+            return Ok(());
+        };
+        let actor = self.env.identity.actor();
+        if !actor.administers(role) {
+            let message = format!("must have admin option on role \"{}\"", role.name);
+            return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+        }
+        self.check_authors(|it| Actor::new(&actor.roles, Role::User(it.id), true).administers(role))
+    }
+
+    /// Runs ALTER ROLE. Users can change their own password, and the roles that they manage.
+    pub(super) async fn alter_user(&mut self, name: &str, given: &UserOptions) -> Result<()> {
+        let id = self.role(name).or_else(|error| {
+            self.need_right("alter role", User::creates_roles)
+                .and(Err(error))
+        })?;
+        self.need_manager_unless(id)?;
+        let attributes = self.attributes(given)?;
+        if given.admin.is_some() || !attributes.is_empty() {
+            self.need_manager("alter", id)?;
         }
         let verifier = match &given.password {
             Some(password) => Some(self.verifier(password).await?),
@@ -56,14 +120,14 @@ impl Administration<'_> {
             without_password: verifier == Some(None),
             verifier: verifier.flatten(),
             kind,
-            attributes: given.attributes,
+            attributes,
         };
         self.change_roles(command).await
     }
 
     /// Drops one user after the other.
     pub(super) async fn drop_users(&mut self, names: &[String], if_exists: bool) -> Result<()> {
-        self.need_admin()?;
+        self.need_right("drop role", User::creates_roles)?;
         let mut ids = Vec::new();
         for name in names {
             match self.user_id(name) {
@@ -75,7 +139,10 @@ impl Administration<'_> {
                     return Err(Error::new(SqlState::OBJECT_IN_USE, message));
                 }
                 Ok(id) if ids.contains(&id) => {}
-                Ok(id) => ids.push(id),
+                Ok(id) => {
+                    self.need_manager("drop", id)?;
+                    ids.push(id);
+                }
                 Err(_) if if_exists => {
                     self.env
                         .notice(format!("role \"{name}\" does not exist, skipping"));
@@ -140,18 +207,7 @@ impl Administration<'_> {
         let found =
             |ids: &[UserId]| Vec::from_iter(ids.iter().filter_map(|it| catalog.users.get(it)));
         for role in found(&roles) {
-            if !self.env.identity.actor().administers(role) {
-                let message = format!("must have admin option on role \"{}\"", role.name);
-                return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
-            }
-            self.check_authors(|author| {
-                Actor::new(
-                    &self.env.identity.actor().roles,
-                    Role::User(author.id),
-                    true,
-                )
-                .administers(role)
-            })?;
+            self.need_admin_option(role.id)?;
             for member in found(&grantees) {
                 let text = |verb| {
                     format!(

@@ -119,6 +119,7 @@ fn roles_with(view: &CatalogView, password: &Value) -> SparseRows {
         "rolconnlimit",
         "rolpassword",
         "rolbypassrls",
+        "rolvaliduntil",
         "oid",
         "rolconfig",
     ];
@@ -127,13 +128,18 @@ fn roles_with(view: &CatalogView, password: &Value) -> SparseRows {
             Value::text(name),
             Value::Bool(admin),
             Value::Bool(options.is_none_or(|it| !it.no_inherit)),
-            Value::Bool(admin),
+            Value::Bool(admin || options.is_some_and(|it| it.creates_roles)),
             Value::Bool(options.is_some_and(|it| !it.no_login && !it.no_createdb)),
             Value::Bool(options.is_some_and(|it| !it.no_login)),
             Value::Bool(false),
-            Value::Int(-1),
+            Value::Int(
+                options
+                    .and_then(|it| it.connection_limit)
+                    .map_or(-1, i64::from),
+            ),
             password.clone(),
             Value::Bool(options.is_some_and(|it| it.bypasses_row_security)),
+            options.map_or(Value::Null, valid_until),
             oid(number),
         ]
     };
@@ -149,6 +155,10 @@ fn roles_with(view: &CatalogView, password: &Value) -> SparseRows {
         row
     });
     SparseRows::new(COLUMNS, system.into_iter().chain(users).collect())
+}
+
+fn valid_until(options: &RoleOptions) -> Value {
+    options.valid_until.map_or(Value::Null, Value::Timestamptz)
 }
 
 /// The settings that a user has in all data clusters.
@@ -187,6 +197,7 @@ pub(crate) fn users(view: &CatalogView) -> SparseRows {
         "userepl",
         "usebypassrls",
         "passwd",
+        "valuntil",
         "useconfig",
     ];
     let row = |user: &User| -> Row {
@@ -199,6 +210,7 @@ pub(crate) fn users(view: &CatalogView) -> SparseRows {
             Value::Bool(false),
             Value::Bool(user.options.bypasses_row_security),
             Value::text(HIDDEN_PASSWORD),
+            valid_until(&user.options),
             own_settings(view, user),
         ]
     };
