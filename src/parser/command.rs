@@ -1,6 +1,7 @@
 //! Statements about transactions and sessions. They are run as they were parsed, so the syntax
 //! tree and the plan share them.
 
+use crate::keywords::ExplainFormat;
 use pyql_types::id::TableId;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -140,11 +141,14 @@ pub enum SessionStatement {
         name: String,
         arguments: Vec<String>,
     },
-    /// CREATE TABLE AS EXECUTE, with the texts before and after the location of the query.
-    ExecuteInto {
+    /// EXECUTE as a part of CREATE TABLE AS or of EXPLAIN.
+    ExecuteWithin {
         name: String,
         arguments: Vec<String>,
+        /// The texts before and after the location of the prepared statement.
         around: Box<[String; 2]>,
+        /// The format, if the statement is EXPLAIN.
+        explained: Option<ExplainFormat>,
     },
     /// DEALLOCATE; `None` stands for ALL.
     Deallocate(Option<String>),

@@ -87,7 +87,7 @@ impl Parser<'_> {
         let options = self.table_options()?;
         self.expect_keyword("as")?;
         if self.is_keyword("execute") {
-            return self.execute_into();
+            return self.execute_within(None);
         }
         let query = self.query()?;
         let with_data = self.with_data();

@@ -8,6 +8,7 @@ use crate::command::{
     FetchCount, Isolation, LockMode, SessionStatement, SettingValue, TransactionModes,
     TransactionStatement,
 };
+use crate::keywords::ExplainFormat;
 use crate::syntax::Statement;
 
 impl Parser<'_> {
@@ -321,16 +322,19 @@ impl Parser<'_> {
         }))
     }
 
-    /// Parses the rest of CREATE TABLE AS EXECUTE.
-    pub(super) fn execute_into(&mut self) -> Result<Statement> {
+    /// Parses the rest of CREATE TABLE AS or of EXPLAIN, from EXECUTE on.
+    pub(super) fn execute_within(&mut self, explained: Option<ExplainFormat>) -> Result<Statement> {
         let before = self.text[..self.location().0 as usize].to_owned();
         let (name, arguments) = self.executed()?;
         let around = Box::new([before, self.rest_of_text().to_owned()]);
-        self.with_data();
-        Ok(Statement::Session(SessionStatement::ExecuteInto {
+        if explained.is_none() {
+            self.with_data();
+        }
+        Ok(Statement::Session(SessionStatement::ExecuteWithin {
             name,
             arguments,
             around,
+            explained,
         }))
     }
 

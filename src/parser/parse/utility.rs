@@ -137,6 +137,32 @@ impl Parser<'_> {
 
     fn explain(&mut self) -> Result<Statement> {
         self.expect_keyword("explain")?;
+        let (analyze, format) = self.explain_options()?;
+        if self.is_keyword("execute") {
+            return self.execute_within(Some(format));
+        }
+        if self.is_keyword("declare") {
+            return self.unsupported("EXPLAIN of DECLARE");
+        }
+        if !self.starts_preparable() && !self.is_keyword("create") {
+            return self.unexpected();
+        }
+        let mut statement = Box::new(self.nested(Self::statement)?);
+        if let Statement::Session(SessionStatement::ExecuteWithin { explained, .. }) =
+            &mut *statement
+        {
+            *explained = Some(format);
+            return Ok(*statement);
+        }
+        Ok(Statement::Explain {
+            statement,
+            analyze,
+            format,
+        })
+    }
+
+    /// Returns whether ANALYZE is among the options, and the format.
+    fn explain_options(&mut self) -> Result<(bool, ExplainFormat)> {
         let mut analyze = false;
         let mut format = ExplainFormat::Text;
         if self.is_mark("(") && !self.starts_parenthesized_query() {
@@ -176,18 +202,7 @@ impl Parser<'_> {
             analyze = self.take_one_of(&["analyze", "analyse"]).is_some();
             self.take_keyword("verbose");
         }
-        if !self.starts_preparable() && !self.is_keyword("create") {
-            if matches!(self.word(0), Some("execute" | "declare")) {
-                return self.unsupported("EXPLAIN of EXECUTE or DECLARE");
-            }
-            return self.unexpected();
-        }
-        let statement = Box::new(self.nested(Self::statement)?);
-        Ok(Statement::Explain {
-            statement,
-            analyze,
-            format,
-        })
+        Ok((analyze, format))
     }
 
     fn create(&mut self) -> Result<Statement> {

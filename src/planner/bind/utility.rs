@@ -53,12 +53,7 @@ impl Binder<'_> {
             analyze,
             format,
         };
-        let ty = match format {
-            ExplainFormat::Text | ExplainFormat::Yaml => Type::Text,
-            ExplainFormat::Xml => Type::Packed(Kind::Xml, None),
-            ExplainFormat::Json => Type::Json,
-        };
-        Ok((planned, vec![column("QUERY PLAN", ty)]))
+        Ok((planned, explained_columns(format)))
     }
 
     pub(super) fn truncate(
@@ -188,6 +183,10 @@ impl Binder<'_> {
             SessionStatement::Show { name } => {
                 vec![column(&setting_display_name(name), Type::Text)]
             }
+            SessionStatement::ExecuteWithin {
+                explained: Some(format),
+                ..
+            } => explained_columns(*format),
             SessionStatement::ShowAll => ["name", "setting", "description"]
                 .map(|name| column(name, Type::Text))
                 .to_vec(),
@@ -517,6 +516,15 @@ fn check_null_text(null: &str, delimiter: u8, quote: Option<u8>) -> Result<()> {
         return Ok(());
     };
     Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+}
+
+fn explained_columns(format: ExplainFormat) -> Vec<OutputColumn> {
+    let ty = match format {
+        ExplainFormat::Text | ExplainFormat::Yaml => Type::Text,
+        ExplainFormat::Xml => Type::Packed(Kind::Xml, None),
+        ExplainFormat::Json => Type::Json,
+    };
+    vec![column("QUERY PLAN", ty)]
 }
 
 fn column(name: &str, ty: Type) -> OutputColumn {

@@ -133,11 +133,18 @@ fn level_of(
             ..
         } => level_of(env, prepared, statement),
         S::Prepare { text, .. } => of_text(text),
-        S::Session(SessionStatement::Execute { name, .. }) => {
+        S::Session(
+            SessionStatement::Execute { name, .. }
+            | SessionStatement::ExecuteWithin {
+                name,
+                explained: Some(_),
+                ..
+            },
+        ) => {
             let prepared = prepared.get(name);
             prepared.map_or(LoggedStatements::All, |prepared| of_text(&prepared.text))
         }
-        S::Session(SessionStatement::CreateSchema(..) | SessionStatement::ExecuteInto { .. }) => {
+        S::Session(SessionStatement::CreateSchema(..) | SessionStatement::ExecuteWithin { .. }) => {
             LoggedStatements::Ddl
         }
         S::Empty

@@ -91,11 +91,15 @@ impl Session {
             S::Execute { name, arguments } => {
                 Box::pin(self.execute_prepared(name, arguments, None)).await
             }
-            S::ExecuteInto {
+            S::ExecuteWithin {
                 name,
                 arguments,
                 around,
-            } => Box::pin(self.execute_prepared(name, arguments, Some(around))).await,
+                explained,
+            } => {
+                let within = Some((&**around, explained.is_some()));
+                Box::pin(self.execute_prepared(name, arguments, within)).await
+            }
             S::Deallocate(Some(name)) => {
                 self.prepared.deallocate(name).map(|()| done("DEALLOCATE"))
             }
@@ -146,18 +150,18 @@ impl Session {
         Ok(done(format!("DISCARD {what}")))
     }
 
-    /// Runs EXECUTE. `around` has the parts of CREATE TABLE AS before and after the query.
+    /// Runs EXECUTE. `within` has the texts around it, and whether they begin with EXPLAIN.
     async fn execute_prepared(
         &mut self,
         name: &str,
         arguments: &[String],
-        around: Option<&[String; 2]>,
+        within: Option<(&[String; 2], bool)>,
     ) -> Result<Reply> {
         let prepared = self.prepared.get(name)?.clone();
         let mut session = AuthorScope::enter(self, &prepared.authors);
         let mut plan = session.planner().plan_prepared(&prepared)?;
-        if let Some([before, after]) = around {
-            if !matches!(plan.statement, Statement::Query(_)) {
+        if let Some(([before, after], is_explained)) = within {
+            if !is_explained && !matches!(plan.statement, Statement::Query(_)) {
                 let message = "prepared statement is not a SELECT";
                 return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
             }

@@ -203,7 +203,7 @@ impl ClientRequest {
         let is_write = writes(plan);
         let is_recorded = match &plan.statement {
             Statement::Session(
-                SessionStatement::Execute { .. } | SessionStatement::ExecuteInto { .. },
+                SessionStatement::Execute { .. } | SessionStatement::ExecuteWithin { .. },
             ) => {
                 self.note_other_statement();
                 return true;
