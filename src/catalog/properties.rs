@@ -26,16 +26,9 @@ pub struct Properties {
     pub storage: Option<char>,
     /// `pg_attribute.attcompression`.
     pub compression: Option<char>,
-    /// One of the masks of [`INTERVAL_FIELDS`].
+    /// The mask of the fields of `interval`, which version 0.3.0 has recorded here and not in the type.
     pub interval_fields: Option<i32>,
 }
-
-/// The fields of `interval` that restrict no value, with their masks in a type modifier.
-pub const INTERVAL_FIELDS: [(&str, i32); 3] = [
-    ("second", 0x1000),
-    ("hour to second", 0x1c00),
-    ("day to second", 0x1c08),
-];
 
 impl Properties {
     /// Sets parameters, or with `is_set` false removes those of these names.

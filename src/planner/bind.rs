@@ -615,19 +615,23 @@ impl<'a> Binder<'a> {
     fn check_language(&self, value: &Expression) -> Result<()> {
         match &value.kind {
             ExpressionKind::Constant(it @ Value::Packed(Kind::Regconfig, _))
-                if !self.stored
-                    && !matches!(
-                        Configuration::of(it),
-                        Configuration::Simple | Configuration::English
-                    ) =>
+                if !matches!(
+                    Configuration::of(it),
+                    Configuration::Simple | Configuration::English
+                ) =>
             {
-                self.binding
-                    .context
-                    .catalog
-                    .require_format(Format::COLLATIONS)
+                self.require_format(Format::COLLATIONS)
             }
             _ => Ok(()),
         }
+    }
+
+    /// Fails with 55000 while some node does not know a format, unless the text is stored already.
+    fn require_format(&self, format: Format) -> Result<()> {
+        if self.stored {
+            return Ok(());
+        }
+        self.binding.context.catalog.require_format(format)
     }
 
     /// Evaluates the cast of a constant, so that the conversion happens only

@@ -21,6 +21,7 @@ use pyql_existing::database::{
     BATCHES, Database, RowBatch, STATEMENT_LIMIT, Selected, StatementSlots, outcome_unknown,
     stored_uuid, too_slow, unreadable,
 };
+use pyql_expression::function::names::with_modifier;
 use pyql_planner::pyql::Translation;
 use pyql_sqlite::StorageError;
 use pyql_types::settings::{Io, Settings};
@@ -32,7 +33,7 @@ use uuid::Uuid;
 
 use super::config::Config;
 use super::connection::Connection;
-use super::existing::{self, with_modifier};
+use super::existing;
 use super::pooler;
 use super::session::Session;
 use super::values::receive;

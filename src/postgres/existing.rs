@@ -4,6 +4,7 @@ use futures::future::BoxFuture;
 use pyql_catalog::schema::Action;
 use pyql_existing::definitions::Importance;
 use pyql_existing::{Column, Constraint, ConstraintKind, Existing, Identity, Index, Table};
+use pyql_expression::function::names::with_modifier;
 use pyql_sqlite::StorageError;
 use pyql_types::Type;
 use tokio_postgres::Row;
@@ -129,33 +130,6 @@ fn stored_type(oid: i64, modifier: i32, declared: &str) -> Option<Type> {
     let is_known = ty.is_storable() && ty.to_string() == declared;
     // Oids refer to large objects or catalogs that only this database has.
     (is_known && *ty.element() != Type::Oid).then_some(ty)
-}
-
-/// Adds PostgreSQL's `atttypmod` to a type.
-pub(super) fn with_modifier(ty: Type, modifier: i32) -> Type {
-    if modifier < 0 {
-        return ty;
-    }
-    let length = u32::try_from(modifier - 4).ok();
-    let digits = u8::try_from(modifier & 0xffff).ok();
-    match ty {
-        Type::Array(element) => Type::Array(Box::new(with_modifier(*element, modifier))),
-        Type::Varchar(_) => Type::Varchar(length),
-        Type::Char(_) => Type::Char(length),
-        Type::Numeric(_) => {
-            let precision = ((modifier - 4) >> 16) & 0xffff;
-            // The scale is a signed number of 11 bits.
-            let scale = (((modifier - 4) & 0x7ff) ^ 1024) - 1024;
-            Type::Numeric(Some((precision as u16, scale as i16)))
-        }
-        Type::Packed(kind, _) => Type::Packed(kind, Some(modifier as u32)),
-        Type::Time(_) => Type::Time(digits),
-        Type::Timetz(_) => Type::Timetz(digits),
-        Type::Timestamp(_) => Type::Timestamp(digits),
-        Type::Timestamptz(_) => Type::Timestamptz(digits),
-        Type::Interval(_) => Type::Interval(digits.filter(|digits| *digits <= 6)),
-        other => other,
-    }
 }
 
 fn add_constraint(found: &mut Existing, row: &Row) -> Result<(), StorageError> {

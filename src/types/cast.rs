@@ -35,7 +35,9 @@ pub fn cast(value: &Value, from: &Type, to: &Type, explicit: bool, io: Io<'_>) -
             return text::input(&json::build::of_hstore(pairs, false), to, io);
         }
         Value::Array(array) if to.is_hstore() => Some(Hstore::of_array(array)?.to_value()),
-        Value::Text(text) | Value::Citext(text) if to.element().kind().is_some() => {
+        Value::Text(text) | Value::Citext(text)
+            if matches!(to.element(), Type::Packed(..) | Type::Interval(_)) =>
+        {
             Some(text::input(text, &to.without_modifier(), io)?)
         }
         Value::Text(text) | Value::Citext(text) => return text::input(text, to, io),

@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::settings::{DateFormat, DateOrder, DateStyle, IntervalStyle, Io, Settings};
 use super::{Type, Value, binary, cast, compare, encode, text};
+use crate::interval::IntervalModifier;
 
 /// The number of damaged variants of each text or value.
 const VARIANTS: usize = 2;
@@ -36,7 +37,8 @@ fn types() -> Vec<Type> {
         Type::Time(Some(0)),
         Type::Timestamp(Some(0)),
         Type::Timestamptz(Some(3)),
-        Type::Interval(Some(0)),
+        Type::Interval(Some(IntervalModifier::of_precision(0))),
+        Type::Interval(IntervalModifier::of_fields("minute to second", None)),
     ]);
     all
 }

@@ -25,9 +25,11 @@ pub fn fit(value: Value, to: &Type, explicit: bool) -> Result<Value> {
         (Value::Timestamptz(time), Type::Timestamptz(Some(digits))) => {
             round_timestamp(*time, *digits).map(Value::Timestamptz)
         }
-        (Value::Interval(interval), Type::Interval(Some(digits))) => {
-            let mut interval = *interval;
-            interval.microseconds = round_to_digits(interval.microseconds, *digits);
+        (Value::Interval(interval), Type::Interval(Some(modifier))) => {
+            let mut interval = modifier.truncate(*interval);
+            if let Some(digits) = modifier.precision() {
+                interval.microseconds = round_to_digits(interval.microseconds, digits);
+            }
             Ok(Value::Interval(interval))
         }
         (Value::Packed(..), Type::Packed(kind, Some(length))) => {

@@ -8,6 +8,7 @@
 mod columns;
 
 use super::Type;
+use crate::interval::IntervalModifier;
 
 /// Returns the cases of a file, each with `N` columns.
 pub(super) fn cases<const N: usize>(file: &str) -> Vec<[String; N]> {
@@ -32,7 +33,9 @@ pub(super) fn ty(name: &str) -> Type {
         }
         ("time", [digits]) => Type::Time(digits.parse().ok()),
         ("timestamp", [digits]) => Type::Timestamp(digits.parse().ok()),
-        ("interval", [digits]) => Type::Interval(digits.parse().ok()),
+        ("interval", [digits]) => {
+            Type::Interval(digits.parse().ok().map(IntervalModifier::of_precision))
+        }
         other => panic!("no type {other:?}"),
     }
 }

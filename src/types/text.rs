@@ -49,8 +49,11 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
             let moment = datetime::parse::timestamptz(text, io)?;
             fit(Value::Timestamptz(moment), ty, false)
         }
-        Type::Interval(_) => {
-            let interval = Interval::parse(text, io.settings.interval_style)?;
+        Type::Interval(None) => {
+            Interval::parse(text, io.settings.interval_style).map(Value::Interval)
+        }
+        Type::Interval(Some(modifier)) => {
+            let interval = modifier.parse(text, io.settings.interval_style)?;
             fit(Value::Interval(interval), ty, false)
         }
         Type::Uuid => input_uuid(text),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::interval::IntervalModifier;
 use super::packed::Kind;
 
 /// A data type with its modifier.
@@ -30,11 +31,11 @@ pub enum Type {
     Bytea,
     Date,
     /// Digits after the decimal point of the seconds, 0 to 6, if limited. The
-    /// same applies to the next three types.
+    /// same applies to the next two types.
     Time(Option<u8>),
     Timestamp(Option<u8>),
     Timestamptz(Option<u8>),
-    Interval(Option<u8>),
+    Interval(Option<IntervalModifier>),
     Uuid,
     Json,
     Jsonb,
@@ -323,7 +324,7 @@ impl Type {
             | Type::Timetz(Some(p))
             | Type::Timestamp(Some(p))
             | Type::Timestamptz(Some(p)) => i32::from(*p),
-            Type::Interval(Some(p)) => (0x7fff << 16) | i32::from(*p),
+            Type::Interval(Some(modifier)) => modifier.number(),
             Type::Packed(_, Some(length)) => *length as i32,
             Type::Array(element) => element.modifier(),
             _ => -1,
@@ -563,7 +564,7 @@ impl fmt::Display for Type {
             Type::Timetz(p) => write!(f, "time{} with time zone", digits(p)),
             Type::Timestamp(p) => write!(f, "timestamp{} without time zone", digits(p)),
             Type::Timestamptz(p) => write!(f, "timestamp{} with time zone", digits(p)),
-            Type::Interval(p) => write!(f, "interval{}", digits(p)),
+            Type::Interval(Some(modifier)) => write!(f, "interval{modifier}"),
             Type::Packed(Kind::Bit, None) => f.write_str("\"bit\""),
             Type::Packed(Kind::Bit, Some(n)) => write!(f, "bit({n})"),
             Type::Packed(Kind::Varbit, None) => f.write_str("bit varying"),

@@ -52,8 +52,8 @@ pub(super) fn is_valid(ty: &Type, schema: &Schema) -> bool {
         Type::Time(Some(digits))
         | Type::Timetz(Some(digits))
         | Type::Timestamp(Some(digits))
-        | Type::Timestamptz(Some(digits))
-        | Type::Interval(Some(digits)) => *digits <= 6,
+        | Type::Timestamptz(Some(digits)) => *digits <= 6,
+        Type::Interval(Some(modifier)) => modifier.is_valid(),
         Type::Packed(kind, Some(length)) => {
             matches!(kind, Kind::Bit | Kind::Varbit)
                 && (1..=bits::LENGTH_MAX).contains(&(*length as usize))

@@ -17,6 +17,7 @@ use pyql_parser::parse;
 use pyql_parser::parse::literal;
 use pyql_parser::syntax::{Call, Expr, Name, Node, Quantified, TypeName};
 use pyql_types::Type;
+use pyql_types::interval::IntervalModifier;
 
 use super::string::quote_identifier;
 use super::{Parameter, registry};
@@ -653,7 +654,10 @@ fn type_named(name: &TypeName) -> Option<Type> {
         Type::Timetz(_) => Type::Timetz(digits()),
         Type::Timestamp(_) => Type::Timestamp(digits()),
         Type::Timestamptz(_) => Type::Timestamptz(digits()),
-        Type::Interval(_) => Type::Interval(digits()),
+        Type::Interval(_) => {
+            let fields = name.fields.as_deref().unwrap_or_default();
+            Type::Interval(IntervalModifier::of_fields(fields, digits()))
+        }
         Type::Numeric(_) => Type::Numeric(modifier(0).and_then(|precision| {
             let scale = modifier(1).unwrap_or(0);
             Some((u16::try_from(precision).ok()?, i16::try_from(scale).ok()?))

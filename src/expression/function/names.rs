@@ -10,6 +10,7 @@ use pyql_catalog::routine::{PSEUDO_TYPES, Routine};
 use pyql_catalog::schema::{Namespace, Relation, Schema};
 use pyql_types::Type;
 use pyql_types::id::UserId;
+use pyql_types::interval::IntervalModifier;
 use pyql_types::packed::Kind;
 
 use super::oids;
@@ -534,7 +535,7 @@ pub fn with_modifier(ty: Type, modifier: i32) -> Type {
         Type::Timetz(_) => Type::Timetz(precision),
         Type::Timestamp(_) => Type::Timestamp(precision),
         Type::Timestamptz(_) => Type::Timestamptz(precision),
-        Type::Interval(_) => Type::Interval(precision),
+        Type::Interval(_) => Type::Interval(IntervalModifier::of_number(modifier)),
         Type::Array(element) => Type::Array(Box::new(with_modifier(*element, modifier))),
         other => other,
     }

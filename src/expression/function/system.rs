@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::index_method::OperatorClass;
-use pyql_catalog::properties::INTERVAL_FIELDS;
 use pyql_catalog::schema::Namespace;
 use pyql_types::{Numeric, Type, Value};
 
@@ -228,17 +227,7 @@ fn format_type(call: &Call<'_>, type_oid: &Value, modifier: &Value) -> Result<Op
     };
     Ok(Some(Arc::from(match modifier {
         None => type_names::of_oid(oid, call.context),
-        Some(modifier) => {
-            let is_interval = matches!(ty.element(), Type::Interval(_));
-            let shown = type_names::display(&names::with_modifier(ty, modifier), call.context);
-            match INTERVAL_FIELDS
-                .iter()
-                .find(|it| is_interval && it.1 == modifier >> 16)
-            {
-                Some((fields, _)) => shown.replace("interval", &format!("interval {fields}")),
-                None => shown,
-            }
-        }
+        Some(modifier) => type_names::display(&names::with_modifier(ty, modifier), call.context),
     })))
 }
 

@@ -3,6 +3,7 @@
 use pyql_existing::MAX_NAME_BYTES;
 use pyql_expression::function::string::quote_literal;
 use pyql_types::Type;
+use pyql_types::interval::IntervalModifier;
 use pyql_types::name::{joined, quote};
 
 use super::charset::Charset;
@@ -175,7 +176,7 @@ pub(super) fn map_type(field: &ListedColumn, is_wide: bool) -> Option<MappedType
         "float" => fraction(field, Type::Float4),
         "double" => fraction(field, Type::Float8),
         "date" | "datetime" | "timestamp" => dated(field),
-        "time" if is_wide => MappedType::limited(Type::Interval(digits), RANGE_LIMIT, format!("{name} BETWEEN '-838:59:59' AND '838:59:59' AND date_trunc('day', {name})::text = '00:00:00'"))
+        "time" if is_wide => MappedType::limited(Type::Interval(digits.map(IntervalModifier::of_precision)), RANGE_LIMIT, format!("{name} BETWEEN '-838:59:59' AND '838:59:59' AND date_trunc('day', {name})::text = '00:00:00'"))
             .altered("it becomes interval, since it has values that are no time of day"),
         "time" => {
             MappedType::plain(Type::Time(digits)).altered("it takes only times of day from now on")

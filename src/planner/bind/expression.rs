@@ -7,9 +7,8 @@ use pyql_expression::collated::{self, has_texts};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
 use pyql_parser::syntax::{Expr, Location, Node, TypeName};
-use pyql_types::interval::Interval;
+use pyql_types::interval::IntervalModifier;
 use pyql_types::packed::Kind;
-use pyql_types::settings::IntervalStyle;
 use pyql_types::{Type, Value};
 
 use super::Binder;
@@ -262,7 +261,10 @@ impl Binder<'_> {
         name: &TypeName,
         location: Location,
     ) -> Result<Expression> {
-        let declared = self.type_without_fields(name)?;
+        if let (Node::String(text), Some(_), 0) = (&operand.node, &name.fields, name.dimensions) {
+            return self.interval_literal(text, name, operand.location);
+        }
+        let declared = self.declared_type(name)?;
         if declared.element().is_domain() {
             self.collations.note_other();
         }
@@ -275,16 +277,7 @@ impl Binder<'_> {
         {
             return self.vector(elements, array.element(), ty, location);
         }
-        let bound = match (&operand.node, &name.fields) {
-            (Node::String(text), Some(fields)) => {
-                let text = self.interval_text(text, fields, operand.location)?;
-                Expression::constant(Value::text(text), Type::Unknown)
-            }
-            _ => {
-                super::typename::interval_mask(name)?;
-                self.expression_for(operand, &ty, Strength::Explicit)?
-            }
-        };
+        let bound = self.expression_for(operand, &ty, Strength::Explicit)?;
         let at = match operand.node {
             Node::String(_) => operand.location,
             _ => location,
@@ -293,15 +286,20 @@ impl Binder<'_> {
         self.guarded(value, &declared)
     }
 
-    /// Converts an interval literal with fields, such as `interval '1' day`, to
-    /// text that does not need them.
-    fn interval_text(&self, text: &str, fields: &str, location: Location) -> Result<String> {
-        let (first, last) = fields.split_once(" to ").unwrap_or((fields, fields));
-        let interval = Interval::parse_within(text, first, last);
-        let interval = interval.map_err(|error| error.with_position(self.position(location)))?;
-        let mut plain = String::new();
-        interval.write(IntervalStyle::Postgres, &mut plain);
-        Ok(plain)
+    /// Binds a literal such as `interval '1' day`. The constant's type has no fields, so that the
+    /// agents of all versions can run a query with it.
+    fn interval_literal(
+        &self,
+        text: &str,
+        name: &TypeName,
+        location: Location,
+    ) -> Result<Expression> {
+        let modifier = self.interval_modifier(name)?;
+        let value = pyql_types::text::input(text, &Type::Interval(modifier), self.io());
+        let value = value.map_err(|error| error.with_position(self.position(location)))?;
+        let digits = modifier.and_then(IntervalModifier::precision);
+        let ty = Type::Interval(digits.map(IntervalModifier::of_precision));
+        Ok(Expression::constant(value, ty))
     }
 
     /// Binds expressions and converts them to a common type, as in CASE and

@@ -13,6 +13,15 @@ use pyql_types::{Numeric, Type, Value};
 
 use super::Binder;
 
+/// The type that the literal of a default gets: without a modifier, unless that says how its text is
+/// read, as the fields of an interval do.
+pub(super) fn for_literals(ty: &Type) -> Type {
+    match ty {
+        Type::Interval(_) => ty.clone(),
+        _ => ty.without_modifier(),
+    }
+}
+
 impl Binder<'_> {
     /// Returns an integer literal: int4 if it fits, otherwise int8, otherwise
     /// numeric.

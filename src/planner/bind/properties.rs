@@ -15,7 +15,6 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 
 use super::define::DdlPlanner;
 use super::storage_parameter::{self, ParameterOwner};
-use super::typename::interval_mask;
 
 /// The greatest statistics target, as in PostgreSQL.
 const STATISTICS_MAX: i64 = 10_000;
@@ -129,7 +128,6 @@ impl DdlPlanner<'_> {
         definition: &ColumnDefinition,
     ) -> Result<()> {
         let properties = self.properties(column);
-        properties.interval_fields = interval_mask(&definition.ty)?;
         for constraint in &definition.constraints {
             if let ColumnConstraintKind::Storage(storage) = &constraint.kind {
                 set_storage(properties, ty, storage)?;
@@ -150,8 +148,7 @@ impl DdlPlanner<'_> {
             table.id,
             self.column(table, column)?.id,
         ));
-        properties.collation = None;
-        properties.interval_fields = interval_mask(name)?;
+        (properties.collation, properties.interval_fields) = (None, None);
         (properties.storage, properties.compression) = (None, None);
         let collation = self.declared_collation(&self.declared_type(name)?, collate)?;
         self.set_collation(table, column, collation)

@@ -20,6 +20,7 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 
 use super::collated_query::stored_collation;
 use super::define::DdlPlanner;
+use super::literal::for_literals;
 use super::scope::Clause;
 use super::sequence::{HIDDEN_KEY, new_sequence};
 
@@ -359,7 +360,10 @@ impl DdlPlanner<'_> {
                 .hint("You will need to rewrite or cast the expression."));
             }
             // The length is checked when the default is used, as in PostgreSQL.
-            let base = column.ty.without_modifier();
+            let base = match value.ty {
+                Type::Unknown => for_literals(&column.ty),
+                _ => column.ty.without_modifier(),
+            };
             binder.coerce(value, &base, Strength::Assignment, expr.location)
         })?;
 

@@ -1,9 +1,10 @@
 //! Type names.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::properties::INTERVAL_FIELDS;
+use pyql_catalog::group::Format;
 use pyql_parser::syntax::{Name, TypeName};
 use pyql_types::Type;
+use pyql_types::interval::IntervalModifier;
 use pyql_types::packed::{Kind, bits};
 
 use super::Binder;
@@ -58,12 +59,6 @@ impl Binder<'_> {
     }
 
     pub(super) fn declared_type(&self, name: &TypeName) -> Result<Type> {
-        interval_mask(name)?;
-        self.type_without_fields(name)
-    }
-
-    /// Like [`Binder::declared_type`], but leaves the fields of `interval` to the caller.
-    pub(super) fn type_without_fields(&self, name: &TypeName) -> Result<Type> {
         let mut ty = match self.defined_type(&name.path, name.location)? {
             Some(ty) if !name.modifiers.is_empty() => {
                 let message = format!("type modifier is not allowed for type \"{ty}\"");
@@ -145,7 +140,12 @@ impl Binder<'_> {
             "time" => Type::Time(self.precision(name, "TIME")?),
             "timestamp" => Type::Timestamp(self.precision(name, "TIMESTAMP")?),
             "timestamptz" => Type::Timestamptz(self.precision(name, "TIMESTAMP")?),
-            "interval" => Type::Interval(self.precision(name, "INTERVAL")?),
+            "interval" => {
+                if name.fields.is_some() {
+                    self.require_format(Format::MORE_DEFINITIONS)?;
+                }
+                Type::Interval(self.interval_modifier(name)?)
+            }
             word => {
                 let ty = Type::named(word).ok_or_else(unknown)?;
                 if !modifiers.is_empty() {
@@ -212,15 +212,16 @@ impl Binder<'_> {
             _ => Err(self.invalid(name, "invalid type modifier".to_owned())),
         }
     }
-}
 
-/// The mask of the fields of `interval` in a type name. Fails if they would restrict values.
-pub(super) fn interval_mask(name: &TypeName) -> Result<Option<i32>> {
-    let Some(fields) = &name.fields else {
-        return Ok(None);
-    };
-    match INTERVAL_FIELDS.iter().find(|it| it.0 == fields) {
-        Some((_, mask)) => Ok(Some(*mask)),
-        None => Err(Error::unsupported(format!("type interval {fields}"))),
+    pub(super) fn interval_modifier(&self, name: &TypeName) -> Result<Option<IntervalModifier>> {
+        let digits = self.precision(name, "INTERVAL")?;
+        let Some(fields) = &name.fields else {
+            return Ok(digits.map(IntervalModifier::of_precision));
+        };
+        let modifier = IntervalModifier::of_fields(fields, digits).ok_or_else(|| {
+            let message = format!("syntax error in the fields \"{fields}\" of an interval");
+            self.error(SqlState::SYNTAX_ERROR, name.location, message)
+        });
+        modifier.map(Some)
     }
 }

@@ -257,6 +257,13 @@ fn literal_values(env: &Environment, read: &Parameterized, types: &[Type]) -> Op
         Value::Text(_) if *ty == Type::Text => Some(literal.value.clone()),
         // The value may be a name that has to be looked up in the catalog.
         Value::Text(_) if prints_names(ty) => None,
+        // A parameter lacks the fields of an interval, which give such numbers their units.
+        Value::Text(text)
+            if matches!(ty, Type::Interval(_))
+                && (text.contains(':') || !text.ends_with(char::is_alphabetic)) =>
+        {
+            None
+        }
         Value::Text(text) => text::input(text, ty, io).ok(),
         number => Some(number.clone()),
     });

@@ -46,6 +46,7 @@ const COLUMNS: &[&str] = &[
     "collation_catalog",
     "collation_schema",
     "collation_name",
+    "interval_type",
 ];
 
 pub(super) fn columns(view: &CatalogView) -> SparseRows {
@@ -100,17 +101,29 @@ pub(super) fn columns(view: &CatalogView) -> SparseRows {
             let collation = collation.filter(|it| *it != Collation::Default);
             if let Some((namespace, name)) = collation.and_then(|it| view.schema.collation_path(it))
             {
-                row.resize(COLUMNS.len() - 3, Value::Null);
+                row.resize(COLUMNS.len() - 4, Value::Null);
                 row.extend([
                     view.catalog_name(),
                     Value::text(namespace.name()),
                     Value::text(name),
                 ]);
             }
+            row.resize(COLUMNS.len() - 1, Value::Null);
+            row.push(interval_type(ty));
             rows.push(row);
         }
     }
     SparseRows::new(COLUMNS, rows)
+}
+
+/// The fields of an interval, such as `DAY TO SECOND(3)`.
+fn interval_type(ty: &Type) -> Value {
+    match ty {
+        Type::Interval(Some(modifier)) if modifier.fields().is_some() => {
+            Value::text(modifier.to_string().trim().to_uppercase())
+        }
+        _ => Value::Null,
+    }
 }
 
 /// The cycle option, generation, start, increment, maximum and minimum of an
@@ -160,6 +173,10 @@ pub(super) fn type_facts(ty: &Type) -> Row {
         Type::Defined(_) => "USER-DEFINED".to_owned(),
         _ => names::type_name(ty),
     };
+    let of_seconds = |digits: Option<u8>| {
+        let digits = digits.unwrap_or(SECOND_DIGITS);
+        [None, None, None, None, None, Some(digits.into())]
+    };
     let facts: [Option<i64>; 6] = match ty {
         Type::Varchar(Some(n)) | Type::Char(Some(n)) => {
             let n = i64::from(*n);
@@ -184,11 +201,8 @@ pub(super) fn type_facts(ty: &Type) -> Row {
         Type::Time(digits)
         | Type::Timetz(digits)
         | Type::Timestamp(digits)
-        | Type::Timestamptz(digits)
-        | Type::Interval(digits) => {
-            let digits = digits.unwrap_or(SECOND_DIGITS);
-            [None, None, None, None, None, Some(digits.into())]
-        }
+        | Type::Timestamptz(digits) => of_seconds(*digits),
+        Type::Interval(modifier) => of_seconds(modifier.and_then(|it| it.precision())),
         _ => [None; 6],
     };
     let mut row = vec![Value::text(name)];

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::datetime::MICROSECONDS_PER_DAY;
 
+pub use fields::IntervalModifier;
+
 /// The days in a month when intervals are compared or justified.
 pub const DAYS_PER_MONTH: i64 = 30;
 pub const MONTHS_PER_YEAR: i32 = 12;

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use pyql_base::error::{Error, Result, SqlState};
 
-use super::{DAYS_PER_MONTH, Interval};
+use super::{DAYS_PER_MONTH, Interval, IntervalModifier};
 use crate::datetime::{
     MICROSECONDS_PER_DAY, MICROSECONDS_PER_HOUR, MICROSECONDS_PER_MINUTE, MICROSECONDS_PER_SECOND,
 };
@@ -508,4 +508,33 @@ fn add_designated(
         text = &text[length + 1..];
     }
     Ok(())
+}
+
+impl IntervalModifier {
+    /// Reads a text, in which a number without a unit counts the last field.
+    pub fn parse(self, text: &str, style: IntervalStyle) -> Result<Interval> {
+        let Some((first, last)) = self.first_and_last() else {
+            return Interval::parse(text, style);
+        };
+        Interval::parse(&spell(text.trim(), first, last), style)
+            // The error is to show the text as it was given.
+            .or_else(|error| Interval::parse(text, style).and(Err(error)))
+    }
+}
+
+/// The text with the units that its fields imply.
+fn spell(text: &str, first: &str, last: &str) -> String {
+    let start = text.rfind(char::is_whitespace).map_or(0, |at| at + 1);
+    let (before, word) = text.split_at(start);
+    let number = word.trim_start_matches(['+', '-']);
+    let is_number = |text: &str| text.bytes().all(|b| b.is_ascii_digit() || b == b'.');
+    let colons = number.matches(':').count();
+    if !number.is_empty() && is_number(number) {
+        format!("{text} {last}")
+    } else if colons == 1 && (first, last) == ("minute", "second") {
+        let sign = &word[..word.len() - number.len()];
+        format!("{before}{sign}00:{number}")
+    } else {
+        text.to_owned()
+    }
 }

@@ -17,6 +17,7 @@ use pyql_types::Type;
 
 use super::{Rewriter, Style, mean_the_same};
 use crate::bind::define::{DdlPlanner, TABLE_RELATION};
+use crate::bind::literal::for_literals;
 use crate::bind::notes::{Notes, named_relation};
 use crate::bind::scope::{Clause, Item, Scope};
 use crate::bind::{Binder, Binding};
@@ -143,7 +144,7 @@ impl DdlPlanner<'_> {
         if bound.ty == Type::Unknown || is_row && ty.is_composite() {
             bound = binder.coerce(
                 bound,
-                &ty.without_modifier(),
+                &for_literals(ty),
                 Strength::Assignment,
                 syntax.location,
             )?;
