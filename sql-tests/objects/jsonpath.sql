@@ -32,3 +32,16 @@ SELECT '@.a'::text::jsonpath;
 SELECT '$.a ? (@.b)'::text::jsonpath;
 SELECT '$['::text::jsonpath;
 SELECT ''::text::jsonpath;
+SET TimeZone = 'Asia/Kolkata';
+SELECT v, jsonb_path_query(to_jsonb(v), '$.datetime()'), jsonb_path_query(to_jsonb(v), '$.datetime().type()')
+FROM unnest(ARRAY['2017-03-10', '2017-03-10 12:34:56', '2017-03-10T12:34:56.789-03:10', '2017-03-10 12:34:56+3', '12:34:56', '12:34:56+05']) v;
+SELECT jsonb_path_query('"10-03-2017 12:34 -05"', '$.datetime("dd-mm-yyyy HH24:MI TZH")[0]'), '$.datetime("HH24") ? (@ > $x.datetime())'::jsonpath;
+SELECT jsonb_path_query('1', '$.datetime()');
+SELECT jsonb_path_query('"soon"', '$.datetime()');
+SELECT jsonb_path_query('"10-03-2017 12"', '$.datetime("dd-mm-yyyy")');
+SELECT jsonb_path_query('"10/03/2017"', '$.datetime("dd-mm-yyyy")');
+SELECT jsonb_path_query('"2017-03-10"', '$.datetime().abs()');
+SELECT jsonb_path_query_array('["2017-03-09", "2017-03-10 00:00:00", "12:00:00", null, 1, "x"]', '$[*] ? (@.datetime() >= "2017-03-10".datetime())');
+SELECT jsonb_path_query_array('["2017-03-09 20:00:00+00"]', '$[*].datetime() ? (@ >= "2017-03-10".datetime())');
+SELECT jsonb_path_query_array_tz('["2017-03-09 20:00:00+00", "2017-03-09 18:00:00+00"]', '$[*].datetime() ? (@ >= "2017-03-10".datetime())');
+SELECT jsonb_path_match_tz('"12:00:00"', '$.datetime() == $t.datetime()', vars => '{"t": "12:00:00+05:30"}'), '"2017-03-10"'::jsonb @@ '$.datetime() != null';

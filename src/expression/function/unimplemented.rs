@@ -13,7 +13,6 @@ const NAMES: &[&str] = &[
     "encrypt_iv",
     "json_to_record*",
     "json_to_tsvector",
-    "jsonb_path_*",
     "jsonb_to_record*",
     "jsonb_to_tsvector",
     "lo_*",

@@ -61,7 +61,9 @@ const PATH: &[&str] = &["target", "path", "vars", "silent"];
 impl Binder<'_> {
     /// Returns the call with all arguments in the order of the parameters.
     pub(super) fn in_order(&self, name: &str, call: &Call, location: Location) -> Result<Call> {
-        let Some((_, parameters, missing)) = PARAMETERS.iter().find(|known| known.0 == name) else {
+        let listed = name.strip_suffix("_tz").unwrap_or(name);
+        let Some((_, parameters, missing)) = PARAMETERS.iter().find(|known| known.0 == listed)
+        else {
             return self.unsupported("naming an argument of this function", location);
         };
         let missing_function = || {

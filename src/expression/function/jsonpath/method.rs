@@ -18,6 +18,11 @@ pub(super) fn type_name(item: &Json) -> &'static str {
     }
 }
 
+/// Whether an error is one that conditions and silent calls suppress.
+pub(super) fn is_of_data(error: &Error) -> bool {
+    error.state().class() == *b"22" && error.state() != SqlState::INVALID_REGULAR_EXPRESSION
+}
+
 /// The error for an item of the wrong type.
 pub(super) fn misapplied(state: SqlState, what: &str, wanted: &str) -> Error {
     Error::new(
@@ -50,9 +55,10 @@ pub(super) fn numeric(method: Method, item: &Json) -> Result<Numeric> {
     }
 }
 
-pub(super) fn arithmetic(operator: &str, [left, right]: [&[Json]; 2]) -> Result<Numeric> {
-    let ([Json::Number(a)], [Json::Number(b)]) = (left, right) else {
-        let side = if let [Json::Number(_)] = left {
+/// An operand is `None` unless it is a single item.
+pub(super) fn arithmetic(operator: &str, [left, right]: [Option<&Json>; 2]) -> Result<Numeric> {
+    let (Some(Json::Number(a)), Some(Json::Number(b))) = (left, right) else {
+        let side = if let Some(Json::Number(_)) = left {
             "right"
         } else {
             "left"
@@ -99,14 +105,18 @@ pub(super) fn compare(operator: &str, left: &Json, right: &Json) -> Option<bool>
         (Json::String(a), Json::String(b)) => a.cmp(b),
         _ => return None,
     };
-    Some(match operator {
+    Some(holds(operator, order))
+}
+
+pub(super) fn holds(operator: &str, order: std::cmp::Ordering) -> bool {
+    match operator {
         "==" => order.is_eq(),
         "!=" => order.is_ne(),
         "<" => order.is_lt(),
         "<=" => order.is_le(),
         ">" => order.is_gt(),
         _ => order.is_ge(),
-    })
+    }
 }
 
 /// `like_regex`, whose flags have the meanings of XQuery.

@@ -1,5 +1,7 @@
 //! The functions and operators that apply a jsonpath to a value of jsonb.
 
+mod datetime;
+mod item;
 mod method;
 mod walk;
 
@@ -9,52 +11,48 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::json::Json;
 use pyql_types::packed::jsonpath;
 use pyql_types::packed::jsonpath::Path;
-use pyql_types::{Value, json};
+use pyql_types::settings::Io;
+use pyql_types::{Row, Value, json};
 
 use super::arguments::text;
 use super::definition::{Definition, untyped, untyped_rows};
 use super::memo::Memo;
 use super::rows::one_column;
 
-use walk::{Walk, count, is_of_data};
+use method::is_of_data;
+use walk::{Walk, count};
 
-/// Defines a function whose optional arguments are the variables and `silent`.
+/// Defines a function whose optional arguments are the variables and `silent`, and its variant that
+/// may use the session's time zone.
 macro_rules! with_options {
     ($kind:ident, $name:literal, $result:ident, $body:expr) => {
-        &[$kind!(
-            $name,
-            fn(jsonb, jsonpath, optional<jsonb>, optional<bool>) -> $result,
-            $body
-        )]
+        &[
+            $kind!(
+                $name,
+                fn(jsonb, jsonpath, optional<jsonb>, optional<bool>) -> $result,
+                |_, a| $body(PathCall::of(a, None))
+            ),
+            $kind!(
+                concat!($name, "_tz"),
+                fn(jsonb, jsonpath, optional<jsonb>, optional<bool>) -> $result,
+                |call, a| $body(PathCall::of(a, Some(call.io())))
+            )
+            .stable(),
+        ]
     };
 }
 
 #[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[
-    with_options!(untyped, "jsonb_path_exists", bool, |_, a| exists(
-        a,
-        is_silent(a)
-    )),
-    with_options!(untyped, "jsonb_path_match", bool, |_, a| holds(
-        a,
-        is_silent(a)
-    )),
-    with_options!(untyped_rows, "jsonb_path_query", jsonb, |_, a| {
-        one_column(query(a, is_silent(a))?.into_iter().map(jsonb))
-    }),
-    with_options!(untyped, "jsonb_path_query_array", jsonb, |_, a| {
-        Ok(jsonb(format!("[{}]", query(a, is_silent(a))?.join(", "))))
-    }),
-    with_options!(untyped, "jsonb_path_query_first", jsonb, |_, a| {
-        Ok(query(a, is_silent(a))?
-            .into_iter()
-            .next()
-            .map_or(Value::Null, jsonb))
-    }),
+    with_options!(untyped, "jsonb_path_exists", bool, PathCall::exists),
+    with_options!(untyped, "jsonb_path_match", bool, PathCall::holds),
+    with_options!(untyped_rows, "jsonb_path_query", jsonb, PathCall::rows),
+    with_options!(untyped, "jsonb_path_query_array", jsonb, PathCall::array),
+    with_options!(untyped, "jsonb_path_query_first", jsonb, PathCall::first),
     &[
-        untyped!("jsonb_path_exists_opr", fn(jsonb, jsonpath) -> bool, |_, a| exists(a, true))
+        untyped!("jsonb_path_exists_opr", fn(jsonb, jsonpath) -> bool, |_, a| PathCall::silent(a).exists())
             .operator("@?"),
-        untyped!("jsonb_path_match_opr", fn(jsonb, jsonpath) -> bool, |_, a| holds(a, true))
+        untyped!("jsonb_path_match_opr", fn(jsonb, jsonpath) -> bool, |_, a| PathCall::silent(a).holds())
             .operator("@@"),
     ],
 ];
@@ -63,66 +61,100 @@ thread_local! {
     static PATHS: Memo<String, Path> = Memo::new();
 }
 
-fn is_silent(arguments: &[Value]) -> bool {
-    arguments.get(3) == Some(&Value::Bool(true))
+#[derive(Clone, Copy)]
+struct PathCall<'a> {
+    /// The target, the path and possibly the variables.
+    arguments: &'a [Value],
+    /// Whether errors in the data are suppressed.
+    is_silent: bool,
+    /// Set if comparisons may use the session's time zone.
+    session: Option<Io<'a>>,
+}
+
+impl<'a> PathCall<'a> {
+    fn of(arguments: &'a [Value], session: Option<Io<'a>>) -> PathCall<'a> {
+        PathCall {
+            arguments,
+            is_silent: arguments.get(3) == Some(&Value::Bool(true)),
+            session,
+        }
+    }
+
+    fn silent(arguments: &'a [Value]) -> PathCall<'a> {
+        PathCall {
+            is_silent: true,
+            ..PathCall::of(arguments, None)
+        }
+    }
+
+    fn exists(self) -> Result<Value> {
+        match self.with_walk(|walk, path| Ok(walk.exists(&path.term)))? {
+            Err(error) if self.is_silent && is_of_data(&error) => Ok(Value::Null),
+            found => found.map(Value::Bool),
+        }
+    }
+
+    fn holds(self) -> Result<Value> {
+        match &self.query()?[..] {
+            [only] if only == "true" || only == "false" => Ok(Value::Bool(only == "true")),
+            [only] if only == "null" => Ok(Value::Null),
+            _ if self.is_silent => Ok(Value::Null),
+            _ => Err(Error::new(
+                SqlState::SINGLETON_SQL_JSON_ITEM_REQUIRED,
+                "single boolean result is expected",
+            )),
+        }
+    }
+
+    fn rows(self) -> Result<Vec<Row>> {
+        one_column(self.query()?.into_iter().map(jsonb))
+    }
+
+    fn array(self) -> Result<Value> {
+        Ok(jsonb(format!("[{}]", self.query()?.join(", "))))
+    }
+
+    fn first(self) -> Result<Value> {
+        Ok(self.query()?.into_iter().next().map_or(Value::Null, jsonb))
+    }
+
+    /// The texts of the items. If the call is silent, an error only ends them.
+    fn query(self) -> Result<Vec<String>> {
+        let mut items = Vec::new();
+        let mut bytes = 0;
+        let walked = self.with_walk(|walk, path| {
+            Ok(walk.each(&path.term, &mut |item| {
+                let text = item.to_text();
+                let counted = count(&mut bytes, size_of::<String>() + text.len());
+                items.push(text);
+                counted
+            }))
+        })?;
+        match walked {
+            Err(error) if !(self.is_silent && is_of_data(&error)) => Err(error),
+            _ => Ok(items),
+        }
+    }
+
+    /// Calls `act` with the path and a walk that starts at the target.
+    fn with_walk<T>(self, act: impl FnOnce(Walk<'_>, &Path) -> Result<T>) -> Result<T> {
+        let source = jsonpath::text(&self.arguments[1]);
+        let path = PATHS.with(|it| it.get(source, source.len(), || jsonpath::parse(source)))?;
+        let root = json::parse(text(&self.arguments[0])?)?;
+        let variables = match self.arguments.get(2) {
+            Some(given) => json::parse(text(given)?)?,
+            None => Json::Object(Vec::new()),
+        };
+        if !matches!(variables, Json::Object(_)) {
+            let message = "\"vars\" argument is not an object";
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        }
+        let objects = Cell::new(0);
+        let walk = Walk::new(&root, &variables, path.is_strict, &objects, self.session);
+        act(walk, &path)
+    }
 }
 
 fn jsonb(text: String) -> Value {
     Value::Jsonb(text.into())
-}
-
-/// Calls `act` with the path and a walk that starts at the target.
-fn with_walk<T>(arguments: &[Value], act: impl FnOnce(Walk<'_>, &Path) -> Result<T>) -> Result<T> {
-    let source = jsonpath::text(&arguments[1]);
-    let path = PATHS.with(|it| it.get(source, source.len(), || jsonpath::parse(source)))?;
-    let root = json::parse(text(&arguments[0])?)?;
-    let variables = match arguments.get(2) {
-        Some(given) => json::parse(text(given)?)?,
-        None => Json::Object(Vec::new()),
-    };
-    if !matches!(variables, Json::Object(_)) {
-        let message = "\"vars\" argument is not an object";
-        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
-    }
-    act(
-        Walk::new(&root, &variables, path.is_strict, &Cell::new(0)),
-        &path,
-    )
-}
-
-/// The texts of the items. If it is silent, an error only ends them.
-fn query(arguments: &[Value], is_silent: bool) -> Result<Vec<String>> {
-    let mut items = Vec::new();
-    let mut bytes = 0;
-    let walked = with_walk(arguments, |walk, path| {
-        Ok(walk.each(&path.term, &mut |item| {
-            let text = item.to_text();
-            let counted = count(&mut bytes, size_of::<String>() + text.len());
-            items.push(text);
-            counted
-        }))
-    })?;
-    match walked {
-        Err(error) if !(is_silent && is_of_data(&error)) => Err(error),
-        _ => Ok(items),
-    }
-}
-
-fn exists(arguments: &[Value], is_silent: bool) -> Result<Value> {
-    match with_walk(arguments, |walk, path| Ok(walk.exists(&path.term)))? {
-        Err(error) if is_silent && is_of_data(&error) => Ok(Value::Null),
-        found => found.map(Value::Bool),
-    }
-}
-
-fn holds(arguments: &[Value], is_silent: bool) -> Result<Value> {
-    match &query(arguments, is_silent)?[..] {
-        [only] if only == "true" || only == "false" => Ok(Value::Bool(only == "true")),
-        [only] if only == "null" => Ok(Value::Null),
-        _ if is_silent => Ok(Value::Null),
-        _ => Err(Error::new(
-            SqlState::SINGLETON_SQL_JSON_ITEM_REQUIRED,
-            "single boolean result is expected",
-        )),
-    }
 }

@@ -8,32 +8,36 @@ use pyql_base::limits::{check_allocation, spend};
 use pyql_types::Numeric;
 use pyql_types::json::Json;
 use pyql_types::packed::jsonpath::{Condition, LAST_LEVEL, Method, Step, Term};
+use pyql_types::settings::Io;
 
-use super::method::{self, misapplied};
+use super::datetime::DateTime;
+use super::item::{Item, OTHER_SCALAR};
+use super::method::{self, is_of_data, misapplied};
 
 /// The work that one step or comparison counts as.
 const STEP_UNITS: usize = 32;
 
 /// Takes the items of a sequence.
-type Take<'t> = &'t mut dyn FnMut(&Json) -> Result<()>;
+type Take<'t> = &'t mut dyn FnMut(&Item<'_>) -> Result<()>;
+
+/// Takes the items of a step that finds only JSON.
+type TakeJson<'t> = &'t mut dyn FnMut(&Json) -> Result<()>;
 
 /// What a term can refer to at its place in the path.
 #[derive(Clone, Copy)]
 pub(super) struct Walk<'a> {
     root: &'a Json,
     variables: &'a Json,
-    current: &'a Json,
+    /// The item that a filter tests.
+    current: Option<&'a Item<'a>>,
+    /// Set if comparisons may use the session's time zone.
+    session: Option<Io<'a>>,
     last: i64,
     is_strict: bool,
     /// Whether a step is an error for an item that lacks what it asks for.
     checks_structure: bool,
     /// The number of objects that `keyvalue` has taken apart.
     objects: &'a Cell<i64>,
-}
-
-/// Whether an error is one that conditions and silent calls suppress.
-pub(super) fn is_of_data(error: &Error) -> bool {
-    error.state().class() == *b"22" && error.state() != SqlState::INVALID_REGULAR_EXPRESSION
 }
 
 /// Adds to the size of what is collected, and checks the limits whenever it has doubled.
@@ -53,11 +57,13 @@ impl<'a> Walk<'a> {
         variables: &'a Json,
         is_strict: bool,
         objects: &'a Cell<i64>,
+        session: Option<Io<'a>>,
     ) -> Walk<'a> {
         Walk {
             root,
             variables,
-            current: root,
+            current: None,
+            session,
             last: 0,
             is_strict,
             checks_structure: is_strict,
@@ -68,14 +74,14 @@ impl<'a> Walk<'a> {
     pub(super) fn each(self, term: &Term, take: Take<'_>) -> Result<()> {
         spend(STEP_UNITS)?;
         match term {
-            Term::Root => take(self.root),
-            Term::Current => take(self.current),
-            Term::Last => take(&integer(self.last)),
-            Term::Literal(json) => take(json),
-            Term::Variable(name) => take(self.variables.get(name).ok_or_else(|| {
+            Term::Root => take(&Item::of(self.root)),
+            Term::Current => take(self.current.unwrap_or(&Item::of(self.root))),
+            Term::Last => take(&Item::owned(integer(self.last))),
+            Term::Literal(json) => take(&Item::of(json)),
+            Term::Variable(name) => take(&Item::of(self.variables.get(name).ok_or_else(|| {
                 let message = format!("could not find jsonpath variable \"{name}\"");
                 Error::new(SqlState::UNDEFINED_OBJECT, message)
-            })?),
+            })?)),
             Term::Steps(first, steps) => {
                 self.each(first, &mut |it| self.steps(steps, it, true, take))
             }
@@ -83,19 +89,19 @@ impl<'a> Walk<'a> {
                 let items = self.operands(term, true)?;
                 items
                     .iter()
-                    .try_for_each(|it| take(&Json::Number(method::signed(sign, it)?)))
+                    .try_for_each(|it| take(&number(method::signed(sign, it.json())?)))
             }
             Term::Arithmetic(operator, both) => {
                 let left = self.operands(&both[0], true)?;
                 let right = self.operands(&both[1], true)?;
-                take(&Json::Number(method::arithmetic(
+                take(&number(method::arithmetic(
                     operator,
-                    [&left, &right],
+                    [single(&left), single(&right)],
                 )?))
             }
-            Term::Condition(condition) => {
-                take(&self.test(condition)?.map_or(Json::Null, Json::Bool))
-            }
+            Term::Condition(condition) => take(&Item::owned(
+                self.test(condition)?.map_or(Json::Null, Json::Bool),
+            )),
         }
     }
 
@@ -104,7 +110,7 @@ impl<'a> Walk<'a> {
         if let (Term::Sign(_, signed), false) = (term, self.is_strict) {
             // Items that are no numbers are skipped, since their values are not needed.
             let items = self.operands(signed, true)?;
-            return Ok(items.iter().any(|it| matches!(it, Json::Number(_))));
+            return Ok(items.iter().any(|it| matches!(it.json(), Json::Number(_))));
         }
         let mut found = false;
         let walked = self.each(term, &mut |_| {
@@ -118,11 +124,15 @@ impl<'a> Walk<'a> {
     }
 
     /// Collects items for an operator, which does not look into arrays and objects.
-    fn operands(self, term: &Term, unwraps: bool) -> Result<Vec<Json>> {
+    fn operands(self, term: &Term, unwraps: bool) -> Result<Vec<Item<'static>>> {
         let mut all = Vec::new();
         let mut bytes = 0;
         self.each(term, &mut |item| {
-            let items = match item {
+            if let Item::DateTime(time) = item {
+                all.push(Item::DateTime(time.clone()));
+                return count(&mut bytes, size_of::<Item<'_>>());
+            }
+            let items = match item.json() {
                 Json::Array(elements) if unwraps && !self.is_strict => elements,
                 other => std::slice::from_ref(other),
             };
@@ -134,7 +144,7 @@ impl<'a> Walk<'a> {
                     _ => (item.clone(), 0),
                 };
                 count(&mut bytes, size_of::<Json>() + size)?;
-                all.push(copy);
+                all.push(Item::owned(copy));
             }
             Ok(())
         })?;
@@ -142,7 +152,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Applies steps to an item. With `unwraps`, lax mode may apply them to its elements instead.
-    fn steps(self, steps: &[Step], item: &Json, unwraps: bool, take: Take<'_>) -> Result<()> {
+    fn steps(self, steps: &[Step], item: &Item<'_>, unwraps: bool, take: Take<'_>) -> Result<()> {
         spend(STEP_UNITS)?;
         let Some((step, rest)) = steps.split_first() else {
             return take(item);
@@ -154,17 +164,44 @@ impl<'a> Walk<'a> {
                 | Step::Descendants(..)
                 | Step::Method(Method::Type | Method::Size)
         );
-        if let (Json::Array(elements), true) = (item, unwraps && !self.is_strict && !takes_arrays) {
+        if let (Json::Array(elements), true) =
+            (item.json(), unwraps && !self.is_strict && !takes_arrays)
+        {
             return elements
                 .iter()
-                .try_for_each(|it| self.steps(steps, it, false, take));
+                .try_for_each(|it| self.steps(steps, &Item::of(it), false, take));
         }
         let mut after = self;
         after.checks_structure &= !matches!(step, Step::Descendants(..));
         self.step(step, item, &mut |it| after.steps(rest, it, true, take))
     }
 
-    fn step(self, step: &Step, item: &Json, take: Take<'_>) -> Result<()> {
+    fn step(self, step: &Step, item: &Item<'_>, take: Take<'_>) -> Result<()> {
+        match step {
+            Step::Filter(condition) => {
+                let current = Some(item);
+                match (Walk { current, ..self }).test(condition)? {
+                    Some(true) => take(item),
+                    _ => Ok(()),
+                }
+            }
+            Step::Method(Method::Type) => take(&Item::owned(Json::String(item.type_name()))),
+            Step::DateTime(template) => take(&Item::DateTime(DateTime::read(
+                item.json(),
+                template.as_deref(),
+            )?)),
+            // In lax mode, an accessor of arrays passes a scalar on.
+            _ => self.json_step(step, item.json(), &mut |found| {
+                if std::ptr::eq(found, &OTHER_SCALAR) {
+                    take(item)
+                } else {
+                    take(&Item::of(found))
+                }
+            }),
+        }
+    }
+
+    fn json_step(self, step: &Step, item: &Json, take: TakeJson<'_>) -> Result<()> {
         let no_member = SqlState::SQL_JSON_MEMBER_NOT_FOUND;
         let no_array = SqlState::SQL_JSON_ARRAY_NOT_FOUND;
         match (step, item, self.elements(item)) {
@@ -192,18 +229,7 @@ impl<'a> Walk<'a> {
                 .try_for_each(|it| self.range(it, elements)?.iter().try_for_each(&mut *take)),
             (Step::Elements(_), ..) => self.unsuitable(no_array, "array accessor", "an array"),
             (Step::Descendants(first, last), ..) => descendants(item, (*first, *last), take),
-            (Step::Filter(condition), ..) => match (Walk {
-                current: item,
-                ..self
-            })
-            .test(condition)?
-            {
-                Some(true) => take(item),
-                _ => Ok(()),
-            },
-            (Step::Method(Method::Type), ..) => {
-                take(&Json::String(method::type_name(item).to_owned()))
-            }
+            (Step::Filter(_) | Step::DateTime(_), ..) => Ok(()),
             (Step::Method(Method::Size), _, Some(elements)) => {
                 take(&integer(elements.len() as i64))
             }
@@ -241,8 +267,9 @@ impl<'a> Walk<'a> {
             Error::new(SqlState::INVALID_SQL_JSON_SUBSCRIPT, message)
         };
         let last = elements.len() as i64 - 1;
-        let subscript = |term: &Term| match &(Walk { last, ..self }).operands(term, false)?[..] {
-            [Json::Number(number)] => {
+        let subscript = |term: &Term| match single(&(Walk { last, ..self }).operands(term, false)?)
+        {
+            Some(Json::Number(number)) => {
                 let whole = number
                     .trunc(0)?
                     .to_i64()
@@ -262,7 +289,7 @@ impl<'a> Walk<'a> {
     }
 
     /// The method `keyvalue`.
-    fn pairs(self, item: &Json, take: Take<'_>) -> Result<()> {
+    fn pairs(self, item: &Json, take: TakeJson<'_>) -> Result<()> {
         let Json::Object(pairs) = item else {
             let state = SqlState::SQL_JSON_OBJECT_NOT_FOUND;
             return Err(misapplied(state, "item method .keyvalue()", "an object"));
@@ -309,11 +336,15 @@ impl<'a> Walk<'a> {
                 let left = self.operands(left, true)?;
                 let right = self.operands(right, *operator != "starts with")?;
                 let pairs = left.iter().flat_map(|a| right.iter().map(move |b| (a, b)));
-                self.any(pairs.map(|(a, b)| Ok(method::compare(operator, a, b))))?
+                self.any(pairs.map(|(a, b)| a.compare(operator, b, self.session)))?
             }
             Condition::Like(term, pattern, flags) => {
                 let items = self.operands(term, true)?;
-                self.any(items.iter().map(|it| method::like(it, pattern, flags)))?
+                self.any(
+                    items
+                        .iter()
+                        .map(|it| method::like(it.json(), pattern, flags)),
+                )?
             }
         })
     }
@@ -335,7 +366,7 @@ impl<'a> Walk<'a> {
 }
 
 /// Passes on the parts of an item at these levels, each before its own parts.
-fn descendants(item: &Json, (first, last): (u32, u32), take: Take<'_>) -> Result<()> {
+fn descendants(item: &Json, (first, last): (u32, u32), take: TakeJson<'_>) -> Result<()> {
     let mut due = vec![(item, 0)];
     while let Some((item, level)) = due.pop() {
         spend(STEP_UNITS)?;
@@ -355,4 +386,15 @@ fn descendants(item: &Json, (first, last): (u32, u32), take: Take<'_>) -> Result
 
 fn integer(number: i64) -> Json {
     Json::Number(Numeric::from_i64(number))
+}
+
+fn number(number: Numeric) -> Item<'static> {
+    Item::owned(Json::Number(number))
+}
+
+fn single<'i>(items: &'i [Item<'_>]) -> Option<&'i Json> {
+    match items {
+        [only] => Some(only.json()),
+        _ => None,
+    }
 }

@@ -128,6 +128,24 @@ const FIELDS: [(&str, Kind); 53] = [
 ];
 
 impl Kind {
+    pub(super) fn is_of_time(self) -> bool {
+        use Kind as K;
+        matches!(
+            self,
+            K::Meridiem | K::DottedMeridiem | K::Hour24 | K::Hour12 | K::Minute
+        ) || matches!(self, K::Second | K::SecondOfDay | K::Fraction(_))
+            || matches!(self, K::Milliseconds | K::Microseconds)
+    }
+
+    pub(super) fn is_of_date(self) -> bool {
+        use Kind as K;
+        !self.is_of_time()
+            && !matches!(
+                self,
+                K::Offset | K::ZoneHours | K::ZoneMinutes | K::ZoneName
+            )
+    }
+
     /// Whether the value is written in digits.
     pub(super) fn is_digits(self) -> bool {
         !matches!(

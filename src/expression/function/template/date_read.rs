@@ -2,10 +2,12 @@
 //!
 //! Spaces and separators need not match exactly, as in PostgreSQL. One in the
 //! template matches at most one in the text, and spaces before and after fields
-//! are ignored, unless the template starts with FX.
+//! are ignored, unless the template starts with FX. The method `datetime` of jsonpath follows the
+//! SQL standard instead, in which the text must match the template exactly.
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
+use pyql_types::datetime::timetz::Timetz;
 use pyql_types::datetime::zone::Zone;
 use pyql_types::datetime::{Civil, JULIAN_EPOCH_DAYS};
 use pyql_types::modifier;
@@ -25,11 +27,7 @@ pub(in crate::function) const FUNCTIONS: &[Definition] = &[
     }).stable(),
     scalar!("to_timestamp", fn(Call, text, text) -> raw<timestamptz>, |call, source, template| {
         let read = Reading::run(source, template)?;
-        let (days, time) = read.local(source)?;
-        let local = days
-            .checked_mul(datetime::MICROSECONDS_PER_DAY)
-            .and_then(|midnight| midnight.checked_add(time))
-            .ok_or_else(|| out_of_range(source))?;
+        let local = read.timestamp(source)?;
         let zone = match read.offset(source)? {
             Some(seconds) => Zone::Fixed(seconds),
             None => Zone::of(&call.context.settings.time_zone)?,
@@ -38,6 +36,45 @@ pub(in crate::function) const FUNCTIONS: &[Definition] = &[
         modifier::fit(instant, &Type::Timestamptz(read.precision), false)
     }).stable(),
 ];
+
+/// Reads a text by the rules of the SQL standard. The fields of the template determine the type of
+/// the value. Also returns the seconds east of Greenwich, which are 0 without a time zone.
+pub(in crate::function) fn read_standard(text: &str, template: &str) -> Result<(Value, i32)> {
+    let template = Template::of(template)?;
+    let read = Reading::run_standard(text, &template)?;
+    let has = |wanted: fn(Kind) -> bool| {
+        let mut segments = template.segments.iter();
+        segments.any(|it| matches!(it, Segment::Field(field) if wanted(field.kind)))
+    };
+    let offset = read.offset(text)?;
+    let digits = read.precision;
+    let (value, ty) = match (has(Kind::is_of_date), has(Kind::is_of_time), offset) {
+        (true, false, None) => (
+            Value::Date(datetime::check_date(read.local(text)?.0)?),
+            Type::Date,
+        ),
+        (true, true, None) => {
+            let local = datetime::check_timestamp(read.timestamp(text)?)?;
+            (Value::Timestamp(local), Type::Timestamp(digits))
+        }
+        (true, true, Some(offset)) => {
+            let instant = Zone::Fixed(offset).to_instant(read.timestamp(text)?)?;
+            (Value::Timestamptz(instant), Type::Timestamptz(digits))
+        }
+        (false, true, None) => (Value::Time(read.local(text)?.1), Type::Time(digits)),
+        (false, true, Some(offset)) => {
+            let time = Timetz::new(read.local(text)?.1, offset)?;
+            (Value::Timetz(time), Type::Timetz(digits))
+        }
+        (true, false, Some(_)) => return Err(mismatch("datetime format is zoned but not timed")),
+        (false, false, _) => return Err(mismatch("datetime format is not dated and not timed")),
+    };
+    Ok((modifier::fit(value, &ty, false)?, offset.unwrap_or(0)))
+}
+
+fn mismatch(message: impl Into<String>) -> Error {
+    Error::new(SqlState::INVALID_DATETIME_FORMAT, message)
+}
 
 /// The values of the fields read so far. As in PostgreSQL, zero counts as no value, so that the
 /// month `00` is January.
@@ -312,6 +349,50 @@ impl Reading {
         Ok(read)
     }
 
+    fn run_standard(text: &str, template: &Template) -> Result<Reading> {
+        for segment in &template.segments {
+            if let Segment::Literal(c, false) = segment
+                && !"-./,':; ".contains(*c)
+            {
+                return Err(mismatch(format!(
+                    "invalid datetime format separator: \"{c}\""
+                )));
+            }
+        }
+        let mut read = Reading::default();
+        let mut source = Source { rest: text };
+        for (index, segment) in template.segments.iter().enumerate() {
+            spend(PIECE_UNITS)?;
+            if source.rest.is_empty() {
+                return Err(mismatch("input string is too short for datetime format"));
+            }
+            match segment {
+                Segment::Literal(c, is_quoted) => {
+                    let kind = if *is_quoted { "character" } else { "separator" };
+                    let unmatched = || mismatch(format!("unmatched format {kind} \"{c}\""));
+                    source.rest = source.rest.strip_prefix(*c).ok_or_else(unmatched)?;
+                }
+                Segment::Field(field) => {
+                    if field.kind == Kind::ZoneHours {
+                        read.zone_sign = source.sign(false);
+                    }
+                    let next = template.segments.get(index + 1);
+                    read.field(
+                        field,
+                        &mut source,
+                        field.fill || !digits_follow(field, next),
+                    )?;
+                }
+            }
+        }
+        source.blanks();
+        if !source.rest.is_empty() {
+            let message = "trailing characters remain in input string after datetime format";
+            return Err(mismatch(message));
+        }
+        Ok(read)
+    }
+
     fn field(&mut self, field: &Field, source: &mut Source<'_>, open: bool) -> Result<()> {
         if let Some(calendar) = Calendar::of(field.kind)
             && *self.calendar.get_or_insert(calendar) != calendar
@@ -404,6 +485,14 @@ impl Reading {
         }
         let seconds = self.zone_sign * (self.zone_hours * 3600 + self.zone_minutes * 60);
         Ok((self.zone_sign != 0).then_some(seconds as i32))
+    }
+
+    /// Returns the microseconds since 2000-01-01 in the time zone of the text.
+    fn timestamp(&self, source: &str) -> Result<i64> {
+        let (days, time) = self.local(source)?;
+        days.checked_mul(datetime::MICROSECONDS_PER_DAY)
+            .and_then(|midnight| midnight.checked_add(time))
+            .ok_or_else(|| out_of_range(source))
     }
 
     /// Returns the days since 2000-01-01 and the microseconds of the day.

@@ -292,7 +292,12 @@ impl Parser<'_> {
             return Ok(Step::Key(name));
         }
         if name.eq_ignore_ascii_case("datetime") {
-            return Err(Error::unsupported("the method datetime() of jsonpath"));
+            self.at += 1;
+            if self.take(")") {
+                return Ok(Step::DateTime(None));
+            }
+            let template = self.string()?;
+            return self.expect(")").map(|()| Step::DateTime(Some(template)));
         }
         let method = Method::named(&name).ok_or_else(|| self.unexpected())?;
         self.at += 1;

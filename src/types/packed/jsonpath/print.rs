@@ -127,6 +127,8 @@ impl Display for Step {
                 write!(f, ".**{{{} to {}}}", level(first), level(last))
             }
             Step::Filter(condition) => write!(f, "?({condition})"),
+            Step::DateTime(None) => f.write_str(".datetime()"),
+            Step::DateTime(Some(template)) => write!(f, ".datetime({})", quoted(template)),
             Step::Method(method) => write!(f, ".{}()", method.name()),
         }
     }

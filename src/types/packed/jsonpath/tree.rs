@@ -50,6 +50,8 @@ pub enum Step {
     Descendants(u32, u32),
     Filter(Condition),
     Method(Method),
+    /// `.datetime()`, with its template if it has one.
+    DateTime(Option<String>),
 }
 
 #[derive(Clone, Copy, PartialEq)]
