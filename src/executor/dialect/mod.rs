@@ -27,6 +27,7 @@ pub(crate) mod from;
 mod hashed;
 mod joins;
 mod layers;
+mod months;
 mod parallel;
 mod planned;
 mod recursion;

@@ -1,8 +1,7 @@
 //! Renders window functions. Those that SQLite also has are used directly;
 //! other aggregates become `pyql_aggregate_frame`.
 //!
-//! Not handled: RANGE frames over times with an offset in months; sums of an
-//! int8 and its offset that exceed the range of int8, which SQLite rounds.
+//! Not handled: sums of an int8 and its offset that exceed the range of int8, which SQLite rounds.
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::expression::{Expression, ExpressionKind, Frame, FrameBound, Window};
@@ -15,6 +14,7 @@ use pyql_types::{Type, Value};
 
 use super::aggregate::counted;
 use super::compute::call;
+use super::months::without_months;
 use super::select::direction;
 use super::{AggregateCall, AggregateKind, Renderer, walk};
 
@@ -24,6 +24,13 @@ const LEAST: &str = "0x8000000000000000";
 
 impl Renderer<'_> {
     pub(super) fn window(&mut self, window: &Window, result: &Type) -> Result<String> {
+        match without_months(window, result)? {
+            Some(rewritten) => self.expression(&rewritten),
+            None => self.window_call(window, result),
+        }
+    }
+
+    fn window_call(&mut self, window: &Window, result: &Type) -> Result<String> {
         let name = window.function.name;
         let mut is_own_aggregate = false;
         let mut count = None;
@@ -216,7 +223,7 @@ impl Renderer<'_> {
                 let whole = i64::try_from(days + i128::from(span.microseconds));
                 match whole {
                     Ok(microseconds) if span.months == 0 => Ok(microseconds.to_string()),
-                    _ => Err(Error::unsupported("a RANGE frame with an offset in months")),
+                    _ => Err(Error::unsupported("a RANGE frame with this offset")),
                 }
             }
             (Type::Interval(_) | Type::Numeric(_), _) => Err(Error::unsupported(

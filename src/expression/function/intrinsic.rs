@@ -21,6 +21,9 @@ pub enum Intrinsic {
     BoolAnd,
     BoolOr,
     Ntile,
+    FirstValue,
+    LastValue,
+    NthValue,
 
     /// A cast that is written as a call, such as `date(x)`.
     Conversion,
