@@ -169,6 +169,8 @@ pub fn can_coerce(from: &Type, to: &Type, strength: Strength) -> bool {
         (Type::Defined(_), Type::Record) if from.is_composite() => return true,
         (Type::Record | Type::Row(_), Type::Defined(_)) if to.is_composite() => return true,
         (Type::Defined(_), Type::Text | Type::Varchar(_)) if from.is_citext() => return true,
+        // The planner compares the keys from which `ctid` is derived. PostgreSQL has no such cast.
+        (Type::Packed(Kind::Tid, _), Type::Int8) => return strength == Strength::Explicit,
         (Type::Void, _) if to.is_string() => {}
         (Type::Void, _) | (_, Type::Void) => return false,
         _ => {}

@@ -57,6 +57,7 @@ mod lone;
 mod maintenance;
 mod merge;
 mod named;
+mod row_address;
 
 mod namespace;
 mod naming;
@@ -217,7 +218,7 @@ struct Binder<'a> {
     concerns_followers: bool,
     /// Whether a query in the statement locks rows.
     locking: bool,
-    /// Whether the statement may use `ctid`, because it changes or deletes rows.
+    /// Whether the statement changes or deletes rows, so that `ctid` serves only to find them.
     identifies_rows: bool,
     /// Whether the statement has WHERE CURRENT OF.
     uses_cursor: bool,
@@ -590,6 +591,7 @@ impl<'a> Binder<'a> {
             return self.coerce_noted(expression, to, strength, location);
         }
         let expression = self.infer_parameter_type(expression, to, location)?;
+        let expression = self.key_as(expression, to);
         if to.is_composite()
             && let ExpressionKind::Record(items) = expression.kind
         {

@@ -407,7 +407,10 @@ impl Type {
             Type::Defined(_) => return true,
             // The oids of configurations differ between the databases of replicas.
             Type::Packed(kind, _) => {
-                return !matches!(kind, Kind::Regconfig | Kind::Refcursor | Kind::Jsonpath);
+                return !matches!(
+                    kind,
+                    Kind::Regconfig | Kind::Refcursor | Kind::Jsonpath | Kind::Tid
+                );
             }
             Type::Array(element) => return element.is_storable(),
             _ => {}
@@ -441,7 +444,10 @@ impl Type {
 
     /// Whether a column of a temporary table, which no replica stores, may have this type.
     pub fn is_storable_in_session(&self) -> bool {
-        self.is_storable() || self.element().is_reg() || *self.element() == Type::InternalChar
+        let element = self.element();
+        self.is_storable()
+            || element.is_reg()
+            || matches!(element, Type::InternalChar | Type::Packed(Kind::Tid, _))
     }
 
     /// Whether this is a `reg` type: an oid that prints as the name of the

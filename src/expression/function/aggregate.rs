@@ -84,6 +84,7 @@ const EXTREMES: &[Definition] = extremes!(
     fn(interval) -> interval,
     fn(inet) -> inet,
     fn(money) -> money,
+    fn(tid) -> tid,
     fn(anyenum) -> anyelement,
     fn(anyarray) -> anyarray
 );

@@ -93,6 +93,7 @@ pub(super) const TABLES: &[&[Definition]] = &[
     &comparisons!("bit", "", bit, bit, same_family),
     &comparisons!("varbit", "", varbit, varbit, same_family),
     &comparisons!("cash_", "", money, money, same_family),
+    &comparisons!("tid", "", tid, tid, same_family),
     &comparisons!("enum_", "", anyenum, anyenum, same_family),
     &comparisons!("array_", "", anyarray, anyarray, same_family),
     &comparisons!("oidvector", "", oidvector, oidvector, same_family),

@@ -34,6 +34,8 @@ pub enum Intrinsic {
     /// A column of the key in WHERE CURRENT OF. Its arguments are the name of the cursor and the
     /// position in the key.
     CursorKey,
+    /// `ctid`. Its arguments are the key, and whether the value may reach the client.
+    RowAddress,
     Unnest,
     /// Compares a value with the elements of an array.
     ArraySearch,

@@ -85,6 +85,7 @@ pub mod roles;
 mod routine;
 pub mod routine_name;
 pub mod routine_text;
+mod row_address;
 pub mod rows;
 mod sample;
 pub mod search;

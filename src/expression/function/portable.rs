@@ -22,6 +22,7 @@ const NODE_TOPICS: &[&[&[Definition]]] = &[
     super::privilege::TABLES,
     super::records::TABLES,
     super::routine_text::TABLES,
+    super::row_address::TABLES,
     super::sequence::TABLES,
     super::system::TABLES,
     super::user_aggregate::TABLES,

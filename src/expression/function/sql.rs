@@ -88,6 +88,7 @@ concrete! {
         macaddr = packed(Kind::Macaddr), macaddr8 = packed(Kind::Macaddr8),
         bit = packed(Kind::Bit), varbit = packed(Kind::Varbit), money = packed(Kind::Money),
         xml = packed(Kind::Xml), point = packed(Kind::Point), jsonpath = packed(Kind::Jsonpath),
+        tid = packed(Kind::Tid),
         int4range = range(Subtype::Int4), int4multirange = multirange(Subtype::Int4),
         int8range = range(Subtype::Int8), int8multirange = multirange(Subtype::Int8),
         numrange = range(Subtype::Numeric), nummultirange = multirange(Subtype::Numeric),
@@ -142,7 +143,7 @@ outputs! {
     [u8; 16] => Value::Uuid, [uuid];
     Value => std::convert::identity, [
         json, jsonb, timetz, int2vector, oidvector, record, void, hstore, tsvector, tsquery,
-        regconfig, inet, cidr, macaddr, macaddr8, bit, varbit, money, xml, point, int4range,
+        regconfig, inet, cidr, macaddr, macaddr8, bit, varbit, money, xml, point, tid, int4range,
         int4multirange, int8range, int8multirange, numrange, nummultirange, tsrange, tsmultirange,
         tstzrange, tstzmultirange, daterange, datemultirange, anyelement, anyarray, anyrange,
         anymultirange, anycompatible, anycompatiblearray

@@ -71,6 +71,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     super::encoding::TABLES,
     super::variadic::TABLES,
     super::jsonpath::TABLES,
+    super::row_address::TABLES,
 ];
 
 /// The tables of the extensions, with their names.

@@ -37,6 +37,7 @@ impl Binder<'_> {
     /// Applies the collation of its operands to the outermost operation of an expression.
     pub(super) fn collated(&mut self, mut value: Expression) -> Result<Expression> {
         use ExpressionKind as K;
+        self.compare_row_keys(&mut value)?;
         if !self.collations.matter() {
             return Ok(value);
         }

@@ -398,7 +398,7 @@ impl Binder<'_> {
         }
     }
 
-    /// Returns a system column of a stored table. Only `tableoid` is supported, `ctid` in a write,
+    /// Returns a system column of a stored table. Only `tableoid` is supported, `ctid`,
     /// `xmax` of an inserted row, and `xmin` of a catalog. They are null where an outer join found
     /// no row.
     pub(super) fn system_column(&self, item: &Item, name: &Name) -> Result<Option<ItemColumn>> {
@@ -417,7 +417,7 @@ impl Binder<'_> {
                 hidden: false,
             }));
         }
-        if name.text == "ctid" && self.identifies_rows {
+        if name.text == "ctid" {
             return self.row_identity(item, table, relation, name).map(Some);
         }
         let (value, ty) = match name.text.as_str() {
@@ -431,7 +431,7 @@ impl Binder<'_> {
             "tableoid" => (i64::from(table.id.0), Type::Oid),
             // Like the number of a transaction, it changes whenever the row does.
             "xmin" if describes_schema(table) => (self.binding.schema.version.0 as i64, Type::Int8),
-            "ctid" | "xmin" | "xmax" | "cmin" | "cmax" => {
+            "xmin" | "xmax" | "cmin" | "cmax" => {
                 return self
                     .unsupported(&format!("the system column {}", name.text), name.location);
             }
@@ -459,69 +459,6 @@ impl Binder<'_> {
             collation: None,
             hidden: false,
         }))
-    }
-
-    /// Returns `ctid`. Rows have no physical address, so it is derived from the key.
-    fn row_identity(
-        &self,
-        item: &Item,
-        table: &Table,
-        relation: RelationId,
-        name: &Name,
-    ) -> Result<ItemColumn> {
-        let is_returned = self.scopes.iter().any(|it| it.clause == Clause::Returning);
-        let positions = table.key_positions();
-        let key = positions
-            .iter()
-            .map(|at| Some(item.columns.get(*at)?.expression.clone()));
-        let key = key.collect::<Option<Vec<_>>>().unwrap_or_default();
-        let there = presence_in(table, relation);
-        let Some(there) =
-            there.filter(|_| !key.is_empty() && !is_returned && !table.includes_partitions())
-        else {
-            return self.unsupported("the system column ctid at this place", name.location);
-        };
-        let actor = &self.binding.context.actor;
-        let schema = self.binding.schema;
-        actor.expect(schema, table.id.0, Kind::Table, Privileges::SELECT)?;
-        let expression = match &key[..] {
-            [only] if only.ty.is_integer() => only.clone(),
-            // Unlike records and uuids, texts have `min` and `max`.
-            _ => {
-                let fields = key.iter().map(|it| (String::new(), it.ty.clone()));
-                let row = Expression {
-                    ty: row_type(fields.collect())?,
-                    kind: ExpressionKind::Record(key),
-                };
-                let kind = ExpressionKind::Cast {
-                    operand: Box::new(row),
-                    explicit: true,
-                };
-                let kind = ExpressionKind::Case {
-                    operand: None,
-                    branches: vec![(
-                        there,
-                        Expression {
-                            kind,
-                            ty: Type::Text,
-                        },
-                    )],
-                    otherwise: None,
-                };
-                Expression {
-                    kind,
-                    ty: Type::Text,
-                }
-            }
-        };
-        Ok(ItemColumn {
-            name: name.text.clone(),
-            expression,
-            origin: None,
-            domain: None,
-            collation: None,
-            hidden: false,
-        })
     }
 
     /// Finds the system column with an unqualified name.
@@ -585,7 +522,7 @@ fn describes_schema(table: &Table) -> bool {
 
 /// Returns a condition that is true if the table has a row here: one of its NOT
 /// NULL columns is not null.
-fn presence_in(table: &Table, relation: RelationId) -> Option<Expression> {
+pub(super) fn presence_in(table: &Table, relation: RelationId) -> Option<Expression> {
     let key = table.key_positions().first().copied();
     let position = key.or_else(|| table.columns.iter().position(|column| column.not_null))?;
     let column = Expression::column(relation, position, table.columns[position].ty.clone());

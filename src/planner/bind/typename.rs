@@ -27,7 +27,6 @@ const UNBUILT: &[&str] = &[
     "pg_snapshot",
     "regcollation",
     "regoper",
-    "tid",
     "txid_snapshot",
     "xid",
     "xid8",

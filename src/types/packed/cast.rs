@@ -27,7 +27,9 @@ pub(crate) fn cast(value: &Value, to: &Type) -> Result<Option<Value>> {
         (Money, Type::Numeric(_)) => {
             Value::Numeric(Numeric::finite(money::cents(value).into(), 2)?)
         }
-        (Regconfig, Type::Oid | Type::Int4 | Type::Int8) => Value::Int(value.integer_at(0)),
+        (Regconfig, Type::Oid | Type::Int4 | Type::Int8) | (Kind::Tid, Type::Int8) => {
+            Value::Int(value.integer_at(0))
+        }
         _ => return Ok(None),
     }))
 }

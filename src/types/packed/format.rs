@@ -11,7 +11,7 @@ use super::point::Point;
 use super::range_format::{self, ReadBound, WriteBound};
 use super::tsquery::Query;
 use super::tsvector::{self, Vector};
-use super::{jsonpath, mac, money, tsquery_text, xml};
+use super::{jsonpath, mac, money, tid, tsquery_text, xml};
 use crate::Value;
 use crate::reading::{take, take_text};
 use crate::settings::Io;
@@ -35,6 +35,7 @@ pub(crate) fn input(text: &str, kind: Kind, bound: ReadBound<'_, str>) -> Result
         Kind::Xml => xml::parse(text),
         Kind::Jsonpath => jsonpath::input(text),
         Kind::Refcursor => Ok(Value::cursor(text)),
+        Kind::Tid => tid::parse(text),
         Kind::Point => Point::parse(text).map(Point::pack),
     }
 }
@@ -60,6 +61,7 @@ pub(crate) fn output(
         Kind::Xml => out.push_str(xml::text(value)),
         Kind::Refcursor => out.extend(value.cursor_name()),
         Kind::Jsonpath => out.push_str(jsonpath::text(value)),
+        Kind::Tid => out.push_str(&tid::text(value)),
         Kind::Point => Point::of(value).write(io.settings.extra_float_digits, out),
     }
 }
@@ -84,6 +86,7 @@ pub(crate) fn receive(input: &mut &[u8], kind: Kind, bound: ReadBound<'_, [u8]>)
             [JSONPATH_VERSION] => jsonpath::input(take_text(input)?),
             _ => Err(Error::unsupported("this binary format of jsonpath")),
         },
+        Kind::Tid => tid::receive(input),
         Kind::Point => Point::receive(input).map(Point::pack),
     }
 }
@@ -100,6 +103,7 @@ pub(crate) fn send(value: &Value, kind: Kind, bound: WriteBound<'_, Vec<u8>>, ou
         Kind::Multirange(subtype) => range_format::send_multirange(value, subtype, bound, out),
         Kind::Bit | Kind::Varbit => Bits::of(value).send(out),
         Kind::Money => out.extend(money::cents(value).to_be_bytes()),
+        Kind::Tid => tid::send(value, out),
         Kind::Xml => out.extend(xml::text(value).as_bytes()),
         Kind::Jsonpath => out.extend(
             [JSONPATH_VERSION]

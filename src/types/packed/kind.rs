@@ -22,6 +22,7 @@ pub enum Kind {
     /// The name of a cursor.
     Refcursor,
     Jsonpath,
+    Tid,
 }
 
 /// The type of the bounds of a range.
@@ -55,6 +56,7 @@ impl Kind {
             Kind::Regconfig,
             Kind::Refcursor,
             Kind::Jsonpath,
+            Kind::Tid,
         ]
         .into_iter()
         .chain([
@@ -147,6 +149,7 @@ impl Kind {
             Kind::Xml => ("xml", 142, 143, -1, 'U'),
             Kind::Refcursor => ("refcursor", 1790, 2201, -1, 'U'),
             Kind::Jsonpath => ("jsonpath", 4072, 4073, -1, 'U'),
+            Kind::Tid => ("tid", 27, 1010, 6, 'U'),
             Kind::Point => ("point", 600, 1017, 16, 'G'),
         }
     }

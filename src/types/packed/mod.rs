@@ -22,6 +22,7 @@ pub mod range;
 mod range_format;
 #[cfg(test)]
 mod tests;
+pub mod tid;
 pub mod tsquery;
 pub mod tsquery_text;
 pub mod tsvector;

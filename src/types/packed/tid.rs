@@ -1,0 +1,39 @@
+//! tid, the type of `ctid`. The only part is a number, whose lowest 16 bits are shown as the offset
+//! and the others as the block.
+
+use pyql_base::error::Result;
+
+use super::kind::Kind;
+use crate::Value;
+use crate::reading::{invalid_syntax, take};
+
+/// The numbers that the text and binary formats can have.
+pub const NUMBERS: std::ops::Range<i64> = 0..1 << 48;
+
+pub fn pack(number: i64) -> Value {
+    Value::Packed(Kind::Tid, [Value::Int(number)].into())
+}
+
+pub(super) fn parse(text: &str) -> Result<Value> {
+    let read = || {
+        let inner = text.trim().strip_prefix('(')?.strip_suffix(')')?;
+        let (block, offset) = inner.split_once(',')?;
+        let (block, offset): (u32, u16) = (block.trim().parse().ok()?, offset.trim().parse().ok()?);
+        Some(pack(i64::from(block) << 16 | i64::from(offset)))
+    };
+    read().ok_or_else(|| invalid_syntax("tid", text))
+}
+
+pub(super) fn text(value: &Value) -> String {
+    let number = value.integer_at(0);
+    format!("({},{})", number >> 16, number & 0xffff)
+}
+
+pub(super) fn receive(input: &mut &[u8]) -> Result<Value> {
+    let [a, b, c, d, e, f] = take(input)?;
+    Ok(pack(i64::from_be_bytes([0, 0, a, b, c, d, e, f])))
+}
+
+pub(super) fn send(value: &Value, out: &mut Vec<u8>) {
+    out.extend(&value.integer_at(0).to_be_bytes()[2..]);
+}
