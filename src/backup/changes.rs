@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pyql_catalog::change::{Remark, SchemaChange};
-use pyql_catalog::collation::CollationChange;
+use pyql_catalog::named::ObjectChange;
 use pyql_catalog::object_privileges::PrivilegeChange;
 use pyql_catalog::partition::Partitioning;
 use pyql_catalog::properties::Properties;
@@ -54,15 +54,9 @@ pub(super) fn removal(schema: &Schema) -> Vec<SchemaChange> {
             .map(|id| SchemaChange::DropRoutine(*id)),
     );
     changes.extend(schema.types.keys().map(|id| SchemaChange::DropType(*id)));
-    let collations = schema
-        .collations
-        .keys()
-        .map(|id| CollationChange::Drop(*id));
-    let locale = schema
-        .locale
-        .as_ref()
-        .map(|_| CollationChange::Locale(None));
-    changes.extend(collations.chain(locale).map(SchemaChange::Collations));
+    let objects = schema.objects.keys().map(|id| ObjectChange::Drop(*id));
+    let locale = schema.locale.as_ref().map(|_| ObjectChange::Locale(None));
+    changes.extend(objects.chain(locale).map(SchemaChange::Objects));
     changes.extend(
         schema
             .extensions
@@ -92,7 +86,7 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
         is_public_dropped,
         extensions,
         locale,
-        collations,
+        objects,
         types,
         routines,
         sequences,
@@ -125,11 +119,11 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
         name: name.clone(),
         state: Some(it.clone()),
     }));
-    let collations = collations
+    let objects = objects
         .values()
-        .map(|it| CollationChange::Put(Box::new(owned(it))));
-    let locale = locale.clone().map(|it| CollationChange::Locale(Some(it)));
-    changes.extend(collations.chain(locale).map(SchemaChange::Collations));
+        .map(|it| ObjectChange::Put(Box::new(owned(it))));
+    let locale = locale.clone().map(|it| ObjectChange::Locale(Some(it)));
+    changes.extend(objects.chain(locale).map(SchemaChange::Objects));
     changes.push(SchemaChange::PutTypes(types.values().map(owned).collect()));
     changes.extend(
         routines

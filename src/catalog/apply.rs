@@ -178,7 +178,7 @@ impl Schema {
                 };
             }
             SchemaChange::Privileges(change) => self.change_privileges(change),
-            SchemaChange::Collations(change) => self.change_collations(change),
+            SchemaChange::Objects(change) => self.change_objects(change),
             other => return self.column_step(other),
         }
         Ok(())

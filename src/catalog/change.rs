@@ -6,9 +6,10 @@ use pyql_types::write::Write;
 use pyql_types::{Type, Value};
 use serde::{Deserialize, Serialize};
 
-use super::collation::{Collation, CollationChange};
+use super::collation::Collation;
 use super::extension::Extension;
 use super::group::Format;
+use super::named::ObjectChange;
 use super::object_privileges::PrivilegeChange;
 use super::partition::Partitioning;
 use super::properties::Properties;
@@ -97,7 +98,8 @@ pub enum SchemaChange {
         column: ColumnId,
         collation: Option<Collation>,
     },
-    Collations(CollationChange),
+    #[serde(rename = "Collations")]
+    Objects(ObjectChange),
     /// Creates types, or replaces those with the same ids. Other steps change their columns.
     PutTypes(Vec<UserType>),
     /// Drops a type that nothing uses any more.
@@ -229,7 +231,10 @@ impl SchemaChange {
     pub fn format(&self) -> Format {
         let is_collated = |it: &Column| it.collation.is_some_and(|it| !it.is_basic());
         match self {
-            SchemaChange::SetCollation { .. } | SchemaChange::Collations(_) => Format::COLLATIONS,
+            SchemaChange::Objects(change) => change.format(),
+            SchemaChange::SetCollation { .. } => Format::COLLATIONS,
+            SchemaChange::AddColumn { column, .. } if is_collated(column) => Format::COLLATIONS,
+            SchemaChange::AddIndex { index, .. } if index.is_collated() => Format::COLLATIONS,
             SchemaChange::CreateTable(it)
                 if it.columns.iter().any(is_collated)
                     || it.indexes.iter().any(Index::is_collated) =>
@@ -351,7 +356,7 @@ impl SchemaChange {
             | SchemaChange::Source(_)
             | SchemaChange::Import { .. }
             | SchemaChange::Privileges(_)
-            | SchemaChange::Collations(_)
+            | SchemaChange::Objects(_)
             | SchemaChange::Extension { .. }
             | SchemaChange::Comment { .. } => None,
         }

@@ -1,14 +1,11 @@
 //! Collations: those that every data cluster has, those that users create, and the locale of a data
 //! cluster, which the collation `default` stands for.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::collation::{Collator, KEY_VERSION, Locale};
-use pyql_types::id::ObjectId;
 use serde::{Deserialize, Serialize};
-
-use super::namespace::Namespace;
 
 /// The oid of the first collation that is named after a locale.
 const FIRST_OF_LOCALES: u32 = 12_400;
@@ -63,27 +60,6 @@ pub struct Definition {
     pub collator: Option<Collator>,
     /// The [`KEY_VERSION`] at the time of creation, if there is a collator.
     pub version: Option<String>,
-}
-
-/// A collation of CREATE COLLATION.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct UserCollation {
-    pub id: ObjectId,
-    pub namespace: Namespace,
-    pub name: String,
-    pub definition: Definition,
-    pub comment: Option<String>,
-}
-
-/// The part of a schema change that concerns collations.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum CollationChange {
-    /// Creates a collation, or replaces the one with the same id.
-    Put(Box<UserCollation>),
-    /// Drops a collation that nothing uses any more.
-    Drop(ObjectId),
-    /// Sets the locale of a data cluster that has no tables; `None` stands for `C`.
-    Locale(Option<Arc<Definition>>),
 }
 
 impl Collation {

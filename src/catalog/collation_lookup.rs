@@ -1,4 +1,4 @@
-//! Finds the collations of a schema and of its indexes, and applies changes to them.
+//! Finds the collations of a schema and of its indexes.
 
 use std::sync::Arc;
 
@@ -6,7 +6,8 @@ use pyql_types::Type;
 use pyql_types::collation::Collator;
 use pyql_types::id::{ColumnId, ObjectId};
 
-use super::collation::{Collation, CollationChange, Definition, UserCollation};
+use super::collation::{Collation, Definition};
+use super::named::{NamedObject, ObjectDefinition, ObjectKind};
 use super::schema::{CommentTarget, FIRST_USER_OID, Index, Namespace, Schema, Table};
 
 impl Schema {
@@ -16,20 +17,20 @@ impl Schema {
     }
 
     pub fn all_collations(&self) -> impl Iterator<Item = Collation> {
-        Collation::built_in().chain(self.collations.keys().map(|id| Collation::Other(id.0)))
+        let own = self.objects_of_kind(ObjectKind::Collation);
+        Collation::built_in().chain(own.map(|it| Collation::Other(it.id.0)))
     }
 
     pub fn collation_named(&self, namespace: Namespace, name: &str) -> Option<Collation> {
         if namespace == Namespace::PgCatalog {
             return Collation::built_in_named(name);
         }
-        let mut all = self.collations.values();
-        let found = all.find(|it| it.namespace == namespace && it.name == name)?;
+        let found = self.find_object(ObjectKind::Collation, &[namespace], name)?;
         Some(Collation::Other(found.id.0))
     }
 
-    pub fn user_collation(&self, collation: Collation) -> Option<&Arc<UserCollation>> {
-        self.collations.get(&ObjectId(collation.oid()))
+    pub fn user_collation(&self, collation: Collation) -> Option<&Arc<NamedObject>> {
+        self.object_with(ObjectKind::Collation, collation.oid().into())
     }
 
     /// The namespace and the name of a collation, if it exists.
@@ -42,10 +43,10 @@ impl Schema {
 
     /// `None` for the default, and if the collation does not exist.
     pub fn collation_definition(&self, collation: Collation) -> Option<Definition> {
-        let own = self
-            .user_collation(collation)
-            .map(|it| it.definition.clone());
-        own.or_else(|| collation.built_in_definition())
+        match self.user_collation(collation).map(|it| &it.definition) {
+            Some(ObjectDefinition::Collation(definition)) => Some(definition.clone()),
+            _ => collation.built_in_definition(),
+        }
     }
 
     /// The collation that a column or its domain was declared with.
@@ -62,18 +63,6 @@ impl Schema {
     pub fn type_collation(&self, ty: &Type) -> Option<Collation> {
         self.properties_of(CommentTarget::Type(ObjectId(ty.element().oid())))
             .collation
-    }
-
-    pub(super) fn change_collations(&mut self, change: &CollationChange) {
-        match change {
-            CollationChange::Put(collation) => {
-                self.use_object(collation.id);
-                let shared = Arc::new(UserCollation::clone(collation));
-                self.collations.insert(collation.id, shared);
-            }
-            CollationChange::Drop(id) => drop(self.collations.remove(id)),
-            CollationChange::Locale(locale) => self.locale.clone_from(locale),
-        }
     }
 }
 

@@ -27,7 +27,7 @@ impl Schema {
             ObjectRef::Relation(oid) => self.relation_with(oid).is_some(),
             ObjectRef::Type(oid) => self.type_with(oid).is_some(),
             ObjectRef::Routine(id) => self.routines.contains_key(&id),
-            ObjectRef::Collation(id) => self.collations.contains_key(&id),
+            ObjectRef::Named(id) => self.objects.contains_key(&id),
             ObjectRef::Namespace(oid) => self.namespaces().any(|namespace| namespace.oid() == oid),
         }
     }

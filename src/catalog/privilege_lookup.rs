@@ -47,7 +47,7 @@ impl Schema {
         self.privileges_of(column.map_or(oid, |it| it.0.0)).owner
     }
 
-    /// Returns the kind of an object. `None` for types and collations, which have an owner but no privileges, and
+    /// Returns the kind of an object. `None` for types and named objects, which have an owner but no privileges, and
     /// for unknown oids.
     pub fn privilege_kind(&self, oid: u32) -> Option<Kind> {
         let id = ObjectId(oid);
@@ -69,7 +69,7 @@ impl Schema {
         let id = ObjectId(oid);
         self.privilege_kind(oid).is_some()
             || self.types.contains_key(&id)
-            || self.collations.contains_key(&id)
+            || self.objects.contains_key(&id)
     }
 
     /// Returns the oid of the table or type to which an index, a constraint or the relation of a
@@ -91,7 +91,7 @@ impl Schema {
             .sequences
             .keys()
             .chain(self.routines.keys())
-            .chain(self.collations.keys());
+            .chain(self.objects.keys());
         let namespaces = self
             .namespaces()
             .filter(|it| !it.is_system() && *it != Namespace::Temporary);
@@ -110,8 +110,8 @@ impl Schema {
         if let Some(it) = self.types.get(&id) {
             return ("type", it.defined.name.clone(), Some(it.namespace));
         }
-        if let Some(it) = self.collations.get(&id) {
-            return ("collation", it.name.clone(), Some(it.namespace));
+        if let Some(it) = self.objects.get(&id) {
+            return (it.kind().word(), it.name.clone(), Some(it.namespace));
         }
         if let Some(it) = self.namespaces().find(|it| it.oid() == oid) {
             return ("schema", it.name().to_owned(), None);

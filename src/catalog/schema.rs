@@ -9,15 +9,16 @@ use std::sync::Arc;
 
 use pyql_types::Type;
 use pyql_types::collation::Collator;
-use pyql_types::digest::Digest;
 use pyql_types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
 use serde::{Deserialize, Serialize};
 
 use super::authors::Authors;
-use super::collation::{Collation, Definition, UserCollation};
+use super::collation::{Collation, Definition};
 use super::extension::{AVAILABLE, Available, Extension};
+pub use super::import_state::ImportState;
 use super::index_method::{ChosenClass, IndexMethod, OperatorClass};
 use super::indexed::Indexed;
+use super::named::NamedObject;
 pub use super::namespace::Namespace;
 use super::object_privileges::{DefaultGrants, ObjectPrivileges};
 use super::partition::Partitioning;
@@ -69,7 +70,8 @@ pub struct Schema {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locale: Option<Arc<Definition>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub collations: BTreeMap<ObjectId, Arc<UserCollation>>,
+    #[serde(rename = "collations")]
+    pub objects: BTreeMap<ObjectId, Arc<NamedObject>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub routines: BTreeMap<ObjectId, Arc<Routine>>,
     /// The triggers of each table that has any, ordered by name.
@@ -89,21 +91,6 @@ pub struct Schema {
     /// The authors by oid, for the objects that contain or have contained stored code.
     #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
     pub authors: SharedMap<u32, Authors>,
-}
-
-/// The state in which version 0.3.0 has left an import; see [`super::import`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum ImportState {
-    /// The tables are being filled, and clients do not see them.
-    Hidden {
-        /// The hash of the statements that define the tables.
-        definition: u64,
-        /// The tables with their indexes and sequences.
-        relations: BTreeSet<ObjectId>,
-    },
-    /// Clients use the tables, but the database may still have its old ones. Has the digests of
-    /// the imported rows.
-    Named(BTreeMap<String, Digest>),
 }
 
 /// The object that a comment or [`Properties`] describe.

@@ -86,7 +86,9 @@ pub enum ObjectRef {
     Type(u32),
     Routine(ObjectId),
     Namespace(u32),
-    Collation(ObjectId),
+    /// One of the [named objects](super::named).
+    #[serde(rename = "Collation")]
+    Named(ObjectId),
 }
 
 impl StoredSql {
@@ -255,7 +257,7 @@ impl ObjectRef {
             ObjectRef::Relation(oid)
             | ObjectRef::Type(oid)
             | ObjectRef::Routine(ObjectId(oid))
-            | ObjectRef::Collation(ObjectId(oid))
+            | ObjectRef::Named(ObjectId(oid))
             | ObjectRef::Namespace(oid) => oid,
         }
     }

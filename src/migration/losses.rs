@@ -1,6 +1,7 @@
 //! What a database would lack if the data cluster were handed over to it.
 
 use pyql_catalog::EngineKind;
+use pyql_catalog::named::ObjectKind;
 use pyql_catalog::schema::{Index, Schema, Table};
 use pyql_expression::stored;
 use pyql_source::layout::is_limit;
@@ -53,8 +54,7 @@ fn collated(schema: &Schema) -> Vec<String> {
         .is_some_and(|it| it.collator.is_some());
     let of_cluster = has_order.then(|| "the locale of the data cluster".to_owned());
     let created = schema
-        .collations
-        .values()
+        .objects_of_kind(ObjectKind::Collation)
         .map(|it| format!("collation {}", it.name));
     let tables = schema.visible_tables().filter(|table| {
         let mut collations = table.columns.iter().filter_map(|it| it.collation);

@@ -11,7 +11,6 @@ mod aggregate;
 mod alter;
 mod build;
 
-mod collation;
 mod comment;
 mod create;
 mod expression;
@@ -22,6 +21,7 @@ mod keywords;
 mod lexer;
 mod maintenance;
 mod merge;
+mod named;
 mod namespace;
 mod normal_form;
 mod parameterize;

@@ -7,11 +7,11 @@
 
 mod cascade;
 mod clause;
-mod collation;
 mod drop;
 mod extension;
 mod index;
 mod maintenance;
+mod named;
 mod namespace;
 mod operands;
 mod partition;
@@ -33,11 +33,11 @@ pub use clause::{
     Comment, CommentObject, Cycle, GroupBy, GroupItem, Over, Sample, Search, WindowBound,
     WindowFrame, WindowSpec,
 };
-pub use collation::{CollationAction, CollationModel, CollationStatement};
 pub use drop::{Drop, DropKind};
 pub use extension::{ExtensionAction, ExtensionStatement};
 pub use index::{CreateIndex, KeyOptions};
 pub use maintenance::{Maintained, Maintenance};
+pub use named::{ObjectAction, ObjectModel, ObjectStatement};
 pub use namespace::NamespaceStatement;
 pub use partition::{BoundValues, PartitionAction, PartitionBound, PartitionBy};
 pub use privileges::{
@@ -399,7 +399,7 @@ pub struct Lock {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Statement {
     Extension(ExtensionStatement),
-    Collation(CollationStatement),
+    Object(Box<ObjectStatement>),
     Namespace(NamespaceStatement),
     Empty,
     Query(Box<Query>),

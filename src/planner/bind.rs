@@ -57,6 +57,7 @@ mod lone;
 mod maintenance;
 mod merge;
 mod named;
+mod named_object;
 mod row_address;
 
 mod namespace;

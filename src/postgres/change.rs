@@ -195,7 +195,7 @@ impl ServerSchemaChange<'_> {
             | SchemaChange::PutRoutine(_)
             | SchemaChange::Privileges(_)
             | SchemaChange::DropRoutine(_)
-            | SchemaChange::Collations(_)
+            | SchemaChange::Objects(_)
             | SchemaChange::Validate { .. }
             | SchemaChange::AddCheck { .. }
             | SchemaChange::DropConstraint { .. }

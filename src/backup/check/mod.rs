@@ -126,7 +126,7 @@ fn check_ids(schema: &Schema) -> Result<()> {
         ids.extend(ty.ty().is_composite().then(|| ty.id().0.saturating_add(2)));
     }
     ids.extend(schema.extensions.values().map(|it| it.id.0));
-    ids.extend(schema.collations.values().map(|it| it.id.0));
+    ids.extend(schema.objects.values().map(|it| it.id.0));
     ids.extend(schema.sequences.values().map(|it| it.id.0));
     ids.extend(schema.routines.values().map(|it| it.id.0));
     ids.extend(schema.triggers.values().flatten().map(|it| it.id.0));
@@ -186,8 +186,8 @@ fn check_names(schema: &Schema) -> Result<()> {
         .routines
         .values()
         .try_for_each(|it| check(&it.name, &it.namespace))?;
-    let mut collations = schema.collations.values();
-    collations.try_for_each(|it| check(&it.name, &it.namespace))?;
+    let mut objects = schema.objects.values();
+    objects.try_for_each(|it| check(&it.name, &it.namespace))?;
     schema.extensions.keys().try_for_each(|name| {
         expect(
             AVAILABLE.iter().any(|it| it.name == name),

@@ -67,12 +67,6 @@ fn described(call: &Call<'_>, oid: &Value, catalog: &str) -> Result<Value> {
                 .and_then(|(_, it)| it.comment)
                 .map_or(Value::Null, Value::text)
         }
-        "pg_collation" => {
-            let collation = call.context.schema.collations.get(&ObjectId(oid));
-            collation
-                .and_then(|it| it.comment.as_deref())
-                .map_or(Value::Null, Value::text)
-        }
         "pg_proc" => {
             let routine = call.context.schema.routines.get(&ObjectId(oid));
             routine
@@ -110,6 +104,12 @@ fn described(call: &Call<'_>, oid: &Value, catalog: &str) -> Result<Value> {
             Value::Null => Value::text(names::PUBLIC_COMMENT),
             said => said,
         },
-        _ => Value::Null,
+        _ => {
+            let object = call.context.schema.objects.get(&ObjectId(oid));
+            let object = object.filter(|it| it.kind().catalog().0 == catalog);
+            object
+                .and_then(|it| it.comment.as_deref())
+                .map_or(Value::Null, Value::text)
+        }
     })
 }

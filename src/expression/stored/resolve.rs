@@ -142,7 +142,7 @@ impl<'a> NameResolver<'a> {
             && let Some(collation) = stored_collation(&name.text, &self.context.schema)
         {
             let quote = || Fragment::Text("\"".to_owned());
-            let oid = Fragment::Oid(ObjectRef::Collation(ObjectId(collation.oid())));
+            let oid = Fragment::Oid(ObjectRef::Named(ObjectId(collation.oid())));
             self.replace(
                 self.path_bytes(name.location, 1)?,
                 vec![quote(), oid, quote()],

@@ -22,6 +22,14 @@ impl Parser<'_> {
         if self.take_keyword("trigger") {
             return self.comment_on_trigger();
         }
+        if let Some(kind) = self.take_object_kind() {
+            let (object, path, text) = (
+                CommentObject::Named(kind),
+                self.path()?,
+                self.comment_text()?,
+            );
+            return Ok(Statement::Comment(Comment { object, path, text }));
+        }
         const OBJECTS: &[&str] = &[
             "table",
             "column",
@@ -29,7 +37,6 @@ impl Parser<'_> {
             "sequence",
             "constraint",
             "extension",
-            "collation",
             "schema",
             "database",
             "type",
@@ -47,7 +54,6 @@ impl Parser<'_> {
             "sequence" => CommentObject::Sequence,
             "schema" => CommentObject::Schema,
             "extension" => CommentObject::Extension,
-            "collation" => CommentObject::Collation,
             "database" => CommentObject::Database,
             "type" => CommentObject::Type,
             "domain" => CommentObject::Domain,

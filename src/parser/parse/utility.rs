@@ -237,6 +237,9 @@ impl Parser<'_> {
 
     /// Parses CREATE from the kind of object on.
     pub(super) fn create_object(&mut self) -> Result<Statement> {
+        if let Some(kind) = self.take_object_kind() {
+            return self.create_named(kind);
+        }
         match self.word(0) {
             Some("table") => {
                 self.advance();
@@ -264,7 +267,6 @@ impl Parser<'_> {
             Some("user" | "role") => self.create_user(),
             Some("policy") => self.policy("create"),
             Some("extension") => self.create_extension(),
-            Some("collation") => self.create_collation(),
             Some("schema") => self.create_schema(),
             Some("type") => self.create_type(),
             Some("domain") => self.create_domain(),
@@ -352,6 +354,9 @@ impl Parser<'_> {
 
     fn alter(&mut self) -> Result<Statement> {
         self.expect_keyword("alter")?;
+        if let Some(kind) = self.take_object_kind() {
+            return self.alter_named(kind);
+        }
         match self.word(0) {
             Some("table") => {
                 self.advance();
@@ -368,7 +373,6 @@ impl Parser<'_> {
             Some("user" | "role") => self.alter_user(),
             Some("policy") => self.policy("alter"),
             Some("extension") => self.alter_extension(),
-            Some("collation") => self.alter_collation(),
             Some("view" | "materialized") => self.alter_view(),
             Some("database") => self.alter_database(),
             Some("default") => self.alter_default_privileges(),
@@ -383,6 +387,9 @@ impl Parser<'_> {
 
     fn drop_statement(&mut self) -> Result<Statement> {
         self.expect_keyword("drop")?;
+        if let Some(kind) = self.take_object_kind() {
+            return self.drop_relations(DropKind::Named(kind));
+        }
         let kind = match self.word(0) {
             Some("table") => DropKind::Table,
             Some("index") => DropKind::Index,
@@ -425,7 +432,6 @@ impl Parser<'_> {
             Some("domain") => DropKind::Domain,
             Some("schema") => DropKind::Schema,
             Some("extension") => DropKind::Extension,
-            Some("collation") => DropKind::Collation,
             Some(_) => return self.refused_object("DROP"),
             None => return self.unexpected(),
         };

@@ -1,5 +1,7 @@
 //! Syntax of smaller clauses: GROUP BY, windows, TABLESAMPLE, SEARCH, CYCLE and COMMENT ON.
 
+use pyql_catalog::named::ObjectKind;
+
 use super::{Expr, Location, Name, Path, Query, QueryBody, SortItem};
 use crate::keywords::{Exclusion, FrameUnits};
 
@@ -105,7 +107,7 @@ pub struct Comment {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum CommentObject {
-    Collation,
+    Named(ObjectKind),
     Extension,
     /// A `view` or `materialized view`.
     View(&'static str),

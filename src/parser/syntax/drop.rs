@@ -1,5 +1,7 @@
 //! The syntax of DROP.
 
+use pyql_catalog::named::ObjectKind;
+
 use super::Path;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -14,7 +16,7 @@ pub struct Drop {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DropKind {
     Extension,
-    Collation,
+    Named(ObjectKind),
     Schema,
     View,
     MaterializedView,

@@ -1,6 +1,7 @@
 //! The statements about owners, privileges and policies. Roles are given by their names, or by
 //! `public`, `current_user` and the like.
 
+use pyql_catalog::named::ObjectKind;
 use pyql_catalog::privilege::{Kind, Privileges};
 
 use super::routine::Signature;
@@ -59,7 +60,7 @@ pub enum Owned {
     Routine(Signature),
     /// A type, with whether it must be a domain.
     Type(Path, bool),
-    Collation(Path),
+    Named(ObjectKind, Path),
     Schema(String),
 }
 

@@ -7,7 +7,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::actor::{Actor, denied};
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::collation::CollationChange;
+use pyql_catalog::named::ObjectChange;
 use pyql_catalog::privilege::{Kind, Privileges, Role};
 use pyql_catalog::schema::{CommentTarget, ForeignKey, Namespace};
 use pyql_catalog::trigger::Trigger;
@@ -78,7 +78,7 @@ impl<'a> DdlPlanner<'a> {
         let oid = match kind {
             _ if self.may_do_everything() => None,
             K::Extension => return self.expect_database_owner(),
-            K::Collation => self.own_collation(path).ok().map(|it| it.id.0),
+            K::Named(kind) => self.own_object(kind, path).ok().map(|it| it.id.0),
             K::Schema => self
                 .schema
                 .namespace_named(&dotted(path))
@@ -187,7 +187,7 @@ impl<'a> DdlPlanner<'a> {
             C::PutView(it) => self.expect_owner(it.id.0),
             C::DropView(id) => self.expect_owner(id.0),
             C::PutRoutine(it) => self.expect_owner(it.id.0),
-            C::Collations(CollationChange::Put(it)) => self.expect_owner(it.id.0),
+            C::Objects(ObjectChange::Put(it)) => self.expect_owner(it.id.0),
             C::PutTypes(all) => all.iter().try_for_each(|it| self.expect_owner(it.id().0)),
             C::DropSequence(id) | C::DropType(id) | C::DropRoutine(id) => self.expect_owner(id.0),
             C::PutTriggers { table, triggers } => self.authorize_triggers(*table, triggers),
@@ -266,7 +266,7 @@ impl<'a> DdlPlanner<'a> {
             }
             C::PutView(it) => Vec::from_iter(it.heading().map(|it| (it.id.0, it.namespace))),
             C::PutRoutine(it) => vec![(it.id.0, it.namespace)],
-            C::Collations(CollationChange::Put(it)) => vec![(it.id.0, it.namespace)],
+            C::Objects(ObjectChange::Put(it)) => vec![(it.id.0, it.namespace)],
             C::PutTypes(all) => all.iter().map(|it| (it.id().0, it.namespace)).collect(),
             _ => Vec::new(),
         };

@@ -75,13 +75,7 @@ impl DdlPlanner<'_> {
                     self.routine_display_name(before.routines.get(&id)?)
                 )
             }
-            ObjectRef::Collation(id) => {
-                let collation = before.collations.get(&id)?;
-                format!(
-                    "collation {}",
-                    self.relation_display_name(collation.namespace, &collation.name)
-                )
-            }
+            ObjectRef::Named(id) => self.describe_named(before.objects.get(&id)?),
             ObjectRef::Namespace(oid) => {
                 let namespace = before
                     .namespaces()

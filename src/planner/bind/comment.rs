@@ -25,7 +25,7 @@ impl DdlPlanner<'_> {
             }
             CommentObject::Column => self.commented_column(&comment.path)?,
             CommentObject::Extension => return self.comment_on_extension(comment),
-            CommentObject::Collation => return self.comment_on_collation(comment),
+            CommentObject::Named(kind) => return self.comment_on_named(*kind, comment),
             CommentObject::Index => CommentTarget::Relation(self.index_of(&comment.path)?),
             CommentObject::Sequence => CommentTarget::Relation(self.sequence_of(&comment.path)?),
             CommentObject::Constraint(table) => self.constraint_of(table, &comment.path)?,

@@ -158,7 +158,7 @@ impl Binder<'_> {
             Statement::Drop(drop) => planner.drop_relations(drop)?,
             Statement::Routine(statement) => planner.routine_statement(statement)?,
             Statement::Extension(statement) => planner.extension_statement(statement)?,
-            Statement::Collation(statement) => planner.collation_statement(statement)?,
+            Statement::Object(statement) => planner.object_statement(statement)?,
             Statement::Comment(comment) => planner.comment(comment)?,
             Statement::Type(statement) => planner.type_statement(statement)?,
             Statement::Privileges(statement) => planner.privilege_statement(statement)?,

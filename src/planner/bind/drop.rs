@@ -23,7 +23,7 @@ impl DdlPlanner<'_> {
                 "DROP TABLE"
             }
             DropKind::Extension => self.drop_extensions(drop)?,
-            DropKind::Collation => self.drop_collations(drop)?,
+            DropKind::Named(kind) => self.drop_named(kind, drop)?,
             DropKind::View => self.drop_views(drop, "view").map(|()| "DROP VIEW")?,
             DropKind::MaterializedView => {
                 self.drop_views(drop, "materialized view")?;

@@ -10,6 +10,7 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation::Collation;
 use pyql_catalog::group::Format;
 use pyql_catalog::index_method::IndexMethod;
+use pyql_catalog::named::ObjectChange;
 use pyql_catalog::partition::{KeyPart, Strategy};
 use pyql_catalog::schema::{Index, IndexKey, Table};
 use pyql_expression::collated::{is_collatable, key};
@@ -203,10 +204,7 @@ impl DdlPlanner<'_> {
             }
         }
         let needs_collations = |it: &SchemaChange| match it {
-            SchemaChange::AddColumn { column, .. } => {
-                column.collation.is_some_and(|it| !it.is_basic())
-            }
-            SchemaChange::AddIndex { index, .. } => index.is_collated(),
+            SchemaChange::Objects(ObjectChange::Drop(_)) => false,
             other => other.format() == Format::COLLATIONS,
         };
         if self.schema.source.is_some() && self.changes.iter().any(needs_collations) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::actor::denied;
 use pyql_catalog::change::{Remark, SchemaChange};
+use pyql_catalog::named::ObjectKind;
 use pyql_catalog::schema::{CommentTarget, Namespace, Sequence, Table};
 use pyql_expression::function::names;
 use pyql_parser::syntax::{Drop, DropKind, Location, Name, NamespaceStatement, Path};
@@ -146,8 +147,8 @@ impl DdlPlanner<'_> {
                 DropKind::Type => {
                     self.move_type(&*self.own_type(&member.path(old), false)?, new)?
                 }
-                DropKind::Collation => {
-                    self.move_collation(&*self.own_collation(&member.path(old))?, new)?
+                DropKind::Named(kind) => {
+                    self.move_named(&*self.own_object(kind, &member.path(old))?, new)?
                 }
                 _ => self.move_object(&member.path(old), new)?,
             }
@@ -278,8 +279,10 @@ impl DdlPlanner<'_> {
         {
             add(DropKind::Type, "type", ty.namespace, &ty.defined.name);
         }
-        for it in self.schema.collations.values() {
-            add(DropKind::Collation, "collation", it.namespace, &it.name);
+        for kind in ObjectKind::ALL {
+            for it in self.schema.objects_of_kind(kind) {
+                add(DropKind::Named(kind), kind.word(), it.namespace, &it.name);
+            }
         }
         members
     }

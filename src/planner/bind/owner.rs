@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::actor::Actor;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::collation::CollationChange;
+use pyql_catalog::named::{ObjectChange, ObjectKind};
 use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
 use pyql_catalog::privilege::{Grants, Kind, Privileges, Role};
 use pyql_catalog::schema::Namespace;
@@ -135,7 +135,7 @@ impl DdlPlanner<'_> {
             Owned::Routine(signature) => (self.routine(signature)?.id.0, signature.kind.tags().0),
             Owned::Type(path, true) => (self.own_type(path, true)?.id().0, "ALTER DOMAIN"),
             Owned::Type(path, false) => (self.own_type(path, false)?.id().0, "ALTER TYPE"),
-            Owned::Collation(path) => (self.own_collation(path)?.id.0, "ALTER COLLATION"),
+            Owned::Named(kind, path) => (self.own_object(*kind, path)?.id.0, kind.tags()[1]),
             Owned::Schema(name) => (self.own_namespace(name)?.oid(), "ALTER SCHEMA"),
         };
         self.transfer_ownership(oid, role).map(|()| tag)
@@ -229,7 +229,9 @@ impl DdlPlanner<'_> {
     fn drop_owned(&mut self, names: &[String], cascade: bool) -> Result<&'static str> {
         let roles = self.own_roles(names)?;
         self.forget_roles(&roles)?;
-        for (word, kind) in DROPPED {
+        let named = ObjectKind::ALL.map(|it| (it.word(), Some(DropKind::Named(it))));
+        let schemas = [("schema", Some(DropKind::Schema))];
+        for (word, kind) in DROPPED.into_iter().chain(named).chain(schemas) {
             let mut objects = self.objects_of(&roles);
             objects.retain(|it| self.schema.describe(*it).0 == word);
             let Some(kind) = kind else {
@@ -286,16 +288,14 @@ impl DdlPlanner<'_> {
     }
 }
 
-/// The kinds of objects in the order in which DROP OWNED drops them.
-const DROPPED: [(&str, Option<DropKind>); 8] = [
+/// The kinds of objects that DROP OWNED drops first, in their order.
+const DROPPED: [(&str, Option<DropKind>); 6] = [
     ("view", Some(DropKind::View)),
     ("materialized view", Some(DropKind::MaterializedView)),
     ("table", Some(DropKind::Table)),
     ("sequence", Some(DropKind::Sequence)),
     ("function", None),
     ("type", Some(DropKind::Type)),
-    ("collation", Some(DropKind::Collation)),
-    ("schema", Some(DropKind::Schema)),
 ];
 
 /// The oids of the objects other than namespaces that a change may create.
@@ -307,7 +307,7 @@ fn defined(change: &SchemaChange) -> Vec<u32> {
         }
         SchemaChange::PutView(it) => vec![it.id.0],
         SchemaChange::PutRoutine(it) => vec![it.id.0],
-        SchemaChange::Collations(CollationChange::Put(it)) => vec![it.id.0],
+        SchemaChange::Objects(ObjectChange::Put(it)) => vec![it.id.0],
         SchemaChange::PutTypes(all) => all.iter().map(|it| it.id().0).collect(),
         _ => Vec::new(),
     }

@@ -156,7 +156,7 @@ impl FileSchemaChange<'_> {
             | SchemaChange::PutRoutine(_)
             | SchemaChange::Privileges(_)
             | SchemaChange::DropRoutine(_)
-            | SchemaChange::Collations(_)
+            | SchemaChange::Objects(_)
             | SchemaChange::AddCheck { .. }
             | SchemaChange::RenameConstraint { .. }
             | SchemaChange::CreateSequence(_)

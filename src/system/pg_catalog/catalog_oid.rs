@@ -17,4 +17,3 @@ pub(super) const ROLE: u32 = 1260;
 pub(super) const LANGUAGE: u32 = 2612;
 pub(super) const OPERATOR_FAMILY: u32 = 2753;
 pub(super) const POLICY: u32 = 3256;
-pub(super) const COLLATION: u32 = 3456;

@@ -18,8 +18,8 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::ty::Shape;
 
 use super::catalog_oid::{
-    CLASS, COLLATION, CONSTRAINT, DEFAULT, DEFAULT_PRIVILEGES, EXTENSION, FUNCTION, LANGUAGE,
-    NAMESPACE, OPERATOR_CLASS, POLICY, RULE, TRIGGER, TYPE,
+    CLASS, CONSTRAINT, DEFAULT, DEFAULT_PRIVILEGES, EXTENSION, FUNCTION, LANGUAGE, NAMESPACE,
+    OPERATOR_CLASS, POLICY, RULE, TRIGGER, TYPE,
 };
 use super::extension::members;
 use super::partition::links;
@@ -70,7 +70,7 @@ pub(super) fn dependencies(view: &CatalogView) -> SparseRows {
     found.types();
     found.routines();
     found.extensions();
-    found.collations();
+    found.named_objects();
     for (id, defaults) in &view.schema.default_grants {
         if let Some(namespace) = defaults.namespace {
             found.add(
@@ -149,7 +149,10 @@ impl Dependencies<'_> {
                 ObjectRef::Type(_) => TYPE,
                 ObjectRef::Routine(_) => FUNCTION,
                 ObjectRef::Namespace(_) => NAMESPACE,
-                ObjectRef::Collation(_) => COLLATION,
+                ObjectRef::Named(id) => match self.view.schema.objects.get(&id) {
+                    Some(object) => object.kind().catalog().1,
+                    None => continue,
+                },
             };
             self.add(of, (catalog, object.oid(), 0), NORMAL);
         }
@@ -375,11 +378,11 @@ impl Dependencies<'_> {
         }
     }
 
-    fn collations(&mut self) {
+    fn named_objects(&mut self) {
         let schema = &self.view.schema;
-        for collation in schema.collations.values() {
-            let own = (COLLATION, collation.id.0, 0);
-            self.in_namespace(own, collation.namespace);
+        for object in schema.objects.values() {
+            let own = (object.kind().catalog().1, object.id.0, 0);
+            self.in_namespace(own, object.namespace);
             let is_it = |it: Option<Collation>| it.is_some_and(|it| it.oid() == own.1);
             for table in schema.visible_tables() {
                 for column in table.columns.iter().filter(|it| is_it(it.collation)) {

@@ -4,7 +4,7 @@ use pyql_catalog::schema::{CommentTarget, Namespace};
 use pyql_expression::function::{definitions, names};
 use pyql_types::{Row, Value};
 
-use super::catalog_oid::{CLASS, COLLATION, CONSTRAINT, DATABASE, NAMESPACE, TYPE};
+use super::catalog_oid::{CLASS, CONSTRAINT, DATABASE, NAMESPACE, TYPE};
 use crate::relation::SparseRows;
 use crate::value::{oid, optional};
 use crate::{CatalogView, object};
@@ -65,9 +65,14 @@ pub(crate) fn descriptions(view: &CatalogView) -> SparseRows {
     let mut rows: Vec<Row> = view.schema.comments.iter().filter_map(row).collect();
     rows.extend(super::extension::descriptions(view));
     rows.extend(super::routine::descriptions(view));
-    rows.extend(view.schema.collations.values().filter_map(|it| {
+    rows.extend(view.schema.objects.values().filter_map(|it| {
         let text = Value::text(it.comment.as_deref()?);
-        Some(vec![oid(it.id.0), oid(COLLATION), Value::Int(0), text])
+        Some(vec![
+            oid(it.id.0),
+            oid(it.kind().catalog().1),
+            Value::Int(0),
+            text,
+        ])
     }));
     if !view.schema.is_public_dropped && !view.schema.comments.contains_key(&CommentTarget::Schema)
     {

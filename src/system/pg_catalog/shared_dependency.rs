@@ -84,5 +84,11 @@ fn owned(view: &CatalogView) -> impl Iterator<Item = (u32, u32)> {
         .chain(object::sequences(schema).map(|it| (CLASS, it.id.0)))
         .chain(schema.types.keys().map(|it| (TYPE, it.0)))
         .chain(schema.routines.keys().map(|it| (FUNCTION, it.0)))
+        .chain(
+            schema
+                .objects
+                .values()
+                .map(|it| (it.kind().catalog().1, it.id.0)),
+        )
         .chain(namespaces.map(|it| (NAMESPACE, it.oid())))
 }

@@ -1,27 +1,30 @@
-//! CREATE and ALTER COLLATION.
+//! CREATE and ALTER for the [named objects](pyql_catalog::named) of a schema.
+
+use pyql_catalog::named::ObjectKind;
 
 use super::{ColumnConstraintKind, ColumnDefinition, Name, Path};
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct CollationStatement {
+pub struct ObjectStatement {
+    pub kind: ObjectKind,
     pub path: Path,
-    pub action: CollationAction,
+    pub action: ObjectAction,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum CollationAction {
+pub enum ObjectAction {
     Create {
         if_not_exists: bool,
-        model: CollationModel,
+        model: ObjectModel,
     },
     Rename(Name),
     SetSchema(String),
     RefreshVersion,
 }
 
-/// What a new collation is made from.
+/// What a new object is made from.
 #[derive(Clone, Debug, PartialEq)]
-pub enum CollationModel {
+pub enum ObjectModel {
     /// The names and values of its options.
     Options(Vec<(Name, String)>),
     From(Path),

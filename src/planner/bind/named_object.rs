@@ -1,0 +1,171 @@
+//! What CREATE, ALTER, DROP and COMMENT do to [named objects](pyql_catalog::named) of all kinds.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::named::{NamedObject, ObjectChange, ObjectDefinition, ObjectKind};
+use pyql_catalog::schema::Namespace;
+use pyql_parser::syntax::{Comment, Drop, ObjectAction, ObjectModel, ObjectStatement, Path};
+
+use super::define::DdlPlanner;
+use super::dotted;
+
+impl DdlPlanner<'_> {
+    pub(super) fn object_statement(&mut self, statement: &ObjectStatement) -> Result<&'static str> {
+        let ObjectStatement { kind, path, action } = statement;
+        let [created, altered, _] = kind.tags();
+        match action {
+            ObjectAction::Create {
+                if_not_exists,
+                model,
+            } => {
+                self.create_named(*kind, path, model, *if_not_exists)?;
+                return Ok(created);
+            }
+            ObjectAction::Rename(name) => {
+                let own = self.own_object(*kind, path)?;
+                self.not_reserved(name)?;
+                self.place_named(&own, own.namespace, &name.text)?;
+            }
+            ObjectAction::SetSchema(schema) => {
+                let own = self.own_object(*kind, path)?;
+                self.move_named(&own, self.own_namespace(schema)?)?;
+            }
+            // There is only one version.
+            ObjectAction::RefreshVersion => {
+                self.collation_named(path)?;
+                let notice = StatementNotice::Info("version has not changed".to_owned());
+                self.notices.push(notice);
+            }
+        }
+        Ok(altered)
+    }
+
+    fn create_named(
+        &mut self,
+        kind: ObjectKind,
+        path: &Path,
+        model: &ObjectModel,
+        if_not_exists: bool,
+    ) -> Result<()> {
+        let name = self.new_name(path)?.text.clone();
+        let (namespace, word) = (self.namespace, kind.word());
+        if namespace == Namespace::Temporary {
+            return Err(Error::unsupported(format!("a temporary {word}")));
+        }
+        let definition = match kind {
+            ObjectKind::Collation => ObjectDefinition::Collation(self.new_collation(model)?),
+        };
+        if self.schema.find_object(kind, &[namespace], &name).is_some() {
+            let encoding = match &definition {
+                ObjectDefinition::Collation(it) if it.provider() == 'c' => " for encoding \"UTF8\"",
+                _ => "",
+            };
+            let message = format!("{word} \"{name}\"{encoding} already exists");
+            if !if_not_exists {
+                return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
+            }
+            self.notices.push(StatementNotice::Skipped(
+                SqlState::DUPLICATE_OBJECT,
+                message,
+            ));
+            return Ok(());
+        }
+        let id = self.object();
+        self.put_object(NamedObject {
+            id,
+            namespace,
+            name,
+            definition,
+            comment: None,
+        })
+    }
+
+    pub(super) fn move_named(&mut self, own: &NamedObject, to: Namespace) -> Result<()> {
+        if own.namespace == to {
+            return Ok(());
+        }
+        self.place_named(own, to, &own.name)
+    }
+
+    fn place_named(&mut self, own: &NamedObject, namespace: Namespace, name: &str) -> Result<()> {
+        if self
+            .schema
+            .find_object(own.kind(), &[namespace], name)
+            .is_some()
+        {
+            let (word, schema) = (own.kind().word(), namespace.name());
+            let message = format!("{word} \"{name}\" already exists in schema \"{schema}\"");
+            return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
+        }
+        let name = name.to_owned();
+        self.put_object(NamedObject {
+            namespace,
+            name,
+            ..own.clone()
+        })
+    }
+
+    pub(super) fn comment_on_named(
+        &mut self,
+        kind: ObjectKind,
+        comment: &Comment,
+    ) -> Result<&'static str> {
+        let own = self.own_object(kind, &comment.path)?;
+        let comment = comment.text.clone();
+        self.put_object(NamedObject {
+            comment,
+            ..NamedObject::clone(&own)
+        })?;
+        Ok("COMMENT")
+    }
+
+    pub(super) fn drop_named(&mut self, kind: ObjectKind, drop: &Drop) -> Result<&'static str> {
+        for path in &drop.paths {
+            match self.own_object(kind, path) {
+                Err(error) if drop.if_exists && error.state() == SqlState::UNDEFINED_OBJECT => {
+                    self.report_missing(kind.word(), path, drop)?;
+                }
+                found => {
+                    self.authorize_drop(drop.kind, path)?;
+                    self.remove_named(&*found?, drop.cascade)?;
+                }
+            }
+        }
+        Ok(kind.tags()[2])
+    }
+
+    /// Drops an object. Stored SQL that names it is left to [`DdlPlanner::drop_constant_users`].
+    pub(super) fn remove_named(&mut self, object: &NamedObject, cascade: bool) -> Result<()> {
+        let what = self.describe_named(object);
+        match object.kind() {
+            ObjectKind::Collation => self.drop_collation_users(object.id, &what, cascade)?,
+        }
+        self.change(SchemaChange::Objects(ObjectChange::Drop(object.id)))
+    }
+
+    /// The kind and the name of an object in messages.
+    pub(super) fn describe_named(&self, object: &NamedObject) -> String {
+        let name = self.relation_display_name(object.namespace, &object.name);
+        format!("{} {name}", object.kind().word())
+    }
+
+    /// Finds an object that a user has created. Fails with 42501 for a built-in one.
+    pub(super) fn own_object(&self, kind: ObjectKind, path: &Path) -> Result<Arc<NamedObject>> {
+        let oid = match kind {
+            ObjectKind::Collation => self.collation_named(path)?.oid(),
+        };
+        self.schema
+            .object_with(kind, oid.into())
+            .cloned()
+            .ok_or_else(|| {
+                let message = format!("must be owner of {} {}", kind.word(), dotted(path));
+                Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+            })
+    }
+
+    pub(super) fn put_object(&mut self, object: NamedObject) -> Result<()> {
+        self.change(SchemaChange::Objects(ObjectChange::Put(Box::new(object))))
+    }
+}
