@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pyql_catalog::change::{Remark, SchemaChange};
-use pyql_catalog::named::ObjectChange;
+use pyql_catalog::named::{ObjectChange, ObjectKind};
 use pyql_catalog::object_privileges::PrivilegeChange;
 use pyql_catalog::partition::Partitioning;
 use pyql_catalog::properties::Properties;
@@ -121,6 +121,7 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
     }));
     let objects = objects
         .values()
+        .filter(|it| it.statistics().is_none())
         .map(|it| ObjectChange::Put(Box::new(owned(it))));
     let locale = locale.clone().map(|it| ObjectChange::Locale(Some(it)));
     changes.extend(objects.chain(locale).map(SchemaChange::Objects));
@@ -196,6 +197,9 @@ pub(super) fn after_rows(schema: &Schema) -> Vec<SchemaChange> {
                 partitioning: Partitioning::clone(it),
             }),
     );
+    let statistics = schema.objects_of_kind(ObjectKind::Statistics);
+    changes
+        .extend(statistics.map(|it| SchemaChange::Objects(ObjectChange::Put(Box::new(owned(it))))));
     let texts = schema
         .comments
         .iter()

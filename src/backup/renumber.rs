@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::named::{NamedObject, ObjectDefinition};
 use pyql_catalog::object_privileges::ObjectPrivileges;
 use pyql_catalog::partition::Partitioning;
 use pyql_catalog::properties::Properties;
@@ -80,6 +81,7 @@ impl Renumbering {
                 Arc::new(self.sequence(it))
             }),
             routines: map(&old.routines, object, |it| Arc::new(self.routine(it))),
+            objects: map(&old.objects, |id| *id, |it| Arc::new(self.named(it))),
             triggers: map(&old.triggers, table, Vec::clone),
             disabled_triggers: old.disabled_triggers.iter().map(table).collect(),
             partitioning: map(&old.partitioning, table, |it| {
@@ -117,6 +119,14 @@ impl Renumbering {
             (key.id, key.parent) = (self.object(key.id), self.table(key.parent));
         }
         table
+    }
+
+    fn named(&self, old: &Arc<NamedObject>) -> NamedObject {
+        let mut object = owned(old);
+        if let ObjectDefinition::Statistics(statistics) = &mut object.definition {
+            statistics.table = self.table(statistics.table);
+        }
+        object
     }
 
     fn view(&self, old: &Arc<View>) -> View {

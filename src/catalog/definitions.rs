@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use pyql_types::id::ColumnId;
 
+use super::named::ObjectDefinition;
 use super::partition::KeyPart;
 use super::schema::{Index, IndexKey, Schema, Table, ViewKind};
 use super::stored_sql::{ObjectRef, StoredSql};
@@ -90,6 +91,12 @@ impl Schema {
                 if let KeyPart::Expression(sql, _) = part {
                     replace(sql, over(*id))?;
                 }
+            }
+        }
+        for object in schema.objects.values_mut().map(Arc::make_mut) {
+            if let ObjectDefinition::Statistics(it) = &mut object.definition {
+                let kind = over(it.table);
+                (it.expressions.iter_mut()).try_for_each(|sql| replace(sql, kind))?;
             }
         }
         for (id, old) in &self.triggers {

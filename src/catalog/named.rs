@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use pyql_types::id::ObjectId;
+use pyql_types::id::{ColumnId, ObjectId, TableId};
 use serde::{Deserialize, Serialize};
 
 use super::collation::Definition;
 use super::group::Format;
 use super::namespace::Namespace;
+use super::stored_sql::{Fragment, StoredSql};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NamedObject {
@@ -21,14 +22,43 @@ pub struct NamedObject {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ObjectDefinition {
+    Statistics(Statistics),
     /// Format 14 has only collations, and so no tag.
     #[serde(untagged)]
     Collation(Definition),
 }
 
+/// What CREATE STATISTICS has asked for. It is recorded for the catalogs, and nothing is gathered.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Statistics {
+    pub table: TableId,
+    /// In ascending order.
+    pub columns: Vec<ColumnId>,
+    pub expressions: Vec<StoredSql>,
+    /// Letters of [`Statistics::KINDS`], in that order.
+    pub kinds: String,
+    pub target: i32,
+}
+
+impl Statistics {
+    /// The kinds that a statement can name, with their letters in `stxkind`.
+    pub const KINDS: [(&str, char); 3] = [("ndistinct", 'd'), ("dependencies", 'f'), ("mcv", 'm')];
+
+    /// Its columns, and those in its expressions.
+    pub fn used_columns(&self) -> impl Iterator<Item = ColumnId> {
+        let fragments = self.expressions.iter().flat_map(StoredSql::fragments);
+        let named = fragments.filter_map(|it| match it {
+            Fragment::Column(id) => Some(id),
+            _ => None,
+        });
+        self.columns.iter().chain(named).copied()
+    }
+}
+
 /// Each kind has names of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectKind {
+    Statistics,
     Collation,
 }
 
@@ -46,14 +76,22 @@ pub enum ObjectChange {
 impl NamedObject {
     pub fn kind(&self) -> ObjectKind {
         match self.definition {
+            ObjectDefinition::Statistics(_) => ObjectKind::Statistics,
             ObjectDefinition::Collation(_) => ObjectKind::Collation,
+        }
+    }
+
+    pub fn statistics(&self) -> Option<&Statistics> {
+        match &self.definition {
+            ObjectDefinition::Statistics(statistics) => Some(statistics),
+            _ => None,
         }
     }
 }
 
 impl ObjectKind {
     /// All kinds. Those that may depend on others come first.
-    pub const ALL: [ObjectKind; 1] = [ObjectKind::Collation];
+    pub const ALL: [ObjectKind; 2] = [ObjectKind::Statistics, ObjectKind::Collation];
 
     /// The name of the kind in messages.
     pub fn word(self) -> &'static str {
@@ -81,6 +119,11 @@ impl ObjectKind {
             };
         }
         match self {
+            ObjectKind::Statistics => (
+                "statistics object",
+                ("pg_statistic_ext", 3381),
+                tags!("STATISTICS"),
+            ),
             ObjectKind::Collation => ("collation", ("pg_collation", 3456), tags!("COLLATION")),
         }
     }

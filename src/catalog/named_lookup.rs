@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use pyql_types::id::ObjectId;
 
-use super::named::{NamedObject, ObjectChange, ObjectKind};
+use super::named::{NamedObject, ObjectChange, ObjectKind, Statistics};
 use super::schema::{Namespace, Schema};
+use super::stored_sql::StoredSql;
 
 impl Schema {
     pub fn objects_of_kind(&self, kind: ObjectKind) -> impl Iterator<Item = &Arc<NamedObject>> {
@@ -28,6 +29,21 @@ impl Schema {
             let mut all = self.objects_of_kind(kind);
             all.find(|it| it.namespace == *namespace && it.name == name)
         })
+    }
+
+    /// Removes the statistics objects that name something that no longer exists.
+    pub(super) fn remove_orphaned_statistics(&mut self) {
+        let is_whole = |it: &Statistics| {
+            let mut named = it.expressions.iter().flat_map(StoredSql::dependencies);
+            self.table(it.table)
+                .is_some_and(|table| it.used_columns().all(|id| table.column(id).is_some()))
+                && named.all(|object| self.contains(object))
+        };
+        let all = self.objects.values();
+        let orphans = all.filter(|it| !it.statistics().is_none_or(is_whole));
+        for id in Vec::from_iter(orphans.map(|it| it.id)) {
+            self.objects.remove(&id);
+        }
     }
 
     pub(super) fn change_objects(&mut self, change: &ObjectChange) {

@@ -46,6 +46,7 @@ impl Schema {
     /// Removes the comments, properties and privileges of dropped objects. Only checks the objects
     /// that are [`touched`](Schema::touched_by).
     pub(super) fn remove_orphans(&mut self, touched: Option<&BTreeSet<u32>>) {
+        self.remove_orphaned_statistics();
         for on in self.orphans(&self.comments, touched) {
             self.comments.remove(&on);
         }

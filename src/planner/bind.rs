@@ -29,6 +29,7 @@ mod constraint;
 mod constructor;
 mod copy;
 mod create_collation;
+mod create_statistics;
 mod current_of;
 mod define;
 mod defined_columns;

@@ -43,7 +43,6 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar!("pg_get_constraintdef", fn(Call, oid, optional<bool>) -> text, constraint_definition)
         .stable(),
     scalar!("pg_get_serial_sequence", fn(Call, text, text) -> raw<text>, serial_sequence).stable(),
-    scalar!("pg_get_statisticsobjdef_columns", fn(oid) -> raw<text>, |_| Ok(Value::Null)).stable(),
     scalar!(
         "pg_get_function_result",
         fn(Call, oid) -> raw<text>,

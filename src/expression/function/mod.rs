@@ -61,6 +61,7 @@ mod like;
 mod memo;
 mod money;
 pub mod monitor;
+pub mod named_object;
 pub mod names;
 mod network;
 mod normalize;

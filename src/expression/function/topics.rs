@@ -72,6 +72,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     super::variadic::TABLES,
     super::jsonpath::TABLES,
     super::row_address::TABLES,
+    &[super::named_object::TABLE],
 ];
 
 /// The tables of the extensions, with their names.

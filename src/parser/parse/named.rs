@@ -8,7 +8,10 @@ use super::lexer::Token;
 use crate::syntax::{Name, ObjectAction, ObjectModel, ObjectStatement, Owned, Statement};
 
 /// The keywords of each kind.
-const KINDS: &[(&[&str], ObjectKind)] = &[(&["collation"], ObjectKind::Collation)];
+const KINDS: &[(&[&str], ObjectKind)] = &[
+    (&["collation"], ObjectKind::Collation),
+    (&["statistics"], ObjectKind::Statistics),
+];
 
 impl Parser<'_> {
     pub(super) fn take_object_kind(&mut self) -> Option<ObjectKind> {
@@ -21,6 +24,7 @@ impl Parser<'_> {
         let path = self.path()?;
         let model = match kind {
             ObjectKind::Collation if self.take_keyword("from") => ObjectModel::From(self.path()?),
+            ObjectKind::Statistics => self.statistics_model()?,
             _ => ObjectModel::Options(self.parenthesized(Self::object_option)?),
         };
         let action = ObjectAction::Create {
@@ -32,6 +36,19 @@ impl Parser<'_> {
             path,
             action,
         })))
+    }
+
+    fn statistics_model(&mut self) -> Result<ObjectModel> {
+        let kinds = if self.is_keyword("on") {
+            Vec::new()
+        } else {
+            self.parenthesized(Self::name)?
+        };
+        self.expect_keyword("on")?;
+        let keys = self.list(Self::expression)?;
+        self.expect_keyword("from")?;
+        let table = self.path()?;
+        Ok(ObjectModel::Statistics { kinds, keys, table })
     }
 
     pub(super) fn alter_named(&mut self, kind: ObjectKind) -> Result<Statement> {
@@ -54,6 +71,10 @@ impl Parser<'_> {
 
     fn action_of_kind(&mut self, kind: ObjectKind) -> Result<ObjectAction> {
         Ok(match kind {
+            ObjectKind::Statistics => {
+                self.expect_keywords(&["set", "statistics"])?;
+                ObjectAction::SetStatistics(self.signed_integer()?)
+            }
             ObjectKind::Collation => {
                 self.expect_keywords(&["refresh", "version"])?;
                 ObjectAction::RefreshVersion

@@ -288,8 +288,8 @@ impl Parser<'_> {
                 word @ ("view" | "schema" | "function" | "procedure" | "trigger" | "type"
                 | "domain" | "extension" | "rule" | "operator" | "cast" | "conversion"
                 | "language" | "publication" | "subscription" | "server" | "tablespace"
-                | "statistics" | "access" | "transform" | "recursive" | "constraint"
-                | "system" | "group" | "owned" | "large" | "routine" | "trusted"),
+                | "access" | "transform" | "recursive" | "constraint" | "system" | "group"
+                | "owned" | "large" | "routine" | "trusted"),
             ) => {
                 let construct = format!("{verb} {}", word.to_ascii_uppercase());
                 return self.unsupported(&construct);

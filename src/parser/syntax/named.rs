@@ -2,7 +2,7 @@
 
 use pyql_catalog::named::ObjectKind;
 
-use super::{ColumnConstraintKind, ColumnDefinition, Name, Path};
+use super::{ColumnConstraintKind, ColumnDefinition, Expr, Name, Path};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct ObjectStatement {
@@ -20,6 +20,7 @@ pub enum ObjectAction {
     Rename(Name),
     SetSchema(String),
     RefreshVersion,
+    SetStatistics(i64),
 }
 
 /// What a new object is made from.
@@ -28,6 +29,11 @@ pub enum ObjectModel {
     /// The names and values of its options.
     Options(Vec<(Name, String)>),
     From(Path),
+    Statistics {
+        kinds: Vec<Name>,
+        keys: Vec<Expr>,
+        table: Path,
+    },
 }
 
 impl ColumnDefinition {

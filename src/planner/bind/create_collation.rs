@@ -6,7 +6,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation::{Collation, Definition, is_icu};
 use pyql_catalog::named::ObjectChange;
-use pyql_parser::syntax::{Location, Name, ObjectModel, Path};
+use pyql_parser::syntax::{Location, Name, Path};
 use pyql_types::collation::KEY_VERSION;
 use pyql_types::id::ObjectId;
 use pyql_types::settings::Io;
@@ -44,19 +44,14 @@ impl DdlPlanner<'_> {
         }
     }
 
-    pub(super) fn new_collation(&self, model: &ObjectModel) -> Result<Definition> {
-        match model {
-            ObjectModel::Options(options) => self.collation_definition(options),
-            ObjectModel::From(model) => {
-                let definition = self
-                    .schema
-                    .collation_definition(self.collation_named(model)?);
-                definition.ok_or_else(|| invalid("collation \"default\" cannot be copied"))
-            }
-        }
+    pub(super) fn copied_collation(&self, model: &Path) -> Result<Definition> {
+        let definition = self
+            .schema
+            .collation_definition(self.collation_named(model)?);
+        definition.ok_or_else(|| invalid("collation \"default\" cannot be copied"))
     }
 
-    fn collation_definition(&self, options: &[(Name, String)]) -> Result<Definition> {
+    pub(super) fn collation_definition(&self, options: &[(Name, String)]) -> Result<Definition> {
         let option = |name: &str| options.iter().find(|it| it.0.text == name).map(|it| &*it.1);
         for (at, (name, _)) in options.iter().enumerate() {
             let message = if !OPTIONS.contains(&name.text.as_str()) {

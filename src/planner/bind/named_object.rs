@@ -6,10 +6,11 @@ use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::named::{NamedObject, ObjectChange, ObjectDefinition, ObjectKind};
 use pyql_catalog::schema::Namespace;
-use pyql_parser::syntax::{Comment, Drop, ObjectAction, ObjectModel, ObjectStatement, Path};
+use pyql_parser::syntax::{Comment, Drop, Name, ObjectAction, ObjectModel, ObjectStatement, Path};
 
 use super::define::DdlPlanner;
 use super::dotted;
+use super::scope::Clause;
 
 impl DdlPlanner<'_> {
     pub(super) fn object_statement(&mut self, statement: &ObjectStatement) -> Result<&'static str> {
@@ -31,6 +32,10 @@ impl DdlPlanner<'_> {
             ObjectAction::SetSchema(schema) => {
                 let own = self.own_object(*kind, path)?;
                 self.move_named(&own, self.own_namespace(schema)?)?;
+            }
+            ObjectAction::SetStatistics(target) => {
+                let own = self.own_object(*kind, path)?;
+                self.set_statistics_target(NamedObject::clone(&own), *target)?;
             }
             // There is only one version.
             ObjectAction::RefreshVersion => {
@@ -54,8 +59,14 @@ impl DdlPlanner<'_> {
         if namespace == Namespace::Temporary {
             return Err(Error::unsupported(format!("a temporary {word}")));
         }
-        let definition = match kind {
-            ObjectKind::Collation => ObjectDefinition::Collation(self.new_collation(model)?),
+        let definition = match model {
+            ObjectModel::Statistics { kinds, keys, table } => {
+                ObjectDefinition::Statistics(self.new_statistics(kinds, keys, table)?)
+            }
+            ObjectModel::Options(options) => {
+                ObjectDefinition::Collation(self.collation_definition(options)?)
+            }
+            ObjectModel::From(model) => ObjectDefinition::Collation(self.copied_collation(model)?),
         };
         if self.schema.find_object(kind, &[namespace], &name).is_some() {
             let encoding = match &definition {
@@ -71,6 +82,9 @@ impl DdlPlanner<'_> {
                 message,
             ));
             return Ok(());
+        }
+        if kind == ObjectKind::Statistics {
+            self.explain_statistics(&name);
         }
         let id = self.object();
         self.put_object(NamedObject {
@@ -140,6 +154,7 @@ impl DdlPlanner<'_> {
     pub(super) fn remove_named(&mut self, object: &NamedObject, cascade: bool) -> Result<()> {
         let what = self.describe_named(object);
         match object.kind() {
+            ObjectKind::Statistics => {}
             ObjectKind::Collation => self.drop_collation_users(object.id, &what, cascade)?,
         }
         self.change(SchemaChange::Objects(ObjectChange::Drop(object.id)))
@@ -155,6 +170,7 @@ impl DdlPlanner<'_> {
     pub(super) fn own_object(&self, kind: ObjectKind, path: &Path) -> Result<Arc<NamedObject>> {
         let oid = match kind {
             ObjectKind::Collation => self.collation_named(path)?.oid(),
+            _ => self.object_oid(kind, path)?,
         };
         self.schema
             .object_with(kind, oid.into())
@@ -163,6 +179,26 @@ impl DdlPlanner<'_> {
                 let message = format!("must be owner of {} {}", kind.word(), dotted(path));
                 Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
             })
+    }
+
+    /// Finds an object other than a collation. Fails with 42704 if there is none.
+    pub(super) fn object_oid(&self, kind: ObjectKind, path: &[Name]) -> Result<u32> {
+        let Some((name, qualifiers)) = path.split_last() else {
+            return Err(Error::internal("an object without a name"));
+        };
+        let searched = self.binder(None, Clause::Default, |it| it.searched(qualifiers))?;
+        let found = self
+            .schema
+            .find_object(kind, &searched, &name.text)
+            .map(|it| it.id.0);
+        found.ok_or_else(|| {
+            let message = format!(
+                "{} \"{}\" does not exist",
+                kind.word(),
+                dotted(&path.to_vec())
+            );
+            Error::new(SqlState::UNDEFINED_OBJECT, message)
+        })
     }
 
     pub(super) fn put_object(&mut self, object: NamedObject) -> Result<()> {

@@ -383,6 +383,15 @@ impl Dependencies<'_> {
         for object in schema.objects.values() {
             let own = (object.kind().catalog().1, object.id.0, 0);
             self.in_namespace(own, object.namespace);
+            if let Some(it) = object.statistics() {
+                self.on_columns(
+                    own,
+                    it.table.0,
+                    &Vec::from_iter(it.used_columns()),
+                    AUTOMATIC,
+                );
+                it.expressions.iter().for_each(|sql| self.on_text(own, sql));
+            }
             let is_it = |it: Option<Collation>| it.is_some_and(|it| it.oid() == own.1);
             for table in schema.visible_tables() {
                 for column in table.columns.iter().filter(|it| is_it(it.collation)) {

@@ -84,6 +84,7 @@ const SOURCES: &[(&str, RowsFn)] = &[
     ("pg_shdepend", shared_dependency::dependencies),
     ("pg_shdescription", listing::shared_descriptions),
     ("pg_stat_activity", activity::sessions),
+    ("pg_statistic_ext", statistics::objects),
     ("pg_stat_archiver", statistics::archiver),
     ("pg_stat_bgwriter", statistics::background_writer),
     ("pg_stat_database", statistics::databases),

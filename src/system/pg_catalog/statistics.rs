@@ -7,6 +7,7 @@ use pyql_auth::account::is_admin;
 use pyql_catalog::Cluster;
 use pyql_catalog::extension::STATEMENTS;
 use pyql_catalog::schema::{Namespace, Sequence};
+use pyql_expression::function::named_object;
 use pyql_types::datetime::zone;
 use pyql_types::datetime::zone::ZoneListing;
 use pyql_types::interval::Interval;
@@ -15,7 +16,7 @@ use pyql_types::{Row, Type, Value};
 use super::activity::HIDDEN;
 use crate::relation::{Relation, SparseRows};
 use crate::statistics::{RowCounts, StatementCounts};
-use crate::value::{int, oid};
+use crate::value::{int, int2_vector, letter, list, oid};
 use crate::{CatalogView, object};
 
 const ZERO: Value = Value::Int(0);
@@ -269,4 +270,39 @@ fn zone_meaning(zone: ZoneListing) -> Row {
         Value::Interval(offset),
         Value::Bool(zone.is_summer_time),
     ]
+}
+
+/// The objects of CREATE STATISTICS.
+pub(super) fn objects(view: &CatalogView) -> SparseRows {
+    const COLUMNS: &[&str] = &[
+        "oid",
+        "stxrelid",
+        "stxname",
+        "stxnamespace",
+        "stxowner",
+        "stxstattarget",
+        "stxkeys",
+        "stxkind",
+        "stxexprs",
+    ];
+    let rows = view.schema.objects.values().filter_map(|object| {
+        let it = object.statistics()?;
+        let expressions =
+            Vec::from_iter(named_object::expressions(it, &view.context, false).map(|it| it.0));
+        let kinds = it.kinds.chars().chain(expressions.first().map(|_| 'e'));
+        Some(vec![
+            oid(object.id.0),
+            oid(it.table.0),
+            Value::text(object.name.as_str()),
+            oid(object.namespace.oid()),
+            oid(view.owner_of(object.id.0)),
+            Value::Int(it.target.into()),
+            int2_vector(it.columns.iter().map(|id| id.0.into())),
+            list(Type::InternalChar, kinds.map(letter)),
+            expressions
+                .first()
+                .map_or(Value::Null, |_| Value::text(expressions.join(", "))),
+        ])
+    });
+    SparseRows::new(COLUMNS, rows.collect())
 }
