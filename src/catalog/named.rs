@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::packed::analyzer::Method;
 use serde::{Deserialize, Serialize};
 
 use super::collation::Definition;
@@ -23,9 +24,21 @@ pub struct NamedObject {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ObjectDefinition {
     Statistics(Statistics),
+    SearchConfiguration(Mapping),
+    SearchDictionary(DictionaryDefinition),
     /// Format 14 has only collations, and so no tag.
     #[serde(untagged)]
     Collation(Definition),
+}
+
+/// The numbers of types of tokens in ascending order, each with the oids of its dictionaries.
+pub type Mapping = Vec<(u8, Vec<u32>)>;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct DictionaryDefinition {
+    pub method: Method,
+    /// The options from which the method was made, other than the template.
+    pub options: Vec<(String, String)>,
 }
 
 /// What CREATE STATISTICS has asked for. It is recorded for the catalogs, and nothing is gathered.
@@ -59,6 +72,8 @@ impl Statistics {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectKind {
     Statistics,
+    SearchConfiguration,
+    SearchDictionary,
     Collation,
 }
 
@@ -77,8 +92,25 @@ impl NamedObject {
     pub fn kind(&self) -> ObjectKind {
         match self.definition {
             ObjectDefinition::Statistics(_) => ObjectKind::Statistics,
+            ObjectDefinition::SearchConfiguration(_) => ObjectKind::SearchConfiguration,
+            ObjectDefinition::SearchDictionary(_) => ObjectKind::SearchDictionary,
             ObjectDefinition::Collation(_) => ObjectKind::Collation,
         }
+    }
+
+    pub fn mapping(&self) -> Option<&Mapping> {
+        match &self.definition {
+            ObjectDefinition::SearchConfiguration(mapping) => Some(mapping),
+            _ => None,
+        }
+    }
+
+    /// The oids of the dictionaries of a configuration of text search.
+    pub fn dictionaries(&self) -> impl Iterator<Item = u32> {
+        self.mapping()
+            .into_iter()
+            .flatten()
+            .flat_map(|it| it.1.iter().copied())
     }
 
     pub fn statistics(&self) -> Option<&Statistics> {
@@ -91,7 +123,12 @@ impl NamedObject {
 
 impl ObjectKind {
     /// All kinds. Those that may depend on others come first.
-    pub const ALL: [ObjectKind; 2] = [ObjectKind::Statistics, ObjectKind::Collation];
+    pub const ALL: [ObjectKind; 4] = [
+        ObjectKind::Statistics,
+        ObjectKind::SearchConfiguration,
+        ObjectKind::SearchDictionary,
+        ObjectKind::Collation,
+    ];
 
     /// The name of the kind in messages.
     pub fn word(self) -> &'static str {
@@ -123,6 +160,16 @@ impl ObjectKind {
                 "statistics object",
                 ("pg_statistic_ext", 3381),
                 tags!("STATISTICS"),
+            ),
+            ObjectKind::SearchConfiguration => (
+                "text search configuration",
+                ("pg_ts_config", 3602),
+                tags!("TEXT SEARCH CONFIGURATION"),
+            ),
+            ObjectKind::SearchDictionary => (
+                "text search dictionary",
+                ("pg_ts_dict", 3600),
+                tags!("TEXT SEARCH DICTIONARY"),
             ),
             ObjectKind::Collation => ("collation", ("pg_collation", 3456), tags!("COLLATION")),
         }

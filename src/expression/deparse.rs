@@ -15,6 +15,7 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_parser::parse;
 use pyql_parser::parse::literal;
 use pyql_types::id::ObjectId;
+use pyql_types::packed::analyzer;
 use pyql_types::settings::{Io, Settings};
 use pyql_types::{Type, Value, text};
 
@@ -638,6 +639,7 @@ impl<'a> Deparser<'a> {
                 object_name(*oid, ty, self.schema).map(|name| format!("{}::{ty}", literal(&name)))
             }
             (Value::Text(text), Type::Unknown) => Some(literal(text)),
+            (Value::Packed(..), _) => analyzer::own_oid(value).map(|it| format!("'{it}'::{ty}")),
             _ => None,
         };
         if let Some(plain) = plain {

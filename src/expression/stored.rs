@@ -17,6 +17,7 @@ use pyql_parser::parse::{self, MAX_IDENTIFIER_BYTES, literal};
 use pyql_parser::syntax::{FromItem, Query, QueryBody};
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::packed::Kind;
 
 use crate::deparse::identifier;
 
@@ -76,6 +77,9 @@ pub fn object_kind(ty: &Type) -> Option<fn(u32) -> ObjectRef> {
         Type::Regtype => Some(ObjectRef::Type),
         Type::Regnamespace => Some(ObjectRef::Namespace),
         Type::Regproc | Type::Regprocedure => Some(|oid| ObjectRef::Routine(ObjectId(oid))),
+        Type::Regdictionary | Type::Packed(Kind::Regconfig, _) => {
+            Some(|oid| ObjectRef::Named(ObjectId(oid)))
+        }
         _ => None,
     }
 }

@@ -14,6 +14,7 @@ use pyql_parser::command::TransactionStatement;
 use pyql_planner::Plan;
 use pyql_planner::statement::Statement;
 use pyql_session::{Reply, Tag, TransactionStatus};
+use pyql_types::packed::Kind;
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value, binary, row_bytes};
 
@@ -310,6 +311,20 @@ fn parameter(
     io: Io<'_>,
     names: Option<&Context>,
 ) -> Result<Value> {
+    if let (Some(names), Some(Kind::Regconfig)) = (names, ty.kind()) {
+        let from = if matches!(format, Format::Text) {
+            Type::Text
+        } else {
+            Type::Oid
+        };
+        return cast::cast(
+            parameter(bytes, &from, format, io, None)?,
+            &from,
+            ty,
+            true,
+            names,
+        );
+    }
     let bytes = &*match format {
         Format::Text => io.settings.encoding.decode(bytes)?,
         Format::Binary => io.settings.encoding.decode_binary(bytes, ty)?,

@@ -37,7 +37,7 @@ pub use drop::{Drop, DropKind};
 pub use extension::{ExtensionAction, ExtensionStatement};
 pub use index::{CreateIndex, KeyOptions};
 pub use maintenance::{Maintained, Maintenance};
-pub use named::{ObjectAction, ObjectModel, ObjectStatement};
+pub use named::{MappingChange, ObjectAction, ObjectModel, ObjectStatement};
 pub use namespace::NamespaceStatement;
 pub use partition::{BoundValues, PartitionAction, PartitionBound, PartitionBy};
 pub use privileges::{

@@ -60,6 +60,7 @@ mod merge;
 mod named;
 mod named_object;
 mod row_address;
+mod text_search;
 
 mod namespace;
 mod naming;
@@ -139,7 +140,6 @@ use pyql_parser::syntax::{Location, Name, Path, Statement};
 use pyql_types::datetime::parse::names_current_time;
 use pyql_types::id::TableId;
 use pyql_types::packed::Kind;
-use pyql_types::packed::configuration::Configuration;
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value};
 
@@ -610,24 +610,7 @@ impl<'a> Binder<'a> {
         }
         let coerced = coerce::coerce(expression, to, strength, self.io());
         let coerced = coerced.map_err(|error| error.with_position(self.position(location)))?;
-        let folded = self.fold_cast(coerced);
-        self.check_language(&folded)?;
-        Ok(folded)
-    }
-
-    /// Fails with 55000 for a language of text search that some node does not know yet.
-    fn check_language(&self, value: &Expression) -> Result<()> {
-        match &value.kind {
-            ExpressionKind::Constant(it @ Value::Packed(Kind::Regconfig, _))
-                if !matches!(
-                    Configuration::of(it),
-                    Configuration::Simple | Configuration::English
-                ) =>
-            {
-                self.require_format(Format::COLLATIONS)
-            }
-            _ => Ok(()),
-        }
+        Ok(self.fold_cast(coerced))
     }
 
     /// Fails with 55000 while some node does not know a format, unless the text is stored already.

@@ -23,6 +23,7 @@ use pyql_manager::admin::CatalogAdmin;
 use pyql_planner::Plan;
 use pyql_types::Type;
 use pyql_types::datetime::UNIX_EPOCH;
+use pyql_types::packed::Kind;
 use pyql_types::settings::Io;
 
 use crate::call_stack::CallStack;
@@ -158,7 +159,8 @@ impl Environment {
         &self,
         mut types: &mut (dyn Iterator<Item = &Type> + '_),
     ) -> Result<Option<Arc<Context>>> {
-        if !Iterator::any(&mut types, prints_names) {
+        let has_names = |ty: &Type| prints_names(ty) || ty.kind() == Some(Kind::Regconfig);
+        if !Iterator::any(&mut types, has_names) {
             return Ok(None);
         }
         Ok(Some(self.context(&self.schema()?)))

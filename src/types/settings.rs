@@ -24,6 +24,9 @@ pub struct Settings {
     pub search_path: Vec<String>,
     /// `default_text_search_config`.
     pub text_search: Configuration,
+    /// The qualified name in that setting instead, if it is of a user's configuration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub own_text_search: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -73,6 +76,7 @@ impl Default for Settings {
             encoding: Encoding::UTF8,
             search_path: vec!["$user".to_owned(), "public".to_owned()],
             text_search: Configuration::English,
+            own_text_search: None,
         }
     }
 }

@@ -311,7 +311,10 @@ impl Evaluator<'_> {
             return match armed.trigger.routine {
                 SET_TIME => with_time(&firing, &self.context),
                 SUPPRESS_REDUNDANT => unless_redundant(firing),
-                _ => self.context.limits.run(|| update_vector(&firing)),
+                _ => self
+                    .context
+                    .limits
+                    .run(|| update_vector(&firing, &self.context)),
             };
         };
         let invocation = Invocation {

@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_types::packed::Kind;
+use pyql_types::packed::{Kind, analyzer};
 use pyql_types::{Array, Type, Value};
 
 use crate::coerce;
 use crate::context::Context;
+use crate::function::search::configuration;
 use crate::function::search::dictionary::Dictionary;
 use crate::function::{Volatility, built_in, names, routine_name, type_names};
 
@@ -25,6 +26,15 @@ pub fn cast(
     }
     if let (Type::Array(_), Some(array)) = (to, coerce::vector_as_array(from)) {
         return cast(value, &array, to, explicit, context);
+    }
+    match (&value, to.kind()) {
+        (Value::Text(name), Some(Kind::Regconfig)) => {
+            return configuration::read(name, &context.schema, context);
+        }
+        (Value::Int(oid), Some(Kind::Regconfig)) => {
+            return configuration::read(&oid.to_string(), &context.schema, context);
+        }
+        _ => {}
     }
     if is_reg(from) || is_reg(to) {
         return cast_reg(value, from, to, explicit, context);
@@ -132,7 +142,10 @@ pub fn read_reg(text: &str, ty: &Type, context: &Context) -> Result<i64> {
         Type::Regnamespace => names::schema_oid(text, context)?,
         Type::Regrole => names::role_oid(text, &context.catalog.users)?,
         Type::Regoperator => built_in::operator_oid(text, context)?,
-        Type::Regdictionary => Dictionary::oid_named(text)?,
+        Type::Regdictionary => Dictionary::oid_named(text, context)?,
+        Type::Packed(Kind::Regconfig, _) => {
+            analyzer::oid(&configuration::read(text, &context.schema, context)?)
+        }
         _ => match routine_name::oid(text, context)? {
             Some(oid) => oid,
             None if *ty == Type::Regprocedure => built_in::function_oid(text, context)?,
@@ -154,7 +167,10 @@ pub fn print_reg(oid: i64, ty: &Type, context: &Context) -> String {
             names::or_number(name.or_else(|| built_in::function_name(oid, context)), oid)
         }
         Type::Regoperator => names::or_number(built_in::operator_name(oid, context), oid),
-        Type::Regdictionary => names::or_number(Dictionary::name_of(oid), oid),
+        Type::Regdictionary => {
+            let found = Dictionary::with_oid(oid, &context.schema);
+            names::or_number(found.map(|it| it.display_name(context)), oid)
+        }
         Type::Regrole => names::role_shown(oid, &context.catalog.users),
         _ => routine_name::name(oid, false, context).unwrap_or_else(|| names::function_name(oid)),
     }

@@ -64,7 +64,8 @@ concrete! {
         int2 = Type::Int2, int4 = Type::Int4, int8 = Type::Int8, oid = Type::Oid,
         regclass = Type::Regclass, regtype = Type::Regtype, regproc = Type::Regproc,
         regprocedure = Type::Regprocedure, regoperator = Type::Regoperator,
-        regrole = Type::Regrole, regnamespace = Type::Regnamespace
+        regrole = Type::Regrole, regnamespace = Type::Regnamespace,
+        regdictionary = Type::Regdictionary
     }
     f64, arguments::float, false { float4 = Type::Float4, float8 = Type::Float8 }
     &'a Numeric, arguments::numeric, false { numeric = Type::NUMERIC }

@@ -146,8 +146,6 @@ const VISIBLE: &[Definition] = &[
         Ok(member_is_visible(call, found.map(|it| it.extension)))
     }).stable(),
     scalar!("pg_conversion_is_visible", fn(oid) -> bool, yes).stable(),
-    scalar!("pg_ts_config_is_visible", fn(oid) -> bool, yes).stable(),
-    scalar!("pg_ts_dict_is_visible", fn(oid) -> bool, yes).stable(),
     scalar!("pg_ts_parser_is_visible", fn(oid) -> bool, yes).stable(),
     scalar!("pg_ts_template_is_visible", fn(oid) -> bool, yes).stable(),
     scalar!("pg_is_other_temp_schema", fn(oid) -> bool, |_| Ok(false)).stable(),

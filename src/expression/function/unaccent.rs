@@ -18,7 +18,16 @@ pub(super) const TABLE: &[Definition] = &[
         }
         unaccent(text)
     }).stable().immutable_for_plain_types(),
+    scalar!("unaccent", fn(regdictionary, text) -> text, |dictionary, text| {
+        if dictionary != i64::from(DICTIONARY) {
+            return Err(Error::unsupported("unaccent with another dictionary"));
+        }
+        unaccent(text)
+    }).stable().immutable_for_plain_types(),
 ];
+
+/// The oid of the extension's dictionary. Its template has the next one.
+pub const DICTIONARY: u32 = 13_400;
 
 /// Characters without a suitable decomposition, each followed by its replacement and `;`.
 const REPLACED: &str = "ÆAE;æae;ÐD;ðd;ØO;øo;ÞTH;þth;ßss;ẞSS;ĐD;đd;ĦH;ħh;ıi;ĸq;ĿL;ŀl;ŁL;łl;ŉ'n;\
@@ -29,7 +38,7 @@ const REPLACED: &str = "ÆAE;æae;ÐD;ðd;ØO;øo;ÞTH;þth;ßss;ẞSS;ĐD;đd;�
 /// The work that one character counts as.
 const CHARACTER_UNITS: usize = 16;
 
-fn unaccent(text: &str) -> Result<String> {
+pub(super) fn unaccent(text: &str) -> Result<String> {
     check_value(text.len() * 2)?;
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {

@@ -5,12 +5,22 @@ use pyql_catalog::named::ObjectKind;
 
 use super::Parser;
 use super::lexer::Token;
-use crate::syntax::{Name, ObjectAction, ObjectModel, ObjectStatement, Owned, Statement};
+use crate::syntax::{
+    MappingChange, Name, ObjectAction, ObjectModel, ObjectStatement, Owned, Statement,
+};
 
 /// The keywords of each kind.
 const KINDS: &[(&[&str], ObjectKind)] = &[
     (&["collation"], ObjectKind::Collation),
     (&["statistics"], ObjectKind::Statistics),
+    (
+        &["text", "search", "configuration"],
+        ObjectKind::SearchConfiguration,
+    ),
+    (
+        &["text", "search", "dictionary"],
+        ObjectKind::SearchDictionary,
+    ),
 ];
 
 impl Parser<'_> {
@@ -25,7 +35,16 @@ impl Parser<'_> {
         let model = match kind {
             ObjectKind::Collation if self.take_keyword("from") => ObjectModel::From(self.path()?),
             ObjectKind::Statistics => self.statistics_model()?,
-            _ => ObjectModel::Options(self.parenthesized(Self::object_option)?),
+            ObjectKind::SearchConfiguration => self.configuration_model()?,
+            _ => {
+                // An option without a value is true.
+                let options = self.parenthesized(Self::object_option)?.into_iter();
+                ObjectModel::Options(
+                    options
+                        .map(|it| (it.0, it.1.unwrap_or_else(|| "true".to_owned())))
+                        .collect(),
+                )
+            }
         };
         let action = ObjectAction::Create {
             if_not_exists,
@@ -36,6 +55,58 @@ impl Parser<'_> {
             path,
             action,
         })))
+    }
+
+    fn configuration_model(&mut self) -> Result<ObjectModel> {
+        self.expect_mark("(")?;
+        let is_copy = self.take_keyword("copy");
+        if !(is_copy || self.take_keyword("parser")) || !self.take_operator("=") {
+            return self.unexpected();
+        }
+        let mut path = vec![self.label()?];
+        while self.take_mark(".") {
+            path.push(self.label()?);
+        }
+        self.expect_mark(")")?;
+        Ok(if is_copy {
+            ObjectModel::From(path)
+        } else {
+            ObjectModel::Parser(path)
+        })
+    }
+
+    fn mapping_action(&mut self) -> Result<ObjectAction> {
+        let is_drop = self.take_keyword("drop");
+        let is_add = !is_drop && self.take_keyword("add");
+        if !(is_drop || is_add) {
+            self.expect_keyword("alter")?;
+        }
+        self.expect_keyword("mapping")?;
+        let if_exists = is_drop && self.take_keywords(&["if", "exists"]);
+        let mut tokens = Vec::new();
+        if is_drop || is_add || !self.is_keyword("replace") {
+            self.expect_keyword("for")?;
+            tokens = self.list(Self::name)?;
+        }
+        let change = if is_drop {
+            MappingChange::Drop { if_exists }
+        } else if !is_add && self.take_keyword("replace") {
+            let old = self.path()?;
+            self.expect_keyword("with")?;
+            MappingChange::Replace {
+                old,
+                new: self.path()?,
+            }
+        } else {
+            self.expect_keyword("with")?;
+            let dictionaries = self.list(Self::path)?;
+            if is_add {
+                MappingChange::Add(dictionaries)
+            } else {
+                MappingChange::Set(dictionaries)
+            }
+        };
+        Ok(ObjectAction::Map(tokens, change))
     }
 
     fn statistics_model(&mut self) -> Result<ObjectModel> {
@@ -71,6 +142,10 @@ impl Parser<'_> {
 
     fn action_of_kind(&mut self, kind: ObjectKind) -> Result<ObjectAction> {
         Ok(match kind {
+            ObjectKind::SearchConfiguration => self.mapping_action()?,
+            ObjectKind::SearchDictionary => {
+                ObjectAction::SetOptions(self.parenthesized(Self::object_option)?)
+            }
             ObjectKind::Statistics => {
                 self.expect_keywords(&["set", "statistics"])?;
                 ObjectAction::SetStatistics(self.signed_integer()?)
@@ -82,14 +157,17 @@ impl Parser<'_> {
         })
     }
 
-    /// An option without a value is true.
-    fn object_option(&mut self) -> Result<(Name, String)> {
+    fn object_option(&mut self) -> Result<(Name, Option<String>)> {
         let name = self.label()?;
-        if self.take_operator("=") {
-            Ok((name, self.option_value()?))
-        } else {
-            Ok((name, "true".to_owned()))
+        if !self.take_operator("=") {
+            return Ok((name, None));
         }
+        let mut value = self.option_value()?;
+        // The templates of dictionaries are all built in.
+        if value == "pg_catalog" && self.take_mark(".") {
+            value = self.label()?.text;
+        }
+        Ok((name, Some(value)))
     }
 
     /// Parses one string, number or word.

@@ -21,6 +21,24 @@ pub enum ObjectAction {
     SetSchema(String),
     RefreshVersion,
     SetStatistics(i64),
+    /// Changes options of a dictionary. One without a value is removed.
+    SetOptions(Vec<(Name, Option<String>)>),
+    /// Changes the dictionaries for these types of tokens.
+    Map(Vec<Name>, MappingChange),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum MappingChange {
+    Add(Vec<Path>),
+    Set(Vec<Path>),
+    /// Without types of tokens, it concerns all.
+    Replace {
+        old: Path,
+        new: Path,
+    },
+    Drop {
+        if_exists: bool,
+    },
 }
 
 /// What a new object is made from.
@@ -28,7 +46,10 @@ pub enum ObjectAction {
 pub enum ObjectModel {
     /// The names and values of its options.
     Options(Vec<(Name, String)>),
+    /// The object that it is a copy of.
     From(Path),
+    /// A configuration of text search without a mapping.
+    Parser(Path),
     Statistics {
         kinds: Vec<Name>,
         keys: Vec<Expr>,

@@ -9,6 +9,7 @@ use pyql_catalog::extension::{Available, Extension, MODDATETIME};
 use pyql_catalog::schema::Namespace;
 use pyql_catalog::trigger::SET_TIME;
 use pyql_expression::function::resolve::Resolved;
+use pyql_expression::function::search::dictionary::{UNACCENT, UNACCENT_OID};
 use pyql_expression::function::{Function, Visibility, names, resolve};
 use pyql_expression::visit;
 use pyql_parser::syntax::{Comment, Drop, ExtensionAction, ExtensionStatement, Name};
@@ -164,6 +165,9 @@ impl DdlPlanner<'_> {
             self.remove_types(&[user.ty()], &what, cascade)?;
         }
         let mut dropped = self.drop_callers(CallTarget::Extension(name))?;
+        if name == UNACCENT {
+            dropped.extend(self.drop_dictionary_users(UNACCENT_OID)?);
+        }
         if name == MODDATETIME {
             for table in Vec::from_iter(self.schema.triggers.keys().copied()) {
                 dropped.extend(self.drop_triggers(table, |it| it.routine == SET_TIME)?);

@@ -2,13 +2,17 @@
 //! `'t'::regclass`.
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::group::Format;
 use pyql_expression::coerce::Strength;
 use pyql_expression::evaluate::cast::cast;
 use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::search::configuration;
 use pyql_expression::function::{names, registry};
 use pyql_expression::stored::object_kind;
 use pyql_parser::parse;
 use pyql_parser::syntax::Location;
+use pyql_types::packed::configuration::Configuration;
+use pyql_types::packed::{Kind, analyzer};
 use pyql_types::{Numeric, Type, Value};
 
 use super::Binder;
@@ -109,6 +113,11 @@ impl Binder<'_> {
         if expression.ty != Type::Unknown || object_kind(to).is_none() {
             return Ok(None);
         }
+        if to.kind() == Some(Kind::Regconfig) {
+            return self
+                .search_configuration(text, location)
+                .map(|it| Some(Expression::constant(it, to.clone())));
+        }
         if !matches!(to, Type::Regclass | Type::Regtype | Type::Regnamespace) {
             return self.defined_objects(text, to, location);
         }
@@ -127,6 +136,19 @@ impl Binder<'_> {
         };
         let value = Value::Int(i64::from(oid));
         Ok(Some(Expression::constant(value, to.clone())))
+    }
+
+    /// Fails with 55000 for a language of text search that some node does not know yet.
+    fn search_configuration(&self, name: &str, location: Location) -> Result<Value> {
+        let found = configuration::read(name, self.binding.schema, self.binding.context);
+        let found = found.map_err(|error| error.with_position(self.position(location)))?;
+        if ![Configuration::Simple, Configuration::English]
+            .iter()
+            .any(|it| it.oid() == analyzer::oid(&found))
+        {
+            self.require_format(Format::COLLATIONS)?;
+        }
+        Ok(found)
     }
 
     /// Binds a literal that names a routine, or an array of objects, if it is in a definition.

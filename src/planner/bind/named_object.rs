@@ -6,11 +6,14 @@ use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::named::{NamedObject, ObjectChange, ObjectDefinition, ObjectKind};
 use pyql_catalog::schema::Namespace;
+use pyql_expression::function::search::dictionary::Dictionary;
 use pyql_parser::syntax::{Comment, Drop, Name, ObjectAction, ObjectModel, ObjectStatement, Path};
+use pyql_types::id::ObjectId;
+use pyql_types::packed::configuration::Configuration;
 
 use super::define::DdlPlanner;
-use super::dotted;
 use super::scope::Clause;
+use super::{dotted, text_search};
 
 impl DdlPlanner<'_> {
     pub(super) fn object_statement(&mut self, statement: &ObjectStatement) -> Result<&'static str> {
@@ -37,6 +40,12 @@ impl DdlPlanner<'_> {
                 let own = self.own_object(*kind, path)?;
                 self.set_statistics_target(NamedObject::clone(&own), *target)?;
             }
+            ObjectAction::SetOptions(options) => {
+                self.change_dictionary(&*self.own_object(*kind, path)?, options)?
+            }
+            ObjectAction::Map(tokens, change) => {
+                self.change_mapping(&*self.own_object(*kind, path)?, tokens, change)?
+            }
             // There is only one version.
             ObjectAction::RefreshVersion => {
                 self.collation_named(path)?;
@@ -59,15 +68,7 @@ impl DdlPlanner<'_> {
         if namespace == Namespace::Temporary {
             return Err(Error::unsupported(format!("a temporary {word}")));
         }
-        let definition = match model {
-            ObjectModel::Statistics { kinds, keys, table } => {
-                ObjectDefinition::Statistics(self.new_statistics(kinds, keys, table)?)
-            }
-            ObjectModel::Options(options) => {
-                ObjectDefinition::Collation(self.collation_definition(options)?)
-            }
-            ObjectModel::From(model) => ObjectDefinition::Collation(self.copied_collation(model)?),
-        };
+        let definition = self.object_definition(kind, model)?;
         if self.schema.find_object(kind, &[namespace], &name).is_some() {
             let encoding = match &definition {
                 ObjectDefinition::Collation(it) if it.provider() == 'c' => " for encoding \"UTF8\"",
@@ -93,6 +94,28 @@ impl DdlPlanner<'_> {
             name,
             definition,
             comment: None,
+        })
+    }
+
+    fn object_definition(&self, kind: ObjectKind, model: &ObjectModel) -> Result<ObjectDefinition> {
+        use ObjectDefinition as D;
+        Ok(match (model, kind) {
+            (ObjectModel::Statistics { kinds, keys, table }, _) => {
+                D::Statistics(self.new_statistics(kinds, keys, table)?)
+            }
+            (ObjectModel::Options(options), ObjectKind::Collation) => {
+                D::Collation(self.collation_definition(options)?)
+            }
+            (ObjectModel::From(model), ObjectKind::Collation) => {
+                D::Collation(self.copied_collation(model)?)
+            }
+            (ObjectModel::Options(options), _) => {
+                D::SearchDictionary(text_search::new_dictionary(options)?)
+            }
+            (ObjectModel::From(model), _) => D::SearchConfiguration(self.copied_mapping(model)?),
+            (ObjectModel::Parser(parser), _) => {
+                D::SearchConfiguration(text_search::mapping_for_parser(parser)?)
+            }
         })
     }
 
@@ -154,10 +177,18 @@ impl DdlPlanner<'_> {
     pub(super) fn remove_named(&mut self, object: &NamedObject, cascade: bool) -> Result<()> {
         let what = self.describe_named(object);
         match object.kind() {
-            ObjectKind::Statistics => {}
+            ObjectKind::Statistics | ObjectKind::SearchConfiguration => {}
+            ObjectKind::SearchDictionary => {
+                let dropped = self.drop_dictionary_users(object.id.0)?;
+                self.report_dropped(&dropped, &what, cascade)?;
+            }
             ObjectKind::Collation => self.drop_collation_users(object.id, &what, cascade)?,
         }
-        self.change(SchemaChange::Objects(ObjectChange::Drop(object.id)))
+        self.forget_object(object.id)
+    }
+
+    pub(super) fn forget_object(&mut self, id: ObjectId) -> Result<()> {
+        self.change(SchemaChange::Objects(ObjectChange::Drop(id)))
     }
 
     /// The kind and the name of an object in messages.
@@ -187,10 +218,22 @@ impl DdlPlanner<'_> {
             return Err(Error::internal("an object without a name"));
         };
         let searched = self.binder(None, Clause::Default, |it| it.searched(qualifiers))?;
-        let found = self
+        let own = self
             .schema
             .find_object(kind, &searched, &name.text)
             .map(|it| it.id.0);
+        let found = match kind {
+            ObjectKind::SearchDictionary => {
+                Dictionary::find(&name.text, &searched, &self.schema).map(|it| it.oid)
+            }
+            ObjectKind::SearchConfiguration if searched.contains(&Namespace::PgCatalog) => {
+                Configuration::all()
+                    .find(|it| it.name() == name.text)
+                    .map(Configuration::oid)
+                    .or(own)
+            }
+            _ => own,
+        };
         found.ok_or_else(|| {
             let message = format!(
                 "{} \"{}\" does not exist",

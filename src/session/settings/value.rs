@@ -88,6 +88,8 @@ pub(super) fn normalise(
         SettingKind::TextSearch => match Configuration::parse(&value) {
             Ok(found) => format!("pg_catalog.{}", found.name()),
             Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => return Err(error),
+            // A user's configuration is looked up when it is used.
+            Err(_) if value.contains('.') && !value.starts_with("pg_catalog.") => value,
             Err(_) => return Err(invalid(definition, &value)),
         },
         SettingKind::Locale => locale(definition, value)?,

@@ -411,6 +411,8 @@ impl SessionVariables {
 
     /// Returns the settings for reading and printing values.
     pub(crate) fn settings(&self) -> Settings {
+        let text_search = self.raw("default_text_search_config");
+        let built_in = Configuration::parse(text_search).ok();
         Settings {
             time_zone: zone::without_abbreviation(self.raw("TimeZone")).to_owned(),
             date_style: date_style(self.raw("DateStyle"), Settings::default().date_style)
@@ -420,8 +422,8 @@ impl SessionVariables {
             bytea_hex: self.raw("bytea_output") == "hex",
             encoding: Encoding::named(self.raw("client_encoding")).unwrap_or(Encoding::UTF8),
             search_path: identifiers(self.raw("search_path")).unwrap_or_default(),
-            text_search: Configuration::parse(self.raw("default_text_search_config"))
-                .unwrap_or(Configuration::English),
+            text_search: built_in.unwrap_or(Configuration::English),
+            own_text_search: built_in.is_none().then(|| text_search.to_owned()),
         }
     }
 }

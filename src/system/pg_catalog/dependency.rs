@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use pyql_catalog::collation::Collation;
 use pyql_catalog::extension::OWN_EXTENSION;
+use pyql_catalog::named::ObjectKind;
 use pyql_catalog::partition::KeyPart;
 use pyql_catalog::routine::Language;
 use pyql_catalog::schema::{FIRST_USER_OID, IndexKey, Namespace, Table};
 use pyql_catalog::stored_sql::{ObjectRef, StoredSql};
 use pyql_expression::function::oids;
+use pyql_expression::function::search::dictionary::UNACCENT_OID;
 use pyql_expression::procedure::Procedure;
 use pyql_planner::bind;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
@@ -383,6 +385,16 @@ impl Dependencies<'_> {
         for object in schema.objects.values() {
             let own = (object.kind().catalog().1, object.id.0, 0);
             self.in_namespace(own, object.namespace);
+            for oid in object
+                .dictionaries()
+                .filter(|it| *it >= FIRST_USER_OID || *it == UNACCENT_OID)
+            {
+                self.add(
+                    own,
+                    (ObjectKind::SearchDictionary.catalog().1, oid, 0),
+                    NORMAL,
+                );
+            }
             if let Some(it) = object.statistics() {
                 self.on_columns(
                     own,

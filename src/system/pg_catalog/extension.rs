@@ -2,7 +2,9 @@
 
 use pyql_catalog::extension::{AVAILABLE, Available, OWN_EXTENSION};
 use pyql_catalog::index_method::OperatorClass;
+use pyql_catalog::named::ObjectKind;
 use pyql_catalog::routine::Language;
+use pyql_expression::function::search::dictionary::{UNACCENT, UNACCENT_OID};
 use pyql_expression::function::{oids, registry};
 use pyql_types::{Row, Value};
 
@@ -113,6 +115,9 @@ pub(super) fn members(name: &str) -> Vec<(u32, u32)> {
             .flat_map(oids::named);
         members.extend(functions.map(|it| (FUNCTION, it)));
         members.push((LANGUAGE, Language::PlPgSql.oid()));
+    }
+    if name == UNACCENT {
+        members.push((ObjectKind::SearchDictionary.catalog().1, UNACCENT_OID));
     }
     for function in registry::all().filter(|it| it.extension == Some(name) && it.is_listed()) {
         members.push((FUNCTION, oids::of(&function)));

@@ -1,9 +1,13 @@
 //! The range types and the objects of text search.
 
+use pyql_catalog::named::ObjectKind;
+use pyql_catalog::schema::{FIRST_USER_OID, Namespace};
+use pyql_expression::function::search::configuration;
 use pyql_expression::function::search::dictionary::{Dictionary, PARSER, TEMPLATES};
-use pyql_types::Value;
+use pyql_expression::function::{quote_identifier, quote_literal};
 use pyql_types::packed::configuration::Configuration;
 use pyql_types::packed::{Kind, Subtype};
+use pyql_types::{Row, Value};
 
 use crate::object::SYSTEM_ROLE;
 use crate::relation::SparseRows;
@@ -35,33 +39,48 @@ pub(crate) fn ranges(_: &CatalogView) -> SparseRows {
     SparseRows::new(COLUMNS, Subtype::ALL.map(row).to_vec())
 }
 
-pub(crate) fn configurations(_: &CatalogView) -> SparseRows {
-    const COLUMNS: &[&str] = &["oid", "cfgname", "cfgnamespace", "cfgowner", "cfgparser"];
-    let row = |configuration: Configuration| {
-        let rest = [oid(SYSTEM_ROLE), oid(PARSER.0)];
-        built_in((configuration.oid(), configuration.name()), rest)
+/// The oid, the name and the namespace of each configuration.
+fn all_configurations(view: &CatalogView) -> impl Iterator<Item = (u32, &str, Namespace)> {
+    let own = view.schema.objects_of_kind(ObjectKind::SearchConfiguration);
+    let built_in = Configuration::all().map(|it| (it.oid(), it.name(), Namespace::PgCatalog));
+    built_in.chain(own.map(|it| (it.id.0, it.name.as_str(), it.namespace)))
+}
+
+/// The first columns of a configuration or a dictionary.
+fn named(view: &CatalogView, (id, name, namespace): (u32, &str, Namespace)) -> Row {
+    let owner = if id < FIRST_USER_OID {
+        SYSTEM_ROLE
+    } else {
+        view.owner_of(id)
     };
-    SparseRows::new(COLUMNS, Configuration::all().map(row).collect())
+    vec![oid(id), Value::text(name), oid(namespace.oid()), oid(owner)]
 }
 
-pub(crate) fn mappings(_: &CatalogView) -> SparseRows {
-    let rows = Configuration::all().flat_map(|configuration| {
-        Dictionary::mapping(configuration).map(move |(token, it)| {
-            vec![
-                oid(configuration.oid()),
-                Value::Int(token),
-                Value::Int(1),
-                oid(it.oid),
-            ]
-        })
-    });
-    SparseRows::new(
-        &["mapcfg", "maptokentype", "mapseqno", "mapdict"],
-        rows.collect(),
-    )
+pub(crate) fn configurations(view: &CatalogView) -> SparseRows {
+    const COLUMNS: &[&str] = &["oid", "cfgname", "cfgnamespace", "cfgowner", "cfgparser"];
+    let rows = all_configurations(view).map(|it| [named(view, it), vec![oid(PARSER.0)]].concat());
+    SparseRows::new(COLUMNS, rows.collect())
 }
 
-pub(crate) fn dictionaries(_: &CatalogView) -> SparseRows {
+pub(crate) fn mappings(view: &CatalogView) -> SparseRows {
+    let mut rows = Vec::new();
+    for (id, ..) in all_configurations(view) {
+        for (token, dictionaries) in configuration::mapping(id, &view.schema) {
+            let row = |(number, it)| {
+                vec![
+                    oid(id),
+                    Value::Int(token.into()),
+                    Value::Int(number),
+                    oid(it),
+                ]
+            };
+            rows.extend((1..).zip(dictionaries).map(row));
+        }
+    }
+    SparseRows::new(&["mapcfg", "maptokentype", "mapseqno", "mapdict"], rows)
+}
+
+pub(crate) fn dictionaries(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "oid",
         "dictname",
@@ -71,16 +90,17 @@ pub(crate) fn dictionaries(_: &CatalogView) -> SparseRows {
         "dictinitoption",
     ];
     let row = |it: Dictionary| {
-        built_in(
-            (it.oid, &it.name),
-            [
-                oid(SYSTEM_ROLE),
-                oid(it.template),
-                optional(it.options.as_deref()),
-            ],
-        )
+        let option = |(name, value): &(String, String)| {
+            format!("{} = {}", quote_identifier(name), quote_literal(value))
+        };
+        let options = Vec::from_iter(it.definition.options.iter().map(option)).join(", ");
+        let rest = vec![
+            oid(it.template()),
+            optional(Some(options.as_str()).filter(|it| !it.is_empty())),
+        ];
+        [named(view, (it.oid, &it.name, it.namespace)), rest].concat()
     };
-    SparseRows::new(COLUMNS, Dictionary::all().map(row).collect())
+    SparseRows::new(COLUMNS, Dictionary::all(&view.schema).map(row).collect())
 }
 
 pub(crate) fn templates(_: &CatalogView) -> SparseRows {

@@ -40,7 +40,7 @@ fn pack(value: &Value, to: &Type) -> Result<Option<Value>> {
             Bits::of_integer(*number, length.unwrap_or(1) as usize)?.pack(Kind::Bit)
         }
         (Value::Int(oid), Type::Packed(Kind::Regconfig, _)) => {
-            Configuration::with_oid(*oid)?.pack()
+            Configuration::expect_oid(*oid)?.pack()
         }
         (Value::Int(number), Type::Packed(Kind::Money, _)) => {
             money::of_amount(&Numeric::from_i64(*number))?

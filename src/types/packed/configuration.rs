@@ -1,4 +1,4 @@
-//! The configurations of text search, which are the values of `regconfig`.
+//! The built-in configurations of text search.
 
 use pyql_base::error::{Error, Result, SqlState};
 use serde::{Deserialize, Serialize};
@@ -86,7 +86,7 @@ impl Configuration {
     /// Reads a name, which may be qualified, or an oid.
     pub fn parse(text: &str) -> Result<Configuration> {
         if let Ok(oid) = text.parse() {
-            return Configuration::with_oid(oid);
+            return Configuration::expect_oid(oid);
         }
         let identifier = |part: &str| match part.trim().strip_prefix('"') {
             Some(quoted) => quoted.trim_end_matches('"').to_owned(),
@@ -107,10 +107,12 @@ impl Configuration {
         }
     }
 
-    pub(super) fn with_oid(oid: i64) -> Result<Configuration> {
-        let mut all = Configuration::all();
-        all.find(|it| i64::from(it.oid()) == oid)
-            .ok_or_else(|| missing(&oid.to_string()))
+    pub fn with_oid(oid: i64) -> Option<Configuration> {
+        Configuration::all().find(|it| i64::from(it.oid()) == oid)
+    }
+
+    pub(super) fn expect_oid(oid: i64) -> Result<Configuration> {
+        Configuration::with_oid(oid).ok_or_else(|| missing(&oid.to_string()))
     }
 }
 

@@ -3,6 +3,7 @@
 use pyql_base::error::{Error, Result};
 use pyql_base::limits::check_value;
 
+use super::analyzer;
 use super::bits::Bits;
 use super::configuration::Configuration;
 use super::kind::Kind;
@@ -51,7 +52,7 @@ pub(crate) fn output(
     match kind {
         Kind::Tsvector => tsvector::write(value, out),
         Kind::Tsquery => tsquery_text::write(&Query::of(value), out),
-        Kind::Regconfig => out.push_str(Configuration::of(value).name()),
+        Kind::Regconfig => out.push_str(analyzer::name(value)),
         Kind::Inet | Kind::Cidr => out.push_str(&Network::of(value).text(kind == Kind::Cidr)),
         Kind::Macaddr | Kind::Macaddr8 => mac::write(value, out),
         Kind::Range(subtype) => range_format::write_range(value, subtype, bound, out),
@@ -72,7 +73,7 @@ pub(crate) fn receive(input: &mut &[u8], kind: Kind, bound: ReadBound<'_, [u8]>)
     match kind {
         Kind::Tsvector => Vector::receive(input)?.pack(),
         Kind::Tsquery => Query::receive(input)?.pack(),
-        Kind::Regconfig => Configuration::with_oid(u32::from_be_bytes(take(input)?).into())
+        Kind::Regconfig => Configuration::expect_oid(u32::from_be_bytes(take(input)?).into())
             .map(Configuration::pack),
         Kind::Inet | Kind::Cidr => Network::receive(input, kind).map(|it| it.pack(kind)),
         Kind::Macaddr | Kind::Macaddr8 => mac::receive(input, kind),
@@ -96,7 +97,7 @@ pub(crate) fn send(value: &Value, kind: Kind, bound: WriteBound<'_, Vec<u8>>, ou
     match kind {
         Kind::Tsvector => tsvector::send(value, out),
         Kind::Tsquery => out.extend(value.bytes_at(1)),
-        Kind::Regconfig => out.extend(Configuration::of(value).oid().to_be_bytes()),
+        Kind::Regconfig => out.extend(analyzer::oid(value).to_be_bytes()),
         Kind::Inet | Kind::Cidr => Network::of(value).send(kind, out),
         Kind::Macaddr | Kind::Macaddr8 | Kind::Point => out.extend(value.bytes_at(0)),
         Kind::Range(subtype) => range_format::send_range(value, subtype, bound, out),

@@ -7,6 +7,7 @@
 //!
 //! Replicas store the parts, so they must not change.
 
+pub mod analyzer;
 pub mod bits;
 pub(super) mod cast;
 pub mod configuration;

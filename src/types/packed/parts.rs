@@ -1,6 +1,5 @@
 //! Access to the parts of packed values.
 
-use super::configuration::Configuration;
 use super::kind::Kind;
 use crate::{Type, Value};
 
@@ -65,16 +64,5 @@ impl Value {
             Some(Value::Int(number)) => *number,
             _ => 0,
         }
-    }
-}
-
-/// The only part of a regconfig is the oid.
-impl Configuration {
-    pub fn of(value: &Value) -> Configuration {
-        Configuration::with_oid(value.integer_at(0)).unwrap_or(Configuration::Simple)
-    }
-
-    pub fn pack(self) -> Value {
-        Value::Packed(Kind::Regconfig, [Value::Int(self.oid().into())].into())
     }
 }

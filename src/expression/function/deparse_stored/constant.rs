@@ -44,7 +44,7 @@ impl Printer<'_> {
     fn object_names(&self, oids: &str, ty: &Type) -> Option<String> {
         stored::object_kind(ty)?;
         let value = match ty {
-            Type::Array(_) => {
+            Type::Array(_) | Type::Packed(..) => {
                 cast::cast(Value::text(oids), &Type::Text, ty, true, self.context).ok()?
             }
             _ => Value::Int(oids.parse().ok()?),

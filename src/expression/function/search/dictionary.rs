@@ -1,17 +1,35 @@
-//! The parser and the dictionaries of text search, as the catalogs show them.
+//! The parser and the dictionaries of text search.
 
 use Token::{AsciiWord, Other, Skipped, Word};
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::named::{DictionaryDefinition, Mapping, ObjectDefinition, ObjectKind};
+use pyql_catalog::schema::{Namespace, Schema};
+use pyql_types::id::ObjectId;
+use pyql_types::packed::analyzer::Method;
 use pyql_types::packed::configuration::Configuration;
-use pyql_types::{Row, Value};
+use pyql_types::{Row, Type, Value};
 
-use super::super::definition::{Definition, rows};
-use super::super::names;
+use super::document::{self, Outcome};
 use super::language;
+use crate::context::Context;
+use crate::function::array::one_dimensional;
+use crate::function::definition::{Definition, rows, scalar};
+use crate::function::quote::quote_identifier;
+use crate::function::unaccent::{self, unaccent};
+use crate::function::{Call, named_object, names};
 
+#[rustfmt::skip]
 pub(in crate::function) const TABLES: &[&[Definition]] = &[&[
     rows!("ts_token_type", fn(raw<oid>) -> (tokid: int4, alias: text, description: text), token_types),
     rows!("ts_token_type", fn(raw<text>) -> (tokid: int4, alias: text, description: text), token_types),
+    scalar!("ts_lexize", fn(Call, regdictionary, text) -> [text], lexize).stable(),
+    scalar!("pg_ts_dict_is_visible", fn(Call, oid) -> bool, |call, oid| {
+        Ok(Dictionary::with_oid(oid, &call.context.schema).map(|it| it.is_visible(call.context)))
+    }).stable(),
+    scalar!("pg_ts_config_is_visible", fn(Call, oid) -> bool, |call, oid| {
+        let own = named_object::is_visible_with(ObjectKind::SearchConfiguration, oid, call.context);
+        Ok(own.or(Configuration::with_oid(oid).map(|_| true)))
+    }).stable(),
 ]];
 
 /// The oid and the name of the only parser.
@@ -67,71 +85,194 @@ const TOKENS: [(&str, &str, Token); 23] = [
 /// The oids and names of the templates of dictionaries.
 pub const TEMPLATES: [(u32, &str); 2] = [(3727, "simple"), (13_162, "snowball")];
 
-/// The dictionary for the words of a configuration.
+/// The extension and the name of the dictionary that removes accents.
+pub const UNACCENT: &str = "unaccent";
+pub const UNACCENT_OID: u32 = unaccent::DICTIONARY;
+const SIMPLE_OID: u32 = 3765;
+
+/// A row of `pg_ts_dict`.
 pub struct Dictionary {
     pub oid: u32,
+    pub namespace: Namespace,
     pub name: String,
-    pub options: Option<String>,
-    /// The oid of its template.
-    pub template: u32,
+    pub definition: DictionaryDefinition,
 }
 
 impl Dictionary {
-    pub fn all() -> impl Iterator<Item = Dictionary> {
-        Configuration::all().map(Dictionary::of)
+    /// The built-in dictionaries, that of the extension, and those of users.
+    pub fn all(schema: &Schema) -> impl Iterator<Item = Dictionary> {
+        let unaccent = schema.extensions.get(UNACCENT).map(|it| Dictionary {
+            oid: UNACCENT_OID,
+            namespace: it.namespace,
+            name: UNACCENT.to_owned(),
+            definition: DictionaryDefinition {
+                method: Method::Unaccent,
+                options: vec![("rules".to_owned(), UNACCENT.to_owned())],
+            },
+        });
+        let own = schema
+            .objects
+            .values()
+            .filter_map(|it| match &it.definition {
+                ObjectDefinition::SearchDictionary(definition) => Some(Dictionary {
+                    oid: it.id.0,
+                    namespace: it.namespace,
+                    name: it.name.clone(),
+                    definition: definition.clone(),
+                }),
+                _ => None,
+            });
+        Configuration::all()
+            .map(Dictionary::of)
+            .chain(unaccent)
+            .chain(own)
     }
 
-    fn of(configuration: Configuration) -> Dictionary {
-        let name = configuration.name();
-        if configuration == Configuration::Simple {
-            return Dictionary {
-                oid: 3765,
-                name: name.to_owned(),
-                options: None,
-                template: TEMPLATES[0].0,
-            };
-        }
-        let stop_words =
-            language::has_stop_words(configuration).then(|| format!(", stopwords = '{name}'"));
+    fn of(language: Configuration) -> Dictionary {
+        let name = language.name();
+        let is_simple = language == Configuration::Simple;
+        let options = [
+            ("language", !is_simple),
+            ("stopwords", language::has_stop_words(language)),
+        ];
+        let options = options.into_iter().filter(|it| it.1);
         Dictionary {
-            oid: configuration.oid() - 1,
-            name: format!("{name}_stem"),
-            options: Some(format!(
-                "language = '{name}'{}",
-                stop_words.unwrap_or_default()
-            )),
-            template: TEMPLATES[1].0,
+            oid: oid_of(language),
+            namespace: Namespace::PgCatalog,
+            name: if is_simple {
+                name.to_owned()
+            } else {
+                format!("{name}_stem")
+            },
+            definition: DictionaryDefinition {
+                method: method_of(language),
+                options: options
+                    .map(|it| (it.0.to_owned(), name.to_owned()))
+                    .collect(),
+            },
+        }
+    }
+
+    /// Finds a dictionary in the first of these namespaces that has one with the name.
+    pub fn find(name: &str, searched: &[Namespace], schema: &Schema) -> Option<Dictionary> {
+        let named = Dictionary::all(schema).filter(|it| it.name == name);
+        let ranked = named
+            .filter_map(|it| Some((searched.iter().position(|own| *own == it.namespace)?, it)));
+        ranked.min_by_key(|it| it.0).map(|it| it.1)
+    }
+
+    pub fn with_oid(oid: i64, schema: &Schema) -> Option<Dictionary> {
+        Dictionary::all(schema).find(|it| i64::from(it.oid) == oid)
+    }
+
+    pub(super) fn method_of(oid: u32, schema: &Schema) -> Option<Method> {
+        match schema.objects.get(&ObjectId(oid)).map(|it| &it.definition) {
+            Some(ObjectDefinition::SearchDictionary(it)) => Some(it.method),
+            _ if oid == UNACCENT_OID => Some(Method::Unaccent),
+            _ => Configuration::all()
+                .find(|it| oid_of(*it) == oid)
+                .map(method_of),
         }
     }
 
     /// The oid of the dictionary that a regdictionary literal names.
-    pub fn oid_named(text: &str) -> Result<u32> {
+    pub fn oid_named(text: &str, context: &Context) -> Result<u32> {
         if let Ok(oid) = text.trim().parse() {
             return Ok(oid);
         }
-        let name = built_in_name(text)?;
-        let found = Dictionary::all().find(|it| it.name == name);
-        found
-            .map(|it| it.oid)
-            .ok_or_else(|| missing("dictionary", &name))
+        let (searched, name) = named_object::locate(text, &context.schema, context)?;
+        match Dictionary::find(&name, &searched, &context.schema) {
+            Some(found) => Ok(found.oid),
+            None => Err(missing("dictionary", &names::split_name(text)?.join("."))),
+        }
     }
 
-    pub fn name_of(oid: i64) -> Option<String> {
-        let found = Dictionary::all().find(|it| i64::from(it.oid) == oid);
-        found.map(|it| it.name)
+    /// The quoted name, with its schema if the search path would not find it.
+    pub fn display_name(&self, context: &Context) -> String {
+        if self.is_visible(context) {
+            quote_identifier(&self.name)
+        } else {
+            names::full_name(self.namespace, &self.name)
+        }
     }
 
-    /// The number of each type of tokens that a configuration keeps, with its dictionary.
-    pub fn mapping(configuration: Configuration) -> impl Iterator<Item = (i64, Dictionary)> {
-        (1..)
-            .zip(TOKENS)
-            .filter_map(move |(number, it)| match it.2 {
-                Skipped => None,
-                Word => Some((number, Dictionary::of(configuration))),
-                AsciiWord => Some((number, Dictionary::of(configuration.for_ascii()))),
-                Other => Some((number, Dictionary::of(Configuration::Simple))),
-            })
+    fn is_visible(&self, context: &Context) -> bool {
+        let found = Dictionary::find(&self.name, &names::searched(context), &context.schema);
+        found.is_some_and(|it| it.oid == self.oid)
     }
+
+    /// The oid of its template.
+    pub fn template(&self) -> u32 {
+        match self.definition.method {
+            Method::Simple { .. } => TEMPLATES[0].0,
+            Method::Snowball { .. } => TEMPLATES[1].0,
+            Method::Unaccent => UNACCENT_OID + 1,
+        }
+    }
+
+    pub(super) fn mapping(configuration: Configuration) -> Mapping {
+        let dictionaries = (1..).zip(TOKENS).filter_map(|(number, it)| {
+            let language = match it.2 {
+                Skipped => return None,
+                Word => configuration,
+                AsciiWord => configuration.for_ascii(),
+                Other => Configuration::Simple,
+            };
+            Some((number, vec![oid_of(language)]))
+        });
+        dictionaries.collect()
+    }
+}
+
+fn oid_of(language: Configuration) -> u32 {
+    match language {
+        Configuration::Simple => SIMPLE_OID,
+        _ => language.oid() - 1,
+    }
+}
+
+fn method_of(language: Configuration) -> Method {
+    let stop_words = language;
+    match language {
+        Configuration::Simple => Method::Simple {
+            stop_words,
+            accepts: true,
+        },
+        _ => Method::Snowball {
+            stop_words,
+            language,
+        },
+    }
+}
+
+/// The number of the type of tokens with a name.
+pub fn token_number(name: &str) -> Option<u8> {
+    (1..).zip(TOKENS).find(|it| it.1.0 == name).map(|it| it.0)
+}
+
+/// The language whose stop words a name stands for.
+pub fn stop_words_named(name: &str) -> Option<Configuration> {
+    Configuration::all().find(|it| it.name() == name && language::has_stop_words(*it))
+}
+
+fn lexize(call: &Call<'_>, oid: i64, token: &str) -> Result<Value> {
+    let Some(dictionary) = Dictionary::with_oid(oid, &call.context.schema) else {
+        return Err(missing("dictionary", &oid.to_string()));
+    };
+    let outcome = match dictionary.definition.method {
+        Method::Unaccent => match unaccent(token)? {
+            same if same == token => Outcome::Unknown,
+            changed => Outcome::Lexeme(changed),
+        },
+        method => document::apply([method], token)?,
+    };
+    if outcome == Outcome::Unknown {
+        return Ok(Value::Null);
+    }
+    Ok(one_dimensional(
+        Type::Text,
+        Vec::from_iter(outcome.lexeme().map(Value::text)),
+    ))
 }
 
 fn token_types(value: &Value) -> Result<Vec<Row>> {

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::json::Json;
-use pyql_types::packed::configuration::Configuration;
+use pyql_types::packed::analyzer::Analyzer;
 use pyql_types::packed::tsquery::{Node, Operator, Query};
 use pyql_types::packed::tsquery_text::QueryFragment;
 use pyql_types::packed::tsvector::{Lexeme, Position, Vector, lexemes};
@@ -18,7 +18,7 @@ use super::super::definition::{Definition, rows, scalar, untyped};
 use super::document::Document;
 use super::headline_options::Options;
 use super::matching::{Lexemes, vector_matches};
-use super::{headline, queries, rank};
+use super::{configuration, headline, queries, rank};
 use crate::function::Intrinsic;
 
 /// Defines functions both with a configuration as their first argument, and with that of the
@@ -77,11 +77,11 @@ const MATCHES: &[Definition] = &[
         is_match(&with_configuration(call, a, of_text)?, &a[1])
     }).operator("@@").stable(),
     untyped!("ts_match_tt", fn(text, text) -> bool, |call, a| {
-        let query = queries::plain(call.context.settings.text_search, text(&a[1])?)?;
+        let query = queries::plain(Analyzer::of(&configuration::current(call.context)?), text(&a[1])?)?;
         vector_matches(&with_configuration(call, a, of_text)?, &query).map(Value::Bool)
     }).operator("@@").stable(),
     scalar!("get_current_ts_config", fn(Call) -> regconfig, |call| {
-        Ok(call.context.settings.text_search.pack())
+        configuration::current(call.context)
     }).stable(),
 ];
 
@@ -146,24 +146,25 @@ const QUERIES: &[Definition] = &[
 fn with_configuration(
     call: &Call<'_>,
     arguments: &[Value],
-    body: fn(Configuration, &[Value]) -> Result<Value>,
+    body: fn(Analyzer<'_>, &[Value]) -> Result<Value>,
 ) -> Result<Value> {
     match arguments {
-        [first @ Value::Packed(Kind::Regconfig, _), rest @ ..] => {
-            body(Configuration::of(first), rest)
-        }
-        _ => body(call.context.settings.text_search, arguments),
+        [first @ Value::Packed(Kind::Regconfig, _), rest @ ..] => body(Analyzer::of(first), rest),
+        _ => body(
+            Analyzer::of(&configuration::current(call.context)?),
+            arguments,
+        ),
     }
 }
 
-fn of_text(configuration: Configuration, arguments: &[Value]) -> Result<Value> {
+fn of_text(configuration: Analyzer<'_>, arguments: &[Value]) -> Result<Value> {
     let mut document = Document::new(configuration);
     document.add(text(&arguments[0])?)?;
     document.pack()
 }
 
 /// The lexemes of all values that are strings.
-fn of_json(configuration: Configuration, arguments: &[Value]) -> Result<Value> {
+fn of_json(configuration: Analyzer<'_>, arguments: &[Value]) -> Result<Value> {
     let mut document = Document::new(configuration);
     let whole = json::parse(text(&arguments[0])?)?;
     let mut due = vec![&whole];
@@ -178,7 +179,7 @@ fn of_json(configuration: Configuration, arguments: &[Value]) -> Result<Value> {
     document.pack()
 }
 
-fn marked(configuration: Configuration, arguments: &[Value]) -> Result<Value> {
+fn marked(configuration: Analyzer<'_>, arguments: &[Value]) -> Result<Value> {
     let options = Options::parse(arguments.get(2).map(text).transpose()?.map_or("", |it| it))?;
     let document = text(&arguments[0])?;
     let query = Query::of(&arguments[1]);

@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 
 use pyql_base::error::Result;
 use pyql_base::limits::{append, push, spend};
-use pyql_types::packed::configuration::Configuration;
+use pyql_types::packed::analyzer::Analyzer;
 use pyql_types::packed::tsquery::{Node, Query, Word};
 use pyql_types::packed::tsvector::POSITION_MAX;
 
-use super::document::{is_counted, lexeme};
+use super::document::{Outcome, lexize};
 use super::headline_options::Options;
 use super::matching::matches;
 use super::scan::Class;
@@ -40,7 +40,7 @@ struct Headline<'a> {
 }
 
 pub(super) fn headline(
-    configuration: Configuration,
+    configuration: Analyzer<'_>,
     text: &str,
     query: &Query,
     options: &Options,
@@ -61,7 +61,7 @@ pub(super) fn headline(
 }
 
 fn tokens_of<'a>(
-    configuration: Configuration,
+    configuration: Analyzer<'_>,
     text: &'a str,
     query: &'a Query,
 ) -> Result<Vec<Token<'a>>> {
@@ -70,10 +70,9 @@ fn tokens_of<'a>(
     let mut position = 0;
     tokens::split(text, |class, text| {
         spend(words.len())?;
-        position = POSITION_MAX.min(position + u16::from(is_counted(class)));
-        let lexeme = is_counted(class)
-            .then(|| lexeme(configuration, class, text))
-            .flatten();
+        let outcome = lexize(configuration, class, text)?;
+        position = POSITION_MAX.min(position + u16::from(outcome != Outcome::Unknown));
+        let lexeme = outcome.lexeme();
         let fits = |word: &&Word| {
             lexeme
                 .as_ref()
@@ -167,7 +166,10 @@ impl Headline<'_> {
     fn is_good_end(&self, at: usize) -> bool {
         let token = &self.tokens[at];
         let is_long = token.text.len() as i64 > self.options.short_word;
-        token.is_hit() || (is_long && matches!(token.class, Class::Word | Class::Name))
+        token.is_hit()
+            || (is_long
+                && token.is_word()
+                && !matches!(token.class, Class::Number | Class::Unindexed))
     }
 
     /// The start of a stretch, with at most the allowed number of words.

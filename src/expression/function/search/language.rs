@@ -26,27 +26,25 @@ static STOP_WORDS: LazyLock<HashMap<Configuration, HashSet<&str>>> = LazyLock::n
     Configuration::all().filter_map(words).collect()
 });
 
-/// The lexeme of a word in lower case; `None` for a stop word.
-pub(super) fn lexeme(configuration: Configuration, word: String) -> Option<String> {
-    let language = if word.is_ascii() {
-        configuration.for_ascii()
-    } else {
-        configuration
-    };
+pub(super) fn is_stop_word(language: Configuration, word: &str) -> bool {
+    STOP_WORDS
+        .get(&language)
+        .is_some_and(|all| all.contains(word))
+}
+
+/// The stem of a word in lower case.
+pub(super) fn stem(language: Configuration, word: String) -> String {
     match algorithm(language) {
         Some(algorithm) if word.len() <= STEMMED_BYTES_MAX => {
-            let is_stop_word = STOP_WORDS
-                .get(&language)
-                .is_some_and(|all| all.contains(word.as_str()));
             // Snowball 2 does this itself, but the library has an older version.
             let word = if language == Configuration::Russian {
                 word.replace('ё', "е")
             } else {
                 word
             };
-            (!is_stop_word).then(|| Stemmer::create(algorithm).stem(&word).into_owned())
+            Stemmer::create(algorithm).stem(&word).into_owned()
         }
-        _ => Some(word),
+        _ => word,
     }
 }
 

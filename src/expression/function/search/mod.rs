@@ -1,6 +1,7 @@
 //! Full-text search: from texts to lexemes, queries over them, ranks and headlines.
 
 mod addresses;
+pub mod configuration;
 pub mod dictionary;
 mod document;
 pub(super) mod functions;

@@ -2,7 +2,7 @@
 
 use pyql_base::error::Result;
 use pyql_base::limits::spend;
-use pyql_types::packed::configuration::Configuration;
+use pyql_types::packed::analyzer::Analyzer;
 use pyql_types::packed::tsquery::{Operator, Query, Word};
 use pyql_types::packed::tsquery_text;
 use pyql_types::packed::tsquery_text::QueryFragment;
@@ -14,22 +14,22 @@ use super::document::each_lexeme;
 const NEXT: Operator = Operator::Phrase(1);
 
 /// `to_tsquery`: the syntax of tsquery, with words in the place of lexemes.
-pub(super) fn with_operators(configuration: Configuration, text: &str) -> Result<Query> {
+pub(super) fn with_operators(configuration: Analyzer<'_>, text: &str) -> Result<Query> {
     tsquery_text::parse(text, &|word| joined(configuration, &word.text, &word, NEXT))
 }
 
 /// `plainto_tsquery`: all of the words.
-pub(super) fn plain(configuration: Configuration, text: &str) -> Result<Query> {
+pub(super) fn plain(configuration: Analyzer<'_>, text: &str) -> Result<Query> {
     joined(configuration, text, &Word::default(), Operator::And).map(QueryFragment::query)
 }
 
 /// `phraseto_tsquery`: the words in this order.
-pub(super) fn phrase(configuration: Configuration, text: &str) -> Result<Query> {
+pub(super) fn phrase(configuration: Analyzer<'_>, text: &str) -> Result<Query> {
     joined(configuration, text, &Word::default(), NEXT).map(QueryFragment::query)
 }
 
 /// `websearch_to_tsquery`: words, phrases in quotes, `or` and `-`. No text is a syntax error.
-pub(super) fn web(configuration: Configuration, text: &str) -> Result<Query> {
+pub(super) fn web(configuration: Analyzer<'_>, text: &str) -> Result<Query> {
     let mut any = QueryFragment::default();
     let mut all = QueryFragment::default();
     let mut rest = text;
@@ -46,7 +46,7 @@ pub(super) fn web(configuration: Configuration, text: &str) -> Result<Query> {
 }
 
 /// Returns an operand with its negations, and the text after it.
-fn web_operand(configuration: Configuration, text: &str) -> Result<(QueryFragment, &str)> {
+fn web_operand<'a>(configuration: Analyzer<'_>, text: &'a str) -> Result<(QueryFragment, &'a str)> {
     let rest = text.trim_start_matches(|it| it == '-' || is_ignored(it));
     let (words, after) = match rest.strip_prefix('"') {
         Some(quoted) => quoted.split_once('"').unwrap_or((quoted, "")),
@@ -78,7 +78,7 @@ fn after_or(text: &str) -> Option<&str> {
 
 /// Joins the lexemes of a text, each with the weights and the prefix mark of `like`.
 fn joined(
-    configuration: Configuration,
+    configuration: Analyzer<'_>,
     text: &str,
     like: &Word,
     operator: Operator,

@@ -7,8 +7,15 @@ use pyql_types::unicode::{is_alphanumeric, is_mark};
 pub(super) enum Class {
     /// Letters only.
     Word,
-    /// Letters and digits, an address or a path.
+    /// Letters and digits.
     Name,
+    /// The same two, as parts of a word with hyphens.
+    WordPart,
+    NamePart,
+    Mail,
+    Host,
+    UrlPath,
+    File,
     Number,
     /// Words with hyphens or a URL. The tokens for its parts follow.
     Whole {
@@ -18,6 +25,37 @@ pub(super) enum Class {
     /// An entity such as `&amp;`, or a protocol such as `http://`.
     Unindexed,
     Blank,
+}
+
+impl Class {
+    /// The number of the token's type, as `ts_token_type` lists it.
+    pub(super) fn number(self, token: &str) -> u8 {
+        let by_letters = |ascii, other| if token.is_ascii() { ascii } else { other };
+        match self {
+            Class::Word => by_letters(1, 2),
+            Class::Name => 3,
+            Class::Mail => 4,
+            Class::Whole { .. } if token.contains('/') => 5,
+            Class::Host => 6,
+            Class::Number if token.contains(['e', 'E']) => 7,
+            Class::Number if token.matches('.').count() > 1 => 8,
+            Class::NamePart => 9,
+            Class::WordPart => by_letters(11, 10),
+            Class::Blank => 12,
+            Class::Tag => 13,
+            Class::Unindexed if !token.starts_with('&') => 14,
+            Class::Whole {
+                has_only_words: false,
+            } => 15,
+            Class::Whole { .. } => by_letters(16, 17),
+            Class::UrlPath => 18,
+            Class::File => 19,
+            Class::Number if token.contains('.') => 20,
+            Class::Number if token.starts_with(['-', '+']) => 21,
+            Class::Number => 22,
+            Class::Unindexed => 23,
+        }
+    }
 }
 
 /// A text in which the end looks like a zero byte.

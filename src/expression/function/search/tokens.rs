@@ -39,18 +39,27 @@ pub(super) fn split<'a>(
                         at,
                         path_end,
                     )?;
-                    emit(Class::Name, at, end)?;
+                    emit(Class::Host, at, end)?;
                     at = end;
-                    (Class::Name, path_end)
+                    (Class::UrlPath, path_end)
                 }
-                None => (Class::Name, end),
+                None => (Class::Host, end),
             },
             Found::Hyphenated(end) => {
                 let has_only_words = !text.0[at..end].contains(|c: char| c.is_ascii_digit());
                 emit(Class::Whole { has_only_words }, at, end)?;
                 while at < end {
                     let part_end = text.skip_chars(at, continues_word);
-                    emit(class_of(&text.0[at..part_end]), at, part_end)?;
+                    let is_word = class_of(&text.0[at..part_end]) == Class::Word;
+                    emit(
+                        if is_word {
+                            Class::WordPart
+                        } else {
+                            Class::NamePart
+                        },
+                        at,
+                        part_end,
+                    )?;
                     at = part_end;
                     // A hyphen after the last part is no sign either.
                     if text.at(at) == b'-' && continues_word(text.char_at(at + 1)) {
@@ -86,7 +95,7 @@ fn next(text: Text<'_>, at: usize, is_in_script: &mut bool) -> Found {
             found => (Class::Number, found.map(|it| it.0)),
         },
         b'&' => (Class::Unindexed, markup::entity(text, at)),
-        b'/' | b'.' | b'~' => (Class::Name, addresses::path(text, at)),
+        b'/' | b'.' | b'~' => (Class::File, addresses::path(text, at)),
         _ => (Class::Blank, None),
     };
     let is_blank =
@@ -116,7 +125,7 @@ fn number(text: Text<'_>, at: usize) -> Option<(usize, bool)> {
 fn word_or_number(text: Text<'_>, at: usize) -> Found {
     match addresses::address(text, at) {
         Some(Address::Host(end)) => return Found::Host(end),
-        Some(Address::Mail(end)) => return Found::Single(Class::Name, end),
+        Some(Address::Mail(end)) => return Found::Single(Class::Mail, end),
         None => {}
     }
     if let Some((end, _)) = number(text, at).filter(|it| Some(it.0) != text.digits(at)) {
@@ -131,10 +140,13 @@ fn word_or_number(text: Text<'_>, at: usize) -> Found {
         }
         Class::Word if !is_ascii => None,
         Class::Number if text.at(end) != b'/' => return Found::Single(class, end),
-        _ => addresses::mail(text, end).or_else(|| addresses::path_after_name(text, end)),
+        _ => {
+            let mail = addresses::mail(text, end).map(|end| (Class::Mail, end));
+            mail.or_else(|| addresses::path_after_name(text, end).map(|end| (Class::File, end)))
+        }
     };
-    if let Some(end) = longer {
-        return Found::Single(Class::Name, end);
+    if let Some((class, end)) = longer {
+        return Found::Single(class, end);
     }
     let mut last = end;
     while let Some(start) = text.mark(last, "-") {

@@ -4,14 +4,16 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::trigger::Event;
 use pyql_types::packed::Kind;
-use pyql_types::packed::configuration::Configuration;
+use pyql_types::packed::analyzer::Analyzer;
 use pyql_types::{Type, Value};
 
+use super::configuration;
 use super::document::Document;
+use crate::context::Context;
 use crate::invocation::Firing;
 
 /// Returns the new row.
-pub fn update_vector(firing: &Firing) -> Result<Value> {
+pub fn update_vector(firing: &Firing, context: &Context) -> Result<Value> {
     let Firing {
         trigger,
         table,
@@ -54,7 +56,8 @@ pub fn update_vector(firing: &Firing) -> Result<Value> {
             format!("text search configuration name \"{configuration}\" must be schema-qualified");
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
     }
-    let mut document = Document::new(Configuration::parse(configuration)?);
+    let configuration = configuration::read(configuration, &context.schema, context)?;
+    let mut document = Document::new(Analyzer::of(&configuration));
     let mut fields = fields.to_vec();
     for name in sources {
         let is_text = |it: &Type| {
