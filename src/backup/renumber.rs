@@ -14,7 +14,10 @@ use pyql_catalog::partition::Partitioning;
 use pyql_catalog::properties::Properties;
 use pyql_catalog::routine::Routine;
 use pyql_catalog::schema::{CommentTarget, PrimaryKey, Schema, Sequence, Table, View, ViewKind};
+use pyql_catalog::user_type::UserType;
+use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::ty::{Defined, Shape};
 
 use super::changes::owned;
 use super::check::IDS_END;
@@ -82,6 +85,16 @@ impl Renumbering {
             }),
             routines: map(&old.routines, object, |it| Arc::new(self.routine(it))),
             objects: map(&old.objects, |id| *id, |it| Arc::new(self.named(it))),
+            types: map(
+                &old.types,
+                |id| *id,
+                |it| {
+                    Arc::new(UserType {
+                        defined: self.defined(&it.defined),
+                        ..owned(it)
+                    })
+                },
+            ),
             triggers: map(&old.triggers, table, Vec::clone),
             disabled_triggers: old.disabled_triggers.iter().map(table).collect(),
             partitioning: map(&old.partitioning, table, |it| {
@@ -102,6 +115,10 @@ impl Renumbering {
     fn heading(&self, old: &Arc<Table>) -> Table {
         let mut table = owned(old);
         table.id = self.table(table.id);
+        for column in &mut table.columns {
+            column.ty = self.ty(&column.ty);
+            column.domain = column.domain.as_ref().map(|it| self.ty(it));
+        }
         let key = match &mut table.key {
             PrimaryKey::Declared { id, .. } | PrimaryKey::Hidden { sequence: id, .. } => Some(id),
             PrimaryKey::None => None,
@@ -119,6 +136,30 @@ impl Renumbering {
             (key.id, key.parent) = (self.object(key.id), self.table(key.parent));
         }
         table
+    }
+
+    /// Gives the row types within a type their new oids.
+    fn ty(&self, old: &Type) -> Type {
+        match old {
+            Type::Array(element) => Type::Array(Box::new(self.ty(element))),
+            Type::Defined(defined) => Type::Defined(self.defined(defined)),
+            other => other.clone(),
+        }
+    }
+
+    fn defined(&self, old: &Arc<Defined>) -> Arc<Defined> {
+        let attribute =
+            |(number, name, ty): (u16, &str, &Type)| (number, name.to_owned(), self.ty(ty));
+        let shape = match &old.shape {
+            Shape::Domain(over) => Shape::Domain(self.ty(over)),
+            Shape::Composite { .. } => Shape::composite(old.attributes().map(attribute).collect()),
+            _ => return Arc::clone(old),
+        };
+        Arc::new(Defined {
+            oid: self.oid(old.oid),
+            shape,
+            ..owned(old)
+        })
     }
 
     fn named(&self, old: &Arc<NamedObject>) -> NamedObject {

@@ -1,5 +1,5 @@
-//! The row types of tables and views. They are derived from the current columns and are
-//! never stored, so only queries and writes can use them.
+//! The row types of tables and views. They are derived from the current columns. Columns and types that have
+//! one hold a copy, which the planner renews.
 
 use std::sync::Arc;
 

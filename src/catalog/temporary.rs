@@ -121,7 +121,7 @@ impl Schema {
     /// Whether a type and its parts are defined as the schema defines them now.
     fn is_current_type(&self, ty: &Type) -> bool {
         let is_same = match ty {
-            Type::Defined(own) => self.user_type(ty).is_some_and(|it| it.defined == *own),
+            Type::Defined(own) => self.type_with(own.oid).as_ref() == Some(ty),
             _ => true,
         };
         is_same && ty.parts().iter().all(|part| self.is_current_type(part))

@@ -60,6 +60,7 @@ mod merge;
 mod named;
 mod named_object;
 mod row_address;
+mod row_type_users;
 mod text_search;
 
 mod namespace;

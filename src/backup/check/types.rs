@@ -67,7 +67,9 @@ pub(super) fn is_valid(ty: &Type, schema: &Schema) -> bool {
 
 fn is_defined(defined: &Defined, schema: &Schema) -> bool {
     let known = schema.types.get(&ObjectId(defined.oid));
-    let is_same = known.is_some_and(|it| it.defined.shape == defined.shape);
+    let is_same = schema
+        .type_with(defined.oid)
+        .is_some_and(|it| it.shape() == Some(&defined.shape));
     let is_well_formed = match &defined.shape {
         // The copy in an array has the base of the type that the domain is over.
         Shape::Domain(over) => {

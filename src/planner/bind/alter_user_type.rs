@@ -221,7 +221,7 @@ impl DdlPlanner<'_> {
             let message = format!("composite type {of} cannot be made a member of itself");
             return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
         }
-        self.expect_no_expressions(old)?;
+        self.expect_no_expressions(old.defined.oid)?;
         Ok(Shape::composite(declared))
     }
 }

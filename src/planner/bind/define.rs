@@ -166,6 +166,7 @@ impl Binder<'_> {
         };
         planner.authorize_changes(is_allowed)?;
         planner.own_new_objects()?;
+        planner.follow_row_types(statement.cascades())?;
         planner.drop_routines_without_types(statement.cascades())?;
         planner.complete_partitions()?;
         planner.check_row_type_names()?;
@@ -330,14 +331,14 @@ impl<'a> DdlPlanner<'a> {
     /// Whether a column of the object that is being created may have this type.
     pub(super) fn can_store(&self, ty: &Type) -> bool {
         match self.namespace {
-            _ if self.schema.table_of_type(ty.oid()).is_some() => false,
+            _ if !self.can_follow(ty) => false,
             Namespace::Temporary => ty.is_storable_in_session(),
             _ => ty.is_storable(),
         }
     }
 
     pub(super) fn type_name(&self, name: &TypeName) -> Result<Type> {
-        let ty = self.binder(None, Clause::Default, |binder| binder.type_name(name))?;
+        let ty = self.column_type(name)?.base();
         if self.can_store(&ty) {
             return Ok(ty);
         }

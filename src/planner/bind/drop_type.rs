@@ -69,7 +69,8 @@ impl DdlPlanner<'_> {
         named: &[Type],
         dependents: &mut Dependents,
     ) -> Result<()> {
-        if self.schema.user_type(ty).is_none() {
+        let is_stored = self.schema.user_type(ty).is_some();
+        if !is_stored && self.binding.schema.table_of_type(ty.oid()).is_none() {
             return Ok(());
         }
         let before = Arc::clone(&self.schema);
@@ -96,7 +97,10 @@ impl DdlPlanner<'_> {
             .drain(earlier..)
             .filter_map(|notice| notice.dropped());
         dependents.extend(others.map(|it| (it, ty.clone())));
-        self.change(SchemaChange::DropType(ObjectId(ty.oid())))
+        if is_stored {
+            self.change(SchemaChange::DropType(ObjectId(ty.oid())))?;
+        }
+        Ok(())
     }
 
     fn remove_from_type(

@@ -29,10 +29,20 @@ struct Redefinition<'a> {
 impl DdlPlanner<'_> {
     /// Replaces the type with the same id. If it `changes_values`, tables are rewritten.
     pub(super) fn redefine_type(&mut self, new: &UserType, changes_values: bool) -> Result<()> {
+        self.redefine(&new.defined, Some(new), changes_values)
+    }
+
+    /// Like [`DdlPlanner::redefine_type`], but also for a row type, which has no `stored` form.
+    pub(super) fn redefine(
+        &mut self,
+        new: &Arc<Defined>,
+        stored: Option<&UserType>,
+        changes_values: bool,
+    ) -> Result<()> {
         let before = Arc::clone(&self.schema);
         let redefinition = Redefinition {
             before: &before,
-            new: &new.defined,
+            new,
         };
         let edit = |sql: &mut StoredSql| redefinition.edit(sql);
         // Checks and indexes are absent while their constants do not match the types.
@@ -40,8 +50,8 @@ impl DdlPlanner<'_> {
         for table in before.tables.values() {
             self.withdraw_expressions(table, &edit, &mut afterwards)?;
         }
-        for (table, column) in self.columns_with(new.id()) {
-            let declared = column.declared().with_definition(&new.defined);
+        for (table, column) in self.columns_with(ObjectId(new.oid)) {
+            let declared = column.declared().with_definition(new);
             let using = identifier(&column.name);
             let table = table.id;
             let column = column.id;
@@ -61,12 +71,11 @@ impl DdlPlanner<'_> {
         }
         let mut types = Vec::new();
         for old in before.types.values() {
-            let mut user = if old.id() == new.id() {
-                new.clone()
-            } else {
-                UserType::clone(old)
-            };
-            if let Type::Defined(defined) = user.ty().with_definition(&new.defined) {
+            let mut user = stored
+                .filter(|it| it.id() == old.id())
+                .unwrap_or(old)
+                .clone();
+            if let Type::Defined(defined) = user.ty().with_definition(new) {
                 user.defined = defined;
             }
             for sql in user.expressions_mut() {
@@ -79,7 +88,7 @@ impl DdlPlanner<'_> {
         self.put_types(types)?;
         self.edit_view_defaults(&before, &edit)?;
         self.edit_routines(&before, &edit)?;
-        self.edit_partitions(&before, &new.defined, &edit)?;
+        self.edit_partitions(&before, new, &edit)?;
         afterwards
             .into_iter()
             .try_for_each(|change| self.change(change))
@@ -187,19 +196,20 @@ impl DdlPlanner<'_> {
     }
 
     /// Fails if a stored expression computes with values of a composite type. It might not be
-    /// valid for other attributes.
-    pub(super) fn expect_no_expressions(&self, user: &UserType) -> Result<()> {
+    /// valid for other attributes. Only the constants of stored types follow their changes.
+    pub(super) fn expect_no_expressions(&self, oid: u32) -> Result<()> {
+        let is_stored = self.schema.types.contains_key(&ObjectId(oid));
         let check = |text: &StoredSql, table: &Arc<Table>, assigned_to: &Type| {
             let uses = &mut |part: &Expression| {
                 let ty = match part.kind {
                     ExpressionKind::Record(_) => assigned_to,
                     _ => &part.ty,
                 };
-                ty.contains(user.defined.oid)
-                    && !matches!(
-                        part.kind,
-                        ExpressionKind::Constant(_) | ExpressionKind::Checked { .. }
-                    )
+                let is_constant = matches!(
+                    part.kind,
+                    ExpressionKind::Constant(_) | ExpressionKind::Checked { .. }
+                );
+                ty.contains(oid) && !(is_stored && is_constant)
             };
             if visit::any(&self.stored(text, table)?, uses) {
                 Err(Error::unsupported(

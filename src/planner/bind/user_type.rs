@@ -98,7 +98,15 @@ impl DdlPlanner<'_> {
     /// Returns a type that a column may have, which may be a domain.
     pub(super) fn declared_type(&self, name: &TypeName) -> Result<Type> {
         self.type_name(name)?;
-        self.binder(None, Clause::Default, |binder| binder.declared_type(name))
+        self.column_type(name)
+    }
+
+    /// Unlike an expression in a definition, a column may name the row type of a table.
+    pub(super) fn column_type(&self, name: &TypeName) -> Result<Type> {
+        self.binder(None, Clause::Default, |binder| {
+            binder.as_written = false;
+            binder.declared_type(name)
+        })
     }
 
     /// Returns a type with a free name and new oids, which is not in the schema yet.

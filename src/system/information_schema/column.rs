@@ -215,7 +215,9 @@ pub(super) fn type_path(view: &CatalogView, ty: &Type) -> Row {
     let schema = view
         .schema
         .user_type(ty.element())
-        .map_or("pg_catalog", |it| it.namespace.name());
+        .map(|it| it.namespace)
+        .or_else(|| Some(view.schema.table_of_type(ty.oid())?.namespace))
+        .map_or("pg_catalog", |it| it.name());
     vec![
         view.catalog_name(),
         Value::text(schema),
