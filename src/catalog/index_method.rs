@@ -138,8 +138,8 @@ fn input_name(ty: &Type) -> String {
     match ty {
         Type::Varchar(_) => "text".to_owned(),
         Type::Packed(Kind::Cidr, _) => "inet".to_owned(),
-        Type::Packed(Kind::Range(_), _) => "anyrange".to_owned(),
-        Type::Packed(Kind::Multirange(_), _) => "anymultirange".to_owned(),
+        _ if matches!(ty.kind(), Some(Kind::Range(_))) => "anyrange".to_owned(),
+        _ if matches!(ty.kind(), Some(Kind::Multirange(_))) => "anymultirange".to_owned(),
         Type::Array(_) => "anyarray".to_owned(),
         ty if ty.is_enum() => "anyenum".to_owned(),
         ty if ty.is_composite() => "record".to_owned(),

@@ -143,6 +143,20 @@ pub struct Options {
 }
 
 impl Routine {
+    /// The body of the constructor of a range type, for 2 or 3 parameters.
+    pub fn constructor_body(parameters: usize) -> &'static str {
+        if parameters == 2 {
+            "SELECT pg_catalog.pyql_range($1, $2)"
+        } else {
+            "SELECT pg_catalog.pyql_range($1, $2, $3)"
+        }
+    }
+
+    /// Whether CREATE TYPE has made it for the range type that it returns.
+    pub fn is_constructor(&self) -> bool {
+        self.body == Routine::constructor_body(self.parameters.len())
+    }
+
     pub fn inputs(&self) -> impl Iterator<Item = &Parameter> + Clone {
         self.parameters.iter().filter(|it| it.mode.is_input())
     }

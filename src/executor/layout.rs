@@ -34,7 +34,7 @@ pub fn storage_type(ty: &Type) -> &'static str {
         Type::Jsonb => "TEXT COLLATE pyql_jsonb",
         Type::Bytea => "BLOB",
         ty if ty.is_citext() => "TEXT COLLATE pyql_citext",
-        ty if matches!(ty, Type::Array(_) | Type::Packed(..)) || ty.is_composite() => {
+        ty if matches!(ty, Type::Array(_)) || ty.kind().is_some() || ty.is_composite() => {
             "TEXT COLLATE pyql_value"
         }
         ty if ty.is_integer() || *ty == Type::Oid || ty.is_reg() => "INTEGER",

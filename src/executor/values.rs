@@ -267,7 +267,7 @@ pub fn collation(ty: &Type) -> Option<&'static str> {
         Type::Jsonb => Some("pyql_jsonb"),
         Type::Packed(..) => Some("pyql_value"),
         Type::Defined(_) if ty.is_citext() => Some("pyql_citext"),
-        Type::Defined(_) if ty.is_composite() => Some("pyql_value"),
+        Type::Defined(_) if ty.is_composite() || ty.kind().is_some() => Some("pyql_value"),
         Type::Array(_) | Type::Record | Type::Row(_) | Type::Int2Vector | Type::OidVector => {
             Some("pyql_value")
         }

@@ -246,6 +246,9 @@ fn of_packed(from: &Type, to: &Type) -> Option<Strength> {
             (Range(from), Multirange(to)) if from == to => Explicit,
             _ => return None,
         },
+        // This is how the constructor of a user's range type gives its result that type.
+        (Packed(kind @ Range(_), _), Type::Defined(_)) if to.kind() == Some(*kind) => Assignment,
+        (Type::Defined(_), Type::Defined(_)) if to.own_range() == Some(from) => Explicit,
         (Int4 | Int8, Packed(Bit, _)) | (Packed(Bit, _), Int4 | Int8) => Explicit,
         (Int4 | Int8 | Numeric(_), Packed(Money, _)) | (Packed(Money, _), Numeric(_)) => Assignment,
         (Int2 | Int4 | Int8 | Oid, Packed(Regconfig, _)) | (Packed(Regconfig, _), Oid) => Implicit,
@@ -309,6 +312,7 @@ pub fn category(ty: &Type) -> char {
             Shape::Domain(over) => category(over),
             Shape::Citext => STRING,
             Shape::Hstore => 'U',
+            Shape::Range(_) | Shape::Multirange(_) => 'R',
         },
     }
 }

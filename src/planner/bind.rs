@@ -59,6 +59,7 @@ mod maintenance;
 mod merge;
 mod named;
 mod named_object;
+mod range_type;
 mod row_address;
 mod row_type_users;
 mod text_search;
@@ -140,7 +141,6 @@ use pyql_parser::script::VisibleVariable;
 use pyql_parser::syntax::{Location, Name, Path, Statement};
 use pyql_types::datetime::parse::names_current_time;
 use pyql_types::id::TableId;
-use pyql_types::packed::Kind;
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value};
 

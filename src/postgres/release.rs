@@ -111,6 +111,7 @@ fn completion(
         schema
             .routines
             .values()
+            .filter(|it| !it.is_constructor())
             .map(|it| objects::create_routine(it, &context)),
     );
     statements.extend(routines.iter().cloned());

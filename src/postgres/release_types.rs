@@ -122,6 +122,24 @@ pub(crate) fn create(user: &UserType, context: &Context) -> String {
             parts.extend(default.map(|text| format!("DEFAULT ({text})")));
             parts.join(" ")
         }
+        Shape::Range(subtype) => {
+            let mut all = context.schema.types.values().map(|it| it.ty());
+            let multirange = all.find(|it| *it != ty && it.own_range() == Some(&ty));
+            let named = multirange
+                .map(|it| format!(", multirange_type_name = {it}"))
+                .unwrap_or_default();
+            let collation = if subtype.ty().is_string() {
+                ", collation = \"C\""
+            } else {
+                ""
+            };
+            format!(
+                "CREATE TYPE {ty} AS RANGE (subtype = {}{collation}{named})",
+                subtype.ty()
+            )
+        }
+        // The server has created it with its range type.
+        Shape::Multirange(_) => format!("SELECT NULL::{ty}"),
         Shape::Citext | Shape::Hstore => format!(
             "CREATE EXTENSION IF NOT EXISTS {} SCHEMA {}",
             user.defined.name,

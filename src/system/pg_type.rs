@@ -8,6 +8,7 @@ use pyql_catalog::index_method::IndexMethod;
 use pyql_catalog::schema::Namespace;
 use pyql_catalog::user_type::UserType;
 use pyql_expression::function::oids;
+use pyql_types::packed::{Kind, Subtype};
 use pyql_types::ty::Shape;
 use pyql_types::{Row, Type, Value};
 
@@ -120,6 +121,8 @@ pub(crate) fn described(ty: &Type) -> TypeDescription {
                 ..like
             }
         }
+        (_, Shape::Range(_)) => described(&Type::packed(Kind::Range(Subtype::Int8))),
+        (_, Shape::Multirange(_)) => described(&Type::packed(Kind::Multirange(Subtype::Int8))),
         (_, Shape::Citext) => described(&Type::Text),
         (_, Shape::Hstore) => TypeDescription {
             category: 'U',

@@ -106,7 +106,10 @@ fn receive_from(input: &mut &[u8], ty: &Type) -> Result<Value> {
             return Err(Error::unsupported("input of anonymous composite types"));
         }
         Type::Void => Value::text(take_text(input)?),
-        Type::Defined(defined) => receive_defined(input, defined)?,
+        Type::Defined(defined) => match ty.kind() {
+            Some(kind) => packed::format::receive(input, kind, &receive)?,
+            None => receive_defined(input, defined)?,
+        },
         Type::Packed(kind, _) => packed::format::receive(input, *kind, &receive)?,
     })
 }

@@ -41,6 +41,15 @@ impl Type {
         matches!(self.shape(), Some(Shape::Citext))
     }
 
+    /// For a range or multirange type of a user, the range type.
+    pub fn own_range(&self) -> Option<&Type> {
+        match self.shape()? {
+            Shape::Range(_) => Some(self),
+            Shape::Multirange(range) => Some(range),
+            _ => None,
+        }
+    }
+
     /// Whether this is the type of an extension, such as citext or hstore.
     pub fn is_of_extension(&self) -> bool {
         self.is_citext() || self.is_hstore()
@@ -91,7 +100,7 @@ impl Type {
     pub fn parts(&self) -> Vec<&Type> {
         match (self, self.shape()) {
             (Type::Array(element), _) => vec![element],
-            (_, Some(Shape::Domain(over))) => vec![over],
+            (_, Some(Shape::Domain(over) | Shape::Multirange(over))) => vec![over],
             (Type::Defined(defined), _) => defined.attributes().map(|(_, _, ty)| ty).collect(),
             _ => Vec::new(),
         }
@@ -104,10 +113,9 @@ impl Type {
 
     /// Whether a short text may take long to read as a value of this type.
     pub fn is_costly_to_read(&self) -> bool {
-        matches!(
-            self,
-            Type::Numeric(_) | Type::Jsonb | Type::Array(_) | Type::Packed(..)
-        ) || self.is_composite()
+        matches!(self, Type::Numeric(_) | Type::Jsonb | Type::Array(_))
+            || self.is_composite()
+            || self.kind().is_some()
     }
 
     /// Whether its values have no equality and order.
@@ -130,6 +138,7 @@ impl Type {
         };
         let shape = match &old.shape {
             Shape::Domain(over) => Shape::Domain(over.with_definition(new)),
+            Shape::Multirange(range) => Shape::Multirange(range.with_definition(new)),
             _ => Shape::composite(old.attributes().map(renewed).collect()),
         };
         Type::Defined(Arc::new(Defined {

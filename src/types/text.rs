@@ -49,18 +49,14 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
             let moment = datetime::parse::timestamptz(text, io)?;
             fit(Value::Timestamptz(moment), ty, false)
         }
-        Type::Interval(None) => {
-            Interval::parse(text, io.settings.interval_style).map(Value::Interval)
-        }
-        Type::Interval(Some(modifier)) => {
-            let interval = modifier.parse(text, io.settings.interval_style)?;
+        Type::Interval(modifier) => {
+            let style = io.settings.interval_style;
+            let interval = modifier
+                .map_or_else(|| Interval::parse(text, style), |it| it.parse(text, style))?;
             fit(Value::Interval(interval), ty, false)
         }
         Type::Uuid => input_uuid(text),
-        Type::Json => {
-            json::validate(text)?;
-            Ok(Value::Json(text.into()))
-        }
+        Type::Json => json::validate(text).map(|_| Value::Json(text.into())),
         Type::Jsonb => json::canonical(text).map(Value::Jsonb),
         Type::Oid => input_oid(text, "oid"),
         Type::Regclass
@@ -87,7 +83,7 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
             Err(Error::unsupported("input of anonymous composite types"))
         }
         Type::Void => Ok(Value::text("")),
-        Type::Defined(defined) => input_defined(text, defined, io),
+        Type::Defined(defined) => input_defined(text, (ty, defined), io),
         Type::Packed(kind, _) => {
             let value = packed::format::input(checked(text)?, *kind, &|it, ty| input(it, ty, io))?;
             fit(value, ty, false)
@@ -95,7 +91,10 @@ pub fn input(text: &str, ty: &Type, io: Io<'_>) -> Result<Value> {
     }
 }
 
-fn input_defined(text: &str, defined: &Defined, io: Io<'_>) -> Result<Value> {
+fn input_defined(text: &str, (ty, defined): (&Type, &Defined), io: Io<'_>) -> Result<Value> {
+    if let Some(kind) = ty.kind() {
+        return input(text, &Type::packed(kind), io);
+    }
     if let Shape::Domain(over) = &defined.shape {
         return input(text, over, io);
     }

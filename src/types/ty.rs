@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::interval::IntervalModifier;
-use super::packed::Kind;
+use super::packed::{Kind, Subtype};
 
 /// A data type with its modifier.
 ///
@@ -101,6 +101,9 @@ pub enum Shape {
     Citext,
     /// Keys with values; see [`super::hstore`].
     Hstore,
+    Range(Subtype),
+    /// The multirange of this range type.
+    Multirange(Type),
 }
 
 /// A label of an enum.

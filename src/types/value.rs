@@ -120,7 +120,7 @@ impl Value {
             Value::Enum(_) => ty.is_enum(),
             Value::Citext(_) => ty.is_citext(),
             Value::Record(_) => ty.is_composite() || ty.is_record(),
-            Value::Packed(kind, _) => matches!(ty, Type::Packed(own, _) if own == kind),
+            Value::Packed(kind, _) => ty.kind() == Some(*kind),
             Value::Array(array) => {
                 let element = match ty {
                     Type::Array(element) => element.by_itself(),

@@ -6,6 +6,7 @@ use pyql_catalog::user_type::UserType;
 use pyql_parser::parse::parse_type;
 use pyql_planner::bind::user_type::is_small_enough;
 use pyql_types::id::ObjectId;
+use pyql_types::packed::Subtype;
 use pyql_types::packed::{Kind, bits};
 use pyql_types::ty::{Defined, Shape};
 use pyql_types::{Type, label};
@@ -91,6 +92,10 @@ fn is_defined(defined: &Defined, schema: &Schema) -> bool {
                     .all(|it| is_rank(label::rank(&it.value)) && !it.value.contains('\0'))
         }
         Shape::Citext | Shape::Hstore => is_same,
+        Shape::Range(subtype) => is_same && Subtype::own(&subtype.ty()) == Some(*subtype),
+        Shape::Multirange(range) => {
+            is_same && range.own_range() == Some(range) && is_valid(range, schema)
+        }
     };
     is_well_formed && parse_type(&defined.stored_name).is_ok()
 }

@@ -107,11 +107,7 @@ pub(super) fn counted(function: FunctionRef, sql: String) -> String {
 pub(super) fn has_one_form(ty: &Type) -> bool {
     let many_forms = matches!(
         ty,
-        Type::Numeric(None)
-            | Type::Interval(_)
-            | Type::Array(_)
-            | Type::Char(None)
-            | Type::Packed(..)
-    );
+        Type::Numeric(None) | Type::Interval(_) | Type::Array(_) | Type::Char(None)
+    ) || ty.kind().is_some();
     aggregate_class(ty) && !many_forms && !ty.is_citext()
 }

@@ -76,7 +76,7 @@ mod point;
 pub mod portable;
 mod privilege;
 mod quote;
-mod range;
+pub mod range;
 pub(crate) mod records;
 mod reduce;
 mod regex;

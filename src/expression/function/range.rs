@@ -9,7 +9,10 @@ use pyql_types::packed::{Kind, Subtype};
 
 use super::arguments::text;
 use super::definition::{Definition, aggregate, rows, scalar, untyped};
-use super::{Accumulator, Call, Intrinsic};
+use super::{Accumulator, Call, Intrinsic, Visibility};
+
+/// The function that the constructors of users' range types call.
+pub const OWN_CONSTRUCTOR: &str = "pyql_range";
 
 /// Defines the constructors of ranges and of their multiranges.
 macro_rules! constructors {
@@ -104,6 +107,9 @@ const TESTS: &[Definition] = tests! {
 
 #[rustfmt::skip]
 const CONVERSIONS: &[Definition] = &[
+    scalar!(OWN_CONSTRUCTOR, fn(Call, raw<anyelement>, raw<anyelement>, optional<raw<text>>) -> anyrange, construct)
+        .non_strict()
+        .visibility(Visibility::Unlisted),
     untyped!("multirange", fn(anyrange) -> anymultirange, unite),
     untyped!("range_merge", fn(anyrange, anyrange) -> anyrange, merge),
     untyped!("range_merge", fn(anymultirange) -> anyrange, merge),

@@ -8,6 +8,7 @@ use pyql_types::Type;
 use pyql_types::packed::{Kind, Subtype};
 
 use super::names::type_name;
+use super::range::OWN_CONSTRUCTOR;
 use super::{FunctionRef, Parameter, Returns, conversion, registry, unimplemented};
 use crate::coerce;
 use crate::coerce::Strength;
@@ -425,6 +426,10 @@ fn finish(candidate: &Candidate, arguments: &[Type]) -> Result<Resolved> {
         Returns::Of(ty) => ty.clone(),
         Returns::Element => bound.known(&bound.element)?.by_itself().clone(),
         Returns::Array => array_over(bound.known(&bound.element)?),
+        Returns::Range if candidate.function.name == OWN_CONSTRUCTOR => {
+            let subtype = bound.element.as_ref().and_then(Subtype::own);
+            bound.known(&subtype.map(|it| Type::packed(Kind::Range(it))))?
+        }
         Returns::Range => bound.range(Kind::Range)?,
         Returns::Multirange => bound.range(Kind::Multirange)?,
         Returns::Compatible => bound.known(&bound.compatible)?,
@@ -443,6 +448,8 @@ fn finish(candidate: &Candidate, arguments: &[Type]) -> Result<Resolved> {
 struct Bound {
     element: Option<Type>,
     compatible: Option<Type>,
+    /// The arguments that have a range or multirange type of a user.
+    own_ranges: Vec<Type>,
 }
 
 impl Bound {
@@ -493,7 +500,25 @@ impl Bound {
             None if compatible.is_empty() => None,
             None => Some(coerce::common_type(&compatible, "").ok()?),
         };
+        let is_ranged =
+            |it: &Parameter| matches!(it, Parameter::AnyRange | Parameter::AnyMultirange);
+        let ranges = parameters
+            .iter()
+            .zip(arguments)
+            .filter(|it| is_ranged(it.0) && *it.1 != Type::Unknown);
+        let mut families = ranges.clone().map(|it| it.1.own_range().map(Type::oid));
+        if families
+            .next()
+            .is_some_and(|first| families.any(|it| it != first))
+        {
+            return None;
+        }
         Some(Bound {
+            own_ranges: ranges
+                .map(|it| it.1)
+                .filter(|it| it.own_range().is_some())
+                .cloned()
+                .collect(),
             element,
             compatible,
         })
@@ -510,6 +535,17 @@ impl Bound {
 
     /// The range or multirange over the element.
     fn range(&self, kind: fn(Subtype) -> Kind) -> Result<Type> {
+        if let Some(range) = self.own_ranges.first().and_then(Type::own_range) {
+            let wanted = range.kind().and_then(Kind::subtype).map(kind);
+            let found = self
+                .own_ranges
+                .iter()
+                .chain([range])
+                .find(|it| it.kind() == wanted);
+            return found.cloned().ok_or_else(|| {
+                Error::unsupported(format!("a multirange as the result for {range}"))
+            });
+        }
         let subtype = self.element.as_ref().and_then(Subtype::of);
         self.known(&subtype.map(|it| Type::packed(kind(it))))
     }

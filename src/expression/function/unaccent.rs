@@ -27,7 +27,7 @@ pub(super) const TABLE: &[Definition] = &[
 ];
 
 /// The oid of the extension's dictionary. Its template has the next one.
-pub const DICTIONARY: u32 = 13_400;
+pub(super) const DICTIONARY: u32 = 13_400;
 
 /// Characters without a suitable decomposition, each followed by its replacement and `;`.
 const REPLACED: &str = "ÆAE;æae;ÐD;ðd;ØO;øo;ÞTH;þth;ßss;ẞSS;ĐD;đd;ĦH;ħh;ıi;ĸq;ĿL;ŀl;ŁL;łl;ŉ'n;\

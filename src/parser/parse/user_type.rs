@@ -11,8 +11,8 @@ impl Parser<'_> {
         let path = self.path()?;
         let statement = if self.take_keywords(&["as", "enum"]) {
             TypeStatement::CreateEnum(path, self.possibly_empty(Self::string)?)
-        } else if self.are_keywords(&["as", "range"]) {
-            return self.unsupported("CREATE TYPE … AS RANGE");
+        } else if self.take_keywords(&["as", "range"]) {
+            TypeStatement::CreateRange(path, self.parenthesized(Self::range_option)?)
         } else if self.take_keyword("as") {
             TypeStatement::CreateComposite(path, self.possibly_empty(Self::attribute)?)
         } else {
@@ -31,6 +31,15 @@ impl Parser<'_> {
         };
         self.expect_mark(")")?;
         Ok(items)
+    }
+
+    /// The names of functions and collations are read like those of types.
+    fn range_option(&mut self) -> Result<(Name, TypeName)> {
+        let name = self.label()?;
+        if !self.take_operator("=") {
+            return self.unexpected();
+        }
+        Ok((name, self.type_name()?))
     }
 
     fn attribute(&mut self) -> Result<(Name, TypeName)> {

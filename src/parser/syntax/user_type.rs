@@ -6,6 +6,7 @@ use super::{ColumnConstraint, Expr, Name, Path, TypeName};
 pub enum TypeStatement {
     CreateEnum(Path, Vec<String>),
     CreateComposite(Path, Vec<(Name, TypeName)>),
+    CreateRange(Path, Vec<(Name, TypeName)>),
     CreateDomain(Path, TypeName, Vec<ColumnConstraint>),
     Alter {
         path: Path,

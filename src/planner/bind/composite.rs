@@ -14,7 +14,6 @@
 //! Not handled: records with unknown fields in CTEs.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::privilege::{Kind, Privileges};
 use pyql_catalog::schema::{Namespace, Table};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::{FunctionRef, Intrinsic, Parameter, Returns};
@@ -24,7 +23,7 @@ use pyql_types::{Type, Value};
 
 use super::Binder;
 use super::record_type::{Fields, row_type};
-use super::scope::{Clause, Item, ItemColumn};
+use super::scope::{Item, ItemColumn};
 
 impl Binder<'_> {
     /// Records which columns of a subquery are records, and their fields.

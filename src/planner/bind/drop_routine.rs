@@ -32,6 +32,7 @@ impl DdlPlanner<'_> {
                     return Err(is_aggregate(&routine)
                         .hint("Use DROP AGGREGATE to drop aggregate functions."));
                 }
+                Ok(routine) if routine.is_constructor() => return Err(self.is_required(&routine)),
                 Ok(routine) => routines.push(routine),
                 Err(_)
                     if path.last().is_some_and(|it| resolve::is_built_in(&it.text))
@@ -66,6 +67,20 @@ impl DdlPlanner<'_> {
             }
         }
         self.drop_found_routines(&routines, cascade)
+    }
+
+    /// The error for dropping the constructor of a range type.
+    fn is_required(&self, constructor: &Routine) -> Error {
+        let name = self.routine_display_name(constructor);
+        let ty = self
+            .schema
+            .type_with(constructor.result)
+            .map(|it| self.type_display_name(&it));
+        let message = format!(
+            "cannot drop function {name} because type {} requires it",
+            ty.unwrap_or_default()
+        );
+        Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
     }
 
     pub(super) fn drop_found_routines(

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::{Result, StatementNotice};
+use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::stored_sql::{ObjectRef, StoredSql};
 use pyql_parser::syntax::{Drop, DropKind, Location, Name, TypeAction};
@@ -25,6 +25,14 @@ impl DdlPlanner<'_> {
                 None => self.report_missing("type", path, drop)?,
             }
         }
+        let is_alone = |ty: &&Type| ty.own_range().is_some_and(|range| !types.contains(range));
+        if let Some(multirange) = types.iter().find(is_alone).filter(|_| !drop.cascade) {
+            let [name, range] = [multirange, multirange.own_range().unwrap_or(multirange)]
+                .map(|it| self.type_display_name(it));
+            let message = format!("cannot drop type {name} because type {range} requires it");
+            return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
+        }
+        let types = Vec::from_iter(types.iter().map(|it| it.own_range().unwrap_or(it).clone()));
         let what = match types.as_slice() {
             [only] => format!("type {}", self.type_display_name(only)),
             _ => SEVERAL.to_owned(),
@@ -91,6 +99,11 @@ impl DdlPlanner<'_> {
             self.remove_texts(*id, ty, dependents)?;
         }
         self.drop_views_using("", true, |view| view.depends_on(ty.oid()))?;
+        dependents.extend(
+            self.drop_constructors(ty)?
+                .into_iter()
+                .map(|it| (it, ty.clone())),
+        );
         // Views and foreign keys have gone with the type or with its columns.
         let others = self
             .notices
@@ -114,7 +127,8 @@ impl DdlPlanner<'_> {
             return Ok(());
         };
         let ty = user.ty();
-        let is_named = named.iter().any(|it| it.oid() == id.0);
+        // A multirange type goes with its range type.
+        let is_named = named.iter().any(|it| it.oid() == id.0) || ty.own_range().is_some();
         if ty.parts().iter().any(|it| it.same_base(used)) && (is_named || ty.is_domain()) {
             dependents.extend((!is_named).then(|| {
                 (

@@ -44,6 +44,7 @@ impl DdlPlanner<'_> {
                 let new = self.new_type(path, shape)?;
                 self.put_types(vec![new])?;
             }
+            TypeStatement::CreateRange(path, options) => self.create_range(path, options)?,
             TypeStatement::CreateDomain(path, over, constraints) => {
                 self.create_domain(path, over, constraints)?;
                 return Ok("CREATE DOMAIN");
@@ -116,7 +117,12 @@ impl DdlPlanner<'_> {
         self.type_in(self.namespace, &name.text, shape)
     }
 
-    fn type_in(&mut self, namespace: Namespace, name: &str, shape: Shape) -> Result<UserType> {
+    pub(super) fn type_in(
+        &mut self,
+        namespace: Namespace,
+        name: &str,
+        shape: Shape,
+    ) -> Result<UserType> {
         let defined = Defined {
             oid: self.object().0,
             name: String::new(),

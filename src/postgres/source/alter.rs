@@ -78,12 +78,11 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
             each.collect::<Translation<Vec<_>>>()?.concat()
         }
         SchemaChange::DropType(id) => {
-            let own = before
-                .types
-                .get(id)
-                .filter(|it| !matches!(it.defined.shape, Shape::Citext | Shape::Hstore));
+            let own = before.types.get(id).filter(|it| !is_part_of_other(it));
             Vec::from_iter(own.map(|it| format!("DROP TYPE IF EXISTS {}", it.ty())))
         }
+        // The server creates and drops the constructors of a range type with that type.
+        SchemaChange::PutRoutine(it) if it.is_constructor() => Vec::new(),
         SchemaChange::PutRoutine(it) => match before.routines.get(&it.id) {
             Some(old) if (old.namespace, &old.name) != (it.namespace, &it.name) => {
                 moved(&signature(old), old.namespace, it.namespace, &it.name)
@@ -94,6 +93,7 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
             before
                 .routines
                 .get(id)
+                .filter(|it| !it.is_constructor())
                 .map(|it| format!("DROP {}", signature(it))),
         ),
         SchemaChange::PutTriggers {
@@ -109,6 +109,14 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
         } => Vec::from_iter(comment(*on, text.as_deref(), step.after)),
         _ => Vec::new(),
     })
+}
+
+/// Whether the server drops a type with an extension or with a range type.
+fn is_part_of_other(user: &UserType) -> bool {
+    matches!(
+        user.defined.shape,
+        Shape::Citext | Shape::Hstore | Shape::Multirange(_)
+    )
 }
 
 /// Renames an object or gives it another schema. A statement never does both.

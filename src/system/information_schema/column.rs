@@ -1,7 +1,7 @@
 //! The relation `information_schema.columns`.
 
 use pyql_catalog::collation::Collation;
-use pyql_catalog::schema::{Column, Identity};
+use pyql_catalog::schema::{Column, Identity, Namespace};
 use pyql_expression::function::names;
 use pyql_types::ty::Shape;
 use pyql_types::{Row, Type, Value};
@@ -217,10 +217,10 @@ pub(super) fn type_path(view: &CatalogView, ty: &Type) -> Row {
         .user_type(ty.element())
         .map(|it| it.namespace)
         .or_else(|| Some(view.schema.table_of_type(ty.oid())?.namespace))
-        .map_or("pg_catalog", |it| it.name());
+        .unwrap_or(Namespace::PgCatalog);
     vec![
         view.catalog_name(),
-        Value::text(schema),
+        Value::text(schema.name()),
         Value::text(ty.catalog_name()),
     ]
 }

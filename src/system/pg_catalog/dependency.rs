@@ -363,8 +363,10 @@ impl Dependencies<'_> {
             if let Some(extension) = extension.filter(|_| user.ty().is_of_extension()) {
                 self.add(own, (EXTENSION, extension.id.0, 0), MEMBER);
             }
-            if let Shape::Domain(over) = &user.defined.shape {
-                self.on_type(own, over.oid());
+            match &user.defined.shape {
+                Shape::Domain(over) => self.on_type(own, over.oid()),
+                Shape::Multirange(range) => self.add(own, (TYPE, range.oid(), 0), INTERNAL),
+                _ => {}
             }
             user.default.iter().for_each(|it| self.on_text(own, it));
             for check in &user.checks {
@@ -416,6 +418,10 @@ impl Dependencies<'_> {
     fn routines(&mut self) {
         for routine in self.view.schema.routines.values() {
             let own = (FUNCTION, routine.id.0, 0);
+            if routine.is_constructor() {
+                self.add(own, (TYPE, routine.result, 0), INTERNAL);
+                continue;
+            }
             self.in_namespace(own, routine.namespace);
             routine.types().for_each(|ty| self.on_type(own, ty));
             routine

@@ -2,9 +2,9 @@
 
 use pyql_catalog::named::ObjectKind;
 use pyql_catalog::schema::{FIRST_USER_OID, Namespace};
+use pyql_expression::deparse::identifier;
 use pyql_expression::function::search::configuration;
 use pyql_expression::function::search::dictionary::{Dictionary, PARSER, TEMPLATES};
-use pyql_expression::function::{quote_identifier, quote_literal};
 use pyql_types::packed::configuration::Configuration;
 use pyql_types::packed::{Kind, Subtype};
 use pyql_types::{Row, Value};
@@ -14,7 +14,7 @@ use crate::relation::SparseRows;
 use crate::value::{built_in, function, oid, optional};
 use crate::{CatalogView, pg_type};
 
-pub(crate) fn ranges(_: &CatalogView) -> SparseRows {
+pub(crate) fn ranges(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &[
         "rngtypid",
         "rngsubtype",
@@ -36,7 +36,28 @@ pub(crate) fn ranges(_: &CatalogView) -> SparseRows {
             named("subdiff"),
         ]
     };
-    SparseRows::new(COLUMNS, Subtype::ALL.map(row).to_vec())
+    let own = view
+        .schema
+        .types
+        .values()
+        .map(|it| it.ty())
+        .filter_map(|multirange| {
+            let range = multirange.own_range().filter(|it| **it != multirange)?;
+            let bound = range.kind()?.subtype()?.ty();
+            let oids = [
+                range.oid(),
+                bound.oid(),
+                multirange.oid(),
+                pg_type::operator_class(&bound),
+                0,
+                0,
+            ];
+            Some(oids.map(oid).to_vec())
+        });
+    SparseRows::new(
+        COLUMNS,
+        Subtype::ALL.into_iter().map(row).chain(own).collect(),
+    )
 }
 
 /// The oid, the name and the namespace of each configuration.
@@ -91,7 +112,7 @@ pub(crate) fn dictionaries(view: &CatalogView) -> SparseRows {
     ];
     let row = |it: Dictionary| {
         let option = |(name, value): &(String, String)| {
-            format!("{} = {}", quote_identifier(name), quote_literal(value))
+            format!("{} = '{}'", identifier(name), value.replace('\'', "''"))
         };
         let options = Vec::from_iter(it.definition.options.iter().map(option)).join(", ");
         let rest = vec![

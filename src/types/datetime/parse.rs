@@ -121,8 +121,7 @@ pub fn names_current_time(text: &str, ty: &Type) -> bool {
     const WORDS: [&str; 4] = ["now", "today", "tomorrow", "yesterday"];
     match ty {
         Type::Array(element) => names_current_time(text, element),
-        Type::Packed(kind, _) => kind
-            .subtype()
+        Type::Packed(..) | Type::Defined(_) => (ty.kind().and_then(|it| it.subtype()))
             .is_some_and(|it| names_current_time(text, &it.ty())),
         Type::Date
         | Type::Time(_)

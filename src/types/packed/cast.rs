@@ -16,6 +16,9 @@ pub(crate) fn cast(value: &Value, to: &Type) -> Result<Option<Value>> {
         return pack(value, to);
     };
     Ok(Some(match (from, to) {
+        (Range(_), Type::Defined(_)) => {
+            return Ok(to.kind().map(|kind| Value::Packed(kind, parts.clone())));
+        }
         (Inet, Type::Packed(Cidr, _)) => Network::of(value).network().pack(Cidr),
         (Macaddr | Macaddr8, Type::Packed(to @ (Macaddr | Macaddr8), _)) => {
             mac::pack(mac::bytes(value), *to)?

@@ -34,7 +34,14 @@ pub enum Subtype {
     Timestamp,
     Timestamptz,
     Date,
+    /// The built-in type with this oid, in a range type that a user has created. Such ranges are
+    /// never discrete.
+    Own(u16),
 }
+
+/// The first of the numbers that encoded values have for the kinds with [`Subtype::Own`]. They are
+/// not the oids of any type.
+const FIRST_OWN: u32 = 1 << 27;
 
 impl Subtype {
     pub const ALL: [Subtype; 6] = [
@@ -71,7 +78,15 @@ impl Kind {
     }
 
     pub fn from_oid(oid: u32) -> Option<Kind> {
-        Kind::all().find(|it| it.oid() == oid)
+        let Some(number) = oid.checked_sub(FIRST_OWN) else {
+            return Kind::all().find(|it| it.oid() == oid);
+        };
+        let subtype = Subtype::Own((number / 2).try_into().ok()?);
+        Some(if number % 2 == 0 {
+            Kind::Range(subtype)
+        } else {
+            Kind::Multirange(subtype)
+        })
     }
 
     /// `pg_type.typname`.
@@ -122,7 +137,7 @@ impl Kind {
     }
 
     fn described(self) -> (&'static str, u32, u32, i16, char) {
-        use Subtype::{Date, Int4, Int8, Numeric, Timestamp, Timestamptz};
+        use Subtype::{Date, Int4, Int8, Numeric, Own, Timestamp, Timestamptz};
         match self {
             Kind::Tsvector => ("tsvector", 3614, 3643, -1, 'U'),
             Kind::Tsquery => ("tsquery", 3615, 3645, -1, 'U'),
@@ -143,6 +158,14 @@ impl Kind {
             Kind::Multirange(Timestamptz) => ("tstzmultirange", 4534, 6153, -1, 'R'),
             Kind::Multirange(Date) => ("datemultirange", 4535, 6155, -1, 'R'),
             Kind::Multirange(Int8) => ("int8multirange", 4536, 6157, -1, 'R'),
+            Kind::Range(Own(bound)) => ("anyrange", FIRST_OWN + 2 * u32::from(bound), 0, -1, 'R'),
+            Kind::Multirange(Own(bound)) => (
+                "anymultirange",
+                FIRST_OWN + 2 * u32::from(bound) + 1,
+                0,
+                -1,
+                'R',
+            ),
             Kind::Bit => ("bit", 1560, 1561, -1, 'V'),
             Kind::Varbit => ("varbit", 1562, 1563, -1, 'V'),
             Kind::Money => ("money", 790, 791, 8, 'N'),

@@ -1,6 +1,7 @@
 //! Access to the parts of packed values.
 
 use super::kind::Kind;
+use crate::ty::Shape;
 use crate::{Type, Value};
 
 impl Type {
@@ -9,9 +10,12 @@ impl Type {
         Type::Packed(kind, None)
     }
 
+    /// The kind of its values, if they are packed.
     pub fn kind(&self) -> Option<Kind> {
-        match self {
-            Type::Packed(kind, _) => Some(*kind),
+        match (self, self.shape()) {
+            (Type::Packed(kind, _), _) => Some(*kind),
+            (_, Some(Shape::Range(subtype))) => Some(Kind::Range(*subtype)),
+            (_, Some(Shape::Multirange(range))) => range.kind()?.subtype().map(Kind::Multirange),
             _ => None,
         }
     }

@@ -40,7 +40,27 @@ impl Subtype {
             Subtype::Timestamp => Type::TIMESTAMP,
             Subtype::Timestamptz => Type::TIMESTAMPTZ,
             Subtype::Date => Type::Date,
+            Subtype::Own(oid) => Type::from_oid(oid.into()).unwrap_or(Type::Unknown),
         }
+    }
+
+    /// The subtype for a user's range type, if the bounds may have this type.
+    pub fn own(ty: &Type) -> Option<Subtype> {
+        let is_scalar = matches!(
+            ty,
+            Type::Text | Type::Varchar(_) | Type::Bytea | Type::Uuid | Type::Bool
+        ) || matches!(ty, Type::Float4 | Type::Float8 | Type::Int2 | Type::Oid)
+            || matches!(ty, Type::Time(_) | Type::Timetz(_) | Type::Interval(_))
+            || matches!(
+                ty.kind(),
+                Some(Kind::Inet | Kind::Cidr | Kind::Macaddr | Kind::Money)
+            )
+            || Subtype::of(ty).is_some();
+        ty.oid()
+            .try_into()
+            .ok()
+            .filter(|_| is_scalar)
+            .map(Subtype::Own)
     }
 
     /// The subtype of the ranges over a type, if there are any.
@@ -56,6 +76,7 @@ impl Subtype {
             i64::MAX
         };
         Ok(Some(match value {
+            _ if matches!(self, Subtype::Own(_)) => return Ok(None),
             Value::Int(number) if *number < last => Value::Int(number + 1),
             Value::Int(_) => {
                 let message = format!("{} out of range", self.ty());

@@ -201,10 +201,13 @@ fn write_span(span: &Span, subtype: Subtype, bound: WriteBound<'_, String>, out:
         out.push(mark);
         let start = out.len();
         bound(&side.value, &subtype.ty(), out);
-        // Numbers and times have no other characters that need quotes.
-        if out[start..].contains(' ') {
-            out.insert(start, '"');
-            out.push('"');
+        let is_special = |it: char| it.is_ascii_whitespace() || "\"\\()[],".contains(it);
+        if out[start..].contains(is_special) || out.len() == start && !side.value.is_null() {
+            let text = out
+                .split_off(start)
+                .replace('\\', "\\\\")
+                .replace('"', "\"\"");
+            out.extend(["\"", &text, "\""]);
         }
     }
     out.push(if span.upper.is_included { ']' } else { ')' });

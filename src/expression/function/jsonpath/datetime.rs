@@ -62,7 +62,7 @@ impl DateTime {
     /// The string that stands for the value in a result.
     pub(super) fn to_json(&self) -> Json {
         let settings = Settings {
-            time_zone: fixed_name(self.offset).into(),
+            time_zone: fixed_name(self.offset),
             ..Settings::default()
         };
         let io = Io {

@@ -1,0 +1,28 @@
+-- Range types that users create.
+SET client_min_messages = warning;
+CREATE TYPE floatrange AS RANGE (subtype = float8);
+CREATE TYPE hours AS RANGE (subtype = time);
+CREATE TYPE textrange AS RANGE (subtype = text, collation = "C", multirange_type_name = texts);
+CREATE TYPE steps AS RANGE (subtype = int4);
+CREATE TYPE bad AS RANGE (colour = red);
+SELECT floatrange(1.5, 2), floatrange(NULL, 2, '(]'), steps(1, 3, '[]'), '(1,2)'::steps, textrange('', 'a "b"\'), pg_typeof(hours('9:00', '17:00'));
+SELECT floatrange(2, 1);
+SELECT floatrange(1, 3) * '[2,5)', floatrange(1, 3) @> 2::float8, upper(floatrange(1, 3)), floatrange(1, 2) -|- floatrange(2, 3), isempty(steps(1, 1));
+SELECT steps(1, 2) && int4range(1, 2);
+SELECT '{[1,2), [2,4), [7,8]}'::floatmultirange AS m, floatrange(1, 2)::floatmultirange, '{[a,b]}'::texts @> 'ab'::text, range_merge('{[1,2),[7,8]}'::floatmultirange);
+CREATE TABLE shifts (id int PRIMARY KEY, during hours NOT NULL DEFAULT hours('9:00', '17:00'), breaks hours[], EXCLUDE USING gist (during WITH &&));
+INSERT INTO shifts (id) VALUES (1);
+INSERT INTO shifts VALUES (2, '[17:00,23:00)', ARRAY[hours('19:00', '19:30')]), (3, '[1:00,9:00)', '{}');
+INSERT INTO shifts VALUES (4, '[16:00,18:00)');
+CREATE VIEW early AS SELECT id FROM shifts WHERE during << hours('12:00', NULL);
+SELECT * FROM shifts ORDER BY during;
+SELECT *, pg_get_viewdef('early') FROM early;
+SELECT id FROM shifts WHERE during = '[17:00,23:00)' OR during @> time '2:00' ORDER BY 1;
+SELECT rngtypid::regtype, rngsubtype::regtype, rngmultitypid::regtype, typtype FROM pg_range JOIN pg_type ON oid = rngtypid WHERE oid >= 16384 ORDER BY oid;
+ALTER TYPE steps RENAME TO stairs;
+SELECT steps(1, 2), pg_typeof(steps(1, 2));
+DROP TYPE steps_multirange;
+DROP FUNCTION steps(int, int);
+DROP TYPE stairs;
+DROP TYPE hours;
+SELECT count(*) FROM pg_proc WHERE proname = 'steps';
