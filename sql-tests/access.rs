@@ -3,6 +3,7 @@
 
 pub(crate) mod budgets;
 mod guests;
+mod large_objects;
 mod names;
 mod role_options;
 mod routes;
@@ -55,6 +56,7 @@ pub(crate) async fn tenants(sandbox: &Sandbox) -> Vec<String> {
     checks.created_roles().await;
     checks.expired_passwords().await;
     checks.connection_limits().await;
+    checks.large_objects_are_private().await;
     checks.wrong
 }
 

@@ -25,7 +25,7 @@ public class Jdbc {
         int failed = 0;
         for (Topic topic : List.<Topic>of(Jdbc::schema, Jdbc::values, Jdbc::batches, Jdbc::transactions, Jdbc::portals,
                 Jdbc::copy, Jdbc::functions, Jdbc::procedures, Jdbc::cursors, Jdbc::tables, Jdbc::keys, Jdbc::routines,
-                Jdbc::resultMetadata, Jdbc::updatableResults, Jdbc::twoPhase, Jdbc::notificationsAndTimeouts)) {
+                Jdbc::resultMetadata, Jdbc::updatableResults, Jdbc::twoPhase, Jdbc::notificationsAndTimeouts, Jdbc::largeObjects)) {
             try (Connection connection = DriverManager.getConnection(URL)) {
                 topic.run(connection);
             } catch (Exception | AssertionError error) {
@@ -48,6 +48,26 @@ public class Jdbc {
             CREATE TABLE event (day date) PARTITION BY RANGE (day);
             COMMENT ON TABLE book IS 'Books';
             COMMENT ON COLUMN book.title IS 'As printed'""");
+    }
+
+    /** Blobs and Clobs are large objects, which the driver reads and writes by function calls. */
+    static void largeObjects(Connection c) throws Exception {
+        run(c, "CREATE TABLE attachment (content oid)");
+        c.setAutoCommit(false);
+        byte[] bytes = new byte[20_000];
+        new Random(1).nextBytes(bytes);
+        PreparedStatement s = c.prepareStatement("INSERT INTO attachment VALUES (?)");
+        s.setBlob(1, new ByteArrayInputStream(bytes));
+        s.executeUpdate();
+        c.commit();
+        Blob blob = first(c.createStatement().executeQuery("SELECT content FROM attachment")).getBlob(1);
+        same(20_000L, blob.length());
+        same(true, Arrays.equals(bytes, blob.getBinaryStream().readAllBytes()));
+        blob.truncate(3000);
+        same(true, Arrays.equals(Arrays.copyOfRange(bytes, 2000, 3000), blob.getBytes(2001, 1000)));
+        c.commit();
+        c.setAutoCommit(true);
+        run(c, "DROP TABLE attachment");
     }
 
     /** After five executions the driver uses a named statement and binary formats. */

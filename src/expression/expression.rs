@@ -13,7 +13,7 @@ use pyql_parser::keywords::{Exclusion, FrameUnits, JoinKind, LockStrength, LockW
 use pyql_types::{Type, Value};
 use serde::{Deserialize, Serialize};
 
-use super::function::{FunctionRef, TypedArguments};
+use super::function::{FunctionRef, Intrinsic, TypedArguments};
 
 /// An expression and its type.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -267,16 +267,18 @@ impl Expression {
             ExpressionKind::Call {
                 function,
                 arguments,
-            } if function.calls_routine() => match arguments.split_first()? {
-                (
-                    Expression {
-                        kind: ExpressionKind::Constant(Value::Int(oid)),
-                        ..
-                    },
-                    rest,
-                ) => Some((*oid, rest)),
-                _ => None,
-            },
+            } if matches!(function.intrinsic, Some(Intrinsic::Routine(_))) => {
+                match arguments.split_first()? {
+                    (
+                        Expression {
+                            kind: ExpressionKind::Constant(Value::Int(oid)),
+                            ..
+                        },
+                        rest,
+                    ) => Some((*oid, rest)),
+                    _ => None,
+                }
+            }
             _ => None,
         }
     }

@@ -390,7 +390,7 @@ impl Connection {
         let done = match frame.tag {
             b'Q' => return self.query(&frame.body).await,
             b'S' => return self.sync().await,
-            b'F' => return self.function_call().await,
+            b'F' => return Box::pin(self.function_call(&frame.body)).await,
             b'P' => self.parse(&frame.body),
             b'B' => self.bind(&frame.body),
             b'D' => match self.session.env().confirm_catalog().await {
@@ -454,11 +454,6 @@ impl Connection {
         let canceller = self.session.canceller();
         // Large futures are boxed, since those around them are moved for each message.
         cancel_on_disconnect(&mut self.wire, &canceller, Box::pin(self.session.sync())).await
-    }
-
-    async fn function_call(&mut self) -> Result<(), Stop> {
-        self.fail(&Error::unsupported("function call over the fast path"));
-        self.ready().await
     }
 
     /// Sends an error of the running statement and marks the transaction as

@@ -31,6 +31,7 @@ mod encode;
 mod error;
 mod fetch;
 mod frame;
+mod function_call;
 #[cfg(feature = "testing")]
 pub mod fuzz;
 mod handover;

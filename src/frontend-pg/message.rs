@@ -35,6 +35,12 @@ pub(super) struct Bind<'a> {
     pub(super) result_formats: Codes<'a>,
 }
 
+/// The arguments and formats of a call are those of a Bind message without names.
+pub(super) struct FunctionCall<'a> {
+    pub(super) oid: u32,
+    pub(super) bind: Bind<'a>,
+}
+
 /// Format codes in the encoding of the message.
 #[derive(Clone, Copy)]
 pub(super) struct Codes<'a>(&'a [u8]);
@@ -198,14 +204,7 @@ impl<'a> Bind<'a> {
         let portal = reader.string()?;
         let statement = reader.string()?;
         let parameter_formats = Codes::decode(&mut reader)?;
-        let count = reader.count()?;
-        let parameters = Parameters {
-            left: count,
-            reader: reader.clone(),
-        };
-        for _ in 0..count {
-            reader.value()?;
-        }
+        let parameters = Parameters::decode(&mut reader)?;
         let result_formats = Codes::decode(&mut reader)?;
         reader.end()?;
         Ok(Bind {
@@ -215,6 +214,34 @@ impl<'a> Bind<'a> {
             parameters,
             result_formats,
         })
+    }
+}
+
+impl<'a> FunctionCall<'a> {
+    pub(super) fn decode(body: &'a [u8]) -> Result<FunctionCall<'a>> {
+        let mut reader = MessageReader::new(body);
+        let oid = reader.i32()? as u32;
+        let bind = Bind {
+            portal: "",
+            statement: "",
+            parameter_formats: Codes::decode(&mut reader)?,
+            parameters: Parameters::decode(&mut reader)?,
+            result_formats: Codes(reader.bytes(2)?),
+        };
+        reader.end()?;
+        Ok(FunctionCall { oid, bind })
+    }
+}
+
+impl<'a> Parameters<'a> {
+    fn decode(reader: &mut MessageReader<'a>) -> Result<Parameters<'a>> {
+        let left = reader.count()?;
+        let parameters = Parameters {
+            left,
+            reader: reader.clone(),
+        };
+        (0..left).try_for_each(|_| reader.value().map(drop))?;
+        Ok(parameters)
     }
 }
 

@@ -74,7 +74,7 @@ impl Connection {
         Ok(())
     }
 
-    fn parameters(&mut self, message: &Bind<'_>, types: &[Type]) -> Result<Vec<Value>> {
+    pub(super) fn parameters(&mut self, message: &Bind<'_>, types: &[Type]) -> Result<Vec<Value>> {
         let given = message.parameters.len();
         let formats = Formats::from_codes(
             message.parameter_formats.iter(),

@@ -43,7 +43,13 @@ impl Connection {
         // portal.
         self.statements.remove("");
         self.portals.remove("");
-        if let Err(stop) = self.statements_of(body).await {
+        let done = self.statements_of(body).await;
+        self.end_request(done).await
+    }
+
+    /// Reports a failure, and ends the answer to a request that needs no Sync.
+    pub(super) async fn end_request(&mut self, done: Result<(), Stop>) -> Result<(), Stop> {
+        if let Err(stop) = done {
             let Stop::Statement(error) = stop else {
                 return Err(stop);
             };

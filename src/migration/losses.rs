@@ -3,6 +3,7 @@
 use pyql_catalog::EngineKind;
 use pyql_catalog::named::ObjectKind;
 use pyql_catalog::schema::{Index, Schema, Table};
+use pyql_expression::function::large_object;
 use pyql_expression::stored;
 use pyql_source::layout::is_limit;
 
@@ -15,6 +16,17 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
     refuse_any(
         "a hand-over cannot carry collations yet",
         collated(schema).iter(),
+    )?;
+    let objects = schema
+        .objects
+        .values()
+        .map(|it| format!("{} {}", it.kind().word(), it.name));
+    let large = schema
+        .namespace_named(large_object::STORAGE)
+        .map(|_| "large objects".to_owned());
+    refuse_any(
+        "a hand-over cannot carry these yet",
+        Vec::from_iter(objects.chain(large)).iter(),
     )?;
     if engine == EngineKind::Postgres {
         return Ok(Vec::new());

@@ -132,6 +132,7 @@ use pyql_catalog::schema::{Namespace, Schema, Table};
 use pyql_expression::coerce::Strength;
 use pyql_expression::context::Context;
 use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::large_object;
 use pyql_expression::function::{Volatility, names, resolve};
 use pyql_expression::query::{CommonTableId, From, OutputColumn, RelationId, copied_queries};
 use pyql_expression::{coerce, evaluate, visit};
@@ -370,11 +371,7 @@ impl<'a> Binder<'a> {
             })?);
         }
         let schema = self.binding.schema;
-        let calls = if schema.routines.is_empty() {
-            reads::CallProperties::default()
-        } else {
-            reads::calls(&statement)
-        };
+        let calls = reads::calls(&statement);
         let checks_in_session = routine_effects::checks_in_session(&statement, schema);
         Ok(Plan {
             needs_session: calls.needs_session
@@ -498,6 +495,16 @@ impl<'a> Binder<'a> {
         };
         let found = searched.iter().copied().find(has_it);
         let found = found.or_else(|| is_of_extension().then_some(Namespace::Pyql));
+        // The tables of large objects replace the empty catalogs of the same names.
+        let storage = || {
+            self.binding
+                .schema
+                .namespace_named(large_object::STORAGE)
+                .filter(has_it)
+        };
+        let stored = found
+            .filter(|it| *it == Namespace::PgCatalog && name.text.starts_with("pg_largeobject"));
+        let found = stored.and_then(|_| storage()).or(found);
         Ok(found.map(|namespace| (namespace, name.text.as_str())))
     }
 

@@ -130,6 +130,7 @@ impl RoutineEffects {
             self.needs_session |= !function.is_scalar()
                 || function.has_effects
                 || function.is_outward
+                || function.needs_session()
                 || function.is(Intrinsic::Sleep);
             self.is_volatile |= function.volatility == Volatility::Volatile;
             self.changes |= function.changes_state || function.is(Intrinsic::Sleep);

@@ -7,6 +7,7 @@ use pyql_catalog::schema::{
     Table,
 };
 use pyql_catalog::stored_sql::StoredSql;
+use pyql_expression::function::large_object;
 pub(crate) use pyql_expression::function::names::{DATABASE_OWNER_ROLE, SYSTEM_ROLE};
 use pyql_expression::stored;
 use pyql_types::Type;
@@ -62,7 +63,7 @@ pub(crate) fn tables(view: &CatalogView) -> impl Iterator<Item = CatalogRelation
         .visible_tables()
         .chain(view.schema.view_headings());
     tables
-        .filter(|it| is_wanted(view, it))
+        .filter(|it| is_wanted(view, it) && it.namespace.name() != large_object::STORAGE)
         .map(move |table| CatalogRelation {
             table,
             kind: match view.schema.views.get(&table.id) {
@@ -247,7 +248,11 @@ pub(crate) fn referenced_index<'a>(
 
 /// The schemas, each with the oid of its owner.
 pub(crate) fn namespaces(view: &CatalogView) -> impl Iterator<Item = (Namespace, u32)> {
-    view.schema.namespaces().map(|namespace| match namespace {
+    let listed = view
+        .schema
+        .namespaces()
+        .filter(|it| it.name() != large_object::STORAGE);
+    listed.map(|namespace| match namespace {
         _ if namespace.is_system() => (namespace, SYSTEM_ROLE),
         _ => (namespace, view.owner_of(namespace.oid())),
     })

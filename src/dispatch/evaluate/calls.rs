@@ -8,6 +8,7 @@ use pyql_endpoint::ReadLevel;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::{evaluate_all, is_evaluable};
 use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::large_object::Operation;
 use pyql_expression::invocation::Invocation;
 use pyql_expression::query::Query;
 use pyql_expression::replay::{Collecting, Replay};
@@ -200,7 +201,9 @@ impl Evaluator<'_> {
                 .table(*id)
                 != self.schema.table(*id)
         };
+        // The first large object only adds tables, which the running plan does not use.
         if !self.only_reads
+            && Operation::of(invocation).is_none()
             && (self.transaction.changes.len() != changes
                 || self
                     .tables

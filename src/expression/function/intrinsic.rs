@@ -10,6 +10,8 @@ pub enum Intrinsic {
     /// Calls the routine whose oid is its first argument.
     Routine(RoutineCall),
     Collation(CollationCall),
+    /// Runs in the session, as a routine with side effects does.
+    LargeObject,
 
     Count,
     /// `regr_count`, which counts pairs.

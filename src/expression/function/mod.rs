@@ -57,6 +57,7 @@ mod intrinsic;
 mod json;
 mod json_build;
 mod jsonpath;
+pub mod large_object;
 mod like;
 mod memo;
 mod money;
@@ -348,7 +349,10 @@ impl Function {
 
     /// Whether its first argument is the oid of a routine, which it calls.
     pub fn calls_routine(&self) -> bool {
-        matches!(self.intrinsic, Some(Intrinsic::Routine(_)))
+        matches!(
+            self.intrinsic,
+            Some(Intrinsic::Routine(_) | Intrinsic::LargeObject)
+        )
     }
 
     /// Whether it calls a routine that runs in the session; see [`crate::replay`].
@@ -362,6 +366,7 @@ impl Function {
             Intrinsic::Routine(
                 RoutineCall::Session(repetition) | RoutineCall::SessionSet(repetition),
             ) => Some(repetition),
+            Intrinsic::LargeObject => Some(Repetition::Changing),
             _ => None,
         }
     }

@@ -216,6 +216,16 @@ impl Parser<'_> {
         )))
     }
 
+    /// Parses ALTER LARGE OBJECT as a script, since the owner is a value in a table.
+    pub(super) fn alter_large_object(&mut self) -> Result<Statement> {
+        self.expect_keywords(&["large", "object"])?;
+        let oid = self.signed_integer()?;
+        self.expect_keywords(&["owner", "to"])?;
+        let owner = super::literal(&self.label()?.text);
+        let body = format!("BEGIN PERFORM pg_catalog.pyql_lo_set_owner('{oid}', {owner}); END");
+        super::parse_statement(&format!("DO {}", super::literal(&body)))
+    }
+
     /// Parses the rest of ALTER DATABASE.
     pub(super) fn alter_database(&mut self) -> Result<Statement> {
         self.advance();

@@ -372,6 +372,7 @@ impl Parser<'_> {
             }
             Some("user" | "role") => self.alter_user(),
             Some("policy") => self.policy("alter"),
+            Some("large") => self.alter_large_object(),
             Some("extension") => self.alter_extension(),
             Some("view" | "materialized") => self.alter_view(),
             Some("database") => self.alter_database(),

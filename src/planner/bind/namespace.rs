@@ -7,6 +7,7 @@ use pyql_catalog::actor::denied;
 use pyql_catalog::change::{Remark, SchemaChange};
 use pyql_catalog::named::ObjectKind;
 use pyql_catalog::schema::{CommentTarget, Namespace, Sequence, Table};
+use pyql_expression::function::large_object;
 use pyql_expression::function::names;
 use pyql_parser::syntax::{Drop, DropKind, Location, Name, NamespaceStatement, Path};
 use pyql_types::id::TableId;
@@ -110,9 +111,10 @@ impl DdlPlanner<'_> {
 
     fn create_namespace(&mut self, namespace: Namespace) -> Result<()> {
         let name = namespace.name();
-        if let Some(prefix) = ["pg_", "_pyql_", KEPT_SCHEMA]
+        if let Some(prefix) = ["pg_", "_pyql_", KEPT_SCHEMA, large_object::STORAGE]
             .iter()
             .find(|it| name.starts_with(**it))
+            .filter(|_| name != large_object::STORAGE || !self.actor().is_database_owner())
         {
             let error = Error::new(
                 SqlState::RESERVED_NAME,

@@ -9,6 +9,7 @@ use pyql_catalog::named::{ObjectChange, ObjectKind};
 use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
 use pyql_catalog::privilege::{Grants, Kind, Privileges, Role};
 use pyql_catalog::schema::Namespace;
+use pyql_expression::function::large_object;
 use pyql_expression::function::roles;
 use pyql_parser::syntax::{
     Drop, DropKind, Location, Name, Owned, Path, PrivilegeStatement, SecurityAction,
@@ -72,7 +73,9 @@ impl DdlPlanner<'_> {
     /// Gives a new namespace its owner, which is the user unless AUTHORIZATION names one.
     pub(super) fn own_new_namespace(&mut self, oid: u32, owner: Option<&str>) -> Result<()> {
         let actor = self.actor();
+        let storage = self.schema.namespace_named(large_object::STORAGE);
         let owner = match (owner, actor.role()) {
+            _ if storage.is_some_and(|it| it.oid() == oid) => return Ok(()),
             (Some(name), _) => actor.roles.as_owner(self.own_role(name)?),
             (None, Some(user)) => actor.roles.creator(user),
             (None, None) => return Ok(()),
@@ -96,7 +99,11 @@ impl DdlPlanner<'_> {
     pub(super) fn own_new_objects(&mut self) -> Result<()> {
         let actor = self.actor();
         let before = self.binding.schema;
-        let Some(user) = actor.role() else {
+        // Default privileges would give away all large objects.
+        let Some(user) = actor
+            .role()
+            .filter(|_| self.namespace.name() != large_object::STORAGE)
+        else {
             return Ok(());
         };
         let objects: BTreeSet<u32> = self.changes.iter().flat_map(defined).collect();

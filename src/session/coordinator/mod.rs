@@ -6,6 +6,8 @@
 mod carrying;
 mod copy;
 mod execute;
+mod large_object_store;
+mod large_objects;
 mod moving;
 mod only_reads;
 mod read_now;

@@ -8,6 +8,7 @@ use pyql_base::error::{Error, Result};
 use pyql_catalog::routine::Language;
 use pyql_dispatch::evaluate::{CallerMark, DeferredMark, RoutineCaller};
 use pyql_endpoint::RowStream;
+use pyql_expression::function::large_object::Operation;
 use pyql_expression::invocation::Invocation;
 use pyql_leader::transaction::OpenTransaction;
 use pyql_planner::interpreter::ScriptHost;
@@ -23,6 +24,7 @@ use crate::reply::{Reply, Tag, done};
 use crate::settings::SavedSettings;
 use crate::settings::statements::set;
 use crate::settings::variables::SessionVariables;
+use crate::transaction::descriptors::Descriptors;
 
 /// The state of everything that routines can change in the session, at the start of a statement.
 struct StatementMark {
@@ -32,6 +34,7 @@ struct StatementMark {
     deferred: DeferredMark,
     lock_steps: usize,
     settings: SavedSettings,
+    descriptors: Descriptors,
 }
 
 impl RoutineCaller for Session {
@@ -74,6 +77,7 @@ impl RoutineCaller for Session {
             deferred: self.env.block.deferred.mark(),
             lock_steps: self.env.calls.lock_mark(),
             settings: self.env.settings.save(),
+            descriptors: self.env.block.descriptors.clone(),
         }))
     }
 
@@ -84,6 +88,7 @@ impl RoutineCaller for Session {
         let env = &mut self.env;
         env.effects.roll_back(mark.effects);
         env.block.deferred.rewind(mark.deferred);
+        env.block.descriptors = mark.descriptors.clone();
         self.cursors.rewind(mark.cursors);
         if env.settings.restore(&mut env.identity, &mark.settings) {
             env.effects.follow_settings(env.settings.shared());
@@ -191,7 +196,10 @@ impl Session {
         let (outer, due) = self.env.effects.suspend_statement();
         let before = self.request.mark();
         let ran = match apply_effects(&mut self.env, due).await {
-            Ok(()) => self.call_with_settings(invocation).await,
+            Ok(()) => match Operation::of(invocation) {
+                Some(operation) => Box::pin(self.call_on_large_object(operation, invocation)).await,
+                None => self.call_with_settings(invocation).await,
+            },
             Err(error) => Err(error),
         };
         // Another leader could give the result again, but not what the session has got.

@@ -15,6 +15,7 @@ use pyql_types::id::ObjectId;
 
 use super::carried::BlockSteps;
 use super::deferred::DeferredCalls;
+use super::descriptors::Descriptors;
 use super::role_changes::RoleDraft;
 use crate::reply::TransactionStatus;
 use crate::settings::SavedSettings;
@@ -51,6 +52,7 @@ pub struct TransactionBlock {
     audited: Vec<AuditEntry>,
     pub(crate) deferred: DeferredCalls,
     pub(crate) roles: RoleDraft,
+    pub(crate) descriptors: Descriptors,
     /// On a follower: what the leader must repeat if the block moves there.
     pub(crate) steps: BlockSteps,
 }

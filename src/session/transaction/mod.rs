@@ -5,5 +5,6 @@ pub(crate) mod carried;
 pub(crate) mod constraint;
 pub(crate) mod control;
 mod deferred;
+pub(crate) mod descriptors;
 pub(crate) mod role_changes;
 mod two_phase;
