@@ -46,6 +46,48 @@ fn run_with(python: &Path, script: &str, arguments: &[&str]) -> Result<(), Strin
     finish(command.env("PYTHONDONTWRITEBYTECODE", "1"))
 }
 
+/// The applications of `sql-tests/applications`, as releases on PyPI.
+const APPLICATIONS: &[&str] = &[
+    "kinto[postgresql]==26.5.0",
+    "matrix-synapse==1.163.2",
+    "optuna==5.1.0",
+    "procrastinate==3.10.0",
+    "roundup==2.6.0",
+    "trac==1.6",
+    "wagtail==8.1.1",
+    "psycopg[binary]",
+    "psycopg2-binary",
+    "setuptools<80",
+];
+
+/// Runs the applications on three nodes, through one that does not lead. Returns the output of
+/// those that fail.
+pub(crate) async fn applications_work() -> Vec<String> {
+    let imports = "import kinto, synapse, optuna, procrastinate, roundup, trac, wagtail";
+    let python = match environment("applications", APPLICATIONS, imports) {
+        Ok(python) => python,
+        Err(error) => return vec![error],
+    };
+    let group = Group::start(3).await;
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("sql-tests/applications/run.py");
+    let names = imports
+        .split([' ', ','])
+        .skip(1)
+        .filter(|it| !it.is_empty());
+    let failed = names.filter_map(|name| {
+        let mut command = Command::new(&python);
+        command.arg("-B").arg(&script).arg(name).envs([
+            ("PGHOST", "127.0.0.1"),
+            ("PGPORT", &group.nodes[1].pg.to_string()),
+            ("PGUSER", "admin"),
+            ("PGPASSWORD", PASSWORD),
+            ("PGDATABASE", "pyql"),
+        ]);
+        finish(&mut command).err().map(|it| format!("{name}: {it}"))
+    });
+    failed.collect()
+}
+
 /// Runs scripts on a real PostgreSQL, which shows that they expect the right answers, and through
 /// a node that does not lead. Each gets a new database. Returns the output of those that fail.
 pub(crate) async fn on_both(scripts: &[&str]) -> Vec<String> {

@@ -75,6 +75,8 @@ tests! {
         drivers::on_both(&["Jdbc.java", "node_pg.js", "active_record.rb"]).await,
     #[ignore = "needs more packages; runs with ./test all"]
     drivers_of_php_and_perl_work_unmodified: drivers::on_both(&["pdo.php", "dbd_pg.pl"]).await,
+    #[ignore = "long; runs with ./test all"]
+    published_applications_work_unmodified: drivers::applications_work().await,
     administration_through_the_system_database: dump::administration(&Sandbox::start()),
     dumps_can_be_restored: dump::round_trips(&Sandbox::start(), directory().path()),
     accepted_definitions_survive_a_dump:
