@@ -45,3 +45,6 @@ SELECT jsonb_path_query_array('["2017-03-09", "2017-03-10 00:00:00", "12:00:00",
 SELECT jsonb_path_query_array('["2017-03-09 20:00:00+00"]', '$[*].datetime() ? (@ >= "2017-03-10".datetime())');
 SELECT jsonb_path_query_array_tz('["2017-03-09 20:00:00+00", "2017-03-09 18:00:00+00"]', '$[*].datetime() ? (@ >= "2017-03-10".datetime())');
 SELECT jsonb_path_match_tz('"12:00:00"', '$.datetime() == $t.datetime()', vars => '{"t": "12:00:00+05:30"}'), '"2017-03-10"'::jsonb @@ '$.datetime() != null';
+-- Named arguments, and the defaults before them.
+SELECT jsonb_path_exists('[1]', 'strict $[3]', silent => true), jsonb_set_lax('{"a": 1}', '{a}', NULL, null_value_treatment => 'delete_key'),
+    jsonb_object_field_text(field_name => 'a', from_json => '{"a": 1}'), make_interval(secs => 1.5, weeks => 2);
