@@ -1,36 +1,12 @@
-//! The names of [named objects](pyql_catalog::named) as a session sees them, and the definitions
-//! of statistics objects.
-
-use std::sync::Arc;
+//! The names of [named objects](pyql_catalog::named) as a session sees them.
 
 use pyql_base::error::Result;
-use pyql_catalog::named::{NamedObject, ObjectKind, Statistics};
+use pyql_catalog::named::{NamedObject, ObjectKind};
 use pyql_catalog::schema::{Namespace, Schema};
-use pyql_types::{Type, Value};
 
-use super::array::one_dimensional;
-use super::definition::{Definition, scalar};
+use super::names;
 use super::quote::quote_identifier;
-use super::{Call, deparse_stored, names};
 use crate::context::Context;
-
-#[rustfmt::skip]
-pub(super) const TABLE: &[Definition] = &[
-    scalar!("pg_statistics_obj_is_visible", fn(Call, oid) -> bool, |call, oid| {
-        Ok(is_visible_with(ObjectKind::Statistics, oid, call.context))
-    }).stable(),
-    scalar!("pg_get_statisticsobjdef", fn(Call, oid) -> text, statistics_definition).stable(),
-    scalar!("pg_get_statisticsobjdef_columns", fn(Call, oid) -> text, |call, oid| {
-        Ok(statistics_with(oid, call.context).map(|it| keys(it.1, call.context)))
-    }).stable(),
-    scalar!("pg_get_statisticsobjdef_expressions", fn(Call, oid) -> [text], |call, oid| {
-        let found = statistics_with(oid, call.context).filter(|it| !it.1.expressions.is_empty());
-        Ok(found.map_or(Value::Null, |(_, it)| {
-            let texts = expressions(it, call.context, false).map(|it| Value::text(it.0));
-            one_dimensional(Type::Text, texts.collect())
-        }))
-    }).stable(),
-];
 
 /// Splits the text of a name into the namespaces in which to look, and its last part.
 pub(super) fn locate(
@@ -66,55 +42,4 @@ fn is_visible(object: &NamedObject, schema: &Schema, context: &Context) -> bool 
     let searched = names::searched_in(schema, context);
     let found = schema.find_object(object.kind(), &searched, &object.name);
     found.is_some_and(|it| it.id == object.id)
-}
-
-fn statistics_with(oid: i64, context: &Context) -> Option<(&Arc<NamedObject>, &Statistics)> {
-    let object = context.schema.object_with(ObjectKind::Statistics, oid)?;
-    Some((object, object.statistics()?))
-}
-
-fn statistics_definition(call: &Call<'_>, oid: i64) -> Result<Option<String>> {
-    let context = call.context;
-    Ok(statistics_with(oid, context).map(|(object, statistics)| {
-        let chosen = Statistics::KINDS
-            .iter()
-            .filter(|it| statistics.kinds.contains(it.1));
-        let chosen = Vec::from_iter(chosen.map(|it| it.0));
-        let kinds = if chosen.is_empty() || chosen.len() == Statistics::KINDS.len() {
-            String::new()
-        } else {
-            format!(" ({})", chosen.join(", "))
-        };
-        format!(
-            "CREATE STATISTICS {}{kinds} ON {} FROM {}",
-            names::full_name(object.namespace, &object.name),
-            keys(statistics, context),
-            names::relation_name(statistics.table.0.into(), context),
-        )
-    }))
-}
-
-/// The columns and expressions as CREATE STATISTICS lists them.
-fn keys(statistics: &Statistics, context: &Context) -> String {
-    let table = context.schema.table(statistics.table);
-    let columns = statistics
-        .columns
-        .iter()
-        .filter_map(|id| table?.column(*id));
-    let computed = expressions(statistics, context, true)
-        .map(|(text, is_call)| if is_call { text } else { format!("({text})") });
-    Vec::from_iter(columns.map(|it| quote_identifier(&it.name)).chain(computed)).join(", ")
-}
-
-/// The text of each expression, and whether it is a call.
-pub fn expressions(
-    statistics: &Statistics,
-    context: &Context,
-    is_pretty: bool,
-) -> impl Iterator<Item = (String, bool)> {
-    let table = context.schema.table(statistics.table).map(Arc::as_ref);
-    statistics.expressions.iter().map(move |sql| {
-        let printed = deparse_stored::definition(sql, table, context, is_pretty);
-        (printed.text, printed.is_call)
-    })
 }

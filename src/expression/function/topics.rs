@@ -72,7 +72,7 @@ const TOPICS: &[&[&[Definition]]] = &[
     super::variadic::TABLES,
     super::jsonpath::TABLES,
     super::row_address::TABLES,
-    &[super::named_object::TABLE, super::large_object::TABLE],
+    &[super::statistics_object::TABLE, super::large_object::TABLE],
 ];
 
 /// The tables of the extensions, with their names.

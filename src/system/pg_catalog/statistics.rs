@@ -7,7 +7,7 @@ use pyql_auth::account::is_admin;
 use pyql_catalog::Cluster;
 use pyql_catalog::extension::STATEMENTS;
 use pyql_catalog::schema::{Namespace, Sequence};
-use pyql_expression::function::named_object;
+use pyql_expression::function::statistics_object;
 use pyql_types::datetime::zone;
 use pyql_types::datetime::zone::ZoneListing;
 use pyql_types::interval::Interval;
@@ -288,7 +288,7 @@ pub(super) fn objects(view: &CatalogView) -> SparseRows {
     let rows = view.schema.objects.values().filter_map(|object| {
         let it = object.statistics()?;
         let expressions =
-            Vec::from_iter(named_object::expressions(it, &view.context, false).map(|it| it.0));
+            Vec::from_iter(statistics_object::expressions(it, &view.context, false).map(|it| it.0));
         let kinds = it.kinds.chars().chain(expressions.first().map(|_| 'e'));
         Some(vec![
             oid(object.id.0),

@@ -7,12 +7,11 @@ use pyql_catalog::schema::{Namespace, Schema};
 use pyql_types::id::ObjectId;
 use pyql_types::packed::analyzer::Method;
 use pyql_types::packed::configuration::Configuration;
-use pyql_types::{Row, Type, Value};
+use pyql_types::{Array, Row, Type, Value};
 
 use super::document::{self, Outcome};
 use super::language;
 use crate::context::Context;
-use crate::function::array::one_dimensional;
 use crate::function::definition::{Definition, rows, scalar};
 use crate::function::quote::quote_identifier;
 use crate::function::unaccent::{self, unaccent};
@@ -269,9 +268,9 @@ fn lexize(call: &Call<'_>, oid: i64, token: &str) -> Result<Value> {
     if outcome == Outcome::Unknown {
         return Ok(Value::Null);
     }
-    Ok(one_dimensional(
-        Type::Text,
-        Vec::from_iter(outcome.lexeme().map(Value::text)),
+    let lexemes = Vec::from_iter(outcome.lexeme().map(Value::text));
+    Ok(Value::Array(
+        Array::one_dimensional(Type::Text, lexemes).into(),
     ))
 }
 
