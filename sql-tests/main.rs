@@ -90,6 +90,8 @@ tests! {
     a_move_of_a_file_leaves_it_as_it_was: moves::round_trip(Kind::File).await,
     a_move_keeps_the_rules_of_postgresql: moves::rules_of_postgres().await,
     a_move_keeps_the_rules_of_mysql: moves::rules_of_mysql().await,
+    a_move_carries_the_collations_of_postgresql: moves::collations_of_postgres().await,
+    a_move_carries_the_collations_of_mysql: moves::collations_of_mysql().await,
     a_move_can_be_backed_up: moves::backups().await,
     a_move_survives_a_bad_network: endpoints::a_source_behind_a_bad_network().await,
     a_move_can_end_without_pyql: moves::endings().await,

@@ -4,6 +4,7 @@
 
 mod backups;
 mod bank;
+mod collations;
 mod direct;
 mod endings;
 mod mysql;
@@ -17,6 +18,7 @@ use tokio_postgres::Client;
 
 pub(crate) use self::backups::backups;
 pub(crate) use self::bank::bank;
+pub(crate) use self::collations::{collations_of_mysql, collations_of_postgres};
 use self::direct::Direct;
 pub(crate) use self::endings::endings;
 pub(crate) use self::mysql::rules_of_mysql;

@@ -120,6 +120,29 @@ ALTER TABLE accounts ALTER nick TYPE text;
 INSERT INTO accounts VALUES (6, 'eve@example.org', 0, 'Ann');
 \set VERBOSITY default
 
+CREATE TABLE logins (name text COLLATE ignoring_case PRIMARY KEY, times int DEFAULT 1);
+INSERT INTO logins VALUES ('Ann'), ('Bob');
+INSERT INTO logins VALUES ('ANN');
+INSERT INTO logins VALUES ('BOB') ON CONFLICT (name) DO UPDATE SET times = logins.times + 1;
+DELETE FROM logins WHERE name = 'ann';
+ALTER TABLE logins DROP CONSTRAINT logins_pkey;
+ALTER TABLE logins ADD PRIMARY KEY (name);
+SELECT * FROM logins WHERE name = 'bob';
+\d logins
+
+-- Parameters and variables have the collation of the call.
+CREATE FUNCTION inlined(a text, b text) RETURNS bool LANGUAGE sql AS 'SELECT a < b';
+CREATE FUNCTION queried(a text, b text) RETURNS bool LANGUAGE sql AS 'SELECT a < b FROM words WHERE id = 1';
+CREATE FUNCTION scripted(a text, b text) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE own text := a; declared text COLLATE "sv-x-icu" := a; copied words.english%TYPE := a;
+BEGIN RETURN concat(a < b, own < 'z', declared < 'z', copied < 'z'); END $$;
+SELECT id, inlined(plain, 'z'), inlined(english, 'z'), queried(plain, 'z'), queried(english, 'z'), queried(plain COLLATE "en-x-icu", 'z'),
+    scripted(plain, 'z'), scripted(english, 'z'), scripted(swedish, 'z')
+FROM words WHERE id < 4 ORDER BY 1;
+CREATE FUNCTION count_bob() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.times := (NEW.name = 'bob')::int; RETURN NEW; END $$;
+CREATE TRIGGER counted BEFORE UPDATE ON logins FOR EACH ROW EXECUTE FUNCTION count_bob();
+UPDATE logins SET times = 5 RETURNING *;
+
 -- Indexes in the order of a collation.
 CREATE TABLE names (id int PRIMARY KEY, team text COLLATE "en-x-icu", name text COLLATE "en-x-icu", code text);
 CREATE INDEX ON names (name);

@@ -193,6 +193,12 @@ impl Definition {
         if self.icu_locale.is_some() { 'i' } else { 'c' }
     }
 
+    /// Whether it has the [rules](pyql_types::collation::MysqlRules) of a collation of MySQL.
+    pub fn is_of_mysql(&self) -> bool {
+        let collator = self.collator.as_ref();
+        collator.is_some_and(|it| it.locale.mysql_rules().is_some())
+    }
+
     pub fn is_deterministic(&self) -> bool {
         self.collator.as_ref().is_none_or(|it| it.is_deterministic)
     }

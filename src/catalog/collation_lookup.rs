@@ -7,7 +7,7 @@ use pyql_types::collation::Collator;
 use pyql_types::id::{ColumnId, ObjectId};
 
 use super::collation::{Collation, Definition};
-use super::named::{NamedObject, ObjectDefinition, ObjectKind};
+use super::named::{NamedObject, ObjectKind};
 use super::schema::{CommentTarget, FIRST_USER_OID, Index, Namespace, Schema, Table};
 
 impl Schema {
@@ -43,9 +43,9 @@ impl Schema {
 
     /// `None` for the default, and if the collation does not exist.
     pub fn collation_definition(&self, collation: Collation) -> Option<Definition> {
-        match self.user_collation(collation).map(|it| &it.definition) {
-            Some(ObjectDefinition::Collation(definition)) => Some(definition.clone()),
-            _ => collation.built_in_definition(),
+        match self.user_collation(collation) {
+            Some(own) => own.collation().cloned(),
+            None => collation.built_in_definition(),
         }
     }
 

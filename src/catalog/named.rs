@@ -98,6 +98,13 @@ impl NamedObject {
         }
     }
 
+    pub fn collation(&self) -> Option<&Definition> {
+        match &self.definition {
+            ObjectDefinition::Collation(definition) => Some(definition),
+            _ => None,
+        }
+    }
+
     pub fn mapping(&self) -> Option<&Mapping> {
         match &self.definition {
             ObjectDefinition::SearchConfiguration(mapping) => Some(mapping),
@@ -180,7 +187,9 @@ impl ObjectChange {
     /// The oldest format that can read and apply the change.
     pub fn format(&self) -> Format {
         match self {
-            ObjectChange::Put(it) if it.kind() != ObjectKind::Collation => Format::MORE_DEFINITIONS,
+            ObjectChange::Put(it) if it.collation().is_none_or(Definition::is_of_mysql) => {
+                Format::MORE_DEFINITIONS
+            }
             _ => Format::COLLATIONS,
         }
     }

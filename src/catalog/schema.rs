@@ -254,8 +254,8 @@ pub struct Index {
 /// Properties that few indexes have.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct IndexOptions {
-    /// The index belongs to a deferrable primary key; the rows have a hidden
-    /// key.
+    /// The index belongs to a primary key that is deferrable or has a nondeterministic collation; the
+    /// rows have a hidden key.
     pub primary: bool,
     /// Whether the constraint is checked at the end of the statement or transaction.
     pub deferrable: bool,

@@ -1,5 +1,7 @@
 //! Turns the tables of a database without schemas, such as MySQL's or SQLite's, into definitions.
 
+use std::collections::BTreeSet;
+
 use pyql_catalog::schema::Action;
 use pyql_expression::function::string::quote_literal;
 use pyql_types::name::{joined, public, quote};
@@ -7,7 +9,9 @@ use pyql_types::name::{joined, public, quote};
 use super::definitions::{Cascade, Definition, Importance, ImportedTable};
 use super::draft::{Draft, Examination};
 use super::expression::Dialect;
-use super::{Column, Constraint, ConstraintKind, Existing, MAX_NAME_BYTES, Table, translate};
+use super::{
+    Collation, Column, Constraint, ConstraintKind, Existing, MAX_NAME_BYTES, Table, translate,
+};
 
 impl Existing {
     /// Returns the definitions that create these tables, views and triggers in a data cluster.
@@ -40,18 +44,15 @@ impl Existing {
 
     fn types_and_extensions(&self) -> Vec<Definition> {
         let mut columns = self.tables.iter().flat_map(|it| &it.columns);
-        let citext = columns.any(|it| it.ignores_case).then(|| {
-            Definition::new(
-                "extension citext".to_owned(),
-                "CREATE EXTENSION citext SCHEMA public".to_owned(),
-                "DROP EXTENSION citext CASCADE".to_owned(),
-            )
-        });
+        let citext = columns.any(|it| it.ignores_case).then(Definition::citext);
+        let columns = self.tables.iter().flat_map(|it| &it.columns);
+        let collations = BTreeSet::from_iter(columns.filter_map(|it| it.collation.as_ref()));
+        let collations = collations.into_iter().map(Collation::definition);
         let types = self.types.iter().map(|it| {
             let drop = format!("DROP TYPE {} CASCADE", it.declared);
             Definition::new(format!("type {}", it.name), it.statement.clone(), drop)
         });
-        citext.into_iter().chain(types).collect()
+        citext.into_iter().chain(collations).chain(types).collect()
     }
 
     fn add_table(&self, table: &Table, dialect: Dialect, draft: &mut Draft) {
@@ -208,6 +209,19 @@ impl Table {
     }
 }
 
+impl Collation {
+    fn definition(&self) -> Definition {
+        let (name, locale) = (public(&self.name), quote_literal(&self.locale));
+        Definition::new(
+            format!("collation {}", self.name),
+            format!(
+                "CREATE COLLATION {name} (provider = icu, locale = {locale}, deterministic = false)"
+            ),
+            format!("DROP COLLATION {name} CASCADE"),
+        )
+    }
+}
+
 impl Column {
     /// The column as CREATE TABLE has it, without its default.
     fn definition(&self) -> String {
@@ -217,6 +231,9 @@ impl Column {
             None => self.declared.clone(),
         };
         let mut text = format!("{} {ty}", quote(&self.name));
+        if let Some(collation) = &self.collation {
+            text += &format!(" COLLATE {}", public(&collation.name));
+        }
         if self.not_null {
             text += " NOT NULL";
         }

@@ -1,6 +1,9 @@
 //! The statements that recreate a source's objects in a data cluster, and the report on what they
 //! leave out.
 
+use std::sync::Arc;
+
+use pyql_catalog::collation;
 use pyql_catalog::schema::Action;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -8,6 +11,9 @@ use xxhash_rust::xxh3::xxh3_64;
 /// All that an import needs to know of a database, apart from its rows.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Definitions {
+    /// The locale of the database; `None` if it has none that a data cluster could have.
+    #[serde(default)]
+    pub locale: Option<Arc<collation::Definition>>,
     /// The objects to create before the rows are copied, each after those that it needs.
     pub before_rows: Vec<Definition>,
     /// The other objects. The last ones are those that are expected to fail.
@@ -104,6 +110,15 @@ impl Definition {
             drop,
             ..Definition::default()
         }
+    }
+
+    /// The extension for texts that ignore case.
+    pub fn citext() -> Definition {
+        Definition::new(
+            "extension citext".to_owned(),
+            "CREATE EXTENSION citext SCHEMA public".to_owned(),
+            "DROP EXTENSION citext CASCADE".to_owned(),
+        )
     }
 
     pub fn with(self, importance: Importance) -> Definition {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
+use pyql_catalog::collation;
 use pyql_catalog::schema::Schema;
 
 use crate::definitions::{Definition, Definitions, ImportedTable, Report};
@@ -39,6 +40,16 @@ impl Default for Draft {
 }
 
 impl Draft {
+    /// Begins the definitions of a database with a locale.
+    pub fn in_locale(locale: collation::Definition) -> Draft {
+        let mut draft = Draft::default();
+        draft.found.locale = Some(Arc::new(locale));
+        Arc::make_mut(&mut draft.schema)
+            .locale
+            .clone_from(&draft.found.locale);
+        draft
+    }
+
     pub fn schema(&self) -> &Arc<Schema> {
         &self.schema
     }

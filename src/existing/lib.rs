@@ -134,10 +134,19 @@ pub struct Column {
     pub generated: Option<String>,
     /// Whether the column has texts that are compared without regard to case.
     pub ignores_case: bool,
+    pub collation: Option<Collation>,
     /// The value that the column gets when an UPDATE changes others.
     pub on_update: Option<String>,
     /// The function of PostgreSQL that gives a value the form in which the database stores it.
     pub normalization: Option<&'static str>,
+}
+
+/// A collation of the database that takes some different texts as equal.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Collation {
+    pub name: String,
+    /// The locale with the same order, as CREATE COLLATION takes it.
+    pub locale: String,
 }
 
 /// The numbering of an identity column.

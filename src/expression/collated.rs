@@ -46,6 +46,11 @@ pub fn sort_key(value: Expression, collator: &Collator) -> Expression {
     with_locale(CollationCall::SortKey, as_text(value), collator)
 }
 
+/// An operand of LIKE under a collation of MySQL.
+pub fn folded(value: Expression, collator: &Collator) -> Expression {
+    with_locale(CollationCall::Fold, as_text(value), collator)
+}
+
 pub fn from_sort_key(key: Expression, ty: &Type) -> Expression {
     let own = key.ty.clone();
     cast(

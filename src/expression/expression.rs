@@ -14,6 +14,7 @@ use pyql_types::{Type, Value};
 use serde::{Deserialize, Serialize};
 
 use super::function::{FunctionRef, Intrinsic, TypedArguments};
+use super::invocation::CallTarget;
 
 /// An expression and its type.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -271,11 +272,11 @@ impl Expression {
                 match arguments.split_first()? {
                     (
                         Expression {
-                            kind: ExpressionKind::Constant(Value::Int(oid)),
+                            kind: ExpressionKind::Constant(Value::Int(target)),
                             ..
                         },
                         rest,
-                    ) => Some((*oid, rest)),
+                    ) => Some((CallTarget::unpacked(*target).routine.into(), rest)),
                     _ => None,
                 }
             }

@@ -1,5 +1,6 @@
 //! One call of a routine, with everything that its body can see of the call.
 
+use pyql_catalog::collation::Collation;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, SqlState};
@@ -16,7 +17,31 @@ pub struct Invocation {
     pub arguments: Vec<(Value, Type)>,
     /// The type of the result, or of each of its values if it is a set.
     pub result: Type,
+    /// The collation of its parameters, and of the variables that declare none.
+    pub collation: Collation,
     pub firing: Option<Firing>,
+}
+
+/// What the binder has chosen for a call, which gets it as its first argument.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct CallTarget {
+    /// The oid of the routine.
+    pub routine: u32,
+    pub collation: Collation,
+}
+
+impl CallTarget {
+    /// Both oids in one number, that of the collation in the upper half.
+    pub fn packed(self) -> i64 {
+        (u64::from(self.collation.oid()) << 32 | u64::from(self.routine)).cast_signed()
+    }
+
+    pub fn unpacked(number: i64) -> CallTarget {
+        CallTarget {
+            routine: number as u32,
+            collation: Collation::with_oid((number >> 32) as u32),
+        }
+    }
 }
 
 /// The trigger event for which a routine is called. The result has the row type of the table.

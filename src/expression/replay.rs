@@ -112,6 +112,7 @@ impl Replay {
         repetition: Repetition,
     ) -> Result<Option<Arc<[Value]>>> {
         let mut key = Vec::from(invocation.routine.id.0.to_le_bytes());
+        key.extend(invocation.collation.oid().to_le_bytes());
         for (value, ty) in &invocation.arguments {
             key.extend(ty.oid().to_le_bytes());
             encode_row(std::slice::from_ref(value), &mut key);
@@ -295,6 +296,7 @@ fn round_ends() -> Error {
 
 #[cfg(test)]
 mod tests {
+    use pyql_catalog::collation::Collation;
     use pyql_catalog::routine::{Language, Options, Routine};
     use pyql_catalog::schema::Namespace;
     use pyql_types::Type;
@@ -319,6 +321,7 @@ mod tests {
             sql_body: None,
         };
         Invocation {
+            collation: Collation::Default,
             routine: Arc::new(routine),
             arguments: vec![(argument, Type::Int8)],
             result: Type::Int8,

@@ -50,15 +50,7 @@ impl Agent {
         self.tell(SourceRequest::Switch(number, step)).await
     }
 
-    pub(crate) async fn examine(
-        &self,
-        chosen: &[String],
-        known: Arc<Schema>,
-    ) -> Result<Definitions> {
-        let scope = Scope {
-            chosen: chosen.to_vec(),
-            known,
-        };
+    pub(crate) async fn examine(&self, scope: Scope) -> Result<Definitions> {
         ask!(self, SourceRequest::Examine(scope), SourceAnswer::Examined(it) => *it)
     }
 

@@ -56,7 +56,9 @@ impl Migration {
             (false, _) => {}
         }
         let agent = Agent(Arc::new(self.manager.joins.connect(&applicant, &found)?));
-        let definitions = agent.examine(&chosen, Arc::new(Schema::empty())).await?;
+        let definitions = agent
+            .examine(self.site.scope(&chosen, Arc::new(Schema::empty()))?)
+            .await?;
         let report = &definitions.forecast();
         if definitions.tables.is_empty() && report.refusals.is_empty() {
             return Ok(());

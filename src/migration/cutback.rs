@@ -29,7 +29,9 @@ impl Migration {
             chosen = tables.map(|it| it.flat_name().into_owned()).collect();
         }
         // Schema changes through pyql have changed both sides alike.
-        let definitions = agent.examine(&chosen, schema.clone()).await?;
+        let definitions = agent
+            .examine(self.site.scope(&chosen, schema.clone())?)
+            .await?;
         let has_stream = definitions.report.stream_obstacles.is_empty();
         self.site.update(|it| it.number += 1).await?;
         let number = self.site.source()?.number;

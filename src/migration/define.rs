@@ -5,6 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::collation;
+use pyql_catalog::named::ObjectChange;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::ImportedObject;
 use pyql_existing::definitions::{Definition, Definitions, Importance, Report};
@@ -13,7 +16,7 @@ use pyql_types::id::TableId;
 
 use crate::apply::Link;
 use crate::failure::{Failure, Result};
-use crate::work::Work;
+use crate::work::{Site, Work};
 
 /// The number of objects after which an import that clients do not see commits.
 const CHECKPOINT_OBJECTS: usize = 256;
@@ -90,6 +93,23 @@ pub(crate) async fn drop_outdated(
         .filter_map(|it| after.table(*it))
     {
         drop_object(work, &format!("DROP TABLE {} CASCADE", table.qualified())).await?;
+    }
+    Ok(())
+}
+
+/// Gives the data cluster the locale of the source, or else the one with which it was created. All
+/// objects depend on it, so they are dropped if it orders texts in another way than before.
+pub(crate) async fn adopt_locale(
+    work: &mut Work,
+    site: &Site,
+    definitions: &Definitions,
+) -> Result<()> {
+    let wanted = definitions.locale.clone().or(site.declared_locale()?);
+    let order = |locale: Option<&collation::Definition>| locale.and_then(|it| it.collator.clone());
+    if order(wanted.as_deref()) != order(work.schema().locale.as_deref()) {
+        drop_all(work).await?;
+        let change = SchemaChange::Objects(ObjectChange::Locale(wanted));
+        work.statements.change(vec![change]).await?;
     }
     Ok(())
 }

@@ -376,10 +376,9 @@ impl Driver {
     /// Starts the import and the automatic cutover of a source whose changes were not followed.
     async fn leave_standby(&mut self, options: CutoverOptions) -> Result<()> {
         let migration = &self.migration;
-        let definitions = migration
-            .agent()?
-            .examine(&migration.site.source()?.chosen, migration.site.schema()?)
-            .await?;
+        let site = &migration.site;
+        let scope = site.scope(&site.source()?.chosen, site.schema()?)?;
+        let definitions = migration.agent()?.examine(scope).await?;
         crate::cutover::check_report(&definitions.forecast(), options)?;
         self.show_error(None);
         let has_stream = definitions.report.stream_obstacles.is_empty();

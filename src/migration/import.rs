@@ -54,7 +54,9 @@ impl Migration {
         } else {
             self.site.schema()?
         };
-        let definitions = agent.examine(&source.chosen, known).await?;
+        let definitions = agent
+            .examine(self.site.scope(&source.chosen, known)?)
+            .await?;
         let mut report = definitions.report.clone();
         let work = Work::begin(&self.site).await?;
         let mut work = self.define_tables(work, &definitions, &mut report).await?;
@@ -108,6 +110,7 @@ impl Migration {
         report: &mut Report,
     ) -> Result<Work> {
         work.create_progress_table().await?;
+        define::adopt_locale(&mut work, &self.site, definitions).await?;
         let mut stale = &self.doubts.tables | &work.progress.unloaded;
         if work.progress.position.is_none() {
             stale = row_tables(&work.schema());

@@ -1,8 +1,8 @@
 //! What a database would lack if the data cluster were handed over to it.
 
 use pyql_catalog::EngineKind;
-use pyql_catalog::named::ObjectKind;
-use pyql_catalog::schema::{Index, Schema, Table};
+use pyql_catalog::collation::Definition;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_expression::function::large_object;
 use pyql_expression::stored;
 use pyql_source::layout::is_limit;
@@ -13,23 +13,25 @@ use crate::failure::Result;
 /// Names what is left out. Fails if rows would not be where applications look for them, or if something
 /// is left out without the owner's consent.
 pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Result<Vec<String>> {
-    refuse_any(
-        "a hand-over cannot carry collations yet",
-        collated(schema).iter(),
-    )?;
-    let objects = schema
+    let large = schema.namespace_named(large_object::STORAGE);
+    let large = large.map(|_| "large objects".to_owned());
+    refuse_any("a hand-over cannot carry these yet", large.iter())?;
+    let (of_mysql, objects): (Vec<_>, Vec<_>) = schema
         .objects
         .values()
-        .map(|it| format!("{} {}", it.kind().word(), it.name));
-    let large = schema
-        .namespace_named(large_object::STORAGE)
-        .map(|_| "large objects".to_owned());
-    refuse_any(
-        "a hand-over cannot carry these yet",
-        Vec::from_iter(objects.chain(large)).iter(),
-    )?;
+        .partition(|it| it.collation().is_some_and(Definition::is_of_mysql));
+    let weakened = of_mysql.iter().map(|it| {
+        format!(
+            "collation {} is left out: its columns keep their types, and citext ignores only case",
+            it.name
+        )
+    });
     if engine == EngineKind::Postgres {
-        return Ok(Vec::new());
+        let has_collations = !collated(schema).is_empty();
+        let needs = "the agent's log names the collations that the server lacks";
+        return Ok(weakened
+            .chain(has_collations.then(|| needs.to_owned()))
+            .collect());
     }
     let partitioned = schema
         .visible_tables()
@@ -49,35 +51,38 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
         let lost = lost_parts(schema, table, engine).into_iter();
         lost.map(|it| format!("{it} of table {}", table.flat_name()))
     });
-    let lost = Vec::from_iter(views.chain(routines).chain(parts));
+    let objects = objects
+        .iter()
+        .map(|it| format!("{} {}", it.kind().word(), it.name));
+    let lost = Vec::from_iter(
+        views
+            .chain(routines)
+            .chain(objects)
+            .chain(collated(schema))
+            .chain(parts),
+    );
     let consent = "a hand-over needs --set-aside, or set_aside => true, since that database cannot have these";
     refuse_any(consent, lost.iter().filter(|_| !sets_aside))?;
     let notices = lost.iter().map(|it| format!("{it} is left out"));
     let more =
         "the agent's log names the types that were changed, and what else the database has refused";
-    Ok(notices.chain([more.to_owned()]).collect())
+    Ok(notices.chain(weakened).chain([more.to_owned()]).collect())
 }
 
-/// Names what compares texts in another way than by their bytes, which is how replicas store them.
+/// Names what has the order of a language, unless by a collation of MySQL.
 fn collated(schema: &Schema) -> Vec<String> {
-    let has_order = schema
-        .locale
-        .as_ref()
-        .is_some_and(|it| it.collator.is_some());
-    let of_cluster = has_order.then(|| "the locale of the data cluster".to_owned());
-    let created = schema
-        .objects_of_kind(ObjectKind::Collation)
-        .map(|it| format!("collation {}", it.name));
-    let tables = schema.visible_tables().filter(|table| {
-        let mut collations = table.columns.iter().filter_map(|it| it.collation);
-        collations.any(|it| !it.is_basic()) || table.indexes.iter().any(Index::is_collated)
-    });
-    let tables = tables.map(|it| format!("table {}", it.flat_name()));
-    of_cluster
-        .into_iter()
-        .chain(created)
-        .chain(tables)
-        .collect()
+    let has_order = |it: &Definition| it.collator.is_some() && !it.is_of_mysql();
+    let of_cluster = schema.locale.as_deref().filter(|it| has_order(it));
+    let mut found = Vec::from_iter(of_cluster.map(|_| "the locale of the data cluster".to_owned()));
+    for table in schema.visible_tables() {
+        let of_columns = table.columns.iter().map(|it| &it.collation);
+        let all = of_columns.chain(table.indexes.iter().flat_map(|it| &it.options.collations));
+        let mut definitions = all.filter_map(|it| schema.collation_definition((*it)?));
+        if definitions.any(|it| has_order(&it)) {
+            found.push(format!("a collation in table {}", table.flat_name()));
+        }
+    }
+    found
 }
 
 fn lost_parts(schema: &Schema, table: &Table, engine: EngineKind) -> Vec<String> {

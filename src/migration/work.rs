@@ -6,6 +6,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result as ErrorResult};
 use pyql_base::limits::Limits;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::collation;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::source::Source;
 use pyql_dispatch::Dispatch;
@@ -18,7 +19,7 @@ use pyql_leader::transaction::{OpenTransaction, WaitLimits};
 use pyql_parser::command::Isolation;
 use pyql_planner::interpreter::RoutineCache;
 use pyql_planner::statement::SchemaStatement;
-use pyql_source::message::Position;
+use pyql_source::message::{Position, Scope};
 use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
@@ -45,6 +46,30 @@ impl Site {
 
     pub(crate) fn schema(&self) -> ErrorResult<Arc<Schema>> {
         Ok(self.cluster.definition()?.schema.clone())
+    }
+
+    /// The locale that CREATE DATABASE has asked for.
+    pub(crate) fn declared_locale(&self) -> ErrorResult<Option<Arc<collation::Definition>>> {
+        let (id, catalog) = (
+            self.cluster.definition()?.id,
+            self.cluster.log.node.catalog(),
+        );
+        Ok(catalog.clusters.get(&id).and_then(|it| it.locale.clone()))
+    }
+
+    /// What to ask an agent for.
+    pub(crate) fn scope(&self, chosen: &[String], known: Arc<Schema>) -> ErrorResult<Scope> {
+        let definition = self.cluster.definition()?;
+        let automatic = definition
+            .schema
+            .source
+            .as_ref()
+            .and_then(|it| it.automatic);
+        Ok(Scope {
+            chosen: chosen.to_vec(),
+            known,
+            lacks_embedded: definition.no_embedded || automatic.is_some_and(|it| it.copies_nothing),
+        })
     }
 
     pub(crate) fn source(&self) -> Result<Arc<Source>> {

@@ -6,6 +6,7 @@
 
 pub(crate) mod catalog;
 pub(crate) mod charset;
+mod collation;
 mod column;
 mod keys;
 pub(crate) mod listed;
@@ -16,9 +17,10 @@ mod table;
 mod types;
 
 use futures::future::BoxFuture;
-use pyql_catalog::schema::{Namespace, Schema};
+use pyql_catalog::schema::Namespace;
 use pyql_db_server::connection::Result;
 use pyql_existing::Existing;
+use pyql_source::message::Scope;
 
 use self::listed::{Findings, ServerCatalog};
 use super::session::Session;
@@ -37,14 +39,17 @@ pub(crate) fn read(session: &mut Session) -> BoxFuture<'_, Result<Existing>> {
 }
 
 /// Describes the tables with these names for an import. It reads the rows of those that are not
-/// `known`, and keeps no program from writing.
+/// known, and keeps no program from writing.
 pub(crate) async fn examine(
     session: &mut Session,
     catalog: &ServerCatalog,
     names: &[String],
-    known: &Schema,
+    scope: &Scope,
 ) -> Result<Existing> {
-    let mut findings = Findings::default();
+    let mut findings = Findings {
+        carries_collations: !scope.lacks_embedded,
+        ..Findings::default()
+    };
     findings
         .notes
         .extend(catalog::stored_programs(session).await?);
@@ -52,7 +57,7 @@ pub(crate) async fn examine(
         scan::values(
             session,
             table,
-            known.table_named(Namespace::Public, &table.name),
+            scope.known.table_named(Namespace::Public, &table.name),
             &mut findings,
         )
         .await?;

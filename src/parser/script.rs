@@ -1,6 +1,7 @@
 //! The body of DO or of a routine. Its statements and expressions stay text until they run, since
 //! each may use what those before it have created.
 
+use pyql_catalog::collation::Collation;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
@@ -227,6 +228,7 @@ pub const TRANSITION: &str = "pyql transition table";
 pub struct VisibleVariable {
     pub path: VariablePath,
     pub ty: Type,
+    pub collation: Collation,
     pub conflict: Conflict,
 }
 

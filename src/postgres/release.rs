@@ -5,11 +5,15 @@
 //! with the tables as with those of the data cluster.
 //!
 //! Not handled: sequences that no column uses, whose position the replica does not
-//! know. Texts keep the collation "C".
+//! know. Without a collation or a locale, texts keep the collation "C".
 
 use std::sync::Arc;
 
 use pyql_catalog::SequenceValues;
+use pyql_catalog::collation::Definition;
+use pyql_catalog::named::ObjectKind::{
+    self, Collation, SearchConfiguration, SearchDictionary, Statistics,
+};
 use pyql_catalog::schema::{CommentTarget, IndexKey, PrimaryKey, Schema, Sequence, Table};
 use pyql_catalog::stored_sql::ObjectRef;
 use pyql_executor::layout::has_side_table;
@@ -24,7 +28,7 @@ use super::change::{drop_entries, drop_table};
 use super::release_types::{self, OwnType};
 use super::schema::{create_index, drop_folded_key, names};
 use super::session::Session;
-use super::{edits, objects, privileges, release_partitions};
+use super::{edits, named_objects, objects, privileges, release_collations, release_partitions};
 
 /// Ends the replica in a database.
 pub(super) async fn release(
@@ -33,6 +37,7 @@ pub(super) async fn release(
     sequence_values: &SequenceValues,
 ) -> Result<(), StorageError> {
     let own = release_types::read(session).await?;
+    let locale = release_collations::read(session).await?;
     // Definitions name tables and sequences without their schema.
     session.run("BEGIN; SET LOCAL search_path = public").await?;
     session.exclude_snapshots(&[]).await?;
@@ -56,7 +61,7 @@ pub(super) async fn release(
             session.run(&drop).await?;
         }
     }
-    for statement in completion(schema, sequence_values, &own) {
+    for statement in completion(schema, sequence_values, &own, locale.as_ref()) {
         let tried = format!("SAVEPOINT completion; {statement}; RELEASE completion");
         if let Err(error) = session.run(&tried).await {
             // Its owner may have an object with the same name.
@@ -81,6 +86,7 @@ fn completion(
     schema: &Arc<Schema>,
     sequence_values: &SequenceValues,
     own: &[OwnType],
+    locale: Option<&Definition>,
 ) -> Vec<String> {
     let context = constant_context(schema);
     let mut statements = Vec::new();
@@ -105,7 +111,11 @@ fn completion(
             statements.push(format!("{create} {name} AS {ty} {}", options(sequence)));
         }
     }
+    for kind in [Collation, SearchDictionary, SearchConfiguration] {
+        add_objects(kind, &context, &mut statements);
+    }
     statements.extend(release_types::statements(&context, own));
+    statements.extend(release_collations::statements(schema, locale));
     // Defaults, checks and indexes may call routines, and routines may need views.
     let routines = Vec::from_iter(
         schema
@@ -127,31 +137,48 @@ fn completion(
     }
     connect_tables(schema, &context, &mut statements);
     for sequence in sequences {
-        let name = sequence.qualified();
-        statements.push(privileges::restore(sequence.namespace, &sequence.name));
-        if let Some((table, column)) = sequence.owner.filter(|_| !is_of_identity(sequence, schema))
-            && let Some(table) = schema.table(table)
-        {
-            let column = names(table, &[column]);
-            let table = table.qualified();
-            statements.push(format!("ALTER SEQUENCE {name} OWNED BY {table}.{column}"));
-        }
-        if let Some(sequence_value) = sequence_values.get(&sequence.id) {
-            let name = quote_literal(&name);
-            let last = sequence_value.last_value;
-            let called = sequence_value.is_called;
-            statements.push(format!("SELECT setval({name}, {last}, {called})"));
-        }
-        statements.extend(position(sequence, schema));
+        complete_sequence(sequence, sequence_values, schema, &mut statements);
     }
     add_views(schema, &context, &mut statements);
     statements.extend(routines);
+    add_objects(Statistics, &context, &mut statements);
     add_triggers_and_policies(schema, &context, &mut statements);
     statements.extend(schema.comments.iter().filter_map(|(target, text)| {
         let object = commented(*target, schema)?;
         Some(format!("COMMENT ON {object} IS {}", quote_literal(text)))
     }));
     statements
+}
+
+/// Gives a sequence its privileges, its column and its position.
+fn complete_sequence(
+    sequence: &Sequence,
+    sequence_values: &SequenceValues,
+    schema: &Schema,
+    statements: &mut Vec<String>,
+) {
+    let name = sequence.qualified();
+    statements.push(privileges::restore(sequence.namespace, &sequence.name));
+    if let Some((table, column)) = sequence.owner.filter(|_| !is_of_identity(sequence, schema))
+        && let Some(table) = schema.table(table)
+    {
+        let column = names(table, &[column]);
+        let table = table.qualified();
+        statements.push(format!("ALTER SEQUENCE {name} OWNED BY {table}.{column}"));
+    }
+    if let Some(sequence_value) = sequence_values.get(&sequence.id) {
+        let name = quote_literal(&name);
+        let last = sequence_value.last_value;
+        let called = sequence_value.is_called;
+        statements.push(format!("SELECT setval({name}, {last}, {called})"));
+    }
+    statements.extend(position(sequence, schema));
+}
+
+fn add_objects(kind: ObjectKind, context: &Context, statements: &mut Vec<String>) {
+    let objects = context.schema.objects_of_kind(kind);
+    let carried = objects.filter(|it| !it.collation().is_some_and(Definition::is_of_mysql));
+    statements.extend(carried.map(|it| named_objects::create(it, context).join("; ")));
 }
 
 /// A table gets all its policies or none, so that it shows no more rows than before.
@@ -271,8 +298,9 @@ fn add_indexes(table: &Table, context: &Context, statements: &mut Vec<String>) {
             IndexKey::Column(id) => table.column(*id).filter(|it| it.ty.is_citext()),
             IndexKey::Expression(..) => None,
         });
-        let is_plain =
-            index.options.include.is_empty() && index.options.classes.iter().all(Option::is_none);
+        let is_plain = index.options.include.is_empty()
+            && index.options.classes.iter().all(Option::is_none)
+            && index.options.collations.iter().all(Option::is_none);
         let is_complete = is_plain && citext.is_none() && !has_side_table(index);
         // On a server without citext this fails, and the index over `fold_case` stays.
         let required = citext.map_or_else(String::new, |it| format!("SELECT NULL::{}; ", it.ty));

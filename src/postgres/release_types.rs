@@ -12,6 +12,7 @@ use pyql_types::name::{joined, quote};
 use pyql_types::ty::Shape;
 
 use super::errors::RowFields;
+use super::named_objects::collate_clause;
 use super::session::Session;
 use super::stored;
 
@@ -113,7 +114,8 @@ pub(crate) fn create(user: &UserType, context: &Context) -> String {
             format!("CREATE TYPE {ty} AS ({})", joined(fields))
         }
         Shape::Domain(over) => {
-            let mut parts = vec![format!("CREATE DOMAIN {ty} AS {over}")];
+            let collate = collate_clause(context.schema.type_collation(&ty), &context.schema);
+            let mut parts = vec![format!("CREATE DOMAIN {ty} AS {over}{collate}")];
             parts.extend(user.not_null.then(|| "NOT NULL".to_owned()));
             let default = user
                 .default

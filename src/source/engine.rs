@@ -5,6 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::collation::Collation;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{EngineKind, SequenceValue};
 use pyql_db_server::connection::Result;
@@ -240,6 +241,9 @@ impl SchemaStep<'_> {
                 .sequences
                 .get(&it.id)
                 .is_some_and(|it| it.owner.is_some()),
+            SchemaChange::SetCollation { collation, .. } => {
+                collation.is_none_or(Collation::is_basic)
+            }
             SchemaChange::DropSequence(_)
             | SchemaChange::Comment { .. }
             | SchemaChange::Privileges(_)
@@ -250,6 +254,24 @@ impl SchemaStep<'_> {
                     .iter()
                     .any(|it| it.is_progress_table(id.0))
             }),
+        }
+    }
+
+    /// Fails if the change declares a collation, which only PostgreSQL could have too.
+    pub fn declares_no_collation(&self) -> Translation<()> {
+        let named = match self.change {
+            SchemaChange::SetCollation { collation, .. } => vec![*collation],
+            SchemaChange::AddColumn { column, .. } => vec![column.collation],
+            SchemaChange::AddIndex { index, .. } => index.options.collations.clone(),
+            SchemaChange::CreateTable(table) => {
+                table.columns.iter().map(|it| it.collation).collect()
+            }
+            _ => Vec::new(),
+        };
+        if named.into_iter().flatten().all(Collation::is_basic) {
+            Ok(())
+        } else {
+            Err("a collation of the data cluster".to_owned())
         }
     }
 

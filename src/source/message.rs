@@ -131,6 +131,9 @@ pub struct Scope {
     pub chosen: Vec<String>,
     /// The tables whose types were right so far, so that their rows need not be looked at again.
     pub known: Arc<Schema>,
+    /// Whether the data cluster is to have no embedded replica, and so no index over sort keys.
+    #[serde(default)]
+    pub lacks_embedded: bool,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

@@ -4,6 +4,7 @@
 //! Their routines run here, once. What they write becomes part of the transaction, so replicas
 //! only ever get rows.
 
+use pyql_catalog::collation::Collation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -318,6 +319,7 @@ impl Evaluator<'_> {
             };
         };
         let invocation = Invocation {
+            collation: Collation::Default,
             routine,
             arguments: Vec::new(),
             result: armed.row_type.clone(),

@@ -26,6 +26,9 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     })),
     internal(Kind::Lower, scalar!(Kind::Lower.name(), fn(text, text) -> text, collation::lower)),
     internal(Kind::Upper, scalar!(Kind::Upper.name(), fn(text, text) -> text, collation::upper)),
+    internal(Kind::Fold, untyped!(Kind::Fold.name(), fn(anyelement, text) -> anyelement, |_, a| {
+        collation::fold(&a[0], text(&a[1])?)
+    })),
     scalar!("pg_collation_actual_version", fn(Call, oid) -> text, |call, oid| {
         Ok(version(call.context, oid))
     }).stable(),

@@ -90,6 +90,8 @@ pub enum CollationCall {
     FromSortKey,
     Lower,
     Upper,
+    /// The form in which LIKE compares texts under a collation of MySQL.
+    Fold,
 }
 
 impl CollationCall {
@@ -101,6 +103,7 @@ impl CollationCall {
             CollationCall::FromSortKey => "pyql_from_sort_key",
             CollationCall::Lower => "pyql_lower",
             CollationCall::Upper => "pyql_upper",
+            CollationCall::Fold => "pyql_fold",
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The functions for large objects. They run statements, so the session runs them, as it does
 //! routines; see [`crate::replay`].
 
+use pyql_catalog::collation::Collation;
 use std::sync::{Arc, LazyLock};
 
 use pyql_base::error::{Error, Result};
@@ -135,6 +136,7 @@ fn request(call: &Call<'_>, arguments: &[Value], operation: Operation) -> Result
         .enumerate()
         .map(|(at, it)| (it.clone(), call.argument_type(at).clone()));
     let invocation = Invocation {
+        collation: Collation::Default,
         routine: routine.clone(),
         arguments: typed.collect(),
         result: call.result_type.clone(),

@@ -1,5 +1,5 @@
 //! The built-in functions through which expressions call routines. The first argument of each
-//! is the oid of the routine, and the binder determines the type of the result.
+//! is a [`CallTarget`], and the binder determines the type of the result.
 
 use std::sync::{Arc, LazyLock};
 
@@ -11,7 +11,7 @@ use super::FunctionBody::{Rows, Scalar};
 use super::arguments::int;
 use super::definition::{Definition, define, signature};
 use super::{Call, Function, FunctionRef, Intrinsic, RoutineCall, Visibility};
-use crate::invocation::Invocation;
+use crate::invocation::{CallTarget, Invocation};
 use crate::replay::Repetition;
 use crate::replay::Repetition::{Changing, Harmless, Same, StableChanging};
 
@@ -58,7 +58,7 @@ impl RoutineCall {
         };
         let definition = define(
             "pyql_call",
-            signature!(fn(oid, variadic<any>) -> text),
+            signature!(fn(int8, variadic<any>) -> text),
             body,
         )
         .non_strict()
@@ -117,7 +117,8 @@ fn replayed(
 
 /// `None` if the routine is strict and an argument is NULL.
 fn invocation(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Invocation>> {
-    let oid = int(&arguments[0])?;
+    let target = CallTarget::unpacked(int(&arguments[0])?);
+    let oid = i64::from(target.routine);
     let values = &arguments[1..];
     let routine = call
         .context
@@ -145,6 +146,7 @@ fn invocation(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Invocation>
         routine: routine.clone(),
         arguments: typed.collect(),
         result: call.result_type.clone(),
+        collation: target.collation,
         firing: None,
     }))
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::Result;
 use pyql_catalog::named::{NamedObject, ObjectKind, Statistics};
 use pyql_types::{Type, Value};
 
@@ -10,7 +9,7 @@ use super::array::one_dimensional;
 use super::definition::{Definition, scalar};
 use super::named_object::is_visible_with;
 use super::quote::quote_identifier;
-use super::{Call, deparse_stored, names};
+use super::{deparse_stored, names};
 use crate::context::Context;
 
 #[rustfmt::skip]
@@ -18,7 +17,7 @@ pub(super) const TABLE: &[Definition] = &[
     scalar!("pg_statistics_obj_is_visible", fn(Call, oid) -> bool, |call, oid| {
         Ok(is_visible_with(ObjectKind::Statistics, oid, call.context))
     }).stable(),
-    scalar!("pg_get_statisticsobjdef", fn(Call, oid) -> text, statistics_definition).stable(),
+    scalar!("pg_get_statisticsobjdef", fn(Call, oid) -> text, |call, oid| Ok(statement(oid, call.context))).stable(),
     scalar!("pg_get_statisticsobjdef_columns", fn(Call, oid) -> text, |call, oid| {
         Ok(statistics_with(oid, call.context).map(|it| keys(it.1, call.context)))
     }).stable(),
@@ -36,9 +35,9 @@ fn statistics_with(oid: i64, context: &Context) -> Option<(&Arc<NamedObject>, &S
     Some((object, object.statistics()?))
 }
 
-fn statistics_definition(call: &Call<'_>, oid: i64) -> Result<Option<String>> {
-    let context = call.context;
-    Ok(statistics_with(oid, context).map(|(object, statistics)| {
+/// The CREATE STATISTICS for the object with an oid.
+pub fn statement(oid: i64, context: &Context) -> Option<String> {
+    statistics_with(oid, context).map(|(object, statistics)| {
         let chosen = Statistics::KINDS
             .iter()
             .filter(|it| statistics.kinds.contains(it.1));
@@ -54,7 +53,7 @@ fn statistics_definition(call: &Call<'_>, oid: i64) -> Result<Option<String>> {
             keys(statistics, context),
             names::relation_name(statistics.table.0.into(), context),
         )
-    }))
+    })
 }
 
 /// The columns and expressions as CREATE STATISTICS lists them.

@@ -4,6 +4,7 @@
 //! BY, FILTER and OVER work as for any aggregate. `pyql_aggregate` then runs the functions. It gets
 //! the oid of the aggregate, those rows, the first state, and a NULL of the type of each argument.
 
+use pyql_catalog::collation::Collation;
 use std::iter::{once, repeat_n};
 use std::sync::Arc;
 
@@ -133,6 +134,7 @@ impl<'a> Part<'a> {
         match self {
             _ if self.is_strict() && values.iter().any(Value::is_null) => Ok(Value::Null),
             Part::Routine(routine) => outer.context.run_alone(&Invocation {
+                collation: Collation::Default,
                 routine: Arc::clone(routine),
                 arguments: values.into_iter().zip(types.iter().cloned()).collect(),
                 result: result.clone(),

@@ -48,6 +48,7 @@ impl SourceColumn<'_> {
             identity: None,
             generated: None,
             ignores_case: field.ignores_case(),
+            collation: None,
             on_update: field.has_on_update().then(|| match field.scale {
                 0 => "date_trunc('second', statement_timestamp())".to_owned(),
                 _ => "statement_timestamp()".to_owned(),

@@ -39,7 +39,8 @@ pub(super) fn add_indexes(
         }
         let has_prefix = key.parts.iter().any(|it| it.prefix.is_some());
         if key.is_unique {
-            table.indexes.extend(folded_index(listed, key, naming));
+            let folded = folded_index(listed, table, key, naming);
+            table.indexes.extend(folded);
         } else if has_prefix {
             found.note(&object, "altered", "it covers its columns whole");
         }
@@ -121,15 +122,20 @@ fn equal_letters(collation: &str) -> Option<(String, String)> {
     }
 }
 
-/// The index that refuses the keys which only the server takes for equal: those that differ in
+/// For columns without their collation, the index that refuses the keys which only the server takes for equal: those that differ in
 /// trailing blanks, or in the accents of common letters.
-fn folded_index(listed: &ListedTable, key: &ListedKey, naming: &mut Naming) -> Option<Index> {
+fn folded_index(
+    listed: &ListedTable,
+    table: &Table,
+    key: &ListedKey,
+    naming: &mut Naming,
+) -> Option<Index> {
     let mut is_needed = false;
     let mut parts = Vec::new();
     for part in &key.parts {
         let (field, mut text) = (listed.field(&part.column)?, indexed(key, part));
         let collation = &field.collation;
-        if field.compares_loosely() && !matches!(field.base.as_str(), "enum" | "set") {
+        if field.lacks_collation(table) {
             is_needed = true;
             text = if collation.contains("nopad") || collation.contains("0900") {
                 format!("{text}::text")

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use pyql_existing::{Refusal, advice_with_statement};
+use pyql_existing::{Refusal, Table, advice_with_statement};
 
 use crate::names::{OWN, backquoted, folded};
 
@@ -115,6 +115,8 @@ pub(crate) struct Findings {
     pub(crate) columns: HashMap<ColumnName, ColumnFindings>,
     pub(crate) refusals: Vec<Refusal>,
     pub(crate) notes: Vec<String>,
+    /// Whether columns keep their collations. Only embedded replicas could index them.
+    pub(crate) carries_collations: bool,
 }
 
 #[derive(Clone, Default)]
@@ -260,6 +262,14 @@ impl ListedColumn {
             .iter()
             .any(|it| self.collation.ends_with(it));
         !self.collation.is_empty() && !is_exact && self.base != "json"
+    }
+
+    /// Whether the column that stands for this one takes fewer texts as equal.
+    pub(crate) fn lacks_collation(&self, table: &Table) -> bool {
+        let mut columns = table.columns.iter();
+        self.compares_loosely()
+            && !matches!(self.base.as_str(), "enum" | "set")
+            && !columns.any(|it| it.name == self.name && it.collation.is_some())
     }
 
     pub(crate) fn ignores_case(&self) -> bool {

@@ -6,6 +6,7 @@ use pyql_existing::expression::Dialect;
 use pyql_existing::{Column, Comment, Constraint, Existing, Table, expression};
 use pyql_types::name::{joined, public, quote};
 
+use super::collation;
 use super::column::SourceColumn;
 use super::keys::{add_indexes, foreign_key};
 use super::listed::{Findings, ListedTable, ServerCatalog};
@@ -31,7 +32,6 @@ pub(super) fn describe(catalog: &ServerCatalog, names: &[String], findings: &Fin
             continue;
         }
         report_storage(listed, &mut found);
-        report_texts(listed, &mut found);
         add_comments(listed, &mut found);
         let mut table = Table {
             name: listed.name.clone(),
@@ -47,6 +47,10 @@ pub(super) fn describe(catalog: &ServerCatalog, names: &[String], findings: &Fin
             ..Table::default()
         };
         let limits = add_columns(listed, findings, &mut table, &mut naming, &mut found);
+        if findings.carries_collations {
+            collation::carry(catalog, listed, &mut table);
+        }
+        report_texts(listed, &table, &mut found);
         add_generated(listed, &mut table, &mut found);
         add_indexes(listed, &mut table, &mut naming, &mut found);
         let mut taken: UsedNames = table
@@ -208,11 +212,8 @@ fn report_storage(listed: &ListedTable, found: &mut Existing) {
     }
 }
 
-fn report_texts(listed: &ListedTable, found: &mut Existing) {
-    let loose = listed
-        .fields
-        .iter()
-        .filter(|it| it.compares_loosely() && !matches!(it.base.as_str(), "enum" | "set"));
+fn report_texts(listed: &ListedTable, table: &Table, found: &mut Existing) {
+    let loose = listed.fields.iter().filter(|it| it.lacks_collation(table));
     for collation in BTreeSet::from_iter(loose.clone().map(|it| &it.collation)) {
         let names = joined(
             loose

@@ -318,7 +318,7 @@ fn dated(field: &ListedColumn) -> MappedType {
 pub(super) fn text_limit(field: &ListedColumn) -> Option<ValueLimit> {
     let name = quote(&field.name);
     let is_text = field.base.ends_with("char") || field.base.ends_with("text");
-    let trimmed = (field.base == "char").then(|| format!("right({name}, 1) <> ' '"));
+    let trimmed = (field.base == "char").then(|| format!("ascii(right({name}, 1)) <> 32"));
     let characters = Charset::of(&field.collation)
         .condition(&name)
         .filter(|_| is_text);

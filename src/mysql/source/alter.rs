@@ -89,6 +89,7 @@ struct Translator<'a> {
 impl Translator<'_> {
     fn statement(&self) -> Translation<Option<String>> {
         self.step.keeps_limits()?;
+        self.step.declares_no_collation()?;
         let name = quote(&self.table.name);
         Ok(match self.step.change {
             SchemaChange::CreateTable(_) => Some(self.create()?),

@@ -127,7 +127,7 @@ impl Catalog for SourceConnection {
         names.retain(|it| scope.chosen.is_empty() || scope.chosen.contains(it));
         triggers.retain(|it| names.contains(&it.table));
         let session = self.session().await?;
-        let found = existing::examine(session, &catalog, &names, &scope.known).await?;
+        let found = existing::examine(session, &catalog, &names, scope).await?;
         session.run(crate::session::SETTINGS).await?;
         let mut examined = Existing {
             views,

@@ -8,7 +8,6 @@ mod step;
 mod validate;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::collation::Collation;
 use pyql_catalog::routine::{Language, Routine};
 use pyql_types::Type;
 
@@ -201,10 +200,7 @@ impl<'a> Parser<'a> {
             self.at = first;
             self.type_name()?;
             if self.take_keyword("collate") {
-                let name = self.path()?.pop().map(|it| it.text).unwrap_or_default();
-                if !Collation::built_in_named(&name).is_some_and(Collation::is_basic) {
-                    return self.unsupported("this collation for a variable");
-                }
+                self.path()?;
             }
             let ty = &self.text[start..self.end()];
             return Ok(DeclaredType::Column(vec![format!("SELECT NULL::{ty}")]));

@@ -260,7 +260,7 @@ impl DdlPlanner<'_> {
             })?;
         }
         self.check_key(table, &key.columns, &key.name)?;
-        if options.deferrable {
+        if options.deferrable || self.is_nondeterministic(table, &key.columns)? {
             return self.change(SchemaChange::AddIndex {
                 table: table.id,
                 index: key.into_index(options),

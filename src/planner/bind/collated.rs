@@ -147,7 +147,12 @@ impl Binder<'_> {
         else {
             return Ok(());
         };
-        if needs_keys(*function, &collator)? {
+        let is_like = matches!(search_kind(*function), Some("LIKE" | "ILIKE"));
+        if is_like && !collator.is_deterministic && !collator.requires_keys() {
+            for text in operands {
+                *text = collated::folded(text.clone(), &collator);
+            }
+        } else if needs_keys(*function, &collator)? {
             operands
                 .iter_mut()
                 .for_each(|it| **it = key((**it).clone(), &collator));
@@ -233,7 +238,7 @@ impl Binder<'_> {
                     *argument = key(argument.clone(), &collator);
                 }
                 (_, Some(Intrinsic::Count)) => {}
-                (Some(collator), _) if collator.is_deterministic => is_collated = true,
+                (Some(collator), _) if !collator.requires_keys() => is_collated = true,
                 _ => return Err(unsupported_for(&format!("DISTINCT in {}", function.name))),
             }
         }
@@ -287,7 +292,7 @@ fn search_kind(function: FunctionRef) -> Option<&'static str> {
 /// Whether a function has another result under a collation. Fails with 0A000 if keys cannot give it.
 fn needs_keys(function: FunctionRef, collator: &Collator) -> Result<bool> {
     match (search_kind(function), function.operator) {
-        (Some(kind), _) if !collator.is_deterministic => Err(unsupported_for(kind)),
+        (Some(kind), _) if collator.requires_keys() => Err(unsupported_for(kind)),
         (_, Some("=" | "<>")) => Ok(!collator.is_deterministic),
         _ => Ok(is_comparison(function)),
     }

@@ -52,9 +52,10 @@ impl Binder<'_> {
             keys.iter_mut().for_each(|it| self.collations.settle(it));
         }
         let collators = grouping.keys.iter().map(|it| self.nondeterministic(it));
-        let collators = collators.collect::<Result<GroupCollators>>()?;
-        if grouping.sets.len() > 1 && collators.iter().any(Option::is_some) {
-            return Err(unsupported_for("grouping sets"));
+        let mut collators = collators.collect::<Result<GroupCollators>>()?;
+        if grouping.sets.len() > 1 {
+            do_without(&collators, "grouping sets")?;
+            collators.clear();
         }
         let sorted = order_by.iter_mut().filter_map(|it| match &mut it.by {
             SortBy::Expression(by) => Some(by),
@@ -88,7 +89,13 @@ impl Binder<'_> {
                 None
             });
         }
-        let merges = compares_rows && collators.iter().flatten().any(|it| !it.is_deterministic);
+        let mut merges = compares_rows && collators.iter().flatten().any(|it| !it.is_deterministic);
+        if merges
+            && matches!(query.body, Body::SetOperation { operator, .. } if operator != SetOperator::Union)
+        {
+            do_without(&collators, "INTERSECT and EXCEPT")?;
+            merges = false;
+        }
         let is_collated = |it: &SortKey| matches!(it.by, SortBy::Column(at) if collators.get(at).is_some_and(Option::is_some));
         if !merges && !query.order_by.iter().any(is_collated) {
             return Ok(());
@@ -103,7 +110,7 @@ impl Binder<'_> {
         let mut order_by = std::mem::take(&mut query.order_by);
         let (limit, offset) = (query.limit.take(), query.offset.take());
         if merges {
-            keep_duplicates(&mut query.body)?;
+            keep_duplicates(&mut query.body);
             self.select_from(query, |select| select.distinct = Distinct::On(keys(select)));
         }
         self.select_from(query, |select| {
@@ -139,12 +146,8 @@ impl Binder<'_> {
     pub(super) fn check_recursive_collations(&self, query: &Query) -> Result<()> {
         if matches!(query.body, Body::SetOperation { all: false, .. }) {
             for column in &query.columns {
-                if self
-                    .collator(column.collation, &column.ty)?
-                    .is_some_and(|it| !it.is_deterministic)
-                {
-                    return Err(unsupported_for("recursive UNION"));
-                }
+                let collator = self.collator(column.collation, &column.ty)?;
+                do_without(&[collator], "recursive UNION")?;
             }
         }
         Ok(())
@@ -214,15 +217,18 @@ fn is_sorted_outside(select: &Select, order_by: &[SortKey]) -> bool {
     }
 }
 
-fn keep_duplicates(body: &mut Body) -> Result<()> {
+fn keep_duplicates(body: &mut Body) {
     match body {
         Body::Select(select) => select.distinct = Distinct::No,
-        Body::SetOperation {
-            operator: SetOperator::Union,
-            all,
-            ..
-        } => *all = true,
-        _ => return Err(unsupported_for("INTERSECT and EXCEPT")),
+        Body::SetOperation { all, .. } => *all = true,
+        Body::Values(_) => {}
+    }
+}
+
+/// Fails with 0A000 if an operation that cannot compare keys would need them.
+fn do_without(collators: &[Option<Collator>], operation: &str) -> Result<()> {
+    if collators.iter().flatten().any(Collator::requires_keys) {
+        return Err(unsupported_for(operation));
     }
     Ok(())
 }

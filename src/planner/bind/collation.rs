@@ -127,6 +127,10 @@ impl Binder<'_> {
             K::Column { relation, column } => {
                 implicit(self.collations.of_column(*relation, *column))
             }
+            K::Parameter(at) => {
+                let variable = self.variables.as_deref().and_then(|it| it.get(*at));
+                implicit(variable.map(|it| it.collation))
+            }
             K::Scalar(query) | K::ArrayQuery(query) => {
                 implicit(query.columns.first().map(|it| it.collation.collation))
             }
@@ -174,7 +178,37 @@ impl Binder<'_> {
             (_, true) => other,
             _ if one.collation == Collation::Default => other,
             _ if other.collation == Collation::Default || one == other || is_tolerated => one,
-            _ => Derivation::CONFLICT,
+            _ => self
+                .preferred_of_mysql(one, other)
+                .unwrap_or(Derivation::CONFLICT),
+        })
+    }
+
+    /// MySQL compares columns of two character sets by the collation of the larger one. That is not
+    /// known here, so one with the weights of CLDR is preferred, and then the older one.
+    fn preferred_of_mysql(&self, one: Derivation, other: Derivation) -> Option<Derivation> {
+        let rank = |it: Derivation| {
+            let definition = self.binding.schema.collation_definition(it.collation)?;
+            let rules = definition.collator?.locale.mysql_rules()?;
+            Some((rules.is_general, it.collation.oid()))
+        };
+        Some(if rank(one)? < rank(other)? {
+            one
+        } else {
+            other
+        })
+    }
+
+    /// The collation that the parameters and variables of a routine have in a call with these arguments.
+    pub(super) fn input_collation(&self, arguments: &[Expression]) -> Result<Collation> {
+        let derived = self.common_derivation(arguments)?;
+        let collator = |it| self.binding.collator(it);
+        let differs = derived != Derivation::CONFLICT
+            && collator(derived.collation)? != collator(Collation::Default)?;
+        Ok(if differs {
+            derived.collation
+        } else {
+            Collation::Default
         })
     }
 

@@ -45,11 +45,13 @@ impl DdlPlanner<'_> {
                     ));
                 }
                 let key = self.primary_key(table, (columns, options), name, constraint.location)?;
+                let is_index =
+                    options.deferrable || self.is_nondeterministic(table, &key.columns)?;
                 let table = draft.edit();
                 for column in &mut table.columns {
                     column.not_null |= key.columns.contains(&column.id);
                 }
-                if options.deferrable {
+                if is_index {
                     table.indexes.push(key.into_index(options))
                 } else {
                     table.key = PrimaryKey::Declared {
@@ -534,8 +536,8 @@ pub(super) struct NewKey {
 }
 
 impl NewKey {
-    /// Converts the key to a unique index. A table with a deferrable primary
-    /// key identifies its rows by a hidden key.
+    /// Converts the key to a unique index. A table whose primary key is deferrable, or has a
+    /// nondeterministic collation, identifies its rows by a hidden key.
     pub(super) fn into_index(self, options: &KeyOptions) -> Index {
         Index {
             id: self.id,
@@ -547,7 +549,7 @@ impl NewKey {
             predicate: None,
             options: IndexOptions {
                 primary: true,
-                deferrable: true,
+                deferrable: options.deferrable,
                 initially_deferred: options.initially_deferred,
                 include: self.include,
                 ..IndexOptions::default()

@@ -8,11 +8,9 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation::Collation;
-use pyql_catalog::group::Format;
 use pyql_catalog::index_method::IndexMethod;
-use pyql_catalog::named::ObjectChange;
 use pyql_catalog::partition::{KeyPart, Strategy};
-use pyql_catalog::schema::{Index, IndexKey, Table};
+use pyql_catalog::schema::{Index, IndexKey, PrimaryKey, Table};
 use pyql_expression::collated::{is_collatable, key};
 use pyql_expression::expression::Expression;
 use pyql_expression::query::Derivation;
@@ -203,43 +201,43 @@ impl DdlPlanner<'_> {
                 self.check_equal_texts(&table)?;
             }
         }
-        let needs_collations = |it: &SchemaChange| match it {
-            SchemaChange::Objects(ObjectChange::Drop(_)) => false,
-            other => other.format() == Format::COLLATIONS,
-        };
-        if self.schema.source.is_some() && self.changes.iter().any(needs_collations) {
-            return Err(Error::unsupported(
-                "a change of collations while the data cluster has a source",
-            ));
-        }
         Ok(())
     }
 
-    /// Replicas compare primary keys, foreign keys and the bounds of partitions by their bytes.
+    /// Whether a key over these columns takes some different texts as equal.
+    pub(super) fn is_nondeterministic(
+        &self,
+        table: &Arc<Table>,
+        columns: &[ColumnId],
+    ) -> Result<bool> {
+        for column in columns {
+            let collator = self.key_collator(table, &IndexKey::Column(*column), None)?;
+            if collator.is_some_and(|it| !it.is_deterministic) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Replicas compare the keys of rows, foreign keys and the bounds of partitions by their bytes.
     fn verify_compared_keys(&self, table: &Arc<Table>) -> Result<()> {
-        let refuse_equal = |table: &Arc<Table>, columns: &[ColumnId], what: &str| {
-            for column in columns {
-                let collator = self.key_collator(table, &IndexKey::Column(*column), None)?;
-                if collator.is_some_and(|it| !it.is_deterministic) {
-                    return Err(unsupported_for(what).hint("A unique constraint can have one."));
-                }
+        if let PrimaryKey::Declared { columns, .. } = &table.key
+            && self.is_nondeterministic(table, columns)?
+        {
+            return Err(unsupported_for("existing primary keys")
+                .hint("Drop the primary key, and add it again afterwards."));
+        }
+        let refuse_equal = |table: &Arc<Table>, columns: &[ColumnId]| {
+            if self.is_nondeterministic(table, columns)? {
+                return Err(unsupported_for("foreign keys"));
             }
             Ok(())
         };
-        refuse_equal(
-            table,
-            &table.primary_key().unwrap_or_default(),
-            "primary keys",
-        )?;
         for key in &table.foreign_keys {
-            refuse_equal(
-                &self.current(key.parent)?,
-                &key.parent_columns,
-                "foreign keys",
-            )?;
+            refuse_equal(&self.current(key.parent)?, &key.parent_columns)?;
         }
         for (_, key) in self.schema.children_of(table.id) {
-            refuse_equal(table, &key.parent_columns, "foreign keys")?;
+            refuse_equal(table, &key.parent_columns)?;
         }
         let Some(key) = self.schema.partition_key(table.id) else {
             return Ok(());

@@ -53,12 +53,14 @@ impl Binder<'_> {
             .iter()
             .map(|it| it.ty.without_modifier())
             .collect();
-        let (names, inputs): (Vec<_>, Vec<_>) =
-            parameter_names(routine, &types).into_iter().unzip();
+        let collation = self.input_collation(arguments).ok()?;
+        let (names, inputs): (Vec<_>, Vec<_>) = parameter_names(routine, &types, collation)
+            .into_iter()
+            .unzip();
         let types: Vec<_> = names.iter().map(|it| Some(it.ty.clone())).collect();
         let mut binder = Binder::new(&self.binding, &parsed.text, &types);
-        (binder.variables, binder.as_written, binder.inlined) =
-            (Some(names.into()), self.as_written, self.inlined + 1);
+        binder.declare(names.into());
+        (binder.as_written, binder.inlined) = (self.as_written, self.inlined + 1);
         binder.stored = routine.sql_body.is_some();
         let query = binder.query(query, true).ok()?;
         self.checked

@@ -2,6 +2,7 @@
 //! the names and the result of SQL.
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::collation::Collation;
 use pyql_catalog::routine::{Language, Routine};
 use pyql_expression::coerce::{Strength, can_coerce};
 use pyql_expression::function::names::type_name;
@@ -45,7 +46,11 @@ impl DdlPlanner<'_> {
             .into_iter()
             .zip(&routine.parameters)
             .filter(|it| it.1.mode.is_input());
-        let names = parameter_names(routine, &inputs.map(|it| it.0).collect::<Vec<_>>());
+        let names = parameter_names(
+            routine,
+            &inputs.map(|it| it.0).collect::<Vec<_>>(),
+            Collation::Default,
+        );
         let names = names.into_iter().map(|it| it.0).collect();
         // Privileges are checked when it runs.
         let context = &context.unlimited(&self.schema);
@@ -102,7 +107,11 @@ fn mismatch(columns: &[OutputColumn], result: &Type) -> Option<String> {
 
 /// The names by which a routine in SQL knows its inputs and their fields, each with the position
 /// of the input.
-pub(super) fn parameter_names(routine: &Routine, types: &[Type]) -> Vec<(VisibleVariable, usize)> {
+pub(super) fn parameter_names(
+    routine: &Routine,
+    types: &[Type],
+    collation: Collation,
+) -> Vec<(VisibleVariable, usize)> {
     let mut all = Vec::new();
     for (at, (input, ty)) in routine.inputs().zip(types).enumerate() {
         let mut paths = vec![vec![format!("${}", at + 1)]];
@@ -121,6 +130,7 @@ pub(super) fn parameter_names(routine: &Routine, types: &[Type]) -> Vec<(Visible
                     VisibleVariable {
                         path,
                         ty: ty.clone(),
+                        collation,
                         conflict: Conflict::Column,
                     },
                     at,

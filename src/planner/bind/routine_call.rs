@@ -1,5 +1,6 @@
 //! Calls of routines: overload resolution and default arguments.
 
+use pyql_expression::invocation::CallTarget;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
@@ -309,9 +310,13 @@ impl<'a> Binder<'a> {
             );
         }
         let function = kind_of_call(routine, effects).function();
+        let target = CallTarget {
+            routine: routine.id.0,
+            collation: self.input_collation(&arguments)?,
+        };
         arguments.insert(
             0,
-            Expression::constant(Value::Int(routine.id.0.into()), Type::Oid),
+            Expression::constant(Value::Int(target.packed()), Type::Int8),
         );
         Ok(Expression {
             kind: ExpressionKind::Call {

@@ -1,5 +1,6 @@
 //! The variables of a script, which its statements get as parameters.
 
+use pyql_catalog::collation::Collation;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -37,7 +38,7 @@ pub fn plan_in_script(
     }
     let types: Vec<_> = variables.iter().map(|it| Some(it.ty.clone())).collect();
     let mut binder = Binder::new(binding, &parsed.text, &types);
-    binder.variables = Some(variables.clone());
+    binder.declare(variables.clone());
     binder.stored = (variables.first()).is_some_and(|named| named.conflict == Conflict::Bound);
     let (statement, columns) = binder.statement(&parsed.statement)?;
     binder.finish(statement, columns)
@@ -51,6 +52,17 @@ impl Binding<'_> {
 }
 
 impl Binder<'_> {
+    /// Gives the parameters their names and collations.
+    pub(super) fn declare(&mut self, variables: Arc<[VisibleVariable]>) {
+        if variables
+            .iter()
+            .any(|it| it.collation != Collation::Default)
+        {
+            self.collations.note_other();
+        }
+        self.variables = Some(variables);
+    }
+
     /// Binds a name in an expression. One that is both a column and a variable is an error.
     pub(super) fn column_or_variable(
         &mut self,

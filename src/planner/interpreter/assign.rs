@@ -22,6 +22,7 @@ impl Script<'_> {
         declaration: &Declaration,
         label: Option<&str>,
     ) -> Result<()> {
+        let mut collation = self.collation;
         let (ty, constrained) = match &declaration.ty {
             DeclaredType::Record => (Type::Record, None),
             DeclaredType::Cursor(cursor) => {
@@ -46,6 +47,7 @@ impl Script<'_> {
                     .columns
                     .first()
                     .ok_or_else(|| Error::internal("a type without a column"))?;
+                collation = column.collation.of_column().unwrap_or(collation);
                 let composite = Some(&column.ty).filter(|it| it.element().is_composite());
                 (
                     column.ty.clone(),
@@ -61,6 +63,7 @@ impl Script<'_> {
             is_record: declaration.ty == DeclaredType::Record,
             is_constant: declaration.is_constant,
             not_null: declaration.not_null,
+            collation,
             constrained,
             ..Variable::new(&declaration.name, ty, Value::Null).under(label)
         });

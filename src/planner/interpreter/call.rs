@@ -22,6 +22,7 @@ pub async fn call(
 ) -> Result<Vec<Value>> {
     let routine = &*parsed.routine;
     let mut script = Script::new(host, &parsed.plans, &parsed.body)?;
+    script.collation = invocation.collation;
     script.output.ty.clone_from(&invocation.result);
     (script.output.is_set, script.output.is_volatile) =
         (routine.returns_set, routine.is_volatile());
@@ -66,6 +67,7 @@ impl Script<'_> {
             let slot = self.variables.count();
             self.variables.add(Variable {
                 is_record: ty == Type::Record,
+                collation: self.collation,
                 constrained: self
                     .context
                     .schema
@@ -86,8 +88,10 @@ impl Script<'_> {
     fn declare_firing(&mut self, firing: &Firing, has_details: bool) {
         let Firing { trigger, table, .. } = firing;
         for (name, row) in [("new", &firing.new), ("old", &firing.old)] {
-            self.variables
-                .add(Variable::new(name, self.output.ty.clone(), row.clone()));
+            self.variables.add(Variable {
+                table: Some(table.clone()),
+                ..Variable::new(name, self.output.ty.clone(), row.clone())
+            });
         }
         for (name, rows) in &firing.tables {
             let ty = Type::Array(Box::new(self.output.ty.clone()));

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{Reservation, scope};
+use pyql_catalog::collation::Collation;
 use pyql_expression::context::Context;
 use pyql_parser::call_stack::StackEntry;
 use pyql_parser::command::TransactionStatement;
@@ -46,6 +47,8 @@ struct Script<'a> {
     /// iteration.
     context: Arc<Context>,
     variables: Variables,
+    /// See [`Invocation::collation`](pyql_expression::invocation::Invocation::collation).
+    collation: Collation,
     /// The memory of the variables.
     reservation: Reservation,
     /// The number of variables that its statements have seen since the last pause.
@@ -104,6 +107,7 @@ impl<'a> Script<'a> {
             context,
             host,
             variables: Variables::new(body.conflict),
+            collation: Collation::Default,
             plans,
             row_count: 0,
             handled: None,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::collation::Collation;
 use pyql_expression::evaluate::{Total, evaluate_all, is_evaluable};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::Intrinsic;
@@ -162,6 +163,7 @@ impl Script<'_> {
         let named = named.map(|(name, ty)| VisibleVariable {
             path: vec![name],
             ty,
+            collation: Collation::Default,
             conflict: Conflict::Column,
         });
         values.extend(tables.iter().map(|it| it.value.clone()));

@@ -4,6 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::collation::Collation;
+use pyql_catalog::schema::Table;
 use pyql_parser::script::{
     BoundCursor, Conflict, TRANSITION, VisibleVariable, no_field, not_assigned,
 };
@@ -30,6 +32,9 @@ pub(super) struct Variable {
     pub(super) label: Option<String>,
     pub(super) ty: Type,
     pub(super) value: Value,
+    pub(super) collation: Collation,
+    /// For NEW and OLD the table, whose columns have the collations of the fields.
+    pub(super) table: Option<Arc<Table>>,
     /// The memory of an assigned value. That of an argument counts for the caller.
     pub(super) bytes: usize,
     /// Whether the variable takes the type of each row that is assigned.
@@ -50,6 +55,8 @@ impl Variable {
             label: None,
             ty,
             value,
+            collation: Collation::Default,
+            table: None,
             bytes: 0,
             is_record: false,
             is_constant: false,
@@ -65,6 +72,12 @@ impl Variable {
             alias_of: Some(slot),
             ..Variable::new(name, Type::Unknown, Value::Null)
         }
+    }
+
+    fn collation_of(&self, field: &str) -> Collation {
+        let mut columns = self.table.iter().flat_map(|it| &it.columns);
+        let column = columns.find(|it| it.name == field);
+        column.and_then(|it| it.collation).unwrap_or_default()
     }
 
     pub(super) fn under(self, label: Option<&str>) -> Variable {
@@ -164,6 +177,7 @@ impl Variables {
                     names.push(VisibleVariable {
                         path,
                         ty: ty.clone(),
+                        collation: self.all[at].collation_of(name),
                         conflict,
                     });
                     slots.push((at, Some(field)));
@@ -171,6 +185,7 @@ impl Variables {
                 names.push(VisibleVariable {
                     path,
                     ty: self.all[at].ty.clone(),
+                    collation: self.all[at].collation,
                     conflict,
                 });
                 slots.push((at, None));

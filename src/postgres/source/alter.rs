@@ -5,6 +5,7 @@
 mod table;
 
 use pyql_catalog::change::{Remark, SchemaChange};
+use pyql_catalog::named::ObjectChange;
 use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
 use pyql_catalog::schema::CommentTarget;
 use pyql_catalog::schema::{Namespace, Schema, Sequence, View};
@@ -19,6 +20,7 @@ use pyql_types::label;
 use pyql_types::name::{joined, quote};
 use pyql_types::ty::Shape;
 
+use crate::named_objects::{self, designation};
 use crate::{objects, release, release_types};
 
 /// The words of the statement that adds a label to an enum type.
@@ -103,12 +105,31 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
         SchemaChange::Privileges(PrivilegeChange::Put(oid, new)) => {
             policies(TableId(*oid), new, step, context)?
         }
+        SchemaChange::Objects(change) => named_object(change, before, context),
         SchemaChange::Comment {
             on,
             remark: Remark::Text(text),
         } => Vec::from_iter(comment(*on, text.as_deref(), step.after)),
         _ => Vec::new(),
     })
+}
+
+fn named_object(change: &ObjectChange, before: &Schema, context: &Context) -> Vec<String> {
+    match change {
+        ObjectChange::Put(new) => match before.objects.get(&new.id) {
+            None => named_objects::create(new, context),
+            Some(old) if (old.namespace, &old.name) != (new.namespace, &new.name) => {
+                moved(&designation(old), old.namespace, new.namespace, &new.name)
+            }
+            Some(old) => named_objects::redefine(old, new, &context.schema),
+        },
+        ObjectChange::Drop(id) => Vec::from_iter(before.objects.get(id).map(|it| {
+            let name = it.namespace.qualify(&it.name);
+            format!("{} IF EXISTS {name}", it.kind().tags()[2])
+        })),
+        // It is that of the source.
+        ObjectChange::Locale(_) => Vec::new(),
+    }
 }
 
 /// Whether the server drops a type with an extension or with a range type.

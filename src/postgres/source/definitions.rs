@@ -9,6 +9,7 @@ use pyql_types::name::{joined, quote};
 
 use super::connection::SourceConnection;
 use super::queries::{self, COMMON};
+use crate::release_collations::{LOCALE, locale};
 
 /// The tables to import, by their flat names; all if there are none.
 #[derive(Clone, Copy)]
@@ -22,13 +23,16 @@ impl Chosen<'_> {
 }
 
 /// A row of [`queries::COLUMNS`].
-type ListedColumn = [String; 9];
+type ListedColumn = [String; 10];
 
 pub(super) async fn read(connection: &mut SourceConnection, chosen: Chosen<'_>) -> Result<Draft> {
-    let mut draft = Draft::default();
+    let mut draft = match connection.texts::<4>(LOCALE).await?.first() {
+        Some(listed) => in_locale(listed),
+        None => Draft::default(),
+    };
     let mut columns: BTreeMap<String, Vec<ListedColumn>> = BTreeMap::new();
     for column in connection
-        .texts::<9>(&format!("{COMMON}{}", queries::COLUMNS))
+        .texts::<10>(&format!("{COMMON}{}", queries::COLUMNS))
         .await?
     {
         columns.entry(column[0].clone()).or_default().push(column);
@@ -56,6 +60,28 @@ pub(super) async fn read(connection: &mut SourceConnection, chosen: Chosen<'_>) 
         .list(&format!("{COMMON}{}", queries::POPULATED))
         .await?;
     Ok(draft)
+}
+
+/// Begins the definitions of a database with this row of [`LOCALE`].
+fn in_locale(listed: &[String; 4]) -> Draft {
+    let [provider, of_icu, of_libc, _] = listed;
+    let name = if provider == "libc" { of_libc } else { of_icu };
+    let (mut draft, note) = match locale(listed) {
+        Ok(found) if provider == "libc" && found.collator.is_some() => (
+            Draft::in_locale(found),
+            "is altered: texts sort as with ICU, which differs from the C library mainly for punctuation",
+        ),
+        Ok(found) => return Draft::in_locale(found),
+        Err(_) => (
+            Draft::default(),
+            "is not carried: texts sort as the data cluster was told to",
+        ),
+    };
+    draft
+        .report()
+        .notes
+        .push(format!("the collation {name} of the database {note}"));
+    draft
 }
 
 async fn objects(
@@ -173,41 +199,53 @@ fn column_definitions(draft: &mut Draft, table: &str, columns: &[ListedColumn]) 
 /// The name of the table with which columns are tried.
 const PROBE: &str = "public.\"pyql probe\"";
 
-/// The type that a column gets: its own, or one that has its text.
+/// The type that a column gets, with its collation.
 fn carried_type(draft: &mut Draft, table: &str, column: &ListedColumn) -> String {
-    let [_, name, declared, .., collation, is_deterministic] = column;
-    if is_deterministic == "f" && !declared.ends_with("[]") {
-        if !draft.schema().extensions.contains_key("citext") {
-            let (create, drop) = (
-                "CREATE EXTENSION citext SCHEMA public",
-                "DROP EXTENSION citext CASCADE",
-            );
-            draft.offer([Definition::new(
-                "extension citext".to_owned(),
-                create.to_owned(),
-                drop.to_owned(),
-            )]);
-        }
-        draft.report().notes.push(format!("the collation {collation} of column {name} of {table} is not carried: as citext it ignores only case"));
-        let namespace = draft
-            .schema()
-            .namespace_of(Some("citext"))
-            .unwrap_or_default();
-        return namespace.qualify("citext");
-    }
-    if !collation.is_empty() {
-        draft.report().notes.push(format!("the collation {collation} of column {name} of {table} is not carried: texts are sorted by their bytes"));
-    }
+    let [_, name, declared, .., collation, is_deterministic, key] = column;
+    let accepts = |draft: &Draft, ty: &str| {
+        let probe = format!("CREATE TABLE {PROBE} (c {ty})");
+        draft.accepts(&probe).is_ok()
+    };
     let is_built_in =
         pyql_types::Type::named(declared).is_some_and(|it| it.is_storable() && !it.is_reg());
-    if is_built_in
-        || !declared.starts_with("reg")
-            && draft
-                .accepts(&format!("CREATE TABLE {PROBE} (c {declared})"))
-                .is_ok()
-    {
-        return declared.clone();
+    if !is_built_in && (declared.starts_with("reg") || !accepts(draft, declared)) {
+        draft.report().notes.push(format!("column {name} of {table} is altered: a data cluster has no type {declared}, so it has its text"));
+        return "text".to_owned();
     }
-    draft.report().notes.push(format!("column {name} of {table} is altered: a data cluster has no type {declared}, so it has its text"));
-    "text".to_owned()
+    let collated = format!("{declared} COLLATE {collation}");
+    let has_order = |ty: &str| {
+        let probe = format!("CREATE TABLE {PROBE} (c {ty}) PARTITION BY RANGE (c)");
+        draft.accepts(&probe).is_err()
+    };
+    let own = if collation.is_empty() {
+        declared
+    } else {
+        &collated
+    };
+    let (ty, how) = match (key.as_str(), is_deterministic == "f") {
+        ("r", _) if has_order(own) => (
+            format!("{declared} COLLATE pg_catalog.\"C\""),
+            "the bounds of partitions are compared by their bytes",
+        ),
+        ("k", true) if !declared.ends_with("[]") => (
+            citext(draft),
+            "in a key it is citext, which ignores only case",
+        ),
+        _ if collation.is_empty() || accepts(draft, own) => return own.clone(),
+        (_, true) if !declared.ends_with("[]") => (citext(draft), "as citext it ignores only case"),
+        _ => (declared.clone(), "it has the locale of the database"),
+    };
+    draft.report().notes.push(format!(
+        "the collation of column {name} of {table} is not carried: {how}"
+    ));
+    ty
+}
+
+/// The name of the type `citext`, whose extension is added if it is missing.
+fn citext(draft: &mut Draft) -> String {
+    if !draft.schema().extensions.contains_key("citext") {
+        draft.offer([Definition::citext()]);
+    }
+    let namespace = draft.schema().namespace_of(Some("citext"));
+    namespace.unwrap_or_default().qualify("citext")
 }

@@ -32,6 +32,11 @@ pub(super) const FINGERPRINT: &str = "
         UNION ALL SELECT x.oid || ' ' || x.xmin FROM pg_proc x JOIN spaces n ON n.oid = pronamespace
         UNION ALL SELECT x.oid || ' ' || x.xmin FROM pg_type x JOIN spaces n ON n.oid = typnamespace
         UNION ALL SELECT seqrelid || ' ' || x.xmin FROM pg_sequence x JOIN named ON oid = seqrelid
+        UNION ALL SELECT x.oid || ' ' || x.xmin FROM pg_collation x JOIN spaces n ON n.oid = collnamespace
+        UNION ALL SELECT x.oid || ' ' || x.xmin FROM pg_ts_dict x JOIN spaces n ON n.oid = dictnamespace
+        UNION ALL SELECT x.oid || ' ' || x.xmin FROM pg_ts_config x JOIN spaces n ON n.oid = cfgnamespace
+        UNION ALL SELECT concat_ws(' ', mapcfg, maptokentype, mapseqno, mapdict) FROM pg_ts_config_map WHERE mapcfg >= 16384
+        UNION ALL SELECT oid || ' ' || xmin FROM pg_statistic_ext
         UNION ALL SELECT oid || ' ' || xmin FROM pg_enum
         UNION ALL SELECT oid || ' ' || xmin FROM pg_policy
         UNION ALL SELECT inhrelid || ' ' || x.xmin FROM pg_inherits x JOIN named ON oid = inhrelid
@@ -53,7 +58,8 @@ pub(super) const TABLES: &str = "
     FROM relations c WHERE relkind IN ('r', 'p')
     ORDER BY (SELECT count(*) FROM pg_partition_ancestors(c.oid)), flat";
 
-/// The columns of all tables.
+/// The columns of all tables. The last value is `r` for a text by whose ranges a table is partitioned,
+/// and `k` for one in another key that replicas compare by bytes.
 pub(super) const COLUMNS: &str = "
     SELECT attrelid, attname, format_type(atttypid, atttypmod), attnotnull,
         CASE WHEN attgenerated <> '' THEN pg_get_expr(adbin, adrelid) END, attgenerated,
@@ -62,9 +68,17 @@ pub(super) const COLUMNS: &str = "
             seqstart, seqincrement, seqmin, seqmax, CASE WHEN NOT seqcycle THEN 'NO ' END)
          FROM pg_depend JOIN pg_sequence ON seqrelid = objid AND classid = 'pg_class'::regclass
          WHERE refclassid = classid AND refobjid = attrelid AND refobjsubid = attnum AND deptype = 'i'),
-        nullif(nullif(nullif(collname, 'default'), 'C'), 'POSIX'), collisdeterministic
-    FROM relations c JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
-    LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
+        CASE WHEN attcollation <> t.typcollation THEN format('%s.%I', collnamespace::regnamespace, collname) END, collisdeterministic,
+        CASE WHEN attcollation <> 0 THEN greatest(
+            (SELECT max(CASE partstrat WHEN 'r' THEN 'r' ELSE 'k' END)
+             FROM pg_partition_tree(c.oid) JOIN pg_partitioned_table ON partrelid = relid
+             JOIN pg_attribute x ON x.attrelid = relid AND x.attname = a.attname
+             JOIN pg_depend ON (classid, objid, objsubid, refobjid, deptype) = ('pg_class'::regclass, relid, x.attnum, relid, 'i')
+             WHERE c.relkind = 'p'),
+            (SELECT max('k'::text) FROM pg_constraint WHERE NOT collisdeterministic AND (
+                conrelid = c.oid AND contype IN ('p', 'f', 'x') AND attnum = ANY (conkey) OR confrelid = c.oid AND attnum = ANY (confkey)))) END
+    FROM relations c JOIN pg_attribute a ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
+    JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
     LEFT JOIN pg_collation l ON l.oid = attcollation
     WHERE relkind IN ('r', 'p') ORDER BY attrelid, attnum";
 
@@ -81,17 +95,50 @@ pub(super) const BEFORE_TABLES: &str = "
         format('DROP EXTENSION %I CASCADE', extname), ''
     FROM pg_extension WHERE extname <> 'plpgsql'
     UNION ALL
+    SELECT NULL, 'collation ' || name, format('CREATE COLLATION %s %s', name, CASE collprovider
+            WHEN 'i' THEN format('(provider = icu, locale = %L, deterministic = %s%s)', coalesce(j ->> 'colllocale', j ->> 'colliculocale', collcollate::text),
+                collisdeterministic::text, ', rules = ' || quote_literal(j ->> 'collicurules'))
+            WHEN 'c' THEN format('(lc_collate = %L, lc_ctype = %L)', collcollate, collctype) ELSE 'FROM pg_catalog.ucs_basic' END),
+        format('DROP COLLATION %s CASCADE', name), ''
+    FROM pg_collation l JOIN spaces n ON n.oid = collnamespace, to_jsonb(l) AS j, format('%I.%I', nspname, collname) AS name
+    WHERE ('pg_collation'::regclass::oid, l.oid) NOT IN (SELECT * FROM members)
+    UNION ALL
+    SELECT NULL, 'text search dictionary ' || d.oid::regdictionary,
+        format('CREATE TEXT SEARCH DICTIONARY %s (%s)', d.oid::regdictionary,
+            concat_ws(', ', format('template = %s.%I', tmplnamespace::regnamespace, tmplname), dictinitoption)),
+        format('DROP TEXT SEARCH DICTIONARY %s CASCADE', d.oid::regdictionary), ''
+    FROM pg_ts_dict d JOIN spaces n ON n.oid = dictnamespace JOIN pg_ts_template t ON t.oid = dicttemplate
+    WHERE ('pg_ts_dict'::regclass::oid, d.oid) NOT IN (SELECT * FROM members)
+    UNION ALL
+    SELECT NULL, 'text search configuration ' || c.oid::regconfig || m.part, m.creation, m.removal, m.letters
+    FROM pg_ts_config c JOIN spaces n ON n.oid = cfgnamespace JOIN pg_ts_parser p ON p.oid = cfgparser, LATERAL (
+        SELECT '', format('CREATE TEXT SEARCH CONFIGURATION %s (parser = %s.%I)', c.oid::regconfig, prsnamespace::regnamespace, prsname),
+            format('DROP TEXT SEARCH CONFIGURATION %s CASCADE', c.oid::regconfig), ''
+        UNION ALL
+        SELECT ' for ' || alias, format('ALTER TEXT SEARCH CONFIGURATION %s ADD MAPPING FOR %I WITH %s', c.oid::regconfig, alias,
+                string_agg(mapdict::regdictionary::text, ', ' ORDER BY mapseqno)),
+            format('ALTER TEXT SEARCH CONFIGURATION %s DROP MAPPING FOR %I', c.oid::regconfig, alias), 'r'
+        FROM pg_ts_config_map JOIN ts_token_type(cfgparser) ON tokid = maptokentype WHERE mapcfg = c.oid GROUP BY alias
+    ) AS m (part, creation, removal, letters)
+    WHERE ('pg_ts_config'::regclass::oid, c.oid) NOT IN (SELECT * FROM members)
+    UNION ALL
     SELECT NULL, 'type ' || t.oid::regtype, CASE t.typtype
         WHEN 'e' THEN format('CREATE TYPE %s AS ENUM (%s)', t.oid::regtype,
             (SELECT string_agg(quote_literal(enumlabel), ', ' ORDER BY enumsortorder) FROM pg_enum WHERE enumtypid = t.oid))
+        WHEN 'r' THEN (SELECT format('CREATE TYPE %s AS RANGE (%s)', t.oid::regtype, concat_ws(', ', 'subtype = ' || rngsubtype::regtype,
+                'multirange_type_name = ' || (to_jsonb(r) ->> 'rngmultitypid')::oid::regtype, 'canonical = ' || nullif(rngcanonical::oid, 0)::regproc,
+                (SELECT format('collation = %s.%I', collnamespace::regnamespace, collname) FROM pg_collation WHERE oid = rngcollation AND oid <> 100)))
+            FROM pg_range r WHERE rngtypid = t.oid)
         WHEN 'c' THEN format('CREATE TYPE %s AS (%s)', t.oid::regtype,
             (SELECT string_agg(format('%I %s', attname, format_type(atttypid, atttypmod)), ', ' ORDER BY attnum)
              FROM pg_attribute WHERE attrelid = t.typrelid AND NOT attisdropped))
         ELSE concat_ws(' ', 'CREATE DOMAIN', t.oid::regtype, 'AS', format_type(t.typbasetype, t.typtypmod),
+            (SELECT format('COLLATE %s.%I', collnamespace::regnamespace, collname) FROM pg_collation l, pg_type b
+             WHERE l.oid = t.typcollation AND b.oid = t.typbasetype AND b.typcollation <> l.oid),
             CASE WHEN t.typnotnull THEN 'NOT NULL' END, 'DEFAULT ' || pg_get_expr(t.typdefaultbin, 0)) END,
         format('DROP TYPE %s CASCADE', t.oid::regtype), ''
     FROM pg_type t JOIN spaces n ON n.oid = typnamespace LEFT JOIN pg_class c ON c.oid = t.typrelid
-    WHERE (t.typtype IN ('e', 'd') OR c.relkind = 'c') AND ('pg_type'::regclass::oid, t.oid) NOT IN (SELECT * FROM members)
+    WHERE (t.typtype IN ('e', 'd', 'r') OR c.relkind = 'c') AND ('pg_type'::regclass::oid, t.oid) NOT IN (SELECT * FROM members)
     UNION ALL
     SELECT NULL, format('constraint %s of domain %s', conname, contypid::regtype),
         format('ALTER DOMAIN %s ADD CONSTRAINT %I %s', contypid::regtype, conname, pg_get_constraintdef(k.oid)),
@@ -116,6 +163,7 @@ pub(super) const BEFORE_TABLES: &str = "
             CASE WHEN prokind = 'a' AND pronargs = 0 THEN format('%I.%I(*)', nspname, proname) ELSE p.oid::regprocedure::text END), ''
     FROM pg_proc p JOIN spaces n ON n.oid = pronamespace LEFT JOIN pg_aggregate ON aggfnoid = p.oid
     WHERE ('pg_proc'::regclass::oid, p.oid) NOT IN (SELECT * FROM members)
+        AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_proc'::regclass, p.oid, 'i'))
     ORDER BY 2";
 
 /// What costs nothing while the tables are empty. The server has checked the rows.
@@ -151,6 +199,10 @@ pub(super) const AFTER_ROWS: &str = "
     FROM pg_index JOIN relations c ON c.oid = indrelid JOIN named i ON i.oid = indexrelid
     WHERE indisvalid AND NOT i.relispartition
         AND NOT EXISTS (SELECT FROM pg_constraint WHERE conindid = i.oid AND contype IN ('p', 'u', 'x'))
+    UNION ALL
+    SELECT root, format('statistics object %s of table %s', stxname, flat), pg_get_statisticsobjdef(s.oid),
+        format('DROP STATISTICS %s.%I', stxnamespace::regnamespace, stxname), 'a'
+    FROM pg_statistic_ext s JOIN relations c ON c.oid = stxrelid
     UNION ALL
     SELECT NULL, 'view ' || flat, format('CREATE VIEW %s %s AS %s', qualified,
         'WITH (' || array_to_string(reloptions, ', ') || ')', pg_get_viewdef(oid)), format('DROP VIEW %s CASCADE', qualified), ''
@@ -236,8 +288,9 @@ pub(super) const FINDINGS: &str = "
     SELECT NULL, 'n', 'roles and their privileges are not carried: all belongs to the owner of the data cluster'
     WHERE EXISTS (SELECT FROM relations WHERE relacl IS NOT NULL)
     UNION ALL
-    SELECT NULL, 'n', format('the collation %s of the database is not carried: a data cluster sorts texts by their bytes', datcollate)
-    FROM pg_database WHERE datname = current_database() AND datcollate NOT IN ('C', 'POSIX', 'C.UTF-8', 'C.utf8')
+    SELECT NULL, 'n', format('the collation of attribute %s of type %s is not carried', attname, flat)
+    FROM relations c JOIN pg_attribute ON attrelid = c.oid JOIN pg_type t ON t.oid = atttypid
+    WHERE relkind = 'c' AND attcollation <> typcollation
     ORDER BY 3";
 
 /// The foreign keys, each with the tables at its ends.

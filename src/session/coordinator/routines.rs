@@ -1,6 +1,7 @@
 //! Runs routines that need the session, in the middle of the statement that calls them. That
 //! statement lends its transaction back for each call. CALL runs a procedure directly.
 
+use pyql_catalog::collation::Collation;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -163,6 +164,7 @@ impl Session {
             values = found.rows.concat();
         }
         let invocation = Invocation {
+            collation: Collation::Default,
             routine: call.routine.clone(),
             arguments: values.into_iter().zip(types).collect(),
             result: call.result.clone(),

@@ -18,6 +18,7 @@ pub(super) fn translate(step: SchemaStep<'_>) -> Translation<Vec<String>> {
         return Ok(Vec::new());
     }
     step.keeps_limits()?;
+    step.declares_no_collation()?;
     let table = step
         .change
         .table()

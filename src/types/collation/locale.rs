@@ -11,6 +11,8 @@ use icu_locale_core::LanguageIdentifier;
 use pyql_base::error::{Error, Result, SqlState};
 use serde::{Deserialize, Serialize};
 
+use super::mysql::MysqlRules;
+
 /// The maximum length of a locale's name, as in ICU.
 const NAME_BYTES_MAX: usize = 156;
 
@@ -105,6 +107,11 @@ impl Locale {
 
     pub fn tag(&self) -> &str {
         &self.0
+    }
+
+    /// `None` unless this stands for a collation of MySQL.
+    pub fn mysql_rules(&self) -> Option<MysqlRules> {
+        MysqlRules::of(&self.0)
     }
 
     /// Whether the language pairs small and capital letters in a way of its own, as Turkish does.

@@ -6,6 +6,7 @@
 //! collation, and all replicas agree.
 
 mod locale;
+mod mysql;
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Array, Value};
 
 pub use locale::Locale;
+pub use mysql::MysqlRules;
 
 /// The version of the algorithm and its data. Indexes store keys, so a release that changes any key
 /// must change this too, and rebuild the indexes of collations that have recorded another version.
@@ -42,6 +44,14 @@ pub struct Collator {
     pub is_deterministic: bool,
     /// Whether `lower` and `upper` follow the language, and may change the number of characters.
     pub maps_case: bool,
+}
+
+impl Collator {
+    /// Whether an operation that cannot compare keys must fail. With a collation of MySQL it compares
+    /// as the type does, which for `citext` still ignores case.
+    pub fn requires_keys(&self) -> bool {
+        !self.is_deterministic && self.locale.mysql_rules().is_none()
+    }
 }
 
 /// Replaces each text in a value by a key that is equal for texts with equal weights.
@@ -80,12 +90,46 @@ pub fn upper(text: &str, tag: &str) -> Result<String> {
         .into_owned())
 }
 
+/// Replaces each character by one that is the same for those with equal weights, as far as they differ
+/// in case and accents. So MySQL's LIKE compares them.
+pub fn fold(value: &Value, tag: &str) -> Result<Value> {
+    map_texts(value, &|text| folded(text, tag))
+}
+
+fn folded(text: &str, tag: &str) -> Result<String> {
+    spend(text.len().saturating_mul(UNITS_PER_BYTE))?;
+    if MysqlRules::of(tag).is_some_and(|it| it.is_general) {
+        return Ok(text.chars().map(mysql::general_weight).collect());
+    }
+    let collator = locale::collator(tag)?;
+    let replacement = |own: char| {
+        let small = CaseMapper::new().simple_lowercase(own);
+        let equals = |other: &char| {
+            let (mut one, mut two) = ([0; 4], [0; 4]);
+            let (one, two) = (own.encode_utf8(&mut one), other.encode_utf8(&mut two));
+            one == two || collator.compare(one, two).is_eq()
+        };
+        let candidates = [mysql::without_accents(small), small];
+        candidates.into_iter().find(equals).unwrap_or(own)
+    };
+    Ok(text.chars().map(replacement).collect())
+}
+
 /// The weights of a text as characters in the same order, followed by [`END`].
 fn weights(text: &str, tag: &str) -> Result<String> {
     check_allocation(text.len().saturating_mul(KEY_BYTES_PER_BYTE))?;
     spend(text.len().saturating_mul(UNITS_PER_BYTE))?;
+    let rules = MysqlRules::of(tag);
+    let text = match rules {
+        Some(rules) if rules.pads => text.trim_end_matches(' '),
+        _ => text,
+    };
     let mut bytes = Vec::with_capacity(2 * text.len() + 8);
-    let Ok(()) = locale::collator(tag)?.write_sort_key_to(text, &mut bytes);
+    if rules.is_some_and(|it| it.is_general) {
+        bytes.extend(String::from_iter(text.chars().map(mysql::general_weight)).bytes());
+    } else {
+        let Ok(()) = locale::collator(tag)?.write_sort_key_to(text, &mut bytes);
+    }
     let character = |byte: &u8| char::from_u32(u32::from(*byte) + WEIGHT_OFFSET);
     Ok(bytes.iter().filter_map(character).chain([END]).collect())
 }
@@ -138,6 +182,17 @@ mod tests {
         assert_ne!(key("a", "und-u-ks-level2"), key("ä", "und-u-ks-level2"));
         assert_eq!(key("a", "und-u-ks-level1"), key("Ä", "und-u-ks-level1"));
         assert_eq!(key("a\u{308}", "und"), key("ä", "und"));
+    }
+
+    #[test]
+    fn the_rules_of_mysql_decide_what_is_equal() {
+        let key = |text, tag| equality_key(&Value::text(text), tag).unwrap();
+        let (general, unicode) = ("und-x-mysql-general-pad", "sv-u-ks-level1-x-mysql");
+        assert_eq!(key("Straße ", general), key("STRASE", general));
+        assert_eq!(key("Straße", unicode), key("STRASSE", unicode));
+        assert_ne!(key("a ", unicode), key("a", unicode));
+        assert_eq!(folded("É_Ä%", general).unwrap(), "E_A%");
+        assert_eq!(folded("É_Ä%", unicode).unwrap(), "e_ä%");
     }
 
     #[test]

@@ -249,6 +249,13 @@ pub fn token_number(name: &str) -> Option<u8> {
     (1..).zip(TOKENS).find(|it| it.1.0 == name).map(|it| it.0)
 }
 
+/// The inverse of [`token_number`].
+pub fn token_name(number: u8) -> Option<&'static str> {
+    TOKENS
+        .get(usize::from(number).checked_sub(1)?)
+        .map(|it| it.0)
+}
+
 /// The language whose stop words a name stands for.
 pub fn stop_words_named(name: &str) -> Option<Configuration> {
     Configuration::all().find(|it| it.name() == name && language::has_stop_words(*it))

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::collation::Collation;
 use pyql_catalog::routine::{BodyStatement, Routine};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::stored_sql::{Fragment, StoredSql};
@@ -65,7 +66,7 @@ impl<'r> AnalysedStatement<'r> {
             .inputs()
             .map(|input| Some(binding.schema.type_with(input.ty)?.base()));
         let inputs: Vec<Type> = inputs.collect::<Option<_>>().ok_or_else(unresolved)?;
-        let variables = parameter_names(routine, &inputs);
+        let variables = parameter_names(routine, &inputs, Collation::Default);
         let types: Vec<_> = variables
             .iter()
             .map(|(named, _)| Some(named.ty.clone()))

@@ -2,6 +2,7 @@
 
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, Identity, Index, PrimaryKey, Schema, Sequence, Table};
+use pyql_expression::collated::is_collatable;
 use pyql_expression::context::{Context, constant_context};
 use pyql_expression::function::partition::key_text;
 use pyql_expression::function::{definitions, deparse_stored};
@@ -9,8 +10,9 @@ use pyql_source::engine::{Alteration, SchemaStep, Translation};
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::name::{joined, quote};
 use pyql_types::settings::Io;
-use pyql_types::{Value, text};
+use pyql_types::{Type, Value, text};
 
+use crate::named_objects::collate_clause;
 use crate::source::connection;
 use crate::{release, release_partitions};
 
@@ -123,7 +125,7 @@ fn owned_sequences(
         .collect()
 }
 
-/// A column's name and type, and its generation.
+/// A column's name, type and collation, and its generation.
 fn definition(column: &Column, table: &Table, context: &Context) -> String {
     let generated = column
         .generated
@@ -132,7 +134,12 @@ fn definition(column: &Column, table: &Table, context: &Context) -> String {
     let generated: String = generated
         .map(|it| format!(" GENERATED ALWAYS AS ({it}) STORED"))
         .collect();
-    format!("{} {}{generated}", quote(&column.name), column.declared())
+    let collate = collate_clause(column.collation, &context.schema);
+    format!(
+        "{} {}{collate}{generated}",
+        quote(&column.name),
+        column.declared()
+    )
 }
 
 fn when(identity: &Identity) -> &'static str {
@@ -266,6 +273,25 @@ impl TableChange<'_> {
         Ok(())
     }
 
+    /// A type with the collation that a column has after the change. The server would reset it.
+    fn collated(&self, column: ColumnId, ty: &Type) -> String {
+        let collation = self.new.column(column).and_then(|it| it.collation);
+        let clause = collate_clause(collation.filter(|_| is_collatable(ty)), self.step.after);
+        format!("{ty}{clause}")
+    }
+
+    /// Changes the type of a column whose values stay as they are.
+    fn retype(&mut self, column: ColumnId, ty: &Type) {
+        let name = quote(self.old.column(column).map_or("", |it| &it.name));
+        self.alter(&format!("ALTER {name} TYPE {}", self.collated(column, ty)));
+    }
+
+    fn set_collation(&mut self, id: ColumnId) {
+        if let Some(column) = self.new.column(id) {
+            self.retype(id, column.declared());
+        }
+    }
+
     /// Changes the type of a column. Its default is set again if it is to stay, since it may not be of
     /// the new type.
     fn convert(&mut self, column: ColumnId, conversion: &str) {
@@ -340,14 +366,18 @@ impl TableChange<'_> {
                 column, name: to, ..
             } => self.alter(&format!("RENAME {} TO {}", name(column), quote(to))),
             SchemaChange::SetType { column, ty, .. } if step.change.only_widens(step.before) => {
-                self.alter(&format!("ALTER {} TYPE {ty}", name(column)));
+                self.retype(*column, ty);
             }
             SchemaChange::SetType {
                 column, ty, using, ..
-            } => self.convert(*column, &format!("{ty} USING {using}")),
+            } => self.convert(
+                *column,
+                &format!("{} USING {using}", self.collated(*column, ty)),
+            ),
             SchemaChange::Redeclare {
                 column, declared, ..
-            } => self.alter(&format!("ALTER {} TYPE {declared}", name(column))),
+            } => self.retype(*column, declared),
+            SchemaChange::SetCollation { column, .. } => self.set_collation(*column),
             SchemaChange::SetGenerated {
                 column,
                 generated: None,

@@ -1,0 +1,95 @@
+//! Gives the texts of a released replica their collations. In a replica all have the collation "C".
+
+use pyql_catalog::collation::{Collation, Definition};
+use pyql_catalog::schema::{Column, Schema};
+use pyql_expression::collated::is_collatable;
+use pyql_sqlite::StorageError;
+use pyql_types::Type;
+use pyql_types::name::{public, quote};
+
+use super::errors::RowFields;
+use super::named_objects::{collate_clause, collation_options};
+use super::session::Session;
+
+/// The provider and the locales of the database, as options of CREATE DATABASE. The columns of
+/// `pg_database` depend on the version.
+pub(crate) const LOCALE: &str = "
+    SELECT CASE d ->> 'datlocprovider' WHEN 'i' THEN 'icu' WHEN 'b' THEN 'builtin' ELSE 'libc' END,
+        coalesce(d ->> 'datlocale', d ->> 'daticulocale', '') || CASE WHEN d ->> 'daticurules' <> '' THEN ' with rules' ELSE '' END,
+        d ->> 'datcollate', d ->> 'datctype'
+    FROM pg_database AS listed, to_jsonb(listed) AS d WHERE datname = current_database()";
+
+/// The locale in a row of [`LOCALE`]. The encoding is left out, since a data cluster has only UTF-8.
+pub(crate) fn locale(
+    [provider, own, collate, ctype]: &[String; 4],
+) -> pyql_base::error::Result<Definition> {
+    let recoded = |name: &str| match name.split_once('.') {
+        Some((language, encoding)) if !encoding.to_lowercase().starts_with("utf") => {
+            format!("{language}.UTF-8")
+        }
+        _ => name.to_owned(),
+    };
+    match provider.as_str() {
+        "icu" => Ok(Definition {
+            collate: Some(collate.clone()),
+            ctype: Some(ctype.clone()),
+            ..Definition::of_icu(own, true)?
+        }),
+        "builtin" => Definition::of_libc("C", "C"),
+        _ => Definition::of_libc(&recoded(collate), &recoded(ctype)),
+    }
+}
+
+/// The locale of the database; `None` if a data cluster could not have it.
+pub(super) async fn read(session: &mut Session) -> Result<Option<Definition>, StorageError> {
+    let rows = session.fetch(LOCALE, Vec::new()).await?;
+    let Some(row) = rows.first() else {
+        return Ok(None);
+    };
+    Ok(locale(&[row.field(0)?, row.field(1)?, row.field(2)?, row.field(3)?]).ok())
+}
+
+/// The statements that change the columns. If the database has another locale than the data cluster,
+/// the first creates a collation that is named after the latter.
+pub(super) fn statements(schema: &Schema, of_database: Option<&Definition>) -> Vec<String> {
+    let mut statements = Vec::new();
+    let tag = |it: &Definition| it.collator.as_ref().map(|it| it.locale.tag().to_owned());
+    let wanted = schema.locale.as_deref().and_then(tag);
+    let default = match wanted {
+        None => None,
+        Some(_) if wanted == of_database.and_then(tag) => Some(DEFAULT.to_owned()),
+        Some(locale) => Definition::of_icu(&locale, true).ok().map(|definition| {
+            let (name, options) = (public(&locale), collation_options(&definition));
+            statements.push(format!("CREATE COLLATION IF NOT EXISTS {name} ({options})"));
+            format!(" COLLATE {name}")
+        }),
+    };
+    for table in schema.tables.values() {
+        for (_, column) in table.visible().filter(|(_, it)| is_collatable(&it.ty)) {
+            statements.extend(clause(column, default.as_deref(), schema).map(|clause| {
+                let (of, name) = (table.qualified(), quote(&column.name));
+                format!(
+                    "ALTER TABLE {of} ALTER {name} TYPE {}{clause}",
+                    column.declared()
+                )
+            }));
+        }
+    }
+    statements
+}
+
+const DEFAULT: &str = " COLLATE \"default\"";
+
+/// `None` if the column can stay as it is.
+fn clause(column: &Column, default: Option<&str>, schema: &Schema) -> Option<String> {
+    let definition = column
+        .collation
+        .and_then(|it| schema.collation_definition(it));
+    match column.collation {
+        // Before version 18 the server would refuse LIKE. The type still ignores case.
+        _ if definition.is_some_and(|it| it.is_of_mysql()) => Some(DEFAULT.to_owned()),
+        None | Some(Collation::Default) if *column.ty.element() == Type::Name => None,
+        None | Some(Collation::Default) => default.map(str::to_owned),
+        named => Some(collate_clause(named, schema)),
+    }
+}

@@ -1,0 +1,92 @@
+//! What the collations of MySQL and MariaDB add to those of ICU.
+//!
+//! A locale asks for it by private subtags: `-x-mysql`, then `-general` and `-pad` if they apply.
+
+use icu_casemap::CaseMapper;
+use unicode_normalization::char::decompose_canonical;
+
+/// The subtags that mark such a locale.
+const MARK: &str = "-x-mysql";
+
+/// The ranges in which `general_ci` maps letters. It knows only those of Unicode 3.0.
+#[rustfmt::skip]
+const MAPPED: [(u16, u16); 38] = [
+    (0x61, 0x17f), (0x183, 0x199), (0x1a0, 0x233), (0x253, 0x25b), (0x260, 0x260), (0x263, 0x263),
+    (0x268, 0x269), (0x26f, 0x26f), (0x272, 0x275), (0x280, 0x280), (0x283, 0x283), (0x288, 0x288),
+    (0x28a, 0x28b), (0x292, 0x292), (0x345, 0x345), (0x386, 0x3d6), (0x3db, 0x3f2), (0x400, 0x40e),
+    (0x430, 0x481), (0x48d, 0x4c4), (0x4c8, 0x4c8), (0x4cc, 0x4cc), (0x4d0, 0x4f5), (0x4f8, 0x4f9),
+    (0x561, 0x586), (0x1e00, 0x1ef9), (0x1f00, 0x1fba), (0x1fbc, 0x1fc8), (0x1fca, 0x1fca),
+    (0x1fcc, 0x1fd2), (0x1fd6, 0x1fda), (0x1fe0, 0x1fe2), (0x1fe4, 0x1fea), (0x1fec, 0x1ff8),
+    (0x1ffa, 0x1ffa), (0x1ffc, 0x1ffc), (0x2170, 0x217f), (0x24d0, 0x24e9),
+];
+
+/// How a collation of MySQL differs from that of ICU for its language.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct MysqlRules {
+    /// Whether each character has one weight, as in `general_ci`, instead of those of CLDR.
+    pub is_general: bool,
+    /// Whether blanks at the end of a text are ignored, as with PAD SPACE.
+    pub pads: bool,
+}
+
+impl MysqlRules {
+    pub(super) fn of(tag: &str) -> Option<MysqlRules> {
+        let (_, subtags) = tag.split_once(MARK)?;
+        Some(MysqlRules {
+            is_general: subtags.contains("-general"),
+            pads: subtags.contains("-pad"),
+        })
+    }
+
+    /// The end of the name of a locale with these rules.
+    pub fn subtags(self) -> String {
+        let general = if self.is_general { "-general" } else { "" };
+        let pad = if self.pads { "-pad" } else { "" };
+        format!("{MARK}{general}{pad}")
+    }
+}
+
+/// The character by which `general_ci` compares this one: mostly its capital without accents.
+pub(super) fn general_weight(character: char) -> char {
+    let Ok(code) = u16::try_from(character) else {
+        return char::REPLACEMENT_CHARACTER;
+    };
+    let capital = |it| CaseMapper::new().simple_uppercase(it);
+    match character {
+        _ if character.is_ascii() => character.to_ascii_uppercase(),
+        'ß' => 'S',
+        'ϲ' => 'Σ',
+        'й' | 'ａ'..='ｚ' => capital(character),
+        // Greek vowels with oxia.
+        '\u{1f71}'..='\u{1f7d}' if code % 2 == 1 => capital(character),
+        _ if MAPPED.iter().any(|it| (it.0..=it.1).contains(&code)) => {
+            capital(without_accents(character))
+        }
+        _ => character,
+    }
+}
+
+/// The letter with which the canonical decomposition of a letter begins, if accents follow it.
+pub(super) fn without_accents(letter: char) -> char {
+    let (mut first, mut has_accents) = (None, false);
+    decompose_canonical(letter, |part| match first {
+        None => first = Some(part),
+        Some(_) => has_accents = true,
+    });
+    first
+        .filter(|_| has_accents && letter.is_alphabetic())
+        .unwrap_or(letter)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The sum is that over `weight_string` of each character in MariaDB 10.11.
+    #[test]
+    fn weights_are_those_of_the_server() {
+        let weighted = |it| u64::from(it) * u64::from(general_weight(it));
+        let sum: u64 = ('\u{1}'..='\u{ffff}').map(weighted).sum();
+        assert_eq!(sum, 87_299_631_786_690);
+    }
+}
