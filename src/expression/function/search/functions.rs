@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_types::json::Json;
 use pyql_types::packed::analyzer::Analyzer;
 use pyql_types::packed::tsquery::{Node, Operator, Query};
 use pyql_types::packed::tsquery_text::QueryFragment;
@@ -18,7 +17,7 @@ use super::super::definition::{Definition, rows, scalar, untyped};
 use super::document::Document;
 use super::headline_options::Options;
 use super::matching::{Lexemes, vector_matches};
-use super::{configuration, headline, queries, rank};
+use super::{configuration, headline, json as in_json, queries, rank};
 use crate::function::Intrinsic;
 
 /// Defines functions both with a configuration as their first argument, and with that of the
@@ -58,13 +57,20 @@ pub(in crate::function) const TABLES: &[&[Definition]] = &[
 
 const CONFIGURED: &[Definition] = configured! {
     "to_tsvector", fn(text) -> tsvector, of_text;
-    "to_tsvector", fn(jsonb) -> tsvector, of_json;
+    "to_tsvector", fn(json) -> tsvector, in_json::vector;
+    "to_tsvector", fn(jsonb) -> tsvector, in_json::vector;
+    "json_to_tsvector", fn(json, jsonb) -> tsvector, in_json::vector;
+    "jsonb_to_tsvector", fn(jsonb, jsonb) -> tsvector, in_json::vector;
     "to_tsquery", fn(text) -> tsquery, |it, a| queries::with_operators(it, text(&a[0])?)?.pack();
     "plainto_tsquery", fn(text) -> tsquery, |it, a| queries::plain(it, text(&a[0])?)?.pack();
     "phraseto_tsquery", fn(text) -> tsquery, |it, a| queries::phrase(it, text(&a[0])?)?.pack();
     "websearch_to_tsquery", fn(text) -> tsquery, |it, a| queries::web(it, text(&a[0])?)?.pack();
     "ts_headline", fn(text, tsquery) -> text, marked;
     "ts_headline", fn(text, tsquery, text) -> text, marked;
+    "ts_headline", fn(json, tsquery) -> json, marked_json;
+    "ts_headline", fn(json, tsquery, text) -> json, marked_json;
+    "ts_headline", fn(jsonb, tsquery) -> jsonb, marked_jsonb;
+    "ts_headline", fn(jsonb, tsquery, text) -> jsonb, marked_jsonb;
 };
 
 #[rustfmt::skip]
@@ -163,20 +169,12 @@ fn of_text(configuration: Analyzer<'_>, arguments: &[Value]) -> Result<Value> {
     document.pack()
 }
 
-/// The lexemes of all values that are strings.
-fn of_json(configuration: Analyzer<'_>, arguments: &[Value]) -> Result<Value> {
-    let mut document = Document::new(configuration);
-    let whole = json::parse(text(&arguments[0])?)?;
-    let mut due = vec![&whole];
-    while let Some(json) = due.pop() {
-        match json {
-            Json::String(text) => document.add_apart(text)?,
-            Json::Array(values) => due.extend(values.iter().rev()),
-            Json::Object(pairs) => due.extend(pairs.iter().rev().map(|it| &it.1)),
-            _ => {}
-        }
-    }
-    document.pack()
+fn marked_json(configuration: Analyzer<'_>, arguments: &[Value]) -> Result<Value> {
+    in_json::marked(configuration, arguments).map(|it| Value::Json(it.into()))
+}
+
+fn marked_jsonb(configuration: Analyzer<'_>, arguments: &[Value]) -> Result<Value> {
+    json::canonical(&in_json::marked(configuration, arguments)?).map(Value::Jsonb)
 }
 
 fn marked(configuration: Analyzer<'_>, arguments: &[Value]) -> Result<Value> {

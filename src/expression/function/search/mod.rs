@@ -7,6 +7,7 @@ mod document;
 pub(super) mod functions;
 mod headline;
 mod headline_options;
+mod json;
 mod language;
 mod markup;
 mod matching;
