@@ -17,7 +17,7 @@ pub(super) const STORED_PREFIX: &str = "_pyql_routine_";
 pub const TRIGGER: u32 = 2279;
 
 /// The oids and names of the pseudo-types that only signatures have.
-pub const PSEUDO_TYPES: [(u32, &str); 7] = [
+pub const PSEUDO_TYPES: [(u32, &str); 11] = [
     (TRIGGER, "trigger"),
     (2277, "anyarray"),
     (2283, "anyelement"),
@@ -25,6 +25,10 @@ pub const PSEUDO_TYPES: [(u32, &str); 7] = [
     (3500, "anyenum"),
     (5077, "anycompatible"),
     (5078, "anycompatiblearray"),
+    (3831, "anyrange"),
+    (4537, "anymultirange"),
+    (5080, "anycompatiblerange"),
+    (4538, "anycompatiblemultirange"),
 ];
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

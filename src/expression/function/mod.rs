@@ -198,6 +198,9 @@ pub enum Parameter {
     /// type.
     Compatible,
     CompatibleArray,
+    /// A range or multirange whose subtype is the common type.
+    CompatibleRange,
+    CompatibleMultirange,
     /// Any type, independently of the other arguments.
     Any,
 }
@@ -413,6 +416,8 @@ impl fmt::Display for Parameter {
             Parameter::AnyNonArray => f.write_str("anynonarray"),
             Parameter::Compatible => f.write_str("anycompatible"),
             Parameter::CompatibleArray => f.write_str("anycompatiblearray"),
+            Parameter::CompatibleRange => f.write_str("anycompatiblerange"),
+            Parameter::CompatibleMultirange => f.write_str("anycompatiblemultirange"),
             Parameter::Any => f.write_str("\"any\""),
         }
     }

@@ -464,7 +464,7 @@ pub fn type_name_of(oid: i64) -> String {
 }
 
 /// The types that only the catalogs name, beside those of [`PSEUDO_TYPES`].
-const CATALOG_TYPES: [(u32, &str); 11] = [
+const CATALOG_TYPES: [(u32, &str); 9] = [
     (269, "table_am_handler"),
     (325, "index_am_handler"),
     (603, "box"),
@@ -474,8 +474,6 @@ const CATALOG_TYPES: [(u32, &str); 11] = [
     (2280, "language_handler"),
     (2281, "internal"),
     (3642, "gtsvector"),
-    (3831, "anyrange"),
-    (4537, "anymultirange"),
 ];
 
 /// Returns the name of a type that has no values here, such as a pseudo-type.

@@ -448,8 +448,50 @@ fn finish(candidate: &Candidate, arguments: &[Type]) -> Result<Resolved> {
 struct Bound {
     element: Option<Type>,
     compatible: Option<Type>,
-    /// The arguments that have a range or multirange type of a user.
-    own_ranges: Vec<Type>,
+    ranges: Ranges,
+    compatible_ranges: Ranges,
+}
+
+/// The types of the ranges and multiranges among the arguments of one family of polymorphic types.
+#[derive(Default)]
+struct Ranges(Vec<Type>);
+
+impl Ranges {
+    /// Returns the subtype of an argument. `None` if it is of another kind, or does not fit the others.
+    fn add(&mut self, argument: &Type, kind: fn(Subtype) -> Kind) -> Option<Type> {
+        let subtype = argument.kind()?.subtype()?;
+        let family = |it: &Type| {
+            (
+                it.kind().and_then(Kind::subtype),
+                it.own_range().map(Type::oid),
+            )
+        };
+        self.0.push(argument.clone());
+        (argument.kind() == Some(kind(subtype)) && family(&self.0[0]) == family(argument))
+            .then(|| subtype.ty())
+    }
+
+    /// The range or multirange of the family, whose subtype is `element`.
+    fn of_kind(&self, kind: fn(Subtype) -> Kind, element: Option<&Type>) -> Result<Type> {
+        if let Some(range) = self.0.first().and_then(Type::own_range) {
+            let wanted = range.kind().and_then(Kind::subtype).map(kind);
+            let found = self.0.iter().chain([range]).find(|it| it.kind() == wanted);
+            return found.cloned().ok_or_else(|| {
+                Error::unsupported(format!("a multirange as the result for {range}"))
+            });
+        }
+        let subtype = element.and_then(Subtype::of);
+        subtype
+            .map(|it| Type::packed(kind(it)))
+            .ok_or_else(undetermined)
+    }
+}
+
+fn undetermined() -> Error {
+    Error::new(
+        SqlState::DATATYPE_MISMATCH,
+        "could not determine polymorphic type because input has type unknown",
+    )
 }
 
 impl Bound {
@@ -457,6 +499,8 @@ impl Bound {
     fn new(parameters: &[Parameter], arguments: &[Type]) -> Option<Bound> {
         let mut element: Option<Type> = None;
         let mut compatible: Vec<Type> = Vec::new();
+        let (mut ranges, mut compatible_ranges) = (Ranges::default(), Ranges::default());
+        let mut subtype = None;
         for (parameter, argument) in parameters.iter().zip(arguments) {
             if *argument == Type::Unknown {
                 continue;
@@ -467,12 +511,15 @@ impl Bound {
                 | Parameter::AnyEnum
                 | Parameter::Citext => argument.clone(),
                 Parameter::AnyArray => element_of(argument)?,
-                Parameter::AnyRange | Parameter::AnyMultirange => {
-                    match (parameter, argument.kind()?) {
-                        (Parameter::AnyRange, Kind::Range(subtype))
-                        | (Parameter::AnyMultirange, Kind::Multirange(subtype)) => subtype.ty(),
-                        _ => return None,
-                    }
+                Parameter::AnyRange => ranges.add(argument, Kind::Range)?,
+                Parameter::AnyMultirange => ranges.add(argument, Kind::Multirange)?,
+                Parameter::CompatibleRange => {
+                    subtype = Some(compatible_ranges.add(argument, Kind::Range)?);
+                    continue;
+                }
+                Parameter::CompatibleMultirange => {
+                    subtype = Some(compatible_ranges.add(argument, Kind::Multirange)?);
+                    continue;
                 }
                 Parameter::Compatible => {
                     compatible.push(argument.clone());
@@ -495,59 +542,37 @@ impl Bound {
                 .iter()
                 .all(|it| coerce::can_coerce(it.by_itself(), to.by_itself(), Strength::Implicit))
         };
-        let compatible = match compatible.iter().find(|it| it.is_domain()) {
-            Some(domain) => Some(fit(domain).then(|| domain.clone())?),
+        let compatible = match subtype
+            .as_ref()
+            .or(compatible.iter().find(|it| it.is_domain()))
+        {
+            Some(fixed) => Some(fit(fixed).then(|| fixed.clone())?),
             None if compatible.is_empty() => None,
             None => Some(coerce::common_type(&compatible, "").ok()?),
         };
-        let is_ranged =
-            |it: &Parameter| matches!(it, Parameter::AnyRange | Parameter::AnyMultirange);
-        let ranges = parameters
-            .iter()
-            .zip(arguments)
-            .filter(|it| is_ranged(it.0) && *it.1 != Type::Unknown);
-        let mut families = ranges.clone().map(|it| it.1.own_range().map(Type::oid));
-        if families
-            .next()
-            .is_some_and(|first| families.any(|it| it != first))
-        {
-            return None;
-        }
         Some(Bound {
-            own_ranges: ranges
-                .map(|it| it.1)
-                .filter(|it| it.own_range().is_some())
-                .cloned()
-                .collect(),
             element,
             compatible,
+            ranges,
+            compatible_ranges,
         })
     }
 
     fn known(&self, ty: &Option<Type>) -> Result<Type> {
-        ty.clone().ok_or_else(|| {
-            Error::new(
-                SqlState::DATATYPE_MISMATCH,
-                "could not determine polymorphic type because input has type unknown",
-            )
-        })
+        ty.clone().ok_or_else(undetermined)
     }
 
     /// The range or multirange over the element.
     fn range(&self, kind: fn(Subtype) -> Kind) -> Result<Type> {
-        if let Some(range) = self.own_ranges.first().and_then(Type::own_range) {
-            let wanted = range.kind().and_then(Kind::subtype).map(kind);
-            let found = self
-                .own_ranges
-                .iter()
-                .chain([range])
-                .find(|it| it.kind() == wanted);
-            return found.cloned().ok_or_else(|| {
-                Error::unsupported(format!("a multirange as the result for {range}"))
-            });
-        }
-        let subtype = self.element.as_ref().and_then(Subtype::of);
-        self.known(&subtype.map(|it| Type::packed(kind(it))))
+        self.ranges.of_kind(kind, self.element.as_ref())
+    }
+
+    fn compatible_range(&self, kind: fn(Subtype) -> Kind) -> Result<Type> {
+        let subtype = self
+            .compatible
+            .as_ref()
+            .filter(|_| !self.compatible_ranges.0.is_empty());
+        self.compatible_ranges.of_kind(kind, subtype)
     }
 
     fn target(&self, parameter: &Parameter, argument: &Type) -> Result<Type> {
@@ -572,6 +597,8 @@ impl Bound {
                 .as_ref()
                 .map_or(Type::Text, |it| it.by_itself().clone()),
             Parameter::CompatibleArray => array_over(self.compatible.clone().unwrap_or(Type::Text)),
+            Parameter::CompatibleRange => self.compatible_range(Kind::Range)?,
+            Parameter::CompatibleMultirange => self.compatible_range(Kind::Multirange)?,
             Parameter::Any if *argument == Type::Unknown => Type::Text,
             Parameter::Any => argument.clone(),
         })

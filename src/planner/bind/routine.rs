@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::group::Format;
 use pyql_catalog::routine::{
     Language, Mode, Options, PSEUDO_TYPES, Parameter, Routine, TRIGGER, pseudo_type_name,
 };
@@ -180,6 +181,13 @@ impl DdlPlanner<'_> {
             .iter()
             .find(|it| name.path.last().is_some_and(|own| own == it.1))
         {
+            Some((oid, name)) if name.ends_with("range") => {
+                self.binding
+                    .context
+                    .catalog
+                    .require_format(Format::MORE_DEFINITIONS)?;
+                Ok(*oid)
+            }
             Some((oid, _)) => Ok(*oid),
             // Only its oid is stored, so this may be the row type of a table.
             None => self.binder(None, Clause::Default, |binder| {
@@ -544,14 +552,18 @@ pub(super) fn check_heading(routine: &Routine) -> Result<()> {
     ))
 }
 
-/// Whether a polymorphic output has no input of its family, `anyelement` or `anycompatible`.
+/// Whether a polymorphic output has no input of its family, `anyelement` or `anycompatible`. A range
+/// needs a range or multirange, since several can have the same subtype.
 fn has_undetermined_type(routine: &Routine) -> bool {
     let family = |oid: u32| {
         let name = pseudo_type_name(oid).filter(|_| oid != TRIGGER);
-        name.map(|it| it.starts_with("anycompatible"))
+        name.map(|it| (it.starts_with("anycompatible"), it.ends_with("range")))
     };
     let mut needed = routine.types().filter_map(family);
-    needed.any(|it| !routine.inputs().any(|input| family(input.ty) == Some(it)))
+    needed.any(|(wanted, needs_range)| {
+        let mut given = routine.inputs().filter_map(|input| family(input.ty));
+        !given.any(|(own, is_range)| own == wanted && (is_range || !needs_range))
+    })
 }
 
 pub(super) fn invalid(message: &str) -> Error {

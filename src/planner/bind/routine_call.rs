@@ -402,6 +402,10 @@ pub(super) fn parameter(oid: u32, schema: &Schema) -> Option<Parameter> {
         Some("anyenum") => Parameter::AnyEnum,
         Some("anycompatible") => Parameter::Compatible,
         Some("anycompatiblearray") => Parameter::CompatibleArray,
+        Some("anyrange") => Parameter::AnyRange,
+        Some("anymultirange") => Parameter::AnyMultirange,
+        Some("anycompatiblerange") => Parameter::CompatibleRange,
+        Some("anycompatiblemultirange") => Parameter::CompatibleMultirange,
         _ if oid == TRIGGER => Parameter::Of(Type::Void),
         _ => Parameter::Of(schema.type_with(oid)?.base()),
     })

@@ -39,6 +39,8 @@ const UNBUILT: &[&str] = &[
     "anymultirange",
     "anycompatible",
     "anycompatiblearray",
+    "anycompatiblerange",
+    "anycompatiblemultirange",
     "cstring",
     "internal",
     "trigger",

@@ -327,8 +327,10 @@ fn argument_types(function: FunctionRef, element: &Type, random: &mut RandomStat
         | Parameter::AnyNonArray
         | Parameter::Compatible => element.clone(),
         Parameter::AnyArray | Parameter::CompatibleArray => array(),
-        Parameter::AnyRange => range_over(element, Kind::Range),
-        Parameter::AnyMultirange => range_over(element, Kind::Multirange),
+        Parameter::AnyRange | Parameter::CompatibleRange => range_over(element, Kind::Range),
+        Parameter::AnyMultirange | Parameter::CompatibleMultirange => {
+            range_over(element, Kind::Multirange)
+        }
         Parameter::Any => any[pick(random, any.len())].clone(),
     };
     let mut types: Vec<Type> = function.arguments.iter().map(&mut one).collect();
