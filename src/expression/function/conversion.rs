@@ -26,7 +26,7 @@ macro_rules! conversions {
 pub(super) const TABLES: &[&[Definition]] = &[conversions! {
     bool int2 int4 int8 float4 float8 numeric text varchar bpchar name bytea date time timetz
     timestamp timestamptz interval uuid json jsonb inet cidr macaddr macaddr8 money tsvector tsquery
-    regconfig xml oid regclass regtype
+    regconfig xml oid regclass regtype regproc regprocedure regoperator regrole regnamespace
 }];
 
 fn convert(call: &Call<'_>, value: &Value) -> Result<Value> {

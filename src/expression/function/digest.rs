@@ -27,16 +27,22 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar!("uuid_send", fn(Call, raw<uuid>) -> bytea, sent),
     scalar!("int4send", fn(Call, raw<int4>) -> bytea, sent),
     scalar!("int8send", fn(Call, raw<int8>) -> bytea, sent),
+    scalar!("float4send", fn(Call, raw<float4>) -> bytea, sent),
+    scalar!("float8send", fn(Call, raw<float8>) -> bytea, sent),
 ]];
 
 /// The binary format of a value, from which functions of users build UUIDs of version 7.
-fn sent(call: &Call<'_>, uuid: &Value) -> Result<Option<Arc<[u8]>>> {
-    Ok(match uuid {
+fn sent(call: &Call<'_>, value: &Value) -> Result<Option<Arc<[u8]>>> {
+    Ok(match value {
         Value::Uuid(bytes) => Some(bytes[..].into()),
         Value::Int(number) if *call.argument_type(0) == pyql_types::Type::Int4 => {
             Some(number.to_be_bytes()[4..].into())
         }
         Value::Int(number) => Some(number.to_be_bytes()[..].into()),
+        Value::Float(number) if *call.argument_type(0) == pyql_types::Type::Float4 => {
+            Some((*number as f32).to_be_bytes()[..].into())
+        }
+        Value::Float(number) => Some(number.to_be_bytes()[..].into()),
         _ => None,
     })
 }

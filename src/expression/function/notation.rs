@@ -120,7 +120,10 @@ fn unescape(source: &str) -> Result<String> {
                 flush(&mut units, true, &mut out)?;
                 out.push(c);
             }
-            _ => return Err(invalid("invalid Unicode code point")),
+            _ => {
+                let message = format!("invalid Unicode code point: {code:04X}");
+                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            }
         }
         if units.len() == 2 {
             flush(&mut units, true, &mut out)?;

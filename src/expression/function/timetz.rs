@@ -10,6 +10,7 @@ use pyql_types::{Interval, Type, Value};
 use super::datetime::{date_part, extract, interval_zone};
 use super::definition::{Definition, scalar, untyped};
 use super::{Call, Intrinsic};
+use crate::evaluate::cast::cast;
 
 #[rustfmt::skip]
 pub(super) const TABLES: &[&[Definition]] = &[&[
@@ -23,6 +24,11 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         shifted(time, interval.neg()?)
     }).operator("-"),
     scalar!("datetimetz_pl", fn(date, timetz) -> timestamptz, on_date).operator("+"),
+    scalar!("timestamptz", fn(date, timetz) -> timestamptz, on_date),
+    scalar!("timestamptz", fn(Call, date, time) -> raw<timestamptz>, |call, day, time| {
+        let local = Value::Timestamp(date_plus_time(day, time)?);
+        cast(local, &Type::Timestamp(None), call.result_type, true, call.context)
+    }).stable(),
     scalar!("timetzdate_pl", fn(timetz, date) -> timestamptz, |time, day| on_date(day, time))
         .operator("+"),
     scalar!("timezone", fn(Call, text, timetz) -> timetz, |call, zone, time| {

@@ -391,21 +391,8 @@ impl Lexer<'_> {
             }
             b'x' if self.peek(0).is_ascii_hexdigit() => bytes.push(self.digits(16, 2) as u8),
             b'u' | b'U' => {
-                let wanted = if byte == b'u' { 4 } else { 8 };
-                let from = self.at;
-                let value = self.digits(16, wanted);
-                let decoded = char::from_u32(value).filter(|c| *c != '\0');
-                match decoded.filter(|_| self.at - from == wanted) {
-                    Some(c) => bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
-                    None => {
-                        let error =
-                            Error::new(SqlState::INVALID_ESCAPE_SEQUENCE, "invalid Unicode escape");
-                        let location = Location((from - 2) as u32);
-                        return Err(error
-                            .hint("Unicode escapes must be \\uXXXX or \\UXXXXXXXX.")
-                            .with_position(Some(position(self.text, location))));
-                    }
-                }
+                let character = self.escaped_character(byte)?;
+                bytes.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
             }
             other => bytes.push(other),
         }
@@ -469,6 +456,37 @@ impl Lexer<'_> {
                 Err(failure(self.text, at, message))
             }
         }
+    }
+
+    /// Reads the digits after `\u` or `\U`, and the second half of a surrogate pair.
+    fn escaped_character(&mut self, letter: u8) -> Result<char> {
+        let start = self.at - 2;
+        let first = self.escaped_code(letter)?;
+        let character = match (u16::try_from(first), self.peek(0), self.peek(1)) {
+            (Ok(high @ 0xd800..0xdc00), b'\\', letter @ (b'u' | b'U')) => {
+                self.at += 2;
+                let low = u16::try_from(self.escaped_code(letter)?).unwrap_or(0);
+                char::decode_utf16([high, low])
+                    .next()
+                    .and_then(|it| it.ok())
+            }
+            _ => char::from_u32(first).filter(|it| *it != '\0'),
+        };
+        character
+            .ok_or_else(|| failure(self.text, start, "invalid Unicode escape value".to_owned()))
+    }
+
+    fn escaped_code(&mut self, letter: u8) -> Result<u32> {
+        let (wanted, from) = (if letter == b'u' { 4 } else { 8 }, self.at);
+        let code = self.digits(16, wanted);
+        if self.at - from == wanted {
+            return Ok(code);
+        }
+        Err(
+            Error::new(SqlState::INVALID_ESCAPE_SEQUENCE, "invalid Unicode escape")
+                .hint("Unicode escapes must be \\uXXXX or \\UXXXXXXXX.")
+                .with_position(Some(position(self.text, Location((from - 2) as u32)))),
+        )
     }
 
     /// Decodes `\XXXX` and `\+XXXXXX` in a `U&` literal.

@@ -61,7 +61,7 @@ pub(crate) enum IntervalUnit {
 const UNITS: &[(IntervalUnit, &[&str])] = &[
     (
         IntervalUnit::Millennium,
-        &["mil", "mils", "millennium", "millennia"],
+        &["mil", "mils", "millennium", "millenniums", "millennia"],
     ),
     (
         IntervalUnit::Century,
@@ -460,13 +460,10 @@ fn parse_iso(text: &str) -> Result<Interval, InvalidInterval> {
         None => (text, ""),
     };
     let mut sum = IntervalBuilder::default();
-    let is_hyphenated = date.chars().skip(1).any(|c| c == '-');
-    if is_hyphenated && !date.contains(|c: char| c.is_alphabetic()) {
-        let mut units = [IntervalUnit::Year, IntervalUnit::Month, IntervalUnit::Day].into_iter();
-        for part in date.split('-') {
-            let unit = units.next().ok_or(InvalidInterval::Format)?;
-            sum.add(&Number::parse(part)?, unit)?;
-        }
+    let has_no_letters = |part: &str| !part.is_empty() && !part.contains(char::is_alphabetic);
+    if has_no_letters(date) {
+        let units = [IntervalUnit::Year, IntervalUnit::Month, IntervalUnit::Day];
+        add_positional(&mut sum, date, ('-', 8), units)?;
     } else {
         add_designated(&mut sum, date, |letter| match letter {
             b'Y' => Some(IntervalUnit::Year),
@@ -478,6 +475,13 @@ fn parse_iso(text: &str) -> Result<Interval, InvalidInterval> {
     }
     if time.contains(':') {
         add_clock(&mut sum, time, false)?;
+    } else if has_no_letters(time) {
+        let units = [
+            IntervalUnit::Hour,
+            IntervalUnit::Minute,
+            IntervalUnit::Second,
+        ];
+        add_positional(&mut sum, time, (':', 6), units)?;
     } else {
         add_designated(&mut sum, time, |letter| match letter {
             b'H' => Some(IntervalUnit::Hour),
@@ -487,6 +491,42 @@ fn parse_iso(text: &str) -> Result<Interval, InvalidInterval> {
         })?;
     }
     sum.finish(false)
+}
+
+/// Adds fields that a separator divides. A text of `width` digits has two for each field but the first.
+fn add_positional(
+    sum: &mut IntervalBuilder,
+    text: &str,
+    (separator, width): (char, usize),
+    units: [IntervalUnit; 3],
+) -> Result<(), InvalidInterval> {
+    let mut parts = Vec::new();
+    if text.len() == width && text.bytes().all(|it| it.is_ascii_digit()) {
+        parts.extend([
+            &text[..width - 4],
+            &text[width - 4..width - 2],
+            &text[width - 2..],
+        ]);
+    } else {
+        // The first character may be a sign.
+        let mut start = 0;
+        for (at, _) in text
+            .match_indices(separator)
+            .filter(|it| it.0 > 0)
+            .take(units.len())
+        {
+            parts.push(&text[start..at]);
+            start = at + 1;
+        }
+        parts.push(&text[start..]);
+    }
+    if parts.len() > units.len() {
+        return Err(InvalidInterval::Format);
+    }
+    parts
+        .into_iter()
+        .zip(units)
+        .try_for_each(|(part, unit)| sum.add(&Number::parse(part)?, unit))
 }
 
 fn add_designated(

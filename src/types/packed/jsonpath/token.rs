@@ -1,5 +1,8 @@
 //! Splits a path into tokens.
 
+use std::ops::RangeInclusive;
+use std::str::Chars;
+
 use pyql_base::error::{Error, Result, SqlState};
 
 use crate::Numeric;
@@ -102,8 +105,8 @@ fn string(text: &str) -> Result<(String, usize)> {
                 'r' => '\r',
                 't' => '\t',
                 'v' => '\u{b}',
-                'x' => coded(rest.by_ref().take(2))?,
-                'u' => coded(rest.by_ref().take(4))?,
+                'x' => character(code(&mut rest, 2..=2)?)?,
+                'u' => unicode(&mut rest)?,
                 other => other,
             },
             other => other,
@@ -112,8 +115,63 @@ fn string(text: &str) -> Result<(String, usize)> {
     Ok((string, text.len() - rest.as_str().len()))
 }
 
-fn coded(mut digits: impl Iterator<Item = char>) -> Result<char> {
-    let code = digits.try_fold(0, |code, it| Some(code * 16 + it.to_digit(16)?));
-    let character = code.and_then(char::from_u32).filter(|it| *it != '\0');
-    character.ok_or_else(|| Error::unsupported("this escape in a jsonpath"))
+/// Reads what follows `\u`, with the second half of a surrogate pair.
+fn unicode(rest: &mut Chars<'_>) -> Result<char> {
+    let first = unicode_code(rest)?;
+    let (0xd800..0xdc00, Some(after)) = (first, rest.as_str().strip_prefix("\\u")) else {
+        return character(first);
+    };
+    *rest = after.chars();
+    match unicode_code(rest)? {
+        low @ 0xdc00..0xe000 => character(0x10000 + ((first - 0xd800) << 10) + (low - 0xdc00)),
+        _ => character(first),
+    }
+}
+
+/// Reads `XXXX`, or up to six digits in braces.
+fn unicode_code(rest: &mut Chars<'_>) -> Result<u32> {
+    let Some(inner) = rest.as_str().strip_prefix('{') else {
+        return code(rest, 4..=4);
+    };
+    *rest = inner.chars();
+    let found = code(rest, 1..=6)?;
+    (rest.next() == Some('}'))
+        .then_some(found)
+        .ok_or_else(invalid_escape)
+}
+
+/// Reads as many hexadecimal digits as are allowed.
+fn code(rest: &mut Chars<'_>, allowed: RangeInclusive<usize>) -> Result<u32> {
+    let text = rest.as_str();
+    let count = text
+        .bytes()
+        .take(*allowed.end())
+        .take_while(u8::is_ascii_hexdigit)
+        .count();
+    *rest = text[count..].chars();
+    let found = u32::from_str_radix(&text[..count], 16).ok();
+    found
+        .filter(|_| allowed.contains(&count))
+        .ok_or_else(invalid_escape)
+}
+
+fn character(code: u32) -> Result<char> {
+    match char::from_u32(code) {
+        Some('\0') => Err(Error::new(
+            SqlState::UNTRANSLATABLE_CHARACTER,
+            "unsupported Unicode escape sequence",
+        )),
+        Some(character) => Ok(character),
+        None => Err(Error::new(
+            SqlState::INVALID_TEXT_REPRESENTATION,
+            "invalid input syntax for type jsonpath",
+        )),
+    }
+}
+
+fn invalid_escape() -> Error {
+    Error::new(
+        SqlState::SYNTAX_ERROR,
+        "invalid escape sequence in jsonpath input",
+    )
 }
