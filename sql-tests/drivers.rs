@@ -88,6 +88,36 @@ pub(crate) async fn applications_work() -> Vec<String> {
     failed.collect()
 }
 
+/// Runs a script of `sql-tests/suites`, which compares PostgreSQL and a node on one of PostgreSQL's own suites.
+pub(crate) async fn suite_holds(script: &str) -> Result<(), String> {
+    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("sql-tests/suites");
+    let source = Path::new(env!("CARGO_TARGET_TMPDIR"))
+        .join(script)
+        .with_extension("source");
+    finish(Command::new(scripts.join("fetch")).arg(&source))?;
+    let (postgres, group) = (Postgres::start(), Group::start(1).await);
+    let url = |user: &str, port, database: &str| {
+        format!("postgres://{user}:{PASSWORD}@127.0.0.1:{port}/{database}")
+    };
+    let create = ["-Xc", "CREATE USER admin SUPERUSER"];
+    finish(
+        Command::new("psql")
+            .args(create)
+            .arg(url("test", postgres.port, "postgres")),
+    )?;
+    let servers = [
+        url("admin", postgres.port, "postgres"),
+        url("admin", group.nodes[0].pg, "pyql"),
+    ];
+    finish(
+        Command::new(python()?)
+            .arg("-B")
+            .arg(scripts.join(script))
+            .arg(source)
+            .args(servers),
+    )
+}
+
 /// Runs scripts on a real PostgreSQL, which shows that they expect the right answers, and through
 /// a node that does not lead. Each gets a new database. Returns the output of those that fail.
 pub(crate) async fn on_both(scripts: &[&str]) -> Vec<String> {

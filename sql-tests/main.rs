@@ -77,6 +77,10 @@ tests! {
     drivers_of_php_and_perl_work_unmodified: drivers::on_both(&["pdo.php", "dbd_pg.pl"]).await,
     #[ignore = "long; runs with ./test all"]
     published_applications_work_unmodified: drivers::applications_work().await,
+    #[ignore = "long; runs with ./test all"]
+    the_regression_suite_of_postgresql_holds: Vec::from_iter(drivers::suite_holds("regression.py").await.err()),
+    #[ignore = "long; runs with ./test all"]
+    the_isolation_suite_of_postgresql_holds: Vec::from_iter(drivers::suite_holds("isolation.py").await.err()),
     administration_through_the_system_database: dump::administration(&Sandbox::start()),
     dumps_can_be_restored: dump::round_trips(&Sandbox::start(), directory().path()),
     accepted_definitions_survive_a_dump:
