@@ -129,6 +129,15 @@ ALTER TABLE logins DROP CONSTRAINT logins_pkey;
 ALTER TABLE logins ADD PRIMARY KEY (name);
 SELECT * FROM logins WHERE name = 'bob';
 \d logins
+CREATE TABLE visits (id int PRIMARY KEY, name text COLLATE ignoring_case REFERENCES logins ON UPDATE CASCADE ON DELETE CASCADE);
+BEGIN;
+INSERT INTO logins VALUES ('Eve');
+INSERT INTO visits VALUES (1, 'Bob'), (2, 'Eve');
+COMMIT;
+INSERT INTO visits VALUES (3, 'Ann');
+UPDATE logins SET name = 'BOB' WHERE name = 'bob';
+DELETE FROM logins WHERE name = 'eve';
+SELECT * FROM visits;
 
 -- Parameters and variables have the collation of the call.
 CREATE FUNCTION inlined(a text, b text) RETURNS bool LANGUAGE sql AS 'SELECT a < b';

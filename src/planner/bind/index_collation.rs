@@ -219,25 +219,13 @@ impl DdlPlanner<'_> {
         Ok(false)
     }
 
-    /// Replicas compare the keys of rows, foreign keys and the bounds of partitions by their bytes.
+    /// Replicas compare the keys of rows and the bounds of partitions by their bytes.
     fn verify_compared_keys(&self, table: &Arc<Table>) -> Result<()> {
         if let PrimaryKey::Declared { columns, .. } = &table.key
             && self.is_nondeterministic(table, columns)?
         {
             return Err(unsupported_for("existing primary keys")
                 .hint("Drop the primary key, and add it again afterwards."));
-        }
-        let refuse_equal = |table: &Arc<Table>, columns: &[ColumnId]| {
-            if self.is_nondeterministic(table, columns)? {
-                return Err(unsupported_for("foreign keys"));
-            }
-            Ok(())
-        };
-        for key in &table.foreign_keys {
-            refuse_equal(&self.current(key.parent)?, &key.parent_columns)?;
-        }
-        for (_, key) in self.schema.children_of(table.id) {
-            refuse_equal(table, &key.parent_columns)?;
         }
         let Some(key) = self.schema.partition_key(table.id) else {
             return Ok(());

@@ -26,6 +26,7 @@ use pyql_expression::evaluate::{RowScope, evaluate};
 use pyql_expression::expression::{Expression, Guard};
 use pyql_expression::query::{Query, RelationId};
 use pyql_expression::{collated, stored};
+use pyql_types::collation::Collator;
 use pyql_types::id::ObjectId;
 use pyql_types::lock::{LockKey, PRIMARY_KEY};
 use pyql_types::{Row, Type, Value, compare};
@@ -505,12 +506,25 @@ fn uniques(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Vec<Unique>> {
         .iter()
         .filter(|it| it.unique || it.is_exclusion())
     {
-        uniques.push(unique_of(index, table, binding)?);
+        let unique = unique_of(index, &index.options.collators, table, binding)?;
+        if index.is_nondeterministic() && index.plain_columns().is_some() && !unique.deferrable {
+            // A foreign key locks and finds its row by the bytes, as replicas check it.
+            let id = ObjectId(u32::MAX - index.id.0);
+            uniques.push(Unique { id, ..unique });
+            uniques.push(unique_of(index, &[], table, binding)?);
+        } else {
+            uniques.push(unique);
+        }
     }
     Ok(uniques)
 }
 
-fn unique_of(index: &Index, table: &Arc<Table>, binding: &Binding<'_>) -> Result<Unique> {
+fn unique_of(
+    index: &Index,
+    collators: &[Option<Collator>],
+    table: &Arc<Table>,
+    binding: &Binding<'_>,
+) -> Result<Unique> {
     let mut parts = Vec::with_capacity(index.columns.len());
     let mut sides = Vec::with_capacity(index.columns.len());
     for (at, column) in index.columns.iter().enumerate() {
@@ -533,7 +547,9 @@ fn unique_of(index: &Index, table: &Arc<Table>, binding: &Binding<'_>) -> Result
                 parts.push(KeyPart::Expression(expression, relation, text));
             }
         }
-        if let Some(collator) = index.collator(at).filter(|it| !it.is_deterministic) {
+        if let Some(Some(collator)) = collators.get(at)
+            && !collator.is_deterministic
+        {
             sides[at] = collated::key(sides[at].clone(), collator);
             let name = parts[at].name(table).to_owned();
             parts[at] = KeyPart::Expression(sides[at].clone(), LOOKUP, name);
