@@ -24,6 +24,7 @@
 //! `CONTRIBUTING.md` has the remaining steps: the oid, and a test in `cases/`.
 
 pub mod acl;
+mod added;
 mod aggregate;
 mod arguments;
 mod array;
