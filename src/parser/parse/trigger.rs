@@ -160,6 +160,19 @@ impl Parser<'_> {
         })
     }
 
+    pub(super) fn drop_rule(&mut self) -> Result<Statement> {
+        self.advance();
+        let (if_exists, name) = (self.if_exists(), self.name()?);
+        self.expect_keyword("on")?;
+        let table = self.path()?;
+        self.cascade();
+        Ok(statement(RoutineStatement::DropRule {
+            name,
+            table,
+            if_exists,
+        }))
+    }
+
     /// Parses the statement after COMMENT ON TRIGGER.
     pub(super) fn comment_on_trigger(&mut self) -> Result<Statement> {
         self.on_trigger(|it| it.comment_text().map(TriggerAction::Comment))

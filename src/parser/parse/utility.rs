@@ -424,6 +424,7 @@ impl Parser<'_> {
                 return self.drop_routines();
             }
             Some("trigger") => return self.drop_trigger(),
+            Some("rule") => return self.drop_rule(),
             Some("view") => DropKind::View,
             Some("materialized") if self.word(1) == Some("view") => {
                 self.advance();

@@ -21,6 +21,12 @@ pub enum RoutineStatement {
     CreateTrigger(CreateTrigger),
     /// ALTER, DROP or COMMENT ON TRIGGER, with its name and table.
     AlterTrigger(Name, Path, TriggerAction),
+    /// No rule can be created, but migrations drop those that an earlier version may have made.
+    DropRule {
+        name: Name,
+        table: Path,
+        if_exists: bool,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq)]

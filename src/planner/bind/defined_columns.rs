@@ -91,14 +91,21 @@ impl Binder<'_> {
             None => {}
         }
         let name = self.function_name(call, location)?;
+        let mut arguments = self.expressions(&call.arguments)?;
+        let mut name = name.to_string();
+        // Without a row to take values from, these are the same functions.
+        let is_untyped_null = |it: &Expression| it.ty == Type::Record && it.is_null_constant();
+        if name.contains("_populate_") && arguments.first().is_some_and(is_untyped_null) {
+            arguments.remove(0);
+            name = name.replace("_populate_", "_to_");
+        }
         let Some(name) = BUILT_IN.iter().find(|known| **known == name) else {
             return Err(self.error(SqlState::SYNTAX_ERROR, location, REFUSED));
         };
-        let [json] =
-            <[Expression; 1]>::try_from(self.expressions(&call.arguments)?).map_err(|_| {
-                let message = format!("function {name} takes one argument");
-                self.error(SqlState::UNDEFINED_FUNCTION, location, message)
-            })?;
+        let [json] = <[Expression; 1]>::try_from(arguments).map_err(|_| {
+            let message = format!("function {name} takes one argument");
+            self.error(SqlState::UNDEFINED_FUNCTION, location, message)
+        })?;
         let wanted = if name.starts_with("jsonb") {
             Type::Jsonb
         } else {

@@ -59,6 +59,11 @@ impl DdlPlanner<'_> {
             RoutineStatement::CreateTrigger(create) => {
                 self.create_trigger(create).map(|()| "CREATE TRIGGER")
             }
+            RoutineStatement::DropRule {
+                name,
+                table,
+                if_exists,
+            } => self.drop_rule(name, table, *if_exists),
             RoutineStatement::AlterTrigger(name, table, action) => {
                 self.alter_trigger(name, table, action)
             }

@@ -182,6 +182,36 @@ impl DdlPlanner<'_> {
         self.put_triggers(table.id, all).map(|()| tag)
     }
 
+    /// The only rules are those that define views.
+    pub(super) fn drop_rule(
+        &mut self,
+        name: &Name,
+        path: &Path,
+        if_exists: bool,
+    ) -> Result<&'static str> {
+        let relation = format!("relation \"{}\"", dotted(path));
+        let rule = format!("rule \"{}\" for {relation}", name.text);
+        match self.heading(path)? {
+            Some(view) if name.text == "_RETURN" && self.schema.views.contains_key(&view.id) => {
+                let message = format!(
+                    "cannot drop rule _RETURN on view {0} because view {0} requires it",
+                    view.name
+                );
+                return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
+            }
+            Some(_) if if_exists => self.skip_missing(path, rule),
+            None if if_exists => self.skip_missing(path, relation),
+            Some(_) => {
+                return Err(Error::new(
+                    SqlState::UNDEFINED_OBJECT,
+                    format!("{rule} does not exist"),
+                ));
+            }
+            None => return Err(self.unknown_relation(path)),
+        }
+        Ok("DROP RULE")
+    }
+
     /// Runs ENABLE or DISABLE TRIGGER.
     pub(super) fn switch_triggers(
         &mut self,
