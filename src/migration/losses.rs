@@ -27,11 +27,7 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
         )
     });
     if engine == EngineKind::Postgres {
-        let has_collations = !collated(schema).is_empty();
-        let needs = "the agent's log names the collations that the server lacks";
-        return Ok(weakened
-            .chain(has_collations.then(|| needs.to_owned()))
-            .collect());
+        return Ok(weakened.chain(changes_in_postgres(schema)).collect());
     }
     let partitioned = schema
         .visible_tables()
@@ -67,6 +63,27 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
     let more =
         "the agent's log names the types that were changed, and what else the database has refused";
     Ok(notices.chain(weakened).chain([more.to_owned()]).collect())
+}
+
+fn changes_in_postgres(schema: &Schema) -> Vec<String> {
+    let generating = schema
+        .visible_tables()
+        .filter(|it| it.columns.iter().any(|it| it.generated.is_some()));
+    let mut notices = Vec::from_iter(generating.map(|it| {
+        format!(
+            "a trigger computes the generated columns of table {}",
+            it.flat_name()
+        )
+    }));
+    if schema
+        .locale
+        .as_ref()
+        .is_some_and(|it| it.collator.is_some())
+    {
+        notices.push("columns keep the order of the data cluster's locale; other texts, as in views and functions, get that of the database".to_owned());
+    }
+    notices.push("the agent's log names anything that the database has refused".to_owned());
+    notices
 }
 
 /// Names what has the order of a language, unless by a collation of MySQL.

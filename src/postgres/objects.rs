@@ -151,3 +151,32 @@ pub(crate) fn create_policy(policy: &Policy, table: &Table, context: &Context) -
     }
     (policy.roles == [Role::Public]).then_some(sql)
 }
+
+/// The trigger that computes the generated columns of a table with rows, if it has any. The server
+/// cannot make a column generated, and adding it again would move it to the end.
+pub(crate) fn generating_trigger(table: &Table, context: &Context) -> Option<String> {
+    let computed = table.visible().filter_map(|(_, column)| {
+        let sql = column.generated.as_ref()?;
+        let text = deparse_stored::definition(sql, Some(table), context, false).text;
+        Some(format!(
+            "NEW.{} := (SELECT {text} FROM (SELECT NEW.*) AS written); ",
+            quote(&column.name)
+        ))
+    });
+    let computed: String = computed.collect();
+    if computed.is_empty() || context.schema.is_partitioned(table.id) {
+        return None;
+    }
+    let function = table
+        .namespace
+        .qualify(&format!("generate_columns_{}", table.id.0));
+    let body = quote_literal(&format!(
+        "#variable_conflict use_column\nBEGIN {computed}RETURN NEW; END"
+    ));
+    // Triggers fire in the order of their names.
+    Some(format!(
+        "CREATE FUNCTION {function}() RETURNS trigger LANGUAGE plpgsql SET search_path FROM CURRENT AS {body}; \
+         CREATE TRIGGER zz_generate_columns BEFORE INSERT OR UPDATE ON {} FOR EACH ROW EXECUTE FUNCTION {function}()",
+        table.qualified()
+    ))
+}

@@ -131,6 +131,7 @@ fn completion(
             None => add_indexes(table, &context, &mut statements),
         }
         add_columns(table, schema, &context, &mut statements);
+        statements.extend(objects::generating_trigger(table, &context));
         for check in &table.checks {
             add_constraint(table, (check.id, &check.name), &context, &mut statements);
         }
