@@ -148,6 +148,9 @@ BEGIN RETURN concat(a < b, own < 'z', declared < 'z', copied < 'z'); END $$;
 SELECT id, inlined(plain, 'z'), inlined(english, 'z'), queried(plain, 'z'), queried(english, 'z'), queried(plain COLLATE "en-x-icu", 'z'),
     scripted(plain, 'z'), scripted(english, 'z'), scripted(swedish, 'z')
 FROM words WHERE id < 4 ORDER BY 1;
+CREATE FUNCTION standard(a text, b text) RETURNS bool RETURN a < b;
+CREATE FUNCTION of_domain(a swedish) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN RETURN a < 'B'; END $$;
+SELECT standard('a' COLLATE "en-x-icu", 'B'), of_domain('a');
 CREATE FUNCTION count_bob() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.times := (NEW.name = 'bob')::int; RETURN NEW; END $$;
 CREATE TRIGGER counted BEFORE UPDATE ON logins FOR EACH ROW EXECUTE FUNCTION count_bob();
 UPDATE logins SET times = 5 RETURNING *;

@@ -29,7 +29,8 @@ pub fn has_texts(ty: &Type) -> bool {
 
 /// The key of a value, which has the order and the equality of the collation.
 pub fn key(value: Expression, collator: &Collator) -> Expression {
-    let value = if value.ty.is_citext() {
+    // One of MySQL ignores case itself. Its keys are then the same for citext and for a cast to text.
+    let value = if value.ty.is_citext() && collator.locale.mysql_rules().is_none() {
         call(lower(), vec![as_text(value)], Type::Text)
     } else {
         value

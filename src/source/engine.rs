@@ -257,8 +257,8 @@ impl SchemaStep<'_> {
         }
     }
 
-    /// Fails if the change declares a collation, which only PostgreSQL could have too.
-    pub fn declares_no_collation(&self) -> Translation<()> {
+    /// The collations that the change declares, other than those which order by bytes.
+    pub fn collations(&self) -> Vec<Collation> {
         let named = match self.change {
             SchemaChange::SetCollation { collation, .. } => vec![*collation],
             SchemaChange::AddColumn { column, .. } => vec![column.collation],
@@ -266,9 +266,22 @@ impl SchemaStep<'_> {
             SchemaChange::CreateTable(table) => {
                 table.columns.iter().map(|it| it.collation).collect()
             }
+            SchemaChange::PutTypes(types) => types
+                .iter()
+                .map(|it| self.last.type_collation(&it.ty()))
+                .collect(),
             _ => Vec::new(),
         };
-        if named.into_iter().flatten().all(Collation::is_basic) {
+        named
+            .into_iter()
+            .flatten()
+            .filter(|it| !it.is_basic())
+            .collect()
+    }
+
+    /// Fails if the change declares a collation, which only PostgreSQL could have too.
+    pub fn declares_no_collation(&self) -> Translation<()> {
+        if self.collations().is_empty() {
             Ok(())
         } else {
             Err("a collation of the data cluster".to_owned())

@@ -11,6 +11,7 @@ const POSTGRES: &str = r#"
     ALTER TEXT SEARCH CONFIGURATION plain ALTER MAPPING FOR word WITH unaccent, french_stem;
     CREATE TABLE words (id int PRIMARY KEY, word text, german german, bytes text COLLATE "C", mail varchar(9) COLLATE caseless UNIQUE, span span);
     CREATE INDEX ON words (word COLLATE "en-x-icu"); CREATE STATISTICS both_words ON word, german FROM words;
+    CREATE TABLE sizes (word text, size int GENERATED ALWAYS AS (length(word)) STORED, later int);
     CREATE TABLE codes (code text COLLATE caseless PRIMARY KEY);
     CREATE TABLE parts (name text) PARTITION BY RANGE (name); CREATE TABLE rest PARTITION OF parts DEFAULT;
     INSERT INTO words SELECT n, w, w, w, w || n, span(n, 9) FROM unnest(ARRAY['z', 'Ä', 'B', 'a']) WITH ORDINALITY AS u (w, n);
@@ -42,7 +43,12 @@ pub(crate) async fn collations_of_postgres() -> Vec<String> {
     assert_eq!(moved.followed(QUERIES).await, source.run(QUERIES).await);
 
     let client = moved.client().await;
-    run(&client, "CALL pyql.cutover()").await;
+    refused(failure(&client, "CALL pyql.cutover()").await, "--set-aside");
+    run(&client, "CALL pyql.cutover(set_aside => true)").await;
+    refused(
+        failure(&client, r#"CREATE TABLE lacking (a text COLLATE "fo_FO")"#).await,
+        "0A000",
+    );
     refused(
         failure(&client, "INSERT INTO words (id, mail) VALUES (6, 'A4')").await,
         "23505",
@@ -58,12 +64,18 @@ pub(crate) async fn collations_of_postgres() -> Vec<String> {
     run(&client, "CALL pyql.cutback()").await;
     assert_eq!(moved.followed(&queries).await, expected);
 
+    a_hand_over_keeps_them(&moved, &queries, &expected).await;
+    Vec::new()
+}
+
+async fn a_hand_over_keeps_them(moved: &Move, queries: &str, expected: &str) {
+    let client = &moved.client().await;
     let target = moved
         .bed
         .join_new(Engine::Postgres, "target", "swedish", &[])
         .await;
     let _target = target.expect("it joins");
-    run(&client, "CALL pyql.cutover()").await;
+    run(client, "CALL pyql.cutover(set_aside => true)").await;
     moved
         .bed
         .is_in_sync("swedish")
@@ -71,7 +83,7 @@ pub(crate) async fn collations_of_postgres() -> Vec<String> {
         .expect("all are in sync");
     moved.remove().await;
     let endpoint = answer(
-        &client,
+        client,
         "SELECT endpoint FROM pyql.replicas WHERE engine = 'postgres'",
     )
     .await;
@@ -79,10 +91,14 @@ pub(crate) async fn collations_of_postgres() -> Vec<String> {
         .step(&["hand-over", &endpoint])
         .expect("it is handed over");
     assert_eq!(
-        answer(&moved.bed.database("target").await, &queries).await,
+        answer(&moved.bed.database("target").await, queries).await,
         expected
     );
-    Vec::new()
+    let generated = "INSERT INTO sizes (word) VALUES ('abc') RETURNING size";
+    assert_eq!(
+        answer(&moved.bed.database("target").await, generated).await,
+        "3"
+    );
 }
 
 const MYSQL: &str = "
@@ -90,7 +106,8 @@ const MYSQL: &str = "
         swedish char(9) COLLATE utf8mb4_swedish_ci, KEY (swedish));
     CREATE VIEW listed AS SELECT group_concat(DISTINCT general) AS all_words FROM words WHERE general = modern AND id = 1;
     INSERT INTO words VALUES (1, 'José', 'José', 'José'), (2, 'Straße', 'Straße', 'Straße'), (3, 'strasse', 'strasse', 'strasse'),
-        (4, 'Äpfel', 'Äpfel', 'Äpfel'), (5, 'zoo', 'zoo', 'zoo'), (6, '', '', '')";
+        (4, 'Äpfel', 'Äpfel', 'Äpfel'), (5, 'zoo', 'zoo', 'zoo'), (6, '', '', ''),
+        (8, 'Łoś', 'Łoś', 'Łoś'), (9, 'Los', 'Los', 'Los')";
 
 pub(crate) async fn collations_of_mysql() -> Vec<String> {
     let mut moved = Move::new(Kind::Mysql, "words", MYSQL).await;
@@ -104,7 +121,7 @@ pub(crate) async fn collations_of_mysql() -> Vec<String> {
             "SELECT id FROM words ORDER BY {column}, id; SELECT count(DISTINCT {column}) FROM words;
              SELECT id FROM words WHERE {column} IN ('JOSE ', 'apfel', 'strasse') ORDER BY 1;
              SELECT id FROM words WHERE {column} LIKE '%a_f%' OR {column} LIKE 'JOSE' ORDER BY 1;
-             SELECT replace({column}, 'o', '0') FROM words WHERE {column} > 'y' ORDER BY id"
+             SELECT replace({column}, 'o', '0') FROM words WHERE {column} > 'y' AND id < 8 ORDER BY id"
         );
         assert_eq!(
             answer(&client, &queries).await,

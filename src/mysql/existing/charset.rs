@@ -62,7 +62,9 @@ impl Charset {
     pub(crate) fn condition(self, column: &str) -> Option<String> {
         let others = match self {
             Charset::BasicPlane => {
-                return Some(format!("{column}::text !~ '[\\U00010000-\\U0010FFFF]'"));
+                return Some(format!(
+                    "{column}::text COLLATE \"C\" !~ '[\\U00010000-\\U0010FFFF]'"
+                ));
             }
             Charset::Ascii => String::new(),
             Charset::Other(encoding) if encoding.is_single_byte() => {
@@ -83,7 +85,7 @@ impl Charset {
             _ => return None,
         };
         Some(format!(
-            "{column}::text !~ '[^\\u0001-\\u007f{others}{NUL_SUBSTITUTE}]'"
+            "{column}::text COLLATE \"C\" !~ '[^\\u0001-\\u007f{others}{NUL_SUBSTITUTE}]'"
         ))
     }
 }

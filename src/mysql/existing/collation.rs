@@ -56,6 +56,7 @@ fn locale(collation: &str) -> Option<String> {
     let has = |word| words.contains(&word);
     let rules = MysqlRules {
         is_general: has("general"),
+        is_uca4: !["general", "520", "0900", "uca1400"].into_iter().any(has),
         pads: !has("nopad") && !has("0900"),
     };
     let is_option = |word: &&str| {
@@ -72,7 +73,8 @@ fn locale(collation: &str) -> Option<String> {
     };
     let strength = match (has("as"), rest.ends_with("_cs")) {
         (false, false) => "ks-level1",
-        (false, true) => "kc-ks-level1",
+        // ICU has no strength that makes the same distinctions.
+        (false, true) => return None,
         (true, false) => "ks-level2",
         (true, true) => "ks-level3",
     };
@@ -109,10 +111,7 @@ mod tests {
                 "utf8mb4_de_pb_0900_as_cs",
                 "de-u-co-phonebk-ks-level3-x-mysql",
             ),
-            (
-                "utf8mb4_uca1400_swedish_nopad_ai_cs",
-                "sv-u-kc-ks-level1-x-mysql",
-            ),
+            ("utf8mb4_swedish_ci", "sv-u-ks-level1-x-mysql-uca4-pad"),
         ] {
             assert_eq!(locale(name).as_deref(), Some(expected));
             assert_eq!(Locale::of_icu(expected).unwrap().tag(), expected);

@@ -4,6 +4,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::collation::Collation;
 use pyql_catalog::group::Format;
+use pyql_catalog::routine::Routine;
 use pyql_expression::collated::{self, has_texts, is_collatable};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::collation::{display_name, find, stored_collation};
@@ -200,10 +201,24 @@ impl Binder<'_> {
     }
 
     /// The collation that the parameters and variables of a routine have in a call with these arguments.
-    pub(super) fn input_collation(&self, arguments: &[Expression]) -> Result<Collation> {
-        let derived = self.common_derivation(arguments)?;
+    /// A body in standard SQL was bound when it was created.
+    pub(super) fn input_collation(
+        &self,
+        routine: &Routine,
+        arguments: &[Expression],
+    ) -> Result<Collation> {
+        let schema = self.binding.schema;
+        let domains = routine
+            .inputs()
+            .filter_map(|it| schema.type_collation(&schema.type_with(it.ty)?));
+        let derived = domains
+            .map(Derivation::implicit)
+            .try_fold(self.common_derivation(arguments)?, |all, it| {
+                self.combined(all, it)
+            })?;
         let collator = |it| self.binding.collator(it);
-        let differs = derived != Derivation::CONFLICT
+        let differs = routine.sql_body.is_none()
+            && derived != Derivation::CONFLICT
             && collator(derived.collation)? != collator(Collation::Default)?;
         Ok(if differs {
             derived.collation

@@ -120,13 +120,20 @@ impl DdlPlanner<'_> {
                 .iter()
                 .filter(|it| it.collation == Some(collation))
             {
+                // It may have gone with another column, or with that of the table's parent.
+                let now = self.schema.table(table.id);
+                if now.is_none_or(|it| it.column(column.id).is_none())
+                    || before.partition_parent(table.id).is_some()
+                {
+                    continue;
+                }
                 let of = self.relation_display_name(table.namespace, &table.name);
                 dropped.push(format!("column {} of table {of}", column.name));
                 let name = Name {
                     text: column.name.clone(),
                     location: Location(0),
                 };
-                self.drop_column(&self.current(table.id)?, &name, false, true)?;
+                self.drop_used_column(&self.current(table.id)?, &name, false, true)?;
             }
         }
         self.report_dropped(&dropped, what, cascade)?;

@@ -53,7 +53,7 @@ impl Binder<'_> {
             .iter()
             .map(|it| it.ty.without_modifier())
             .collect();
-        let collation = self.input_collation(arguments).ok()?;
+        let collation = self.input_collation(routine, arguments).ok()?;
         let (names, inputs): (Vec<_>, Vec<_>) = parameter_names(routine, &types, collation)
             .into_iter()
             .unzip();

@@ -312,7 +312,7 @@ impl<'a> Binder<'a> {
         let function = kind_of_call(routine, effects).function();
         let target = CallTarget {
             routine: routine.id.0,
-            collation: self.input_collation(&arguments)?,
+            collation: self.input_collation(routine, &arguments)?,
         };
         arguments.insert(
             0,

@@ -41,6 +41,37 @@ pub(super) fn translate(step: SchemaStep<'_>) -> Translation<Alteration> {
     Ok(alteration)
 }
 
+/// Queries that have a row if the server has the locale of a collation that the change names or creates.
+pub(super) fn locale_checks(step: SchemaStep<'_>) -> Vec<String> {
+    let named = step
+        .collations()
+        .into_iter()
+        .filter_map(|it| it.built_in_name());
+    let named = named.map(|it| format!("collname = {}", quote_literal(it)));
+    let created = match step.change {
+        SchemaChange::Objects(ObjectChange::Put(it))
+            if !step.before.objects.contains_key(&it.id) =>
+        {
+            it.collation()
+        }
+        _ => None,
+    };
+    let created =
+        created
+            .filter(|it| it.collator.is_some())
+            .map(|it| match (&it.icu_locale, &it.collate) {
+                (None, Some(name)) => format!(
+                    "replace(lower(collcollate), '-', '') = replace(lower({}), '-', '')",
+                    quote_literal(name)
+                ),
+                _ => "collprovider = 'i'".to_owned(),
+            });
+    let conditions = named.chain(created);
+    conditions
+        .map(|it| format!("SELECT 1 FROM pg_collation WHERE {it} LIMIT 1"))
+        .collect()
+}
+
 fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>> {
     let before = step.before;
     let signature = |it| objects::signature(it, &constant_context(before));

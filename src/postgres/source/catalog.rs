@@ -94,6 +94,11 @@ impl Catalog for SourceConnection {
     }
 
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>> {
+        for check in super::alter::locale_checks(step) {
+            if self.list(&check).await?.is_empty() {
+                return Ok(Err("a collation that the server lacks".to_owned()));
+            }
+        }
         let adds_trigger = match step.change {
             SchemaChange::CreateTable(table) => !table.foreign_keys.is_empty(),
             change => matches!(

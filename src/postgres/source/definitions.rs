@@ -225,17 +225,23 @@ fn carried_type(draft: &mut Draft, table: &str, column: &ListedColumn) -> String
     let (ty, how) = match (key.as_str(), is_deterministic == "f") {
         ("r", _) if has_order(own) => (
             format!("{declared} COLLATE pg_catalog.\"C\""),
-            "the bounds of partitions are compared by their bytes",
+            "partitions are chosen by its bytes, so queries miss the rows that the source has put in others, and the source may refuse new ones",
         ),
         ("k", true) if !declared.ends_with("[]") => (
             citext(draft),
-            "in a key it is citext, which ignores only case",
+            "in a key it is citext, which ignores only case, so the source may refuse new keys",
         ),
         _ if collation.is_empty() || accepts(draft, own) => return own.clone(),
         (_, true) if !declared.ends_with("[]") => (citext(draft), "as citext it ignores only case"),
         _ => (declared.clone(), "it has the locale of the database"),
     };
-    draft.report().notes.push(format!(
+    let report = draft.report();
+    let list = if key.is_empty() {
+        &mut report.notes
+    } else {
+        &mut report.set_aside
+    };
+    list.push(format!(
         "the collation of column {name} of {table} is not carried: {how}"
     ));
     ty

@@ -128,7 +128,11 @@ fn weights(text: &str, tag: &str) -> Result<String> {
     if rules.is_some_and(|it| it.is_general) {
         bytes.extend(String::from_iter(text.chars().map(mysql::general_weight)).bytes());
     } else {
-        let Ok(()) = locale::collator(tag)?.write_sort_key_to(text, &mut bytes);
+        let collator = locale::collator(tag)?;
+        let older = rules
+            .filter(|it| it.is_uca4)
+            .map(|_| mysql::as_in_uca4(text, &collator));
+        let Ok(()) = collator.write_sort_key_to(older.as_deref().unwrap_or(text), &mut bytes);
     }
     let character = |byte: &u8| char::from_u32(u32::from(*byte) + WEIGHT_OFFSET);
     Ok(bytes.iter().filter_map(character).chain([END]).collect())
@@ -190,6 +194,9 @@ mod tests {
         let (general, unicode) = ("und-x-mysql-general-pad", "sv-u-ks-level1-x-mysql");
         assert_eq!(key("Straße ", general), key("STRASE", general));
         assert_eq!(key("Straße", unicode), key("STRASSE", unicode));
+        let older = "und-u-ks-level1-x-mysql-uca4";
+        assert_ne!(key("Łukasz", older), key("Lukasz", older));
+        assert_eq!(key("Øé😀", older), key("øe😄", older));
         assert_ne!(key("a ", unicode), key("a", unicode));
         assert_eq!(folded("É_Ä%", general).unwrap(), "E_A%");
         assert_eq!(folded("É_Ä%", unicode).unwrap(), "e_ä%");

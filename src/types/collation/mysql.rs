@@ -1,8 +1,9 @@
 //! What the collations of MySQL and MariaDB add to those of ICU.
 //!
-//! A locale asks for it by private subtags: `-x-mysql`, then `-general` and `-pad` if they apply.
+//! A locale asks for it by private subtags: `-x-mysql`, then `-general`, `-uca4` and `-pad` if they apply.
 
 use icu_casemap::CaseMapper;
+use icu_collator::CollatorBorrowed;
 use unicode_normalization::char::decompose_canonical;
 
 /// The subtags that mark such a locale.
@@ -20,11 +21,24 @@ const MAPPED: [(u16, u16); 38] = [
     (0x1ffa, 0x1ffa), (0x1ffc, 0x1ffc), (0x2170, 0x217f), (0x24d0, 0x24e9),
 ];
 
+/// The letters that version 4.0 sorts after the letters which they now equal.
+const SEPARATE: [(char, &str); 7] = [
+    ('ø', "o"),
+    ('ł', "l"),
+    ('đ', "d"),
+    ('ð', "d"),
+    ('ħ', "h"),
+    ('æ', "ae"),
+    ('þ', "th"),
+];
+
 /// How a collation of MySQL differs from that of ICU for its language.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct MysqlRules {
     /// Whether each character has one weight, as in `general_ci`, instead of those of CLDR.
     pub is_general: bool,
+    /// Whether it is of version 4.0 of the Unicode Collation Algorithm, as `unicode_ci` is.
+    pub is_uca4: bool,
     /// Whether blanks at the end of a text are ignored, as with PAD SPACE.
     pub pads: bool,
 }
@@ -34,6 +48,7 @@ impl MysqlRules {
         let (_, subtags) = tag.split_once(MARK)?;
         Some(MysqlRules {
             is_general: subtags.contains("-general"),
+            is_uca4: subtags.contains("-uca4"),
             pads: subtags.contains("-pad"),
         })
     }
@@ -41,8 +56,9 @@ impl MysqlRules {
     /// The end of the name of a locale with these rules.
     pub fn subtags(self) -> String {
         let general = if self.is_general { "-general" } else { "" };
+        let version = if self.is_uca4 { "-uca4" } else { "" };
         let pad = if self.pads { "-pad" } else { "" };
-        format!("{MARK}{general}{pad}")
+        format!("{MARK}{general}{version}{pad}")
     }
 }
 
@@ -64,6 +80,23 @@ pub(super) fn general_weight(character: char) -> char {
         }
         _ => character,
     }
+}
+
+/// Rewrites a text so that CLDR takes it as equal to the same common texts as version 4.0 does.
+pub(super) fn as_in_uca4(text: &str, collator: &CollatorBorrowed<'_>) -> String {
+    let mut rewritten = String::with_capacity(text.len());
+    for character in text.chars() {
+        let small = CaseMapper::new().simple_lowercase(character);
+        let is_variant =
+            |it: &(char, &str)| it.0 == small && collator.compare(&small.to_string(), it.1).is_eq();
+        match SEPARATE.iter().position(is_variant) {
+            // U+FFFF has the highest weight.
+            Some(at) => rewritten.extend([SEPARATE[at].1, "\u{ffff}", &at.to_string()]),
+            None if character.len_utf16() > 1 => rewritten.push(char::REPLACEMENT_CHARACTER),
+            None => rewritten.push(character),
+        }
+    }
+    rewritten
 }
 
 /// The letter with which the canonical decomposition of a letter begins, if accents follow it.
