@@ -406,7 +406,7 @@ const RESERVED_USERS: [&str; 5] = [
 ];
 
 pub fn check_user_name(name: &str) -> Result<()> {
-    if RESERVED_USERS.contains(&name) {
+    if RESERVED_USERS.contains(&name) || name.starts_with("pg_") {
         let message = format!("role name \"{name}\" is reserved");
         return Err(Error::new(SqlState::RESERVED_NAME, message));
     }
