@@ -241,6 +241,11 @@ impl SchemaChange {
             {
                 Format::COLLATIONS
             }
+            SchemaChange::PutPartitioning { partitioning, .. }
+                if partitioning.parent.iter().any(|it| it.1.is_collated()) =>
+            {
+                Format::MORE_DEFINITIONS
+            }
             SchemaChange::Source(_) => Format::SOURCES,
             _ => Format::OLDEST,
         }

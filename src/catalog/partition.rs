@@ -6,6 +6,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
+use pyql_types::collation::Collator;
 use pyql_types::compare::{compare, is_equal};
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::{Type, Value};
@@ -63,6 +64,12 @@ pub enum RangeDatum {
     Min,
     Value(Value),
     Max,
+    /// A text in the order of a language, which is compared by its sort key.
+    Collated {
+        value: Value,
+        key: Value,
+        collator: Collator,
+    },
 }
 
 impl Strategy {
@@ -113,7 +120,24 @@ impl Bound {
         }
     }
 
-    /// The values of the bound, each with the position of its column in the partition key.
+    /// Returns the collator by which a range orders a part of the partition key, if it has a value
+    /// for that part.
+    pub fn collator(&self, part: usize) -> Option<&Collator> {
+        let Bound::Range(from, to) = self else {
+            return None;
+        };
+        [from, to].into_iter().find_map(|it| match it.get(part)? {
+            RangeDatum::Collated { collator, .. } => Some(collator),
+            _ => None,
+        })
+    }
+
+    pub fn is_collated(&self) -> bool {
+        matches!(self, Bound::Range(from, _) if (0..from.len()).any(|it| self.collator(it).is_some()))
+    }
+
+    /// The values of the bound other than collated texts, each with the position of its column in
+    /// the partition key.
     pub fn values_mut(&mut self) -> Vec<(usize, &mut Value)> {
         match self {
             Bound::List(values) => values.iter_mut().map(|it| (0, it)).collect(),
@@ -133,22 +157,25 @@ impl Bound {
 impl RangeDatum {
     pub fn value(&self) -> Option<&Value> {
         match self {
-            RangeDatum::Value(value) => Some(value),
+            RangeDatum::Value(value) | RangeDatum::Collated { value, .. } => Some(value),
             _ => None,
         }
     }
 
+    /// Compares with a value, which for a collated text must be a sort key.
     pub fn compare_to(&self, value: &Value) -> Ordering {
         match self {
             RangeDatum::Min => Ordering::Less,
-            RangeDatum::Value(own) => compare(own, value),
+            RangeDatum::Value(own) | RangeDatum::Collated { key: own, .. } => compare(own, value),
             RangeDatum::Max => Ordering::Greater,
         }
     }
 
     pub fn compare(&self, other: &RangeDatum) -> Ordering {
         match (self, other) {
-            (_, RangeDatum::Value(value)) => self.compare_to(value),
+            (_, RangeDatum::Value(value) | RangeDatum::Collated { key: value, .. }) => {
+                self.compare_to(value)
+            }
             (RangeDatum::Min, RangeDatum::Min) | (RangeDatum::Max, RangeDatum::Max) => {
                 Ordering::Equal
             }

@@ -3,11 +3,14 @@
 //! The binder replaces the operands of such a comparison by their [keys](pyql_types::collation), so
 //! everything after it compares bytes. The functions here build and recognise these calls.
 
+use pyql_base::error::Result;
 use pyql_catalog::collation::Collation;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_types::collation::Collator;
 use pyql_types::{Type, Value};
 
+use super::context::Context;
+use super::evaluate::{NoScope, evaluate};
 use super::expression::{Expression, ExpressionKind};
 use super::function::{CollationCall, FunctionRef, Intrinsic, registry};
 use super::visit;
@@ -40,6 +43,12 @@ pub fn key(value: Expression, collator: &Collator) -> Expression {
     } else {
         with_locale(CollationCall::EqualityKey, as_text(value), collator)
     }
+}
+
+/// Computes the [`key`] of a value.
+pub fn key_of(value: &Value, ty: &Type, collator: &Collator, context: &Context) -> Result<Value> {
+    let value = Expression::constant(value.clone(), ty.clone());
+    evaluate(&key(value, collator), &NoScope, context)
 }
 
 /// A key in the order of the collation from which [`from_sort_key`] gets the value back.

@@ -14,12 +14,14 @@ const POSTGRES: &str = r#"
     CREATE TABLE sizes (word text, size int GENERATED ALWAYS AS (length(word)) STORED, later int);
     CREATE TABLE codes (code text COLLATE caseless PRIMARY KEY);
     CREATE TABLE parts (name text) PARTITION BY RANGE (name); CREATE TABLE rest PARTITION OF parts DEFAULT;
+    CREATE TABLE early PARTITION OF parts FOR VALUES FROM ('a') TO ('N'); INSERT INTO parts VALUES ('B'), ('m'), ('o'), ('ä');
     INSERT INTO words SELECT n, w, w, w, w || n, span(n, 9) FROM unnest(ARRAY['z', 'Ä', 'B', 'a']) WITH ORDINALITY AS u (w, n);
     INSERT INTO codes VALUES ('Ab')"#;
 
 const QUERIES: &str = "
     SELECT word FROM words ORDER BY 1; SELECT german FROM words ORDER BY 1; SELECT bytes FROM words ORDER BY 1;
     SELECT span FROM words WHERE mail = 'b3'; SELECT count(*) FROM codes WHERE code = 'aB';
+    SELECT name FROM parts WHERE name IN ('B', 'm') ORDER BY 1; SELECT name FROM parts WHERE name > 'n' ORDER BY 1;
     SELECT to_tsvector('plain', 'Hôtels'); SELECT stxname FROM pg_statistic_ext";
 
 pub(crate) async fn collations_of_postgres() -> Vec<String> {
@@ -32,10 +34,7 @@ pub(crate) async fn collations_of_postgres() -> Vec<String> {
     source.run(POSTGRES).await;
     let report = moved.doctor().expect("nothing is refused");
     let lost = Vec::from_iter(report.lines().filter(|it| it.contains("not carried")));
-    assert!(
-        lost.len() == 2 && lost[0].contains("code") && lost[1].contains("parts"),
-        "{report}"
-    );
+    assert!(lost.len() == 1 && lost[0].contains("code"), "{report}");
     moved.join(FOLLOW).await;
     source
         .run("INSERT INTO words VALUES (5, 'ö', 'ö', 'ö', 'ö')")

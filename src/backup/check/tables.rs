@@ -193,7 +193,7 @@ fn is_bound(bound: &Bound, strategy: Strategy, types: &[&Type]) -> bool {
     let are_limits = |limits: &[RangeDatum]| {
         let mut pairs = limits.iter().zip(types);
         limits.len() == types.len()
-            && pairs.all(|(it, ty)| !matches!(it, RangeDatum::Value(value) if !has_type(value, ty)))
+            && pairs.all(|(it, ty)| it.value().is_none_or(|it| has_type(it, ty)))
     };
     match (bound, strategy, types) {
         (Bound::Default, Strategy::List | Strategy::Range, _) => true,

@@ -27,7 +27,9 @@ pub fn bound_text(schema: &Schema, table: TableId, io: Io<'_>) -> Option<String>
     let limits = |limits: &[RangeDatum]| {
         let texts = limits.iter().zip(&parts).map(|(limit, part)| match limit {
             RangeDatum::Min => "MINVALUE".to_owned(),
-            RangeDatum::Value(value) => part.literal(value, io),
+            RangeDatum::Value(value) | RangeDatum::Collated { value, .. } => {
+                part.literal(value, io)
+            }
             RangeDatum::Max => "MAXVALUE".to_owned(),
         });
         texts.collect::<Vec<_>>().join(", ")

@@ -9,7 +9,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation::Collation;
 use pyql_catalog::index_method::IndexMethod;
-use pyql_catalog::partition::{KeyPart, Strategy};
+use pyql_catalog::partition::KeyPart;
 use pyql_catalog::schema::{Index, IndexKey, PrimaryKey, Table};
 use pyql_expression::collated::{is_collatable, key};
 use pyql_expression::expression::Expression;
@@ -219,7 +219,7 @@ impl DdlPlanner<'_> {
         Ok(false)
     }
 
-    /// Replicas compare the keys of rows and the bounds of partitions by their bytes.
+    /// The keys of rows and the bounds of partitions are equal only if their bytes are.
     fn verify_compared_keys(&self, table: &Arc<Table>) -> Result<()> {
         if let PrimaryKey::Declared { columns, .. } = &table.key
             && self.is_nondeterministic(table, columns)?
@@ -231,22 +231,25 @@ impl DdlPlanner<'_> {
             return Ok(());
         };
         for part in &key.parts {
-            let part = match part {
-                KeyPart::Column(id) => IndexKey::Column(*id),
-                KeyPart::Expression(sql, ty) => IndexKey::Expression(sql.clone(), ty.clone()),
-            };
-            match self.key_collator(table, &part, None)? {
-                Some(it) if !it.is_deterministic => return Err(unsupported_for("partition keys")),
-                Some(_) if key.strategy == Strategy::Range => {
-                    return Err(Error::unsupported(
-                        "ranges of partitions in the order of a language",
-                    )
-                    .hint("Declare the column with COLLATE \"C\"."));
-                }
-                _ => {}
+            let collator = self.part_collator(table, part)?;
+            if collator.is_some_and(|it| !it.is_deterministic) {
+                return Err(unsupported_for("partition keys"));
             }
         }
         Ok(())
+    }
+
+    /// The collator of a part of a table's partition key.
+    pub(super) fn part_collator(
+        &self,
+        table: &Arc<Table>,
+        part: &KeyPart,
+    ) -> Result<Option<Collator>> {
+        let key = match part {
+            KeyPart::Column(id) => IndexKey::Column(*id),
+            KeyPart::Expression(sql, ty) => IndexKey::Expression(sql.clone(), ty.clone()),
+        };
+        self.key_collator(table, &key, None)
     }
 
     fn check_equal_texts(&mut self, table: &Arc<Table>) -> Result<()> {

@@ -11,7 +11,7 @@ use pyql_expression::context::Context;
 use pyql_expression::evaluate::evaluate;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::RelationId;
-use pyql_expression::visit;
+use pyql_expression::{collated, visit};
 use pyql_types::compare::compare;
 use pyql_types::fetch::Comparison;
 use pyql_types::{Type, Value, cast};
@@ -61,7 +61,7 @@ impl Pruning<'_> {
             .map(equal_to)
             .collect::<Option<Vec<_>>>()
         {
-            return with_keys(router, [key]);
+            return self.with_keys(router, [key]);
         }
         let each = terms.iter().filter_map(|it| self.term(router, it));
         each.reduce(|one, other| one.iter().zip(other).map(|(a, b)| *a && b).collect())
@@ -105,21 +105,51 @@ impl Pruning<'_> {
                     |it: &Value| as_value_of(it.clone(), array.ty.element(), first, self.context);
                 elements.values.iter().map(convert).collect::<Option<_>>()?
             }
-            _ => {
-                let (comparison, value) = self.comparison(term, first)?;
-                return compared(router, comparison, &value);
-            }
+            _ => return self.by_comparison(router, term),
         };
         if is_single {
-            with_keys(router, values.into_iter().map(|it| vec![it]))
+            self.with_keys(router, values.into_iter().map(|it| vec![it]))
         } else {
             any(
                 router,
-                values
-                    .iter()
-                    .map(|it| compared(router, Comparison::Equal, it)),
+                values.iter().map(|it| self.starting_with(router, it)),
             )
         }
+    }
+
+    /// The partitions that may satisfy a comparison with the first part of the key.
+    fn by_comparison(&self, router: &Router, term: &Expression) -> Option<Possible> {
+        let first = &router.parts[0];
+        match (self.comparison(term, first), &router.collators[0]) {
+            (Some((Comparison::Equal, value)), _) => self.starting_with(router, &value),
+            (Some((comparison, value)), None) => compared(router, comparison, &value),
+            // The order of bytes says nothing about ranges in a language.
+            (Some(_), Some(_)) => None,
+            (None, collator) => {
+                let key = collated::key(first.clone(), collator.as_ref()?);
+                let (comparison, value) = self.comparison(term, &key)?;
+                compared(router, comparison, &value)
+            }
+        }
+    }
+
+    fn starting_with(&self, router: &Router, value: &Value) -> Option<Possible> {
+        let value = router.ordered(0, value, self.context).ok()?;
+        compared(router, Comparison::Equal, &value)
+    }
+
+    fn with_keys(
+        &self,
+        router: &Router,
+        keys: impl IntoIterator<Item = Vec<Value>>,
+    ) -> Option<Possible> {
+        let mut possible = vec![false; router.bounds.len()];
+        for key in keys {
+            if let Some(at) = router.find(&key, self.context).ok()? {
+                possible[at] = true;
+            }
+        }
+        Some(possible)
     }
 
     /// Matches a comparison of a part of the key, as the left operand, with a value.
@@ -185,16 +215,6 @@ fn any(router: &Router, mut ways: impl Iterator<Item = Option<Possible>>) -> Opt
     ways.try_fold(vec![false; router.bounds.len()], |all, way| {
         Some(all.iter().zip(way?).map(|(a, b)| *a || b).collect())
     })
-}
-
-fn with_keys(router: &Router, keys: impl IntoIterator<Item = Vec<Value>>) -> Option<Possible> {
-    let mut possible = vec![false; router.bounds.len()];
-    for key in keys {
-        if let Some(at) = router.find(&key).ok()? {
-            possible[at] = true;
-        }
-    }
-    Some(possible)
 }
 
 /// The partitions in which the first part of the key may compare so with a value.

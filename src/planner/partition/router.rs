@@ -6,6 +6,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::partition::{Bound, RangeDatum, Strategy, as_key};
 use pyql_catalog::schema::Table;
+use pyql_expression::collated;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::{RowScope, evaluate};
 use pyql_expression::expression::Expression;
@@ -13,6 +14,7 @@ use pyql_expression::function::partition_hash;
 use pyql_expression::function::partition_text::part_text;
 use pyql_expression::query::RelationId;
 use pyql_types::Value;
+use pyql_types::collation::Collator;
 use pyql_types::compare::compare;
 use pyql_types::id::TableId;
 
@@ -28,6 +30,8 @@ pub(super) struct Router {
     table: Arc<Table>,
     pub(super) strategy: Strategy,
     pub(super) parts: Vec<Expression>,
+    /// For each part, the collator by which ranges order it.
+    pub(super) collators: Vec<Option<Collator>>,
     labels: Vec<String>,
     /// The bounds of the partitions, in their order.
     pub(super) bounds: Vec<Bound>,
@@ -63,10 +67,12 @@ impl Router {
             }
         }
         listed.sort_by(|one, other| compare(&one.0, &other.0));
+        let collator = |part| partitions.iter().find_map(|it| it.1.collator(part));
         Ok(Router {
             table: table.clone(),
             strategy: key.strategy,
             parts: parts.collect::<Result<_>>()?,
+            collators: Vec::from_iter((0..labels.len()).map(|it| collator(it).cloned())),
             labels,
             bounds: partitions.iter().map(|it| it.1.clone()).collect(),
             listed,
@@ -83,21 +89,28 @@ impl Router {
         self.parts.iter().map(value).collect()
     }
 
+    /// Converts the value of a part to the form in which the bounds of ranges compare it.
+    pub(super) fn ordered(&self, part: usize, value: &Value, context: &Context) -> Result<Value> {
+        match &self.collators[part] {
+            Some(collator) => collated::key_of(value, &self.parts[part].ty, collator, context),
+            None => Ok(value.clone()),
+        }
+    }
+
     /// The index of the bound that contains a key.
-    pub(super) fn find(&self, key: &[Value]) -> Result<Option<usize>> {
+    pub(super) fn find(&self, key: &[Value], context: &Context) -> Result<Option<usize>> {
         let found = match self.strategy {
             Strategy::List => {
                 let at = self.listed.binary_search_by(|it| compare(&it.0, &key[0]));
                 at.ok().map(|at| self.listed[at].1)
             }
             Strategy::Range if key.iter().any(Value::is_null) => None,
-            Strategy::Range => {
-                let at = self.bounds.partition_point(
-                    |it| matches!(it, Bound::Range(_, to) if compare_to(to, key).is_le()),
-                );
-                let has_it = matches!(self.bounds.get(at), Some(Bound::Range(from, _)) if compare_to(from, key).is_le());
-                has_it.then_some(at)
+            Strategy::Range if self.collators.iter().any(Option::is_some) => {
+                let parts = key.iter().enumerate();
+                let key = parts.map(|(part, it)| self.ordered(part, it, context));
+                self.find_range(&key.collect::<Result<Vec<_>>>()?)
             }
+            Strategy::Range => self.find_range(key),
             Strategy::Hash => {
                 let hash = partition_hash::of_key(key)?;
                 self.bounds.iter().position(|it| {
@@ -107,6 +120,14 @@ impl Router {
         };
         let has_default = self.bounds.last() == Some(&Bound::Default);
         Ok(found.or(has_default.then(|| self.bounds.len() - 1)))
+    }
+
+    fn find_range(&self, key: &[Value]) -> Option<usize> {
+        let at = self
+            .bounds
+            .partition_point(|it| matches!(it, Bound::Range(_, to) if compare_to(to, key).is_le()));
+        let has_it = matches!(self.bounds.get(at), Some(Bound::Range(from, _)) if compare_to(from, key).is_le());
+        has_it.then_some(at)
     }
 
     /// The error for a key that no partition has.

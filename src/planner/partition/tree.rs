@@ -99,7 +99,11 @@ impl Partitions {
         let mut level = &self.top;
         loop {
             let key = level.router.key_of(row, context)?;
-            match level.router.find(&key)?.map(|at| &level.members[at]) {
+            match level
+                .router
+                .find(&key, context)?
+                .map(|at| &level.members[at])
+            {
                 Some(Member::Leaf(leaf)) => return Ok(Ok(leaf)),
                 Some(Member::Level(below)) => level = below,
                 None => return Ok(Err((&level.router, key))),
@@ -239,7 +243,7 @@ impl PartitionConstraint {
     /// partition.
     pub fn encloses_above(&self, levels: usize, row: &[Value], context: &Context) -> Result<bool> {
         for (router, own) in self.levels.iter().skip(levels) {
-            if router.find(&router.key_of(row, context)?)? != Some(*own) {
+            if router.find(&router.key_of(row, context)?, context)? != Some(*own) {
                 return Ok(false);
             }
         }

@@ -213,19 +213,15 @@ fn carried_type(draft: &mut Draft, table: &str, column: &ListedColumn) -> String
         return "text".to_owned();
     }
     let collated = format!("{declared} COLLATE {collation}");
-    let has_order = |ty: &str| {
-        let probe = format!("CREATE TABLE {PROBE} (c {ty}) PARTITION BY RANGE (c)");
-        draft.accepts(&probe).is_err()
-    };
     let own = if collation.is_empty() {
         declared
     } else {
         &collated
     };
     let (ty, how) = match (key.as_str(), is_deterministic == "f") {
-        ("r", _) if has_order(own) => (
-            format!("{declared} COLLATE pg_catalog.\"C\""),
-            "partitions are chosen by its bytes, so queries miss the rows that the source has put in others, and the source may refuse new ones",
+        ("r", _) if accepts(draft, own) => (
+            own.clone(),
+            "partitions are chosen in the order of ICU, so queries miss any row that the C library orders differently against a bound",
         ),
         ("k", true) if !declared.ends_with("[]") => (
             citext(draft),

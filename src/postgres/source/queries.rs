@@ -58,8 +58,8 @@ pub(super) const TABLES: &str = "
     FROM relations c WHERE relkind IN ('r', 'p')
     ORDER BY (SELECT count(*) FROM pg_partition_ancestors(c.oid)), flat";
 
-/// The columns of all tables. The last value is `r` for a text by whose ranges a table is partitioned,
-/// and `k` for one in another key that replicas compare by bytes.
+/// The columns of all tables. The last value is `r` for a text by whose ranges a table is partitioned
+/// in an order of the C library, and `k` for one in another key that replicas compare by bytes.
 pub(super) const COLUMNS: &str = "
     SELECT attrelid, attname, format_type(atttypid, atttypmod), attnotnull,
         CASE WHEN attgenerated <> '' THEN pg_get_expr(adbin, adrelid) END, attgenerated,
@@ -70,7 +70,10 @@ pub(super) const COLUMNS: &str = "
          WHERE refclassid = classid AND refobjid = attrelid AND refobjsubid = attnum AND deptype = 'i'),
         CASE WHEN attcollation <> t.typcollation THEN format('%s.%I', collnamespace::regnamespace, collname) END, collisdeterministic,
         CASE WHEN attcollation <> 0 THEN greatest(
-            (SELECT max(CASE partstrat WHEN 'r' THEN 'r' ELSE 'k' END)
+            (SELECT max(CASE WHEN partstrat = 'r' AND CASE collprovider WHEN 'c' THEN collcollate::text WHEN 'd' THEN (
+                    SELECT datcollate::text FROM pg_database d
+                    WHERE datname = current_database() AND coalesce(to_jsonb(d) ->> 'datlocprovider', 'c') = 'c'
+                ) END !~ '^(C|POSIX)([.]|$)' THEN 'r' ELSE 'k' END)
              FROM pg_partition_tree(c.oid) JOIN pg_partitioned_table ON partrelid = relid
              JOIN pg_attribute x ON x.attrelid = relid AND x.attname = a.attname
              JOIN pg_depend ON (classid, objid, objsubid, refobjid, deptype) = ('pg_class'::regclass, relid, x.attnum, relid, 'i')

@@ -6,10 +6,10 @@ use pyql_catalog::partition::{
     Bound, KeyPart, RangeDatum, Strategy, as_key, compare_limits, is_among,
 };
 use pyql_catalog::schema::Table;
-use pyql_expression::coerce;
 use pyql_expression::coerce::Strength;
 use pyql_expression::evaluate::{NoScope, evaluate};
 use pyql_expression::function::partition_text::part_text;
+use pyql_expression::{coerce, collated};
 use pyql_parser::syntax::{BoundValues, Expr, Location, Node, PartitionBound};
 use pyql_types::Value;
 
@@ -96,7 +96,7 @@ impl DdlPlanner<'_> {
                 Node::Column(path) if path.len() == 1 && path[0].text == "maxvalue" => {
                     RangeDatum::Max
                 }
-                _ => RangeDatum::Value(self.bound_value(parent, part, expr)?),
+                _ => self.range_datum(parent, part, expr)?,
             };
             if limit.value().is_some_and(Value::is_null) {
                 let message = "cannot specify NULL in range bound";
@@ -117,6 +117,19 @@ impl DdlPlanner<'_> {
             limits.push(limit);
         }
         Ok(limits)
+    }
+
+    fn range_datum(&self, parent: &Table, part: &KeyPart, expr: &Expr) -> Result<RangeDatum> {
+        let value = self.bound_value(parent, part, expr)?;
+        let Some(collator) = self.part_collator(&self.current(parent.id)?, part)? else {
+            return Ok(RangeDatum::Value(value));
+        };
+        let ty = parent.type_of_part(part);
+        Ok(RangeDatum::Collated {
+            key: collated::key_of(&value, ty, &collator, self.binding.context)?,
+            value,
+            collator,
+        })
     }
 
     fn bound_value(&self, parent: &Table, part: &KeyPart, expr: &Expr) -> Result<Value> {
