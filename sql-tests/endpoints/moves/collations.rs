@@ -103,6 +103,8 @@ async fn a_hand_over_keeps_them(moved: &Move, queries: &str, expected: &str) {
 const MYSQL: &str = "
     CREATE TABLE words (id int PRIMARY KEY, general varchar(9) COLLATE utf8mb3_general_ci UNIQUE, modern text COLLATE utf8mb4_unicode_ci,
         swedish char(9) COLLATE utf8mb4_swedish_ci, KEY (swedish));
+    CREATE TABLE towns (id int PRIMARY KEY, name varchar(9) COLLATE utf8mb4_turkish_ci UNIQUE, owner varchar(9) COLLATE utf8mb4_unicode_ci UNIQUE);
+    INSERT INTO towns VALUES (1, 'Isparta', 'O''Brien'), (2, 'isparta', 'O’Brien');
     CREATE VIEW listed AS SELECT group_concat(DISTINCT general) AS all_words FROM words WHERE general = modern AND id = 1;
     INSERT INTO words VALUES (1, 'José', 'José', 'José'), (2, 'Straße', 'Straße', 'Straße'), (3, 'strasse', 'strasse', 'strasse'),
         (4, 'Äpfel', 'Äpfel', 'Äpfel'), (5, 'zoo', 'zoo', 'zoo'), (6, '', '', ''),
@@ -130,6 +132,10 @@ pub(crate) async fn collations_of_mysql() -> Vec<String> {
     }
     assert_eq!(answer(&client, "SELECT * FROM listed").await, "José");
     run(&client, "CALL pyql.cutover()").await;
+    for values in ["'ısparta', 'x'", "'x', 'O’Brien\u{a0}'"] {
+        let insert = format!("INSERT INTO towns VALUES (3, {values})");
+        refused(failure(&client, &insert).await, "23505");
+    }
     refused(
         failure(
             &client,

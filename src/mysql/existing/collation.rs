@@ -19,6 +19,10 @@ const LANGUAGES: [(&str, &str); 22] = [
 pub(super) fn carry(catalog: &ServerCatalog, listed: &ListedTable, table: &mut Table) {
     for (column, field) in table.columns.iter_mut().zip(&listed.fields) {
         column.collation = carried(catalog, listed, field);
+        // As citext, a unique column would take İ for i, or I for i, which these do not.
+        let has_own_case =
+            |it: &Collation| it.name.ends_with("_as_ci") || it.locale.starts_with("tr-");
+        column.ignores_case &= !column.collation.as_ref().is_some_and(has_own_case);
     }
 }
 

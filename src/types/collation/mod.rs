@@ -98,18 +98,18 @@ pub fn fold(value: &Value, tag: &str) -> Result<Value> {
 
 fn folded(text: &str, tag: &str) -> Result<String> {
     spend(text.len().saturating_mul(UNITS_PER_BYTE))?;
-    if MysqlRules::of(tag).is_some_and(|it| it.is_general) {
+    let rules = MysqlRules::of(tag);
+    if rules.is_some_and(|it| it.is_general) {
         return Ok(text.chars().map(mysql::general_weight).collect());
     }
     let collator = locale::collator(tag)?;
     let replacement = |own: char| {
-        let small = CaseMapper::new().simple_lowercase(own);
         let equals = |other: &char| {
             let (mut one, mut two) = ([0; 4], [0; 4]);
             let (one, two) = (own.encode_utf8(&mut one), other.encode_utf8(&mut two));
             one == two || collator.compare(one, two).is_eq()
         };
-        let candidates = [mysql::without_accents(small), small];
+        let candidates = mysql::plainer_forms(own, rules);
         candidates.into_iter().find(equals).unwrap_or(own)
     };
     Ok(text.chars().map(replacement).collect())
@@ -120,19 +120,14 @@ fn weights(text: &str, tag: &str) -> Result<String> {
     check_allocation(text.len().saturating_mul(KEY_BYTES_PER_BYTE))?;
     spend(text.len().saturating_mul(UNITS_PER_BYTE))?;
     let rules = MysqlRules::of(tag);
-    let text = match rules {
-        Some(rules) if rules.pads => text.trim_end_matches(' '),
-        _ => text,
-    };
     let mut bytes = Vec::with_capacity(2 * text.len() + 8);
     if rules.is_some_and(|it| it.is_general) {
+        let text = text.trim_end_matches(|it| it == ' ' && rules.is_some_and(|it| it.pads));
         bytes.extend(String::from_iter(text.chars().map(mysql::general_weight)).bytes());
     } else {
         let collator = locale::collator(tag)?;
-        let older = rules
-            .filter(|it| it.is_uca4)
-            .map(|_| mysql::as_in_uca4(text, &collator));
-        let Ok(()) = collator.write_sort_key_to(older.as_deref().unwrap_or(text), &mut bytes);
+        let rewritten = rules.map(|it| mysql::as_on_server(text, it, &collator));
+        let Ok(()) = collator.write_sort_key_to(rewritten.as_deref().unwrap_or(text), &mut bytes);
     }
     let character = |byte: &u8| char::from_u32(u32::from(*byte) + WEIGHT_OFFSET);
     Ok(bytes.iter().filter_map(character).chain([END]).collect())
@@ -198,6 +193,12 @@ mod tests {
         assert_ne!(key("Łukasz", older), key("Lukasz", older));
         assert_eq!(key("Øé😀", older), key("øe😄", older));
         assert_ne!(key("a ", unicode), key("a", unicode));
+        let (padded, modern) = ("und-u-ks-level1-x-mysql-pad", "und-u-ks-level1-x-mysql");
+        assert_eq!(key("a\u{a0} ", padded), key("a", padded));
+        assert_ne!(key("O’Brien", modern), key("O'Brien", modern));
+        assert_ne!(key("‘a", modern), key("’a", modern));
+        assert_eq!(folded("ŁøςカＡ’", modern).unwrap(), "loσかa’");
+        assert_eq!(folded("Ł", older).unwrap(), "ł");
         assert_eq!(folded("É_Ä%", general).unwrap(), "E_A%");
         assert_eq!(folded("É_Ä%", unicode).unwrap(), "e_ä%");
     }

@@ -32,6 +32,9 @@ const SEPARATE: [(char, &str); 7] = [
     ('þ', "th"),
 ];
 
+/// The quotation marks that CLDR takes for variants of those in ASCII, and the server does not.
+const QUOTES: [(&str, char); 2] = [("‘’‚‛׳", '\''), ("“”„‟״", '"')];
+
 /// How a collation of MySQL differs from that of ICU for its language.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct MysqlRules {
@@ -82,25 +85,67 @@ pub(super) fn general_weight(character: char) -> char {
     }
 }
 
-/// Rewrites a text so that CLDR takes it as equal to the same common texts as version 4.0 does.
-pub(super) fn as_in_uca4(text: &str, collator: &CollatorBorrowed<'_>) -> String {
+/// Rewrites a text so that CLDR takes it as equal to the same common texts as the server does.
+pub(super) fn as_on_server(
+    text: &str,
+    rules: MysqlRules,
+    collator: &CollatorBorrowed<'_>,
+) -> String {
+    let is_blank =
+        |it: char| it.is_whitespace() && collator.compare(it.encode_utf8(&mut [0; 4]), " ").is_eq();
+    let text = text.trim_end_matches(|it| rules.pads && is_blank(it));
     let mut rewritten = String::with_capacity(text.len());
     for character in text.chars() {
-        let small = CaseMapper::new().simple_lowercase(character);
-        let is_variant =
-            |it: &(char, &str)| it.0 == small && collator.compare(&small.to_string(), it.1).is_eq();
-        match SEPARATE.iter().position(is_variant) {
+        if character.is_ascii() {
+            rewritten.push(character);
+        } else if let Some((_, plain)) = QUOTES.iter().find(|it| it.0.contains(character)) {
             // U+FFFF has the highest weight.
-            Some(at) => rewritten.extend([SEPARATE[at].1, "\u{ffff}", &at.to_string()]),
-            None if character.len_utf16() > 1 => rewritten.push(char::REPLACEMENT_CHARACTER),
-            None => rewritten.push(character),
+            rewritten.extend([*plain, '\u{ffff}']);
+            rewritten += &u32::from(character).to_string();
+        } else if rules.is_uca4 {
+            push_as_in_uca4(character, collator, &mut rewritten);
+        } else {
+            rewritten.push(character);
         }
     }
     rewritten
 }
 
+fn push_as_in_uca4(character: char, collator: &CollatorBorrowed<'_>, text: &mut String) {
+    let small = CaseMapper::new().simple_lowercase(character);
+    let is_variant =
+        |it: &(char, &str)| it.0 == small && collator.compare(&small.to_string(), it.1).is_eq();
+    match SEPARATE.iter().position(is_variant) {
+        Some(at) => text.extend([SEPARATE[at].1, "\u{ffff}", &at.to_string()]),
+        None if character.len_utf16() > 1 => text.push(char::REPLACEMENT_CHARACTER),
+        None => text.push(character),
+    }
+}
+
+/// The plainer letters that a letter may equal, the plainest first.
+pub(super) fn plainer_forms(letter: char, rules: Option<MysqlRules>) -> [char; 4] {
+    let cases = CaseMapper::new();
+    let small = cases.simple_lowercase(letter);
+    let narrow = match letter {
+        'Ａ'..='Ｚ' | 'ａ'..='ｚ' => char::from_u32(u32::from(letter) - 0xfee0),
+        'ァ'..='ヶ' => char::from_u32(u32::from(letter) - 0x60),
+        _ => None,
+    };
+    let usual = cases.simple_lowercase(cases.simple_uppercase(narrow.unwrap_or(letter)));
+    let separate = SEPARATE
+        .iter()
+        .find(|it| it.0 == small && !rules.is_some_and(|it| it.is_uca4));
+    let unstroked = separate.and_then(|it| it.1.chars().next());
+    [
+        unstroked.unwrap_or(without_accents(usual)),
+        without_accents(small),
+        usual,
+        small,
+    ]
+}
+
 /// The letter with which the canonical decomposition of a letter begins, if accents follow it.
-pub(super) fn without_accents(letter: char) -> char {
+fn without_accents(letter: char) -> char {
     let (mut first, mut has_accents) = (None, false);
     decompose_canonical(letter, |part| match first {
         None => first = Some(part),
