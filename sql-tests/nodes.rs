@@ -395,6 +395,14 @@ pub(crate) async fn killed_leaders(group: &mut Group, rounds: usize) -> Vec<Stri
                 }
             }
         }
+        // Whichever node leads now must reach the first replica as its leader.
+        let client = group.nodes[0].client().await;
+        let first = values(
+            &client,
+            "SET pyql.replica = 0; SELECT count(*) > 0 FROM employees",
+        )
+        .await;
+        wrong.extend((first != "t").then(|| format!("round {round}, replica 0: {first}")));
         let acknowledged = written
             .iter()
             .filter(|(_, it)| *it == Outcome::Acknowledged);

@@ -14,8 +14,8 @@ use pyql_types::id::{ClusterId, ReplicaId};
 
 use super::group::GroupHandle;
 
-/// The placeholder replica id for asking an agent to describe its database.
-pub(super) const NO_REPLICA: ReplicaId = ReplicaId(0);
+/// The id in calls to an agent whose database is no replica yet. No replica ever gets it.
+pub(super) const NO_REPLICA: ReplicaId = ReplicaId(u64::MAX);
 
 /// The size limit of a copy from an agent as a multiple of the owner's storage limit, which a data
 /// cluster can slightly exceed, and the minimum of that size limit.
