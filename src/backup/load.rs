@@ -104,7 +104,7 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -
         }
     }
     tracing::info!(
-        cluster = restore.cluster,
+        database = restore.cluster,
         user = user.name,
         "restored from a backup"
     );

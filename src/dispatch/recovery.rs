@@ -67,7 +67,7 @@ impl Dispatch {
                 survivor: best.member,
             };
             admin.change(command).await?;
-            tracing::warn!(cluster = %cluster.id, node = %best.member.node, "a data cluster is recovered");
+            tracing::warn!(database = cluster.name, node = %best.member.node, "a data cluster is recovered");
         }
         let others = cluster.group.members().filter(|it| *it != best.member);
         Ok(ClusterRecovery {

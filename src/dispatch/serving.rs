@@ -175,11 +175,11 @@ impl Serving {
             if let NodeRole::Leads(dispatch) = role
                 && !stopped.is_cancelled()
             {
-                let cluster = log.cluster_id().map(tracing::field::display);
+                let database = log.database();
                 if dispatch.group.leaving(false).is_cancelled() {
-                    tracing::info!(node = %dispatch.node(), cluster, "this node no longer leads");
+                    tracing::info!(node = %dispatch.node(), database, "this node no longer leads");
                 } else {
-                    tracing::warn!(node = %dispatch.node(), cluster, "this node no longer leads");
+                    tracing::warn!(node = %dispatch.node(), database, "this node no longer leads");
                 }
                 // New clients need not wait until everything of the term has ended.
                 self.set(following(log.leadership()));
@@ -237,12 +237,12 @@ impl Serving {
         // A restarted node may believe for a moment that it still leads.
         let leads = self.log.is_leader() && self.log.check_leading().is_ok();
         let leads = leads && !self.closing.is_cancelled();
-        let cluster = self.log.cluster_id().map(tracing::field::display);
+        let database = self.log.database();
         begun.inspect_err(|error| {
             if leads {
-                tracing::error!(%error, cluster, "the node cannot begin to lead")
+                tracing::error!(%error, database, "the node cannot begin to lead")
             } else {
-                tracing::info!(%error, cluster, "another node leads")
+                tracing::info!(%error, database, "another node leads")
             }
         })
     }

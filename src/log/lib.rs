@@ -181,6 +181,17 @@ impl Log {
         self.member
     }
 
+    /// The name of the group's database for messages, or its id if it was dropped.
+    pub fn database(&self) -> String {
+        let Some(id) = self.cluster_id else {
+            return pyql_catalog::SYSTEM_CLUSTER.to_owned();
+        };
+        let name = self
+            .node
+            .with_catalog(|it| Some(it.cluster(id)?.name.clone()));
+        name.unwrap_or_else(|| id.to_string())
+    }
+
     /// The data cluster whose log this is; `None` for the system group.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.cluster_id

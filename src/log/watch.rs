@@ -322,16 +322,16 @@ impl Watcher {
         } else {
             reason
         };
-        let cluster = log.cluster_id.map(tracing::field::display);
+        let database = log.database();
         log.isolation.send_if_modified(|isolation| {
             match (&isolation.reason, &reason) {
                 (None, Some(reason)) => {
-                    tracing::warn!(cluster, "{reason}");
+                    tracing::warn!(database, "{reason}");
                     isolation.count += 1;
                     isolation.is_of_cluster = log.cluster_id.is_some();
                     log.node.note_resignation();
                 }
-                (Some(_), None) => tracing::warn!(cluster, "node {own} reaches the others again"),
+                (Some(_), None) => tracing::warn!(database, "node {own} reaches the others again"),
                 _ => {}
             }
             std::mem::replace(&mut isolation.reason, reason) != isolation.reason

@@ -252,11 +252,7 @@ impl GroupHandle {
         let cluster = self.log.cluster_id();
         let is_dropped = cluster.is_some() && self.log.cluster().is_none();
         if error.is_some() && error != *last && !is_dropped && self.check_term().is_ok() {
-            tracing::warn!(
-                cluster = cluster.map(tracing::field::display),
-                error,
-                "cannot {what}"
-            );
+            tracing::warn!(database = self.log.database(), error, "cannot {what}");
         }
         *last = error;
     }

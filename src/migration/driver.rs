@@ -221,7 +221,10 @@ impl Driver {
                 Ok(())
             }
             Failure::Source(Setback::Lost(reason)) => {
-                tracing::error!(cluster = %migration.site.cluster.id, "{reason}: all tables of the source are imported again");
+                tracing::error!(
+                    database = migration.site.cluster.log.database(),
+                    "{reason}: all tables of the source are imported again"
+                );
                 self.begin_again().await
             }
             _ => Ok(()),
@@ -280,7 +283,11 @@ impl Driver {
         if reason != status.error
             && let Some(reason) = &reason
         {
-            tracing::warn!(cluster = %self.migration.site.cluster.id, reason, "a step with the source has failed");
+            tracing::warn!(
+                database = self.migration.site.cluster.log.database(),
+                reason,
+                "a step with the source has failed"
+            );
         }
         (status.error, status.is_stopped) = (reason, failure.is_some_and(Failure::is_lasting));
     }

@@ -228,7 +228,7 @@ impl Replicas {
                 HashAnswer::Passed(position.applied.0.saturating_sub(request.at.0))
             }
             Ok(Err(fault)) => {
-                tracing::debug!(cluster = %self.cluster, %replica, %fault, "not hashed");
+                tracing::debug!(database = self.log.database(), %replica, %fault, "not hashed");
                 HashAnswer::Nothing
             }
             Err(_) => HashAnswer::Nothing,

@@ -253,7 +253,7 @@ impl Replicas {
                 return self.fail_permanently(member, error.to_string(), true).await;
             }
             Err(error) => {
-                tracing::error!(cluster = %self.cluster, %error, "entries cannot be read");
+                tracing::error!(database = self.log.database(), %error, "entries cannot be read");
                 return false;
             }
         };
@@ -629,7 +629,7 @@ impl Replicas {
         // The database of the last replica is the only one, so it is used as it
         // is.
         if !self.is_stalled() {
-            tracing::error!(cluster = %self.cluster, replica = %member.id, reason, "the last replica in sync fails");
+            tracing::error!(database = self.log.database(), replica = %member.id, reason, "the last replica in sync fails");
         }
         *self.stall_reason.lock() = Some(reason);
         self.set_stalled(true);

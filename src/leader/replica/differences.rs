@@ -42,7 +42,7 @@ impl Replicas {
         match saved.await {
             Ok(0) => {}
             Ok(rows) => {
-                tracing::warn!(cluster = %self.cluster, replica = %member.id, rows, "differing rows are kept");
+                tracing::warn!(database = self.log.database(), replica = %member.id, rows, "differing rows are kept");
             }
             Err(fault) => {
                 self.warn(member, "differing rows are not kept", &fault.to_string());

@@ -89,7 +89,7 @@ impl Replicas {
             return self.log_in_sync(member, position).await;
         }
         if !status.ahead && member.endpoint.restore_deleted().await.is_ok() {
-            tracing::warn!(cluster = %self.cluster, replica = %member.id, "the file of the last replica was deleted, and is put back");
+            tracing::warn!(database = self.log.database(), replica = %member.id, "the file of the last replica was deleted, and is put back");
         } else {
             self.note_loss(member, position);
         }
@@ -163,7 +163,7 @@ impl Replicas {
             return;
         }
         tracing::error!(
-            cluster = %self.cluster, replica = %member.id, location = member.endpoint.location(),
+            database = self.log.database(), replica = %member.id, location = member.endpoint.location(),
             "the replica has applied entry {applied}, but the log ended at entry {end}: an older log \
              was put back, or the replica's file comes from elsewhere. It is copied from the other \
              replicas; the rows in which it differs are kept first (SELECT * FROM pyql.differences)"
@@ -203,7 +203,10 @@ impl Replicas {
             ),
         };
         if !known {
-            tracing::error!(cluster = %self.cluster, "database \"{name}\" cannot be served. {advice}");
+            tracing::error!(
+                database = self.log.database(),
+                "database \"{name}\" cannot be served. {advice}"
+            );
         }
         *self.advice.lock() = Some(advice);
     }

@@ -312,7 +312,11 @@ impl Replicas {
             *self.stall_reason.lock() = None;
         }
         if self.stalled.send_replace(stalled) != stalled {
-            tracing::warn!(cluster = %self.cluster, stalled, "last in-sync replica");
+            tracing::warn!(
+                database = self.log.database(),
+                stalled,
+                "last in-sync replica"
+            );
         }
     }
 
@@ -524,9 +528,9 @@ impl Replicas {
             ReplicaState::OutOfSync
         };
         if quarantined {
-            tracing::error!(cluster = %self.cluster, replica = %member.id, reason, "a replica diverged for the third time within an hour, and is quarantined until an operator has it repaired");
+            tracing::error!(database = self.log.database(), replica = %member.id, reason, "a replica diverged for the third time within an hour, and is quarantined until an operator has it repaired");
         } else if reason == MOVES_AWAY {
-            tracing::info!(cluster = %self.cluster, replica = %member.id, "a replica moves away");
+            tracing::info!(database = self.log.database(), replica = %member.id, "a replica moves away");
         } else {
             self.warn(member, "out of sync", &reason);
         }
@@ -554,7 +558,7 @@ impl Replicas {
     /// Logs a failure of a replica, unless the same was logged a short while ago.
     fn warn(&self, member: &Member, message: &'static str, reason: &str) {
         if let Some(omitted) = member.warnings.admit(message, reason, self.runtime.now()) {
-            tracing::warn!(cluster = %self.cluster, replica = %member.id, reason, omitted, "{message}");
+            tracing::warn!(database = self.log.database(), replica = %member.id, reason, omitted, "{message}");
         }
     }
 
@@ -582,12 +586,12 @@ impl Replicas {
             Ok(proposed) => match proposed.answer.refused {
                 None => true,
                 Some((_, message)) => {
-                    tracing::warn!(%cluster, %replica, message, "state of a replica refused");
+                    tracing::warn!(database = self.log.database(), %replica, message, "state of a replica refused");
                     false
                 }
             },
             Err(error) => {
-                tracing::warn!(%cluster, %replica, %error, "state of a replica not logged");
+                tracing::warn!(database = self.log.database(), %replica, %error, "state of a replica not logged");
                 false
             }
         }

@@ -207,7 +207,7 @@ impl Replicas {
         )
         .await;
         let told = self.copy_begins(member, RepairPhase::Copying);
-        tracing::info!(cluster = %self.cluster, replica = %member.id, source = %source.id, "a replica is being copied");
+        tracing::info!(database = self.log.database(), replica = %member.id, source = %source.id, "a replica is being copied");
         let stood = source.applied();
         member.update(|status| {
             status.copying_after = Some(stood);
@@ -306,7 +306,12 @@ impl Replicas {
         let _deciding = self.deciding.lock().await;
         let back = !self.may_contain_skipped(position) && self.log_in_sync(member, position).await;
         if back {
-            tracing::info!(cluster = %self.cluster, replica = %member.id, "in sync again");
+            // A failure is logged as a warning, so its end must be seen at that level, too.
+            if self.metrics.taken_out.contains_key(&member.id.0) {
+                tracing::warn!(database = self.log.database(), replica = %member.id, "a replica is in sync again");
+            } else {
+                tracing::info!(database = self.log.database(), replica = %member.id, "a replica is in sync");
+            }
             member.update(|status| {
                 status.progress = None;
                 status.row_check = RowCheck::Unneeded;

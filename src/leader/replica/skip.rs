@@ -60,7 +60,7 @@ impl Replicas {
         message: &str,
     ) -> bool {
         let cluster = self.cluster;
-        tracing::error!(%cluster, %index, %transaction, message, "no replica can apply a transaction, so it is skipped");
+        tracing::error!(database = self.log.database(), %index, %transaction, message, "no replica can apply a transaction, so it is skipped");
         let skipped = self
             .log
             .propose(Command::Skip {

@@ -127,7 +127,7 @@ impl Replicas {
 
     /// Leaves a protected source alone until its owner decides which side is right.
     pub(super) async fn await_owner(&self, member: &Member, reason: &str) {
-        tracing::error!(cluster = %self.cluster, replica = %member.id, "the source is out of sync: {reason}. {ADVICE}");
+        tracing::error!(database = self.log.database(), replica = %member.id, "the source is out of sync: {reason}. {ADVICE}");
         member.update(|status| {
             (status.position, status.progress, status.copying_after) = (None, None, None)
         });

@@ -65,7 +65,8 @@ pub(super) async fn run(group: Arc<GroupHandle>) {
             else {
                 continue;
             };
-            tracing::info!(%cluster, ?command, "a data cluster moves");
+            let database = catalog.cluster(cluster).map(|it| it.name.as_str());
+            tracing::info!(database, ?command, "a data cluster moves");
             if group.agree(command).await.is_ok() {
                 begun.entry(cluster).or_insert(now);
             }
