@@ -7,6 +7,7 @@ mod absent;
 mod again;
 mod alone;
 mod called;
+mod captured;
 mod contract;
 pub(crate) mod delegated;
 mod doctor;

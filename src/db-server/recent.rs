@@ -68,17 +68,15 @@ pub struct RecentKeys {
 impl RecentKeys {
     /// Adds the keys of later changes.
     pub fn add(&mut self, changes: &TableChanges) {
-        if !self.has_room(changes.removed.len() + changes.added.len()) {
+        if !self.has_room(changes.removed.len() + changes.updated.len() + changes.added.len()) {
             return;
         }
         if changes.emptied {
             self.emptied = true;
             self.keys.clear();
         }
-        self.keys.extend(changes.removed.iter().cloned());
-        let key = changes.table.key_positions();
-        let key_of = |row: &Row| key.iter().map(|position| row[*position].clone()).collect();
-        self.keys.extend(changes.added.iter().map(key_of));
+        self.keys.extend(changes.old_keys());
+        self.keys.extend(changes.keys_of(&changes.added));
     }
 
     /// Adds the keys of a later write, which may still fail.

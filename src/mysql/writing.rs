@@ -259,10 +259,15 @@ impl WriteConnection for MysqlWriter {
                 .queue(&format!("DELETE FROM {}", quote(&layout.name)))
                 .await?;
         }
-        for keys in changes.removed.chunks(VALUES_MAX) {
+        // One statement cannot give many rows different values, so they are deleted and inserted.
+        let replaced = Vec::from_iter(changes.old_keys());
+        for keys in replaced.chunks(VALUES_MAX) {
             session.queue(&layout.delete(keys)).await?;
         }
-        for rows in batches(&changes.added) {
+        for rows in batches(&changes.updated)
+            .into_iter()
+            .chain(batches(&changes.added))
+        {
             layout.inserts(rows).queue(session).await?;
         }
         for side in &changes.entries {

@@ -1,7 +1,6 @@
 //! Writes the changes that entries have made to the tables.
 //!
-//! Changed rows are deleted and inserted again, so that rows may exchange
-//! unique values.
+//! Changed rows are updated, so that logical decoding shows what has happened to them.
 
 use pyql_catalog::schema::Table;
 use pyql_db_server::pages::batches;
@@ -12,7 +11,7 @@ use pyql_types::name::{joined, quote};
 use pyql_types::{Row, Type};
 
 use super::bulk::BulkCopy;
-use super::rows::insert;
+use super::rows::{insert, update};
 use super::schema::{array_type, names, side_table};
 use super::session::Session;
 use super::values::Parameter;
@@ -35,6 +34,7 @@ pub(super) async fn write(
         session.run(&format!("TRUNCATE {tables}")).await?;
     }
     delete(session, table, &name, &changes.removed).await?;
+    update(session, table, &changes.updated).await?;
     match changes.added.len() {
         0..BULK_ROWS => insert(session, table, &name, &changes.added).await?,
         _ => copy(session, table, &name, &changes.added).await?,

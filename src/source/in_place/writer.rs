@@ -265,7 +265,7 @@ impl WriteConnection for Writer {
                 table,
                 Search {
                     positions,
-                    values: &changes.removed,
+                    values: &Vec::from_iter(changes.old_keys()),
                     nulls: &[],
                     limit: 1,
                 },
@@ -277,8 +277,7 @@ impl WriteConnection for Writer {
                 .iter()
                 .map(|row| KeylessChange::Remove(table.id, keyless::split(row).0));
             let added = changes
-                .added
-                .iter()
+                .new_rows()
                 .map(|row| KeylessChange::Put(table.id, row.clone()));
             keyless::change(
                 self.connection(),
@@ -290,7 +289,7 @@ impl WriteConnection for Writer {
         rows::write(
             self.connection(),
             &layout,
-            &repair::pair(table, old, changes.added.clone()),
+            &repair::pair(table, old, changes.new_rows().cloned().collect()),
         )
         .await
     }

@@ -16,6 +16,7 @@ mod deferred;
 mod entries;
 mod expression;
 mod foreign;
+mod holders;
 mod partial;
 mod postponed;
 mod read_set;

@@ -14,7 +14,7 @@
 //! Not handled: memory for all rows of a large transaction. Its rows may be
 //! moved to a temporary file, but not the keys and hashes of the loaded ones.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use pyql_base::error::Error;
@@ -31,6 +31,7 @@ use pyql_types::{Row, Value};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, params, params_from_iter};
 
+use super::holders::{Holders, key_hash};
 use super::searches::{Search, Searches};
 use super::side::owner;
 use super::{
@@ -51,6 +52,7 @@ pub struct PartialReplica {
     tables: StoredTables,
     /// The loaded rows: their encoded keys and hashes.
     loaded: HashMap<TableId, HashMap<Vec<u8>, RowHash>>,
+    holders: HashMap<TableId, Holders>,
     /// The loaded entries of side tables, with their owners.
     entries: HashMap<ObjectId, HashMap<Vec<u8>, Vec<u8>>>,
     /// Whether each client transaction needs a savepoint.
@@ -66,7 +68,9 @@ pub struct TableChanges {
     pub emptied: bool,
     /// The keys of existing rows to delete.
     pub removed: Vec<Row>,
-    /// The rows to insert.
+    /// The new values of existing rows, which can be written in any order.
+    pub updated: Vec<Row>,
+    /// The rows to insert. One that takes a unique value from another changed row is removed and added.
     pub added: Vec<Row>,
     pub entries: Vec<EntryChanges>,
 }
@@ -78,6 +82,26 @@ pub struct EntryChanges {
     pub removed: Vec<Row>,
     /// Entries and their owners.
     pub added: Vec<Row>,
+}
+
+impl TableChanges {
+    /// The keys of the existing rows that are removed or updated.
+    pub fn old_keys(&self) -> impl Iterator<Item = Row> {
+        let removed = self.removed.iter().cloned();
+        removed.chain(self.keys_of(&self.updated))
+    }
+
+    /// The rows that are updated or added.
+    pub fn new_rows(&self) -> impl Iterator<Item = &Row> {
+        self.updated.iter().chain(&self.added)
+    }
+
+    /// The keys of some rows of the table.
+    pub fn keys_of<'a>(&self, rows: &'a [Row]) -> impl Iterator<Item = Row> + use<'a> {
+        let key = self.table.key_positions();
+        rows.iter()
+            .map(move |row| key.iter().map(|it| row[*it].clone()).collect())
+    }
 }
 
 impl PartialReplica {
@@ -114,6 +138,7 @@ impl PartialReplica {
             database: ApplyConnection::new(connection),
             tables: StoredTables::partial(schema),
             loaded: HashMap::new(),
+            holders: HashMap::new(),
             entries: HashMap::new(),
             savepoints: false,
             enforces_keys: None,
@@ -178,6 +203,8 @@ impl PartialReplica {
         if loaded.contains_key(&key) {
             return Ok(());
         }
+        let holders = self.holders.entry(table.table.id).or_default();
+        holders.add(table, &row, key_hash(&key)).map_err(broken)?;
         loaded.insert(key, row_hash(&row));
         let parameters = params_from_iter(row.iter().map(values::encode));
         self.database.execute(&table.insert, parameters)?;
@@ -263,25 +290,33 @@ impl PartialReplica {
         if emptied {
             loaded.clear();
         }
-        let mut removed = Vec::new();
-        let mut added = Vec::new();
+        let (mut changed, mut added) = (Vec::new(), Vec::new());
         let names = pyql_executor::layout::all_names(&table.table);
         let sql = format!("SELECT {names} FROM {}", quote(&table.table.storage_name()));
         let mut statement = self.database.prepare(&sql)?;
         let mut rows = statement.query([])?;
         while let Some(row) = rows.next()? {
             let row = stored_row(row, &table.table).map_err(broken)?;
-            let before = loaded.remove(&encoded_key(&table, &row));
-            if before == Some(row_hash(&row)) {
-                continue;
+            let key = encoded_key(&table, &row);
+            match loaded.remove(&key) {
+                Some(before) if before == row_hash(&row) => {}
+                Some(_) => changed.push((key_hash(&key), row)),
+                None => added.push(row),
             }
-            if before.is_some() {
-                removed.push(table.key.iter().map(|it| row[*it].clone()).collect());
-            }
-            added.push(row);
         }
-        for key in loaded.keys() {
-            removed.push(decode_row(key).map_err(broken)?);
+        let removed = loaded.keys().map(|key| decode_row(key).map_err(broken));
+        let mut removed = removed.collect::<Result<Vec<_>, _>>()?;
+        let holders = self.holders.remove(&table.table.id).unwrap_or_default();
+        let changing = HashSet::<u128>::from_iter(changed.iter().map(|it| it.0));
+        let mut updated = Vec::new();
+        for (key, row) in changed {
+            let earlier = holders.of(&table, &row).map_err(broken)?;
+            if earlier.iter().any(|it| *it != key && changing.contains(it)) {
+                removed.push(table.key.iter().map(|it| row[*it].clone()).collect());
+                added.push(row);
+            } else {
+                updated.push(row);
+            }
         }
         drop(rows);
         drop(statement);
@@ -292,6 +327,7 @@ impl PartialReplica {
             table: Arc::clone(&table.table),
             emptied,
             removed,
+            updated,
             added,
         })
     }
@@ -337,6 +373,7 @@ impl PartialReplica {
             self.database.run("ROLLBACK")?;
         }
         self.loaded.clear();
+        self.holders.clear();
         self.entries.clear();
         self.savepoints = false;
         self.tables.forget_searches();

@@ -1,0 +1,105 @@
+//! Change data capture: logical decoding in a joined PostgreSQL shows what clients have written.
+
+use std::process::Command;
+
+use super::{Testbed, answer, run};
+
+const TABLES: &str = "
+    CREATE TABLE items (id int PRIMARY KEY, name text UNIQUE, qty int);
+    CREATE TABLE parts (id int PRIMARY KEY, item int REFERENCES items ON DELETE CASCADE);
+    CREATE TABLE notes (note text)";
+
+/// Statements, each with the changes that it makes.
+const CASES: [(&str, &str); 14] = [
+    (
+        "INSERT INTO items VALUES (1, 'a', 1), (2, 'b', 2)",
+        "items INSERT 1 'a' 1, items INSERT 2 'b' 2",
+    ),
+    (
+        "UPDATE items SET qty = qty + 1 WHERE id = 1",
+        "items UPDATE 1 'a' 2",
+    ),
+    (
+        "UPDATE items SET qty = 5 WHERE name > ''",
+        "items UPDATE 1 'a' 5, items UPDATE 2 'b' 5",
+    ),
+    (
+        "UPDATE items SET name = name || name",
+        "items UPDATE 1 'aa' 5, items UPDATE 2 'bb' 5",
+    ),
+    (
+        "UPDATE items SET id = 3 WHERE id = 2",
+        "items DELETE 2, items INSERT 3 'bb' 5",
+    ),
+    (
+        "INSERT INTO items VALUES (1, 'c', 0), (4, 'd', 0) ON CONFLICT (id) DO UPDATE SET qty = 0",
+        "items UPDATE 1 'aa' 0, items INSERT 4 'd' 0",
+    ),
+    ("BEGIN; DELETE FROM items; ROLLBACK", ""),
+    (
+        "BEGIN; UPDATE items SET name = 'e' WHERE id = 3; UPDATE items SET name = 'bb' WHERE id = 1; COMMIT",
+        "items DELETE 1, items UPDATE 3 'e' 5, items INSERT 1 'bb' 0",
+    ),
+    ("INSERT INTO parts VALUES (1, 4)", "parts INSERT 1 4"),
+    (
+        "DELETE FROM items WHERE id = 4",
+        "items DELETE 4, parts DELETE 1",
+    ),
+    (
+        "ALTER TABLE items ADD more int DEFAULT 7; CREATE INDEX ON items (qty)",
+        "",
+    ),
+    ("INSERT INTO notes VALUES ('x')", "notes INSERT 'x'"),
+    ("UPDATE notes SET note = 'y'", "notes UPDATE 'y'"),
+    ("TRUNCATE parts", "parts TRUNCATE (no-flags)"),
+];
+
+/// Runs pg_recvlogical on the slot `capture`, and returns what it prints.
+fn receive(bed: &Testbed, arguments: &[&str]) -> String {
+    let server = format!("host=127.0.0.1 port={} user=test dbname=shop", bed.port());
+    let mut command = Command::new("pg_recvlogical");
+    let output = command
+        .args(["--dbname", &server, "--slot=capture"])
+        .args(arguments)
+        .output();
+    let output = output.expect("pg_recvlogical is installed");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Shortens `table public.t: INSERT: id[integer]:1` to `t INSERT 1`. `None` for other lines.
+fn change(line: &str) -> Option<String> {
+    let words = line.strip_prefix("table public.")?.split(' ');
+    let shown = words
+        .filter(|it| !it.starts_with("_pyql_"))
+        .enumerate()
+        .map(|(at, word)| match word.split_once("]:") {
+            Some((_, value)) => value,
+            None if at < 2 => word.trim_end_matches(':'),
+            None => word,
+        });
+    Some(Vec::from_iter(shown).join(" "))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_joined_postgresql_publishes_the_changes_of_clients() {
+    let bed = Testbed::start().await;
+    let _agent = bed.fill("shop", TABLES).await;
+    let (client, database) = (bed.client("shop").await, bed.database("shop").await);
+    // With a publication, the server refuses to change rows that it cannot identify.
+    run(&database, "CREATE PUBLICATION capture FOR ALL TABLES").await;
+    receive(&bed, &["--create-slot", "--plugin=test_decoding"]);
+    let mut wrong = Vec::new();
+    for (sql, expected) in CASES {
+        run(&client, sql).await;
+        // The agent's commits do not wait for the server's log, but this one does.
+        run(&database, "SELECT pg_logical_emit_message(true, '', '')").await;
+        let end = answer(&database, "SELECT pg_current_wal_lsn()").await;
+        let end = format!("--endpos={end}");
+        let printed = receive(&bed, &["--start", "--file=-", "--no-loop", &end]);
+        let found = Vec::from_iter(printed.lines().filter_map(change)).join(", ");
+        wrong.extend((found != expected).then(|| format!("{sql}: {found}")));
+    }
+    wrong.extend(bed.differences("shop", &["items", "parts"]).await);
+    crate::report(&wrong);
+}
