@@ -41,7 +41,7 @@ impl Json {
     }
 
     /// Fails with 42601 if this is an object with another member than the `known` ones. Ignoring a
-    /// misspelt `where`, or a `limit`, would hit more rows than were meant.
+    /// misspelt `where` would hit more rows than were meant.
     pub fn check_members(&self, known: &[&str]) -> Result<(), Error> {
         let Json::Object(members) = self else {
             return Ok(());

@@ -5,13 +5,14 @@
 //! other statement, so both APIs share the binder and the plan cache. The only
 //! text of a client in a statement is names that exist in the schema.
 //!
-//! Not handled: OR, ordering, limits and aggregates, which PYQL does not have.
+//! Not handled: OR, and aggregates other than a count.
 
 mod condition;
 mod define;
 pub mod describe;
 mod join;
 mod json;
+mod paging;
 mod request;
 mod value;
 
@@ -29,11 +30,15 @@ pub use define::{RESERVED_PREFIX, check_description, create_table};
 pub use describe::describe;
 pub use join::Scope;
 pub use json::Json;
+use paging::Paging;
 pub use request::{RowSelection, WriteKind};
-pub use value::convert;
+pub use value::{convert, of_type};
 
-/// The members of a request to select.
+/// The members of a request to select that the original has.
 pub const SELECT_MEMBERS: &[&str] = &["select", "where", "join"];
+
+/// The maximum number of values in one insert, which every engine can bind.
+const INSERTED_VALUES_MAX: usize = 30_000;
 
 /// The SQL statement for a request.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -88,27 +93,37 @@ pub fn table<'a>(schema: &'a Schema, name: &str) -> Result<&'a Arc<Table>> {
         })
 }
 
-/// Translates `{"select": …, "where": …, "join": …}`. Rows are ordered by the
-/// primary keys of the tables, so that every engine gives the same answer.
+/// Translates `{"select": …, "where": …, "join": …}` with the members for paging. Rows are ordered
+/// by the primary keys of the tables last, so that every engine gives the same answer.
 pub fn select(schema: &Schema, table: &Arc<Table>, body: &Json, io: Io<'_>) -> Result<Translation> {
-    body.check_members(SELECT_MEMBERS)?;
-    let wanted = body
-        .get("select")
-        .ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "missing selection"))?;
+    body.check_members(&[SELECT_MEMBERS, &["order", "limit", "offset", "count"]].concat())?;
+    let counts = paging::counts(body)?;
     let scope = Scope::new(schema, table, body.get("join"))?;
-    let columns = selection(&scope, wanted)?;
+    let columns = match body.get("select") {
+        Some(wanted) => selection(&scope, wanted)?,
+        None if counts => Vec::new(),
+        None => return Err(Error::new(SqlState::SYNTAX_ERROR, "missing selection")),
+    };
     let conditions = match body.get("where") {
         Some(condition) => conditions(condition, &scope, io)?,
         None => Vec::new(),
     };
-    Ok(render_select(&scope, columns, conditions))
+    if counts {
+        return Ok(render_count(&scope, conditions));
+    }
+    Ok(render_select(
+        &scope,
+        columns,
+        conditions,
+        Paging::of(body, &scope)?,
+    ))
 }
 
 /// Selects all rows of a table.
 pub fn select_all(table: &Arc<Table>) -> Translation {
     let scope = Scope::of(table);
     let columns = scope.all_columns();
-    render_select(&scope, columns, Vec::new())
+    render_select(&scope, columns, Vec::new(), Paging::default())
 }
 
 /// Selects one row by its key in the form it has in a URL.
@@ -116,40 +131,78 @@ pub fn select_key(table: &Arc<Table>, key: &str, io: Io<'_>) -> Result<Translati
     let scope = Scope::of(table);
     let columns = scope.all_columns();
     let conditions = vec![key_condition(table, key, io)?];
-    Ok(render_select(&scope, columns, conditions))
+    Ok(render_select(
+        &scope,
+        columns,
+        conditions,
+        Paging::default(),
+    ))
 }
 
-/// Inserts one row. Missing columns get their defaults.
-pub fn insert(table: &Table, row: &Json, io: Io<'_>) -> Result<Translation> {
-    let Json::Object(members) = row else {
-        return Err(Error::new(
-            SqlState::SYNTAX_ERROR,
-            "a row must be an object of columns and values",
-        ));
+/// Inserts one row, or a list of rows in one statement. Missing columns get their defaults.
+pub fn insert(table: &Table, input: &Json, io: Io<'_>) -> Result<Translation> {
+    let rows = match input {
+        Json::List(rows) if !rows.is_empty() => rows.as_slice(),
+        row => std::slice::from_ref(row),
     };
-    let mut names = Vec::new();
-    let mut values = Translation::default();
-    for (name, value) in members {
-        let column = column(table, name)?;
-        // A null for a generated key requests the next value, as in MySQL and
-        // SQLite.
-        if *value == Json::Null && is_generated(column) {
-            continue;
+    let too_many = || {
+        let message = format!("one request inserts at most {INSERTED_VALUES_MAX} values");
+        Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+    };
+    let rows = rows
+        .iter()
+        .map(|it| given_values(table, it))
+        .collect::<Result<Vec<_>>>()?;
+    let mut columns: Vec<&Column> = Vec::new();
+    for (column, _) in rows.iter().flatten() {
+        if columns.iter().all(|it| it.id != column.id) {
+            columns.push(column);
         }
-        if !names.is_empty() {
-            values.sql.push_str(", ");
-        }
-        names.push(quote(&column.name));
-        let value = convert(value, column, io)?;
-        let ty = column.ty.without_modifier();
-        values.push_parameter(value, ty);
     }
     let head = format!("INSERT INTO {}", relation(table));
-    values.sql = if names.is_empty() {
-        format!("{head} DEFAULT VALUES")
-    } else {
-        format!("{head} ({}) VALUES ({})", names.join(", "), values.sql)
+    if columns.is_empty() && rows.len() == 1 {
+        return Ok(Translation::of(format!("{head} DEFAULT VALUES")));
+    } else if columns.is_empty() {
+        columns.extend(table.visible().map(|(_, it)| it).take(1));
+    }
+    if rows.len() * columns.len().max(1) > INSERTED_VALUES_MAX {
+        return Err(too_many());
+    }
+    let names = Vec::from_iter(columns.iter().map(|it| quote(&it.name)));
+    let mut translation = Translation::of(format!("{head} ({}) VALUES ", names.join(", ")));
+    for (number, row) in rows.iter().enumerate() {
+        translation
+            .sql
+            .push_str(if number == 0 { "(" } else { ", (" });
+        for (position, column) in columns.iter().enumerate() {
+            translation
+                .sql
+                .push_str(if position == 0 { "" } else { ", " });
+            match row.iter().find(|it| it.0.id == column.id) {
+                Some((_, value)) => translation
+                    .push_parameter(convert(value, column, io)?, column.ty.without_modifier()),
+                None => translation.sql.push_str("DEFAULT"),
+            }
+        }
+        translation.sql.push(')');
+    }
+    Ok(translation)
+}
+
+/// The columns for which a row has a value.
+fn given_values<'a>(table: &'a Table, row: &'a Json) -> Result<Vec<(&'a Column, &'a Json)>> {
+    let Json::Object(members) = row else {
+        let message = "a row must be an object of columns and values";
+        return Err(Error::new(SqlState::SYNTAX_ERROR, message));
     };
+    let mut values = Vec::with_capacity(members.len());
+    for (name, value) in members {
+        let column = column(table, name)?;
+        // A null for a generated key requests the next value, as in MySQL and SQLite.
+        if *value != Json::Null || !is_generated(column) {
+            values.push((column, value));
+        }
+    }
     Ok(values)
 }
 
@@ -231,6 +284,7 @@ fn render_select(
     scope: &Scope,
     columns: Vec<(String, usize, usize)>,
     conditions: Vec<Condition>,
+    paging: Paging,
 ) -> Translation {
     let mut translation = Translation::of("SELECT ".to_owned());
     for (number, (key, table, column)) in columns.into_iter().enumerate() {
@@ -246,11 +300,21 @@ fn render_select(
     translation.sql.push_str(" FROM ");
     scope.render_from(&mut translation.sql);
     translation.push_where(scope, conditions);
-    let order = scope.key_order();
-    if !order.is_empty() {
-        translation.sql.push_str(" ORDER BY ");
-        translation.sql.push_str(&order.join(", "));
+    for (clause, number) in paging.render(scope, &mut translation.sql) {
+        translation.sql.push_str(clause);
+        translation.push_parameter(Value::Int(number), Type::Int8);
     }
+    translation
+}
+
+fn render_count(scope: &Scope, conditions: Vec<Condition>) -> Translation {
+    let mut translation = Translation::of("SELECT count(*) FROM ".to_owned());
+    translation
+        .selected
+        .push(("count(*)".to_owned(), Type::Int8));
+    translation.keys.push("count".to_owned());
+    scope.render_from(&mut translation.sql);
+    translation.push_where(scope, conditions);
     translation
 }
 

@@ -22,7 +22,7 @@ pub enum RowSelection<'a> {
 impl RowSelection<'_> {
     /// Whether the request lacks the list of columns.
     pub fn is_without_selection(&self) -> bool {
-        matches!(self, RowSelection::Some(body) if body.get("select").is_none())
+        matches!(self, RowSelection::Some(body) if body.get("select").or(body.get("count")).is_none())
     }
 
     /// Returns the statement for this read.

@@ -36,7 +36,8 @@ pub(super) fn comparand(json: &Json, column: &Column, io: Io<'_>) -> Result<(Val
     }
 }
 
-fn of_type(json: &Json, ty: &Type, io: Io<'_>) -> Result<Value> {
+/// Converts a value to a type without a modifier.
+pub fn of_type(json: &Json, ty: &Type, io: Io<'_>) -> Result<Value> {
     match (json, ty) {
         (Json::Null, _) => Ok(Value::Null),
         (_, Type::Json | Type::Jsonb) => text::input(&printed(json), ty, io),
