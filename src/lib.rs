@@ -72,6 +72,7 @@
 //! |---|---|
 //! | `cli`, `node`, `rest` | the commands, and what each starts and stops |
 //! | `frontend-pg`, `frontend-http`, `frontend` | the protocols of clients |
+//! | `archive` | the backups and logs of a whole group, in a store |
 //! | `backup`, `session` | backups and restores; a client's settings, cursors and transaction |
 //! | `migration` | imports and follows a source, and moves the writes between it and its data cluster |
 //! | `dispatch` | runs a plan; opens the node's members, and finds leaders |
@@ -84,7 +85,7 @@
 //! | `executor`, `optimizer` | runs queries, on SQLite; chooses the indexes and joins of long ones |
 //! | `planner`, `expression`, `parser` | from SQL or JSON to a plan; functions and the evaluator |
 //! | `log`, `vfs` | the Raft groups and their state machines; SQLite's file operations |
-//! | `peer`, `auth` | connections between nodes; passwords and tokens |
+//! | `store`, `peer`, `auth` | files in a directory or in S3; connections between nodes; passwords and tokens |
 //! | `catalog`, `types` | schemas, users and replicas as data; values |
 //! | `base` | errors, limits, metrics, TLS, and the runtime that `simulation` replaces |
 //!
@@ -98,6 +99,8 @@
 //! - **applied index**: the index of the last log entry that a replica has
 //!   applied. The replica stores it in its own database, in the same
 //!   transaction as the rows.
+//! - **archive**: the encrypted copy of a group's catalog, data clusters and logs that its nodes
+//!   keep in a *store*. A *generation* of it is one backup with the *segments* of the log that follow.
 //! - **assignment**: the members that the directory wants a data cluster to have.
 //! - **backup**: the definitions and rows of a data cluster at one index, in
 //!   numbered *parts* with checksums.

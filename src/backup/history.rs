@@ -131,7 +131,7 @@ impl History {
 }
 
 /// The next entries after an index, up to `end`; none if that is reached.
-pub(super) async fn page(log: &Log, after: Index, end: Index) -> Result<Vec<LogEntry>> {
+pub async fn page(log: &Log, after: Index, end: Index) -> Result<Vec<LogEntry>> {
     if after >= end {
         return Ok(Vec::new());
     }

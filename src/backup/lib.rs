@@ -1,7 +1,7 @@
 //! Backups and restores, on the node that leads their data cluster. A client such as `pyql backup` moves the
 //! parts ([`format`](mod@format)); no node knows where they are stored.
 //!
-//! A backup ([`export`]) takes the same copy of a replica as a repair does, and reads its
+//! A backup ([`export`]) takes the same copy of a replica as a repair does ([`snapshot`]), and reads its
 //! parts from that.
 //!
 //! A restore ([`import`]) trusts nothing in the parts. It checks the definitions ([`check`]),
@@ -9,7 +9,9 @@
 //! kept log ([`history`]). Then one transaction replaces the contents of a data cluster
 //! ([`load`]). Replicas apply it like any other that creates and fills tables.
 //!
-//! Each is a [`job`] that outlasts its client for a while, so that another one can resume it.
+//! The users of another group and their access are restored by [`catalog`].
+//!
+//! Backups and restores are each a [`job`] that outlasts its client for a while, so that another one can resume it.
 //! A job ends with the term of its leader.
 //!
 //! It knows no protocol: the HTTP front end carries the parts.
@@ -17,11 +19,12 @@
 // The futures of statements that run other statements are deeply nested.
 #![recursion_limit = "256"]
 
+pub mod catalog;
 mod changes;
 mod check;
-mod export;
+pub mod export;
 pub mod format;
-mod history;
+pub mod history;
 mod import;
 pub mod job;
 mod load;
@@ -29,7 +32,9 @@ pub mod message;
 mod privileges;
 pub mod reader;
 mod renumber;
+pub mod replay;
 mod rows;
+pub mod snapshot;
 mod stage;
 
 use std::collections::HashMap;

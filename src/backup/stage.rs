@@ -10,25 +10,25 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{Limits, TemporaryFile};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Table;
-use pyql_endpoint::{Delivery, apply_batch};
+use pyql_endpoint::Delivery;
 use pyql_sqlite::StorageError;
 use pyql_sqlite::position::LogPosition;
 use pyql_sqlite::transfer::{CopyBuilder, TransferSource};
-use pyql_sqlite::writer::{ApplyBatch, Writer};
 use pyql_types::Row;
-use pyql_types::id::{Index, Term};
+use pyql_types::id::Index;
 
 use super::format::{BackupPart, Definitions, PartKind, damaged};
 use super::job::wrong_call;
 use super::reader::BackupReader;
+use super::replay::Replay;
 use super::rows::failed;
 
 pub(super) struct Stage {
     pub(super) reader: BackupReader,
     /// Builds the file; set from the definitions until the last row.
     builder: Option<CopyBuilder>,
-    /// The file's writer; set while log entries are applied.
-    writer: Option<Writer>,
+    /// Set while log entries are applied.
+    replay: Option<Replay>,
     size: TemporaryFile,
     directory: Directory,
 }
@@ -57,7 +57,7 @@ impl Stage {
         Ok(Stage {
             reader,
             builder: None,
-            writer: None,
+            replay: None,
             size: TemporaryFile::new(limits),
             directory: Directory(directory, runtime.clone()),
         })
@@ -108,27 +108,16 @@ impl Stage {
 
     /// Applies the next entries of the data cluster, which are all up to an index.
     pub(super) fn apply(&mut self, entries: &[Delivery], upto: Index) -> Result<()> {
-        let writer = match self.writer.take() {
-            Some(writer) => writer,
-            None => Writer::open(&self.path(), Index(0)).map_err(failed)?,
+        let replay = match self.replay.take() {
+            Some(replay) => replay,
+            None => Replay::open(&self.path())?,
         };
-        let writer = self.writer.insert(writer);
-        let batch = ApplyBatch {
-            term: Term(0),
-            after: writer.log_position().applied,
-            upto,
-            entries: entries.iter().map(apply_batch::entry).collect(),
-        };
-        writer.apply(&batch, &mut |_| {}).map_err(|error| {
-            let message = format!("the log cannot be applied to the backup: {error}");
-            Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-        })?;
-        writer.bound_log().map_err(failed)
+        self.replay.insert(replay).apply(entries, upto)
     }
 
     /// Opens the complete file for reading.
     pub(super) fn open(&mut self) -> Result<TransferSource> {
-        self.writer = None;
+        self.replay = None;
         TransferSource::open(&self.path()).map_err(failed)
     }
 }

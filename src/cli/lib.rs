@@ -5,6 +5,7 @@
 // The futures of statements that run other statements are deeply nested.
 #![recursion_limit = "256"]
 
+mod archive;
 mod ask;
 mod backup;
 mod doctor;
@@ -19,6 +20,7 @@ mod quantities;
 mod recover;
 mod rest;
 pub mod run;
+mod s3;
 mod sandbox;
 mod secret;
 mod status;
@@ -81,7 +83,7 @@ enum Command {
     /// The first node founds the group with --init, and the others use --join. Clients may use any
     /// node. Writes need a majority, so three nodes survive the loss of one. Once a node has data,
     /// --init and --join have no effect.
-    Node(node::Node),
+    Node(Box<node::Node>),
     /// Serves the REST API over one SQLite, PostgreSQL, MariaDB or MySQL database.
     ///
     /// With --cluster-svc and --cluster, it also makes the database a replica of a data cluster.
@@ -107,6 +109,11 @@ enum Command {
     Backup(backup::Backup),
     /// Restores a backup, under a new name or in place of a data cluster.
     Restore(backup::Restore),
+    /// Lists, verifies or restores the archive that nodes keep with --archive.
+    ///
+    /// It has the users, and the backups and logs of all data clusters, so that a lost group can be
+    /// restored into a new one as of any moment.
+    Archive(archive::ArchiveCommand),
     /// Continues a group or one data cluster, after most of its nodes were lost for good.
     ///
     /// Writes that only the lost nodes had are gone. With --cluster, a data cluster continues from
@@ -149,6 +156,7 @@ pub fn run() -> ExitCode {
                 Command::Recover(recover) => recover.run(runtime).await,
                 Command::Backup(backup) => backup.run(runtime).await,
                 Command::Restore(restore) => restore.run(runtime).await,
+                Command::Archive(archive) => archive.run(runtime).await,
                 Command::K8s(k8s) => k8s.run(),
                 Command::Status(status) => status.run(runtime).await,
                 Command::Completions(completions) => completions.run(Arguments::command()),

@@ -45,7 +45,8 @@ pub(super) struct Listen {
     /// reach the moments between two backups. Give all nodes the same
     #[arg(long, env = "PYQL_KEEP_LOG", value_name = "DURATION", value_parser = duration)]
     keep_log: Option<Duration>,
-    /// The size beyond which the oldest entries are deleted in spite of --keep-log
+    /// The size beyond which the oldest entries are deleted in spite of --keep-log, or although
+    /// they are not archived yet
     #[arg(long, env = "PYQL_KEEP_LOG_BYTES", value_name = "BYTES", default_value_t = RETAINED_BYTES)]
     keep_log_bytes: u64,
     /// The time after which a database without sessions is closed until its next client; 5min by
@@ -87,7 +88,9 @@ impl Listen {
             log_retention: LogRetention {
                 age: self.keep_log.unwrap_or_default(),
                 bytes: self.keep_log_bytes,
+                ..LogRetention::default()
             },
+            archive: None,
             sessions: self.max_connections,
             authentication: Duration::from_secs(self.authentication_timeout),
             log_statement: self.log_statement,

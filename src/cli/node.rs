@@ -15,6 +15,7 @@ use pyql_dispatch::serving::NodeRole;
 use pyql_node::{Bootstrap, GroupConfig, Node as Running};
 use pyql_peer::joining::JoinCredentials;
 
+use super::archive::ArchiveFlags;
 use super::listen::{Listen, address};
 use super::quantities::duration;
 use super::run::{print, until_stopped, wait_for_signal};
@@ -46,6 +47,8 @@ Examples:
 pub(super) struct Node {
     #[command(flatten)]
     listen: Listen,
+    #[command(flatten)]
+    archive: ArchiveFlags,
     /// The directory for the data
     #[arg(long, env = "PYQL_DATA")]
     data: PathBuf,
@@ -131,6 +134,7 @@ impl Node {
                 .filter(|it| !it.is_empty()),
         )?;
         config.replace_after = self.replace_after.unwrap_or(config.replace_after);
+        config.archive = self.archive.config()?;
         config.timeout_scale = self.timeout_scale;
         let password = secret(self.admin_password, self.admin_password_file.as_deref())?;
         let login =

@@ -244,6 +244,14 @@ impl Dispatch {
         }
     }
 
+    /// How far the archive has come with the group; `None` on a follower, and without an archive.
+    pub fn archive(&self) -> Option<&Arc<pyql_manager::archive::ArchiveProgress>> {
+        match self.manager.as_ref()? {
+            Manager::Cluster(manager) => manager.archive(),
+            Manager::System(manager) => manager.archive.as_ref(),
+        }
+    }
+
     /// Returns the means to change the catalog, whatever the rights of users are by then.
     pub fn admin(&self) -> CatalogAdmin {
         CatalogAdmin::new(&self.group)

@@ -1,4 +1,4 @@
-//! The routes that `pyql backup` and `pyql restore` use. Each can be repeated.
+//! The routes that `pyql backup`, `pyql restore` and `pyql archive restore` use. Each can be repeated.
 
 use axum::Router;
 use axum::extract::Path;
@@ -6,17 +6,19 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use pyql_backup::catalog::{CatalogRestore, GroupDirectory};
 use pyql_backup::format::DAMAGED;
 use pyql_backup::job::JobCall;
 use pyql_backup::message::{JobRequest, NO_JOB};
 use pyql_base::error::Error;
+use pyql_base::msgpack;
 use serde_json::json;
 use uuid::Uuid;
 
 use super::Http;
 use super::body::Body;
 use super::error::{Failure, ok};
-use super::request::RestCaller;
+use super::request::{Admin, RestCaller};
 use super::unread::NoBody;
 
 type RouteResult = Result<Response, Failure>;
@@ -30,6 +32,10 @@ pub(super) fn routes() -> Router {
         .route("/pyql/backups/{job}/parts/{number}", get(read_part))
         .route("/pyql/backups/{job}/parts", post(write_part))
         .route("/pyql/backups/{job}/finish", post(finish))
+        .route(
+            "/pyql/restore/catalog",
+            get(directory).post(restore_catalog),
+        )
 }
 
 async fn begin(http: Http, caller: RestCaller, Path(id): Path<Uuid>, body: Body) -> RouteResult {
@@ -87,6 +93,20 @@ async fn finish(http: Http, caller: RestCaller, Path(id): Path<Uuid>, _: NoBody)
         job.call(JobCall::Finish).await.map_err(failure)?;
     }
     Ok(ok(&json!(job.progress())))
+}
+
+async fn directory(http: Http, _: Admin) -> Response {
+    ok(&json!(GroupDirectory::of(&http.dispatch)))
+}
+
+/// Restores a part of a catalog, which the body has as MessagePack. Returns the notes.
+async fn restore_catalog(http: Http, Admin(user): Admin, body: Body) -> RouteResult {
+    // The length of the body is limited, and with it the memory.
+    let restore: CatalogRestore = msgpack::decode_untrusted(&body.0, &|| true)
+        .map_err(|_| Failure::error(StatusCode::BAD_REQUEST, "expected a part of a catalog"))?;
+    let admin = http.admin(&user)?;
+    let notes = Box::pin(restore.run(&http.dispatch, &admin)).await;
+    Ok(ok(&json!(notes.map_err(failure)?)))
 }
 
 fn failure(error: Error) -> Failure {

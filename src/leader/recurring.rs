@@ -37,6 +37,15 @@ impl RecurringJob {
         job.note = outcome.err();
     }
 
+    pub fn clear_failure(&self) {
+        self.0.lock().job.note = None;
+    }
+
+    /// Why the last run has failed.
+    pub fn failure(&self) -> Option<String> {
+        self.0.lock().job.note.clone()
+    }
+
     pub fn is_running(&self) -> bool {
         self.0.lock().began.is_some()
     }

@@ -5,7 +5,8 @@
 //! demand there. To Raft that is a restart, so safety does not depend on any of this.
 //!
 //! A data cluster with a joined database stays open, because other programs may change that.
-//! So does one with a prepared transaction, which an operator must be able to see.
+//! So does one with a prepared transaction, which an operator must be able to see, and one with
+//! writes that the archive lacks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +49,7 @@ pub(super) async fn run(
     let mut last_error = None;
     loop {
         group.runtime.sleep(CLOSE_LOOK).await;
-        if is_due(&group, &cluster) {
+        if is_due(&group, &cluster, &compactor) {
             let compacted = compactor.compact_for_closing().await;
             group.warn_once("compact the log", &mut last_error, compacted);
             idle.begin_closing();
@@ -59,7 +60,7 @@ pub(super) async fn run(
     }
 }
 
-fn is_due(group: &GroupHandle, cluster: &DataCluster) -> bool {
+fn is_due(group: &GroupHandle, cluster: &DataCluster, compactor: &Compactor) -> bool {
     let replicas = &cluster.replicas;
     let Some(unused) = replicas.idle.unused_for(group.runtime.now()) else {
         return false;
@@ -72,6 +73,10 @@ fn is_due(group: &GroupHandle, cluster: &DataCluster) -> bool {
         && !group.parts.logs.demand.has(cluster.id)
         && !group.is_lead_kept()
         && !entry.group.has_orders()
+        && compactor
+            .archive
+            .iter()
+            .all(|it| it.is_complete(state.last_write))
         && group.log.with_signals(|it| it.prepared.all().is_empty())
         && state.replicas.values().all(|it| !it.location.is_remote())
 }

@@ -8,6 +8,7 @@ use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::dropped;
 use pyql_log::command::Command;
 
+use super::archive::ArchiveProgress;
 use super::compact::Compactor;
 use super::group::GroupHandle;
 use super::joining::JoinManager;
@@ -26,6 +27,11 @@ pub struct ClusterManager {
 }
 
 impl ClusterManager {
+    /// `None` unless the node has an archive.
+    pub fn archive(&self) -> Option<&Arc<ArchiveProgress>> {
+        self.compactor.archive.as_ref()
+    }
+
     /// Opens the data cluster, and starts the background tasks of the term. The first leader
     /// founds it.
     pub fn start(open: &Arc<OpenCluster>) -> BoxFuture<'_, Result<Arc<ClusterManager>>> {

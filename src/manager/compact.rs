@@ -11,6 +11,7 @@ use pyql_leader::replica::truncation::{AWAY_BYTES_MAX, AWAY_ENTRIES_MAX, LogExte
 use pyql_log::{Log, ReplicatedState};
 use pyql_types::id::Index;
 
+use super::archive::ArchiveProgress;
 use super::group::GroupHandle;
 use super::pace::Pace;
 use super::retention::{LogHold, Retention};
@@ -63,6 +64,8 @@ pub struct Compactor {
     /// `None` in the system group.
     replicas: Option<Arc<Replicas>>,
     retention: Retention,
+    /// `None` in the system group, whose log is not archived, and without an archive.
+    pub(super) archive: Option<Arc<ArchiveProgress>>,
     pub(super) progress: RecurringJob,
 }
 
@@ -71,6 +74,7 @@ impl Compactor {
         let wanted = replicas.as_ref().map(|_| group.parts.log_retention);
         Compactor {
             group: group.clone(),
+            archive: replicas.as_ref().and_then(|_| ArchiveProgress::of(group)),
             replicas,
             retention: Retention::new(wanted.unwrap_or_default()),
             progress: RecurringJob::default(),
@@ -113,7 +117,14 @@ impl Compactor {
         let Some(truncation_index) = self.truncation_index(last_scan).await? else {
             return Ok(());
         };
-        let truncation_index = self.retention.lower(truncation_index, log, runtime).await?;
+        let archived = self
+            .archive
+            .as_ref()
+            .and_then(|it| it.state.lock().needs_after);
+        let lowered = self
+            .retention
+            .lower(truncation_index, archived, log, runtime);
+        let truncation_index = lowered.await?;
         let entries = (truncation_index.0 + 1).saturating_sub(log.first_index().0);
         let long = entries >= worthwhile.entries;
         if long || entries > 0 && log.size_up_to(truncation_index).await? >= worthwhile.bytes {

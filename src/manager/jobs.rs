@@ -25,6 +25,11 @@ impl ClusterManager {
             .comparison
             .view("compare", "tables", now);
         jobs.extend([compaction, comparison].map(of_cluster));
+        if let Some(archive) = self.archive() {
+            let backup = archive.backups.view("backup", "bytes", now);
+            let log = archive.changes.view("archive_log", "entries", now);
+            jobs.extend([backup, log].map(of_cluster));
+        }
         jobs.extend(self.cluster.schema_job.view(now).map(of_cluster));
         if entry.group.is_moving() {
             let (members, assigned) = (self.group.log.members(), &entry.group.assignment.members);

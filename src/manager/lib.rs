@@ -10,6 +10,7 @@
 
 pub mod admin;
 pub mod admission;
+pub mod archive;
 mod balancer;
 pub mod budget;
 mod call;

@@ -1,5 +1,5 @@
-//! Keeps log entries that no replica needs: for backups and restores that run, and for
-//! restores to a moment between two backups.
+//! Keeps log entries that no replica needs: for backups and restores that run, for the archive,
+//! and for restores to a moment between two backups.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -21,8 +21,10 @@ const SEARCH_EVERY: Duration = Duration::from_secs(60);
 pub struct LogRetention {
     /// The age up to which entries are kept.
     pub age: Duration,
+    /// Whether entries are kept until they are in the archive.
+    pub is_archived: bool,
     /// The maximum size of the retained entries. Beyond it, the oldest are deleted regardless of
-    /// age.
+    /// their age and of the archive.
     pub bytes: u64,
 }
 
@@ -34,7 +36,14 @@ pub(super) struct Retention {
     wanted: LogRetention,
     holds: Mutex<Vec<Weak<Index>>>,
     /// The time and the result of the last search.
-    found: Mutex<Option<(Instant, Index)>>,
+    found: Mutex<Option<(Instant, Expired)>>,
+}
+
+/// The last entries that are too old to be kept, and for which there is no room.
+#[derive(Clone, Copy)]
+struct Expired {
+    by_age: Index,
+    by_size: Index,
 }
 
 impl Retention {
@@ -52,18 +61,20 @@ impl Retention {
         LogHold(after)
     }
 
-    /// Lowers a truncation index as far as the retention policy and the holds require.
+    /// Lowers a truncation index as far as the retention policy and the holds require. The archive
+    /// needs the entries after `archived`.
     pub(super) async fn lower(
         &self,
-        truncation_index: Index,
+        mut truncation_index: Index,
+        archived: Option<Index>,
         log: &Log,
         runtime: &Runtime,
     ) -> Result<Index> {
-        let truncation_index = if self.wanted.age.is_zero() {
-            truncation_index
-        } else {
-            truncation_index.min(self.last_unwanted(log, runtime).await?)
-        };
+        let archived = archived.unwrap_or(truncation_index);
+        if !self.wanted.age.is_zero() || archived < truncation_index {
+            let Expired { by_age, by_size } = self.expired(log, runtime).await?;
+            truncation_index = truncation_index.min(by_age.min(archived).max(by_size));
+        }
         let mut holds = self.holds.lock();
         holds.retain(|it| it.strong_count() > 0);
         let held = holds.iter().filter_map(Weak::upgrade);
@@ -72,17 +83,20 @@ impl Retention {
         }))
     }
 
-    async fn last_unwanted(&self, log: &Log, runtime: &Runtime) -> Result<Index> {
+    async fn expired(&self, log: &Log, runtime: &Runtime) -> Result<Expired> {
         let now = runtime.now();
         let found = *self.found.lock();
-        if let Some((_, index)) = found.filter(|it| now.since(it.0) < SEARCH_EVERY) {
-            return Ok(index);
+        if let Some((_, expired)) = found.filter(|it| now.since(it.0) < SEARCH_EVERY) {
+            return Ok(expired);
         }
-        let age = i64::try_from(self.wanted.age.as_micros()).unwrap_or(i64::MAX);
-        let old = last_before(log, runtime.unix_micros().saturating_sub(age)).await?;
-        let index = old.max(log.bytes_after(self.wanted.bytes, u64::MAX).await?);
-        *self.found.lock() = Some((now, index));
-        Ok(index)
+        let by_age = match i64::try_from(self.wanted.age.as_micros()).unwrap_or(i64::MAX) {
+            0 => Index(u64::MAX),
+            age => last_before(log, runtime.unix_micros().saturating_sub(age)).await?,
+        };
+        let by_size = log.bytes_after(self.wanted.bytes, u64::MAX).await?;
+        let expired = Expired { by_age, by_size };
+        *self.found.lock() = Some((now, expired));
+        Ok(expired)
     }
 }
 

@@ -9,6 +9,7 @@ use pyql_log::command::{Answer, CatalogCommand, Command};
 use pyql_system::work::JobView;
 use pyql_types::id::{ClusterId, Index, NodeId};
 
+use super::archive::ArchiveProgress;
 use super::call::CatalogCall;
 use super::compact::Compactor;
 use super::group::GroupHandle;
@@ -22,6 +23,8 @@ pub struct SystemManager {
     pub nodes: Arc<NodeManager>,
     leases: CatalogLeases,
     compactor: Arc<Compactor>,
+    /// `None` unless the node has an archive.
+    pub archive: Option<Arc<ArchiveProgress>>,
 }
 
 impl SystemManager {
@@ -44,6 +47,7 @@ impl SystemManager {
             nodes: Arc::new(NodeManager::new(group)),
             leases: CatalogLeases::new(group),
             compactor: Arc::new(Compactor::new(group, None)),
+            archive: ArchiveProgress::of(group),
         });
         group.spawn("compact", manager.compactor.clone().run());
         group.spawn("change voters", manager.nodes.clone().run());
@@ -92,6 +96,10 @@ impl SystemManager {
         let catalog = self.group.catalog();
         let now = self.group.runtime.now();
         let mut jobs = vec![self.compactor.progress.view("compact_log", "entries", now)];
+        if let Some(archive) = &self.archive {
+            jobs.push(archive.changes.view("archive_catalog", "files", now));
+            jobs.push(archive.backups.view("expire_archive", "databases", now));
+        }
         self.nodes.note_additions();
         jobs.extend(self.nodes.additions.iter().map(|it| JobView {
             subject: catalog.nodes.get(it.key()).map(|it| it.name.clone()),

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use pyql_archive::ArchiveConfig;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::tls::client::Roots;
 use pyql_base::tls::{TlsConfig, TlsError};
@@ -36,6 +37,8 @@ pub struct NodeConfig {
     pub transaction_bytes: usize,
     /// The log that is kept for restores, while this node leads.
     pub log_retention: LogRetention,
+    /// `None` if the node archives nothing.
+    pub archive: Option<ArchiveConfig>,
     /// `max_connections`: the maximum number of sessions of PostgreSQL clients.
     pub sessions: usize,
     /// `authentication_timeout`: the time limit for PostgreSQL clients to log

@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, OptionFuture, join, join_all};
+use pyql_archive::{ArchiveConfig, ArchiveStore};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::{DirectoryLock, Runtime, TaskSet, Threads};
@@ -43,6 +44,7 @@ use pyql_host::Host;
 use pyql_leader::cluster::{ScratchSpace, TransactionIds};
 use pyql_log::{LogConfig, Logs};
 use pyql_manager::restoring::restores_in;
+use pyql_manager::retention::LogRetention;
 use pyql_manager::{NodeParts, SystemLink};
 use pyql_peer::Service;
 use pyql_sqlite::scratch::Scratch;
@@ -100,6 +102,8 @@ impl Node {
             let lock = open_directory(&config.data, runtime)?;
             directory::adopt_timeout_scale(&config.data, runtime, config.timeout_scale).await?;
             let client_limits = ClientLimits::of(config, runtime)?;
+            let open = |it: &ArchiveConfig| ArchiveStore::open(&it.location, &it.key, runtime);
+            let archive = config.archive.as_ref().map(open).transpose()?;
             let (pg_listener, pg) = listen(config.pg).await?;
             let (http_listener, http) = listen(config.http).await?;
             let peer_listener = match &config.group {
@@ -125,6 +129,9 @@ impl Node {
             });
             pyql_migration::start(&groups.services, &tasks);
             let leaders = Leaders::start(&groups);
+            if let Some((store, config)) = archive.zip(config.archive.as_ref()) {
+                pyql_archive::start(store, config, &leaders, &tasks);
+            }
             let node = Node {
                 groups,
                 pg,
@@ -355,7 +362,10 @@ fn parts(
             transaction_bytes: config.transaction_bytes,
             limits: Arc::new(limits),
         }),
-        log_retention: config.log_retention,
+        log_retention: LogRetention {
+            is_archived: config.archive.is_some(),
+            ..config.log_retention
+        },
         metrics: Arc::default(),
         ids: Arc::new(TransactionIds::new(logs.node.id(), logs.node.boot())),
         shutdown: CancellationToken::new(),

@@ -10,6 +10,7 @@ use indicatif::{HumanDuration, MultiProgress, ProgressBar, ProgressDrawTarget, P
 use pyql_base::runtime::{Instant, Runtime};
 
 use crate::logging::{PROGRESS, logs_progress};
+use crate::run::print;
 
 /// The interval between two lines where no bar is drawn.
 const LOG_EVERY: Duration = Duration::from_secs(5);
@@ -23,7 +24,7 @@ static BARS: LazyLock<MultiProgress> = LazyLock::new(|| {
     }
 });
 
-pub(super) struct Meter {
+pub(crate) struct Meter {
     runtime: Runtime,
     /// The progress bar, with the name of the phase as its prefix. It disappears when it is
     /// dropped.
@@ -32,7 +33,7 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    pub(super) fn new(runtime: &Runtime) -> Meter {
+    pub(crate) fn new(runtime: &Runtime) -> Meter {
         Meter {
             runtime: runtime.clone(),
             bar: BARS.add(ProgressBar::no_length()),
@@ -41,7 +42,7 @@ impl Meter {
     }
 
     /// Updates the progress. `total` is 0 if it is not known.
-    pub(super) fn show(&mut self, phase: &str, (done, total): (u64, u64), unit: &str) {
+    pub(crate) fn show(&mut self, phase: &str, (done, total): (u64, u64), unit: &str) {
         let bar = &self.bar;
         let is_new_phase = phase != bar.prefix() || done < bar.position();
         bar.set_style(style(total));
@@ -88,7 +89,7 @@ fn line(bar: &ProgressBar, unit: &str) -> String {
 }
 
 /// Prints a line to standard error.
-pub(super) fn say(text: &str) {
+pub(crate) fn say(text: &str) {
     if logs_progress() {
         tracing::info!(target: PROGRESS, "{}", plain(text))
     } else {
@@ -96,8 +97,24 @@ pub(super) fn say(text: &str) {
     }
 }
 
+/// Prints lines to standard output, with their cells aligned.
+pub(crate) fn print_columns<const N: usize>(lines: &[[String; N]]) {
+    let width = |at: usize| lines.iter().map(|it| it[at].chars().count()).max();
+    let widths: [usize; N] = std::array::from_fn(|at| width(at).unwrap_or(0));
+    for line in lines {
+        let cells = line
+            .iter()
+            .zip(widths)
+            .map(|(cell, width)| format!("{cell:width$}"));
+        print(&format!(
+            "{}\n",
+            plain(Vec::from_iter(cells).join("  ").trim_end())
+        ));
+    }
+}
+
 /// Neutralizes control characters, so that the texts of a backup cannot control the terminal.
-pub(super) fn plain(text: &str) -> String {
+pub(crate) fn plain(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
 

@@ -1,17 +1,14 @@
 //! The commands `pyql backup` and `pyql restore`.
 //!
-//! They move the parts of a backup between a node ([`node`]) and a store ([`store`]). Only
+//! They move the parts of a backup between a node ([`node`]) and a [store](pyql_store). Only
 //! they know that store and its credentials.
 
-mod meter;
-mod node;
-mod parts;
-mod restore;
-mod s3;
+pub(crate) mod meter;
+pub(crate) mod node;
+pub(crate) mod parts;
+pub(crate) mod restore;
 mod shelf;
-mod store;
 mod take;
-mod transport;
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -24,15 +21,14 @@ use pyql_base::runtime::Runtime;
 use super::quantities::duration;
 use super::run::print;
 
-use meter::{plain, say};
+use crate::s3::S3Flags;
+use meter::{plain, print_columns, say};
 use node::NodeFlags;
 use parts::PartSource;
+use pyql_store::transport::wrong;
 pub(super) use restore::Restore;
-use s3::S3Flags;
-use shelf::StoredBackup;
-use store::{BackupStore, STANDARD};
+use shelf::{STANDARD, StoredBackup};
 use take::BackupRun;
-use transport::wrong;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -120,7 +116,7 @@ impl Backup {
             // It has nothing to reload, since it reads --tls-ca for each connection.
             super::tls::Hangups::catch()?;
         }
-        let store = BackupStore::open(&to, &self.s3, &runtime)?;
+        let store = shelf::open(&to, &self.s3, &runtime)?;
         match self.every {
             Some(interval) => taking.repeat(&store, interval).await,
             None => taking.write_to(&store).await,
@@ -129,7 +125,7 @@ impl Backup {
 }
 
 async fn list(store_flags: &StoreFlags, runtime: &Runtime) -> Result<()> {
-    let all = shelf::list(&BackupStore::open_existing(
+    let all = shelf::list(&shelf::open_existing(
         &store_flags.from,
         &store_flags.s3,
         runtime,
@@ -138,24 +134,7 @@ async fn list(store_flags: &StoreFlags, runtime: &Runtime) -> Result<()> {
     let heading = ["backup", "data cluster", "moment", "index", "rows", "state"];
     let mut lines = vec![heading.map(str::to_owned)];
     lines.extend(all.iter().map(line));
-    let width = |at: usize| {
-        lines
-            .iter()
-            .map(|it| it[at].chars().count())
-            .max()
-            .unwrap_or(0)
-    };
-    let widths = [0, 1, 2, 3, 4, 5].map(width);
-    for line in &lines {
-        let cells = line
-            .iter()
-            .zip(widths)
-            .map(|(cell, width)| format!("{cell:width$}"));
-        print(&format!(
-            "{}\n",
-            plain(Vec::from_iter(cells).join("  ").trim_end())
-        ));
-    }
+    print_columns(&lines);
     Ok(())
 }
 
@@ -187,7 +166,7 @@ async fn verify(store_flags: &StoreFlags, name: Option<&str>, runtime: &Runtime)
         print(&format!("intact, {rows} rows\n"));
         return Ok(());
     }
-    let store = BackupStore::open_existing(&store_flags.from, &store_flags.s3, runtime)?;
+    let store = shelf::open_existing(&store_flags.from, &store_flags.s3, runtime)?;
     let mut all = shelf::list(&store).await?;
     all.retain(|it| name.map_or(it.is_complete || it.head.is_err(), |name| name == it.name()));
     if all.is_empty() {

@@ -1,7 +1,10 @@
-//! Reads the parts of a backup from a store or from standard input.
+//! Reads the parts of a backup from a store, from standard input or from a snapshot.
 
 use std::io::{ErrorKind, Read};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
+use pyql_backup::export::Export;
 use pyql_backup::format::{BackupPart, HEADER_BYTES, Header, cut_off, damaged};
 use pyql_backup::reader::BackupReader;
 use pyql_base::error::{Error, Result, SqlState};
@@ -10,17 +13,18 @@ use pyql_system::System;
 
 use super::meter::Meter;
 use super::shelf::{END, numbered};
-use super::store::BackupStore;
+use pyql_store::Store;
 
-pub(super) enum PartSource<'a> {
+pub(crate) enum PartSource<'a> {
     /// A store and a folder.
-    Stored(&'a BackupStore, &'a str),
+    Stored(&'a Store, &'a str),
     /// Standard input, with the number of parts that were read.
     Input(u32),
+    Snapshot(&'a Arc<Mutex<Export>>, &'a Runtime),
 }
 
 impl<'a> PartSource<'a> {
-    pub(super) fn of(store: &'a BackupStore, folder: &'a str) -> PartSource<'a> {
+    pub(super) fn of(store: &'a Store, folder: &'a str) -> PartSource<'a> {
         PartSource::Stored(store, folder)
     }
 
@@ -36,6 +40,10 @@ impl<'a> PartSource<'a> {
                 Some(bytes) => bytes,
                 None => store.read(folder, END).await?.ok_or_else(cut_off)?,
             },
+            PartSource::Snapshot(export, runtime) => {
+                let export = Arc::clone(export);
+                runtime.blocking(move || export.lock().part(number)).await?
+            }
             PartSource::Input(count) => loop {
                 let bytes = next_of_input()?;
                 *count += 1;

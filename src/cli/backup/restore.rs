@@ -12,9 +12,9 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::meter::{Meter, plain, say};
 use super::node::{ATTEMPTS_MAX, BackupClient, NodeFlags, is_unanswered};
 use super::parts::PartSource;
-use super::s3::S3Flags;
-use super::shelf;
-use super::store::{BackupStore, STANDARD};
+use super::shelf::{self, STANDARD};
+use crate::s3::S3Flags;
+
 use crate::quantities::moment;
 
 const EXAMPLES: &str = "\
@@ -66,21 +66,30 @@ impl Restore {
             if self.from == STANDARD {
                 return restore(&node, PartSource::of_input(), &request).await;
             }
-            let store = BackupStore::open_existing(&self.from, &self.s3, &runtime)?;
+            let store = shelf::open_existing(&self.from, &self.s3, &runtime)?;
             let all = shelf::list(&store).await?;
             let chosen = shelf::choose(all, self.backup.as_deref(), &request.cluster, request.at)?;
-            let mut attempts = 1;
-            loop {
-                match restore(&node, PartSource::of(&store, &chosen.folder), &request).await {
-                    Err(error) if error.state() == NO_JOB && attempts < ATTEMPTS_MAX => {
-                        say("the leader has changed; the restore begins again");
-                        attempts += 1;
-                    }
-                    restored => return restored,
-                }
-            }
+            restore_persistently(&node, || PartSource::of(&store, &chosen.folder), &request).await
         };
         restored.await.map_err(|error| error.map_texts(plain))
+    }
+}
+
+/// Restores a backup, and begins again if the leader changes.
+pub(crate) async fn restore_persistently<'a>(
+    node: &BackupClient,
+    parts: impl Fn() -> PartSource<'a>,
+    request: &message::Restore,
+) -> Result<()> {
+    let mut attempts = 1;
+    loop {
+        match restore(node, parts(), request).await {
+            Err(error) if error.state() == NO_JOB && attempts < ATTEMPTS_MAX => {
+                say("the leader has changed; the restore begins again");
+                attempts += 1;
+            }
+            restored => return restored,
+        }
     }
 }
 

@@ -6,13 +6,20 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
-use pyql_backup::format::{BackupPart, DAMAGED, Head, Header, PartKind, cut_off, shown_time};
+use pyql_backup::format::{
+    BackupPart, DAMAGED, Head, Header, PART_BYTES_MAX, PartKind, cut_off, shown_time,
+};
 use pyql_base::error::{Error, Result};
+use pyql_base::runtime::Runtime;
 use uuid::Uuid;
 
 use super::meter::say;
-use super::store::BackupStore;
-use super::transport::wrong;
+use crate::s3::S3Flags;
+use pyql_store::Store;
+use pyql_store::transport::wrong;
+
+/// The store that stands for standard input or output.
+pub(super) const STANDARD: &str = "-";
 
 /// The file of the last part.
 pub(super) const END: &str = "end";
@@ -51,6 +58,21 @@ impl StoredBackup {
     }
 }
 
+pub(super) fn open(address: &str, s3: &S3Flags, runtime: &Runtime) -> Result<Store> {
+    Store::open(&s3.location(address), PART_BYTES_MAX, runtime).map_err(|error| {
+        if std::path::Path::new(address).is_file() {
+            error.hint("To read a stream, use --from - < FILE.")
+        } else {
+            error
+        }
+    })
+}
+
+/// Opens a store from which backups are to be read.
+pub(super) fn open_existing(address: &str, s3: &S3Flags, runtime: &Runtime) -> Result<Store> {
+    open(address, s3, runtime)?.existing()
+}
+
 pub(super) fn numbered(number: u32) -> String {
     format!("{number:08}")
 }
@@ -76,12 +98,9 @@ pub(super) fn folder_of(id: Uuid, head: &Head) -> String {
 }
 
 /// Returns the backups, the oldest first.
-pub(super) async fn list(store: &BackupStore) -> Result<Vec<StoredBackup>> {
+pub(super) async fn list(store: &Store) -> Result<Vec<StoredBackup>> {
     let mut all = Vec::new();
-    for folder in [String::new()]
-        .into_iter()
-        .chain(store.list("", true).await?)
-    {
+    for folder in [String::new()].into_iter().chain(store.folders("").await?) {
         // Not all users may look into the `lost+found` of a disk for backups.
         if folder == "lost+found" {
             continue;
@@ -108,8 +127,8 @@ pub(super) async fn list(store: &BackupStore) -> Result<Vec<StoredBackup>> {
 }
 
 /// The number of the first part that a folder lacks.
-pub(super) async fn first_missing(store: &BackupStore, folder: &str) -> Result<u32> {
-    let files = BTreeSet::from_iter(store.list(folder, false).await?);
+pub(super) async fn first_missing(store: &Store, folder: &str) -> Result<u32> {
+    let files = BTreeSet::from_iter(store.files(folder).await?);
     Ok((0..u32::MAX)
         .take_while(|it| files.contains(&numbered(*it)))
         .count() as u32)
@@ -173,7 +192,7 @@ pub(super) fn choose(
 
 /// Deletes the backups of a data cluster that are older than a new one, except for the last
 /// complete ones. With the new one, `keep` of them stay.
-pub(super) async fn prune(store: &BackupStore, new: &Head, keep: NonZeroUsize) -> Result<()> {
+pub(super) async fn prune(store: &Store, new: &Head, keep: NonZeroUsize) -> Result<()> {
     let is_older = |it: &Head| {
         (it.group, it.cluster) == (new.group, new.cluster)
             && (it.index, it.time) < (new.index, new.time)
@@ -187,7 +206,7 @@ pub(super) async fn prune(store: &BackupStore, new: &Head, keep: NonZeroUsize) -
             kept += 1;
             continue;
         }
-        let mut files = store.list(&stored.folder, false).await?;
+        let mut files = store.files(&stored.folder).await?;
         files.retain(|file| {
             let name = file.strip_suffix(".new").unwrap_or(file);
             name == END || name.parse().is_ok_and(|it| numbered(it) == name)

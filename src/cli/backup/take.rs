@@ -13,9 +13,9 @@ use uuid::Uuid;
 use super::meter::{Meter, say};
 use super::node::{ATTEMPTS_MAX, BackupClient};
 use super::shelf::{self, END, file_of, first_missing, folder_of};
-use super::store::BackupStore;
-use super::transport::wrong;
 use crate::run::{print, wait_for_signal};
+use pyql_store::Store;
+use pyql_store::transport::wrong;
 
 /// The pause after a scheduled backup that has failed, unless the interval is shorter.
 const RETRY: Duration = Duration::from_secs(60);
@@ -72,13 +72,13 @@ impl BackupRun {
     }
 
     /// Writes a backup to a store, and prints its name.
-    pub(super) async fn write_to(&self, store: &BackupStore) -> Result<()> {
+    pub(super) async fn write_to(&self, store: &Store) -> Result<()> {
         expect_restorable(self.write_and_prune(store).await?)
     }
 
     /// Writes a backup and deletes older ones. Returns whether the backup can be restored. If not,
     /// it replaces no other.
-    async fn write_and_prune(&self, store: &BackupStore) -> Result<bool> {
+    async fn write_and_prune(&self, store: &Store) -> Result<bool> {
         let mut attempts = 1;
         let (folder, head, is_restorable) = loop {
             match self.attempt(store).await {
@@ -99,7 +99,7 @@ impl BackupRun {
 
     /// Writes backups until a signal comes. The first is due an interval after the last one
     /// in the store.
-    pub(super) async fn repeat(&self, store: &BackupStore, interval: Duration) -> Result<()> {
+    pub(super) async fn repeat(&self, store: &Store, interval: Duration) -> Result<()> {
         let runtime = &self.node.runtime;
         let all = shelf::list(store).await?;
         // A wrong password is to be noticed now, and not when the first backup is due.
@@ -140,7 +140,7 @@ impl BackupRun {
         }
     }
 
-    async fn attempt(&self, store: &BackupStore) -> Result<(String, Head, bool)> {
+    async fn attempt(&self, store: &Store) -> Result<(String, Head, bool)> {
         let (
             StartedBackup {
                 id,
@@ -184,7 +184,7 @@ impl BackupRun {
 
     /// The last backup of the data cluster in a store, if it is unfinished and the leader
     /// still has its copy.
-    async fn resumable(&self, store: &BackupStore) -> Result<Option<(StartedBackup, String)>> {
+    async fn resumable(&self, store: &Store) -> Result<Option<(StartedBackup, String)>> {
         let last = shelf::list(store)
             .await?
             .into_iter()

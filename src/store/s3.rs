@@ -1,19 +1,19 @@
 //! Files in a bucket of S3, or of a server with its protocol.
 //!
-//! The credentials come from the environment. Messages contain neither them nor signed URLs.
+//! Messages contain neither credentials nor signed URLs.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use clap::Args;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_peer::joining::client;
 use reqwest::{Client, Method, StatusCode, Url};
 use rusty_s3::actions::ListObjectsV2;
-use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle};
+use rusty_s3::{Bucket, S3Action, UrlStyle};
 
-use super::transport::{body_of, unanswered, wrong};
+use crate::credentials::CredentialChain;
+use crate::transport::{Listed, body_of, unanswered, wrong};
 
 /// The time limits for a connection and for a request.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
@@ -33,30 +33,18 @@ const PAGES_MAX: usize = 10_000;
 /// The maximum length of the code in an error of the server.
 const CODE_BYTES_MAX: usize = 64;
 
-#[derive(Args)]
-pub(super) struct S3Flags {
-    /// The URL of a server with S3's protocol, unless that is Amazon's. The credentials come from
-    /// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN
-    #[arg(
-        long,
-        env = "AWS_ENDPOINT_URL",
-        value_name = "URL",
-        hide_env_values = true
-    )]
-    s3_endpoint: Option<String>,
-    /// The region of the bucket
-    #[arg(
-        long,
-        env = "AWS_REGION",
-        value_name = "NAME",
-        default_value = "us-east-1"
-    )]
-    s3_region: String,
+/// The server that has a bucket.
+#[derive(Clone, Debug)]
+pub struct S3Server {
+    /// Its URL; `None` for Amazon's.
+    pub endpoint: Option<String>,
+    pub region: String,
 }
 
-pub(super) struct S3 {
+pub(crate) struct S3 {
     bucket: Bucket,
-    credentials: Credentials,
+    credentials: CredentialChain,
+    file_bytes_max: usize,
     /// The prefix of all keys: empty, or ending with a slash.
     prefix: String,
     client: Client,
@@ -65,27 +53,32 @@ pub(super) struct S3 {
 
 impl S3 {
     /// Opens a bucket. `location` is `BUCKET` or `BUCKET/PREFIX`.
-    pub(super) fn open(location: &str, flags: &S3Flags, runtime: &Runtime) -> Result<S3> {
+    pub(crate) fn open(
+        location: &str,
+        server: &S3Server,
+        file_bytes_max: usize,
+        runtime: &Runtime,
+    ) -> Result<S3> {
         let (name, prefix) = location.split_once('/').unwrap_or((location, ""));
         let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
         if name.is_empty() || !name.chars().all(is_plain) {
             return Err(wrong("expected s3://BUCKET/PREFIX, without credentials"));
         }
-        let region = flags.s3_region.clone();
+        let region = server.region.clone();
         let amazon = format!("https://s3.{region}.amazonaws.com");
         // Certificates do not cover the host names of buckets with dots.
-        let style = if flags.s3_endpoint.is_some() || name.contains('.') {
+        let style = if server.endpoint.is_some() || name.contains('.') {
             UrlStyle::Path
         } else {
             UrlStyle::VirtualHost
         };
-        let endpoint = Url::parse(flags.s3_endpoint.as_ref().unwrap_or(&amazon)).ok();
+        let endpoint = Url::parse(server.endpoint.as_ref().unwrap_or(&amazon)).ok();
         let bucket = endpoint.and_then(|it| Bucket::new(it, style, name.to_owned(), region).ok());
-        let missing = || wrong("S3 needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
         Ok(S3 {
             bucket: bucket
                 .ok_or_else(|| wrong("--s3-endpoint must be a URL with http or https"))?,
-            credentials: Credentials::from_env().ok_or_else(missing)?,
+            credentials: CredentialChain::new()?,
+            file_bytes_max,
             prefix: as_prefix(prefix.trim_matches('/')),
             client: client(CONNECT_MAX).map_err(|error| Error::internal(error.to_string()))?,
             runtime: runtime.clone(),
@@ -96,12 +89,13 @@ impl S3 {
         format!("{}{}{file}", self.prefix, as_prefix(folder))
     }
 
-    pub(super) async fn list(&self, folder: &str, folders: bool) -> Result<Vec<String>> {
+    pub(crate) async fn list(&self, folder: &str, listed: Listed) -> Result<Vec<String>> {
         let prefix = self.key(folder, "");
         let mut names = Vec::new();
         let mut token = None::<String>;
         for _ in 0..PAGES_MAX {
-            let mut action = self.bucket.list_objects_v2(Some(&self.credentials));
+            let credentials = self.credentials.get().await?;
+            let mut action = self.bucket.list_objects_v2(Some(&credentials));
             action.with_prefix(prefix.as_str());
             action.with_delimiter("/");
             if let Some(token) = token.take() {
@@ -113,7 +107,7 @@ impl S3 {
             let page =
                 ListObjectsV2::parse_response(&String::from_utf8_lossy(&body.unwrap_or_default()));
             let page = page.map_err(|_| self.failed("its listing cannot be read"))?;
-            let keys: Vec<String> = if folders {
+            let keys: Vec<String> = if listed == Listed::Folders {
                 page.common_prefixes
                     .into_iter()
                     .map(|it| it.prefix)
@@ -134,20 +128,20 @@ impl S3 {
         Err(self.failed("its listing is too long"))
     }
 
-    pub(super) async fn read(&self, folder: &str, file: &str) -> Result<Option<Vec<u8>>> {
-        let key = self.key(folder, file);
+    pub(crate) async fn read(&self, folder: &str, file: &str) -> Result<Option<Vec<u8>>> {
+        let (key, credentials) = (self.key(folder, file), self.credentials.get().await?);
         let url = self
             .bucket
-            .get_object(Some(&self.credentials), &key)
+            .get_object(Some(&credentials), &key)
             .sign(SIGNED_FOR);
         self.send(Method::GET, url, Bytes::new()).await
     }
 
-    pub(super) async fn write(&self, folder: &str, file: &str, bytes: Vec<u8>) -> Result<()> {
-        let key = self.key(folder, file);
+    pub(crate) async fn write(&self, folder: &str, file: &str, bytes: Vec<u8>) -> Result<()> {
+        let (key, credentials) = (self.key(folder, file), self.credentials.get().await?);
         let url = self
             .bucket
-            .put_object(Some(&self.credentials), &key)
+            .put_object(Some(&credentials), &key)
             .sign(SIGNED_FOR);
         let written = self.send(Method::PUT, url, bytes.into()).await?;
         written
@@ -155,11 +149,11 @@ impl S3 {
             .ok_or_else(|| self.failed("a file was not stored"))
     }
 
-    pub(super) async fn delete(&self, folder: &str, file: &str) -> Result<()> {
-        let key = self.key(folder, file);
+    pub(crate) async fn delete(&self, folder: &str, file: &str) -> Result<()> {
+        let (key, credentials) = (self.key(folder, file), self.credentials.get().await?);
         let url = self
             .bucket
-            .delete_object(Some(&self.credentials), &key)
+            .delete_object(Some(&credentials), &key)
             .sign(SIGNED_FOR);
         self.send(Method::DELETE, url, Bytes::new()).await.map(drop)
     }
@@ -193,7 +187,7 @@ impl S3 {
             .await
             .map_err(|error| unanswered(&name, error))?;
         let status = answer.status();
-        let body = body_of(&name, answer).await?;
+        let body = body_of(&name, answer, self.file_bytes_max).await?;
         if status.is_success() {
             return Ok(Some(body));
         }
@@ -212,7 +206,10 @@ impl S3 {
             _ if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS => {
                 Err(Error::unavailable(failed.message()))
             }
-            _ => Err(failed),
+            _ => {
+                self.credentials.forget();
+                Err(failed)
+            }
         }
     }
 

@@ -1,0 +1,377 @@
+//! Archives a data cluster while this node leads it: its log as it grows, and backups at intervals.
+//!
+//! A generation is begun before its snapshot is taken, so it and the later ones have all entries
+//! after that. If the log no longer continues the archive, a new generation begins at once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join};
+use parking_lot::Mutex;
+use pyql_backup::history;
+use pyql_backup::snapshot::{self, Snapshot, SnapshotRequest};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_dispatch::Dispatch;
+use pyql_leader::cluster::DataCluster;
+use pyql_log::Log;
+use pyql_log::command::Command;
+use pyql_manager::archive::ArchiveProgress;
+use pyql_manager::restoring::is_restoring;
+use pyql_types::id::Index;
+use tokio::sync::watch;
+
+use crate::archiver::{Archiver, micros};
+use crate::generations::{self, Listing};
+use crate::layout::{File, Generation};
+use crate::records::{Backup, Entry, Segment};
+
+/// The length of the pieces of a replica's file.
+const PIECE_BYTES: u64 = 8 << 20;
+
+/// The interval at which it is checked whether a backup is due.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The time limit for archiving the last entries after the term has ended.
+const LAST_ENTRIES_MAX: Duration = Duration::from_secs(3);
+
+/// The generation that is being written.
+#[derive(Clone, Copy)]
+struct Position {
+    generation: Generation,
+    /// The last entry that is archived.
+    archived: Index,
+    /// The index and the time of the generation's backup, once that is complete.
+    backup: Option<(Index, i64)>,
+}
+
+struct ClusterArchiver {
+    archiver: Arc<Archiver>,
+    progress: Arc<ArchiveProgress>,
+    log: Arc<Log>,
+    /// The index up to which all replicas in sync have applied the log, so that nothing before it
+    /// can still be skipped.
+    stable: watch::Receiver<Index>,
+    /// `None` while the log does not continue any generation.
+    position: Mutex<Option<Position>>,
+}
+
+/// Archives the data cluster of a term, and returns soon after that has ended.
+pub(crate) fn run(
+    archiver: Arc<Archiver>,
+    dispatch: Arc<Dispatch>,
+    progress: Arc<ArchiveProgress>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let Ok(cluster) = dispatch.cluster.get() else {
+            return;
+        };
+        let own = ClusterArchiver {
+            archiver,
+            progress,
+            log: dispatch.group.log.clone(),
+            stable: cluster.replicas.stable_watch(),
+            position: Mutex::default(),
+        };
+        let name = || own.log.database();
+        let archived = async {
+            let resume = || own.resume(&cluster);
+            own.archiver
+                .persist(&own.progress.changes, name, resume)
+                .await;
+            join(own.write_log(), own.write_backups(&dispatch, &cluster)).await
+        };
+        dispatch.group.ended().run_until_cancelled(archived).await;
+        drop((dispatch, cluster));
+        // There may be no next leader: the data cluster was dropped, or all nodes are stopped.
+        let runtime = own.archiver.archive.runtime();
+        let _ = runtime
+            .timeout(LAST_ENTRIES_MAX, own.write_segments())
+            .await;
+    })
+}
+
+impl ClusterArchiver {
+    /// Changes the position, and tells the compaction of the log.
+    fn update(&self, change: impl FnOnce(&mut Option<Position>)) {
+        let mut position = self.position.lock();
+        change(&mut position);
+        self.progress.state.lock().needs_after = position.map(|it| it.archived);
+    }
+
+    fn last_write(&self) -> Index {
+        self.log
+            .with_cluster(|it| it.last_write)
+            .unwrap_or_default()
+    }
+
+    fn epoch(&self) -> u64 {
+        let epoch = self.log.with_cluster(|it| it.epoch).flatten();
+        epoch.map_or(0, |it| it.number)
+    }
+
+    /// Finds out where the last leader has stopped.
+    async fn resume(&self, cluster: &DataCluster) -> Result<()> {
+        self.archiver.check_store().await?;
+        let archive = &self.archiver.archive;
+        let last = generations::list(archive, cluster.id).await?.pop();
+        let Some(generation) = last.filter(|it| it.epoch == self.epoch()) else {
+            self.update(|it| *it = None);
+            return Ok(());
+        };
+        let listing = Listing::of(archive, generation).await?;
+        let time = listing.backups().next_back();
+        let mut backup = None;
+        if let Some(time) = time {
+            let folder = generation.folder();
+            match archive.get::<Backup>(&folder, File::Backup { time }).await {
+                Ok(found) => backup = Some((found.head.index, time)),
+                // The next backup replaces it.
+                Err(error) if error.state() == SqlState::DATA_CORRUPTED => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let ends = listing.segments().map(|(_, upto)| upto);
+        let archived = ends.fold(generation.after, Index::max);
+        self.update(|it| {
+            *it = Some(Position {
+                generation,
+                archived,
+                backup,
+            })
+        });
+        if let Some((_, time)) = backup {
+            self.progress.backups.end(Ok(time), archive.runtime().now());
+        }
+        Ok(())
+    }
+
+    /// Writes new entries at once, but not more often than at the interval. Never returns.
+    async fn write_log(&self) {
+        let (archiver, job) = (&self.archiver, &self.progress.changes);
+        let runtime = archiver.archive.runtime();
+        let mut stable = self.stable.clone();
+        loop {
+            stable.mark_unchanged();
+            if self.unarchived().is_none() {
+                self.progress.state.lock().behind_since = None;
+                if stable.changed().await.is_err() {
+                    return std::future::pending().await;
+                }
+                continue;
+            }
+            let (began, time) = (runtime.now(), archiver.now());
+            self.progress.state.lock().behind_since.get_or_insert(time);
+            let written = || self.write_segments();
+            let complete_at = archiver.persist(job, || self.log.database(), written).await;
+            self.progress.state.lock().behind_since = self.unarchived().map(|_| complete_at);
+            job.end(Ok(complete_at), runtime.now());
+            let spent = runtime.now().since(began);
+            runtime
+                .sleep(archiver.config.log_every.saturating_sub(spent))
+                .await;
+        }
+    }
+
+    /// The position and the last entry to archive, if that is after it.
+    fn unarchived(&self) -> Option<(Position, Index)> {
+        let stable = *self.stable.borrow();
+        let end = stable.min(self.last_write());
+        let position = (*self.position.lock())?;
+        (position.archived < end).then_some((position, end))
+    }
+
+    /// Archives the entries that are stable now. Returns that time.
+    async fn write_segments(&self) -> Result<i64> {
+        let _turn = self.archiver.segment_turns.acquire().await;
+        let time = self.archiver.now();
+        let Some((_, end)) = self.unarchived() else {
+            return Ok(time);
+        };
+        while let Some((position, _)) = self.unarchived().filter(|it| it.0.archived < end) {
+            let after = position.archived;
+            if after.0 + 1 < self.log.first_index().0 {
+                tracing::warn!(
+                    database = self.log.database(),
+                    "the log was deleted before it was archived, so the moments until the next backup cannot be restored"
+                );
+                self.update(|it| *it = None);
+                break;
+            }
+            let upto = self.write_segment(position.generation, after, end).await?;
+            self.update(|it| it.iter_mut().for_each(|it| it.archived = upto));
+        }
+        Ok(time)
+    }
+
+    /// Writes some entries after an index, and returns the last.
+    async fn write_segment(
+        &self,
+        generation: Generation,
+        after: Index,
+        end: Index,
+    ) -> Result<Index> {
+        let (archive, folder) = (&self.archiver.archive, generation.folder());
+        let page = history::page(&self.log, after, end).await?;
+        let upto = page.last().map_or(end, |it| it.index);
+        let entries = Vec::from_iter(page.into_iter().filter_map(Entry::of));
+        let chunks = entries
+            .iter()
+            .filter_map(Entry::chunks)
+            .flat_map(|it| &it.chunks);
+        for index in Vec::from_iter(chunks.map(|it| it.index)) {
+            let command = self
+                .log
+                .entries(index, 1)
+                .await?
+                .into_iter()
+                .next()
+                .and_then(|it| it.command);
+            let Some(Command::Chunk(chunk)) = command.as_deref() else {
+                return Err(Error::internal(format!("entry {index} is not a chunk")));
+            };
+            let chunk = chunk.clone();
+            archive
+                .write(&folder, File::Chunk(index), move || Ok(chunk.bytes.clone()))
+                .await?;
+        }
+        let format = self.log.node.with_catalog(|it| it.common_format());
+        archive
+            .put(
+                &folder,
+                File::Segment { after, upto },
+                Segment { format, entries },
+            )
+            .await?;
+        Ok(upto)
+    }
+
+    /// Writes a backup whenever one is due. Never returns.
+    async fn write_backups(&self, dispatch: &Dispatch, cluster: &DataCluster) {
+        let (archiver, job) = (&self.archiver, &self.progress.backups);
+        let name = || self.log.database();
+        loop {
+            if self.is_backup_due(cluster) {
+                let time = archiver
+                    .persist(job, name, || self.write_backup(dispatch, cluster))
+                    .await;
+                job.end(Ok(time), dispatch.runtime().now());
+                self.progress.state.lock().due_since = None;
+            }
+            dispatch.runtime().tick(LOOK_EVERY).await;
+        }
+    }
+
+    /// Decides whether a backup is due, and reports that.
+    fn is_backup_due(&self, cluster: &DataCluster) -> bool {
+        let now = self.archiver.now();
+        let backup = self.position.lock().and_then(|it| it.backup);
+        let outdated = backup.filter(|it| it.0 < self.last_write()).map(|it| it.1);
+        let is_old =
+            outdated.is_some_and(|it| now - it >= micros(self.archiver.config.backup_every));
+        let is_filling = cluster.entry().is_ok_and(|it| is_restoring(&it.name))
+            || cluster.definition().is_ok_and(|it| it.schema.is_hidden());
+        let is_due = (backup.is_none() || is_old) && !is_filling;
+        let mut state = self.progress.state.lock();
+        state.outdated_backup = outdated;
+        state.due_since = is_due.then(|| state.due_since.unwrap_or(now));
+        is_due
+    }
+
+    /// Begins a generation, unless the current one still lacks its backup.
+    fn begin_generation(&self, cluster: &DataCluster) -> Generation {
+        let position = *self.position.lock();
+        if let Some(unfinished) = position.filter(|it| it.backup.is_none()) {
+            return unfinished.generation;
+        }
+        let after = position.map_or_else(|| self.log.state().applied, |it| it.archived);
+        let generation = Generation {
+            cluster: cluster.id,
+            epoch: self.epoch(),
+            after,
+            // It must be the last one even if the clock has gone back.
+            begun: self
+                .archiver
+                .now()
+                .max(position.map_or(0, |it| it.generation.begun + 1)),
+        };
+        self.update(|it| {
+            *it = Some(Position {
+                generation,
+                archived: after,
+                backup: None,
+            })
+        });
+        generation
+    }
+
+    /// Writes a backup, deletes what has expired, and returns the backup's time.
+    async fn write_backup(&self, dispatch: &Dispatch, cluster: &DataCluster) -> Result<i64> {
+        let _turn = self.archiver.backup_turns.acquire().await;
+        let _lead = dispatch.group.keep_lead();
+        let generation = self.begin_generation(cluster);
+        let archive = &self.archiver.archive;
+        // This also shows that the store answers, before a replica is copied for it.
+        generations::expire(archive, cluster.id, self.archiver.oldest_moment()).await?;
+        self.progress
+            .backups
+            .advance(0, 0, dispatch.runtime().now());
+        let request = SnapshotRequest {
+            dispatch,
+            cluster,
+            cancel: dispatch.group.ended(),
+            begin: &Arc::default,
+        };
+        let snapshot = Box::pin(snapshot::take(&request)).await?;
+        let backup = (snapshot.head.index, snapshot.head.time);
+        self.write_snapshot(generation, snapshot).await?;
+        self.update(|it| {
+            let own = it.iter_mut().filter(|it| it.generation == generation);
+            own.for_each(|it| it.backup = Some(backup));
+        });
+        Ok(backup.1)
+    }
+
+    async fn write_snapshot(&self, generation: Generation, snapshot: Snapshot) -> Result<()> {
+        let (archive, folder) = (&self.archiver.archive, generation.folder());
+        let runtime = archive.runtime();
+        let unreadable = |error| {
+            Error::new(
+                SqlState::IO_ERROR,
+                format!("the copy of a replica cannot be read: {error}"),
+            )
+        };
+        let length = runtime
+            .disk()
+            .length(&snapshot.file.0)
+            .map_err(unreadable)?;
+        let (id, pieces) = (runtime.random_u64(), length.div_ceil(PIECE_BYTES));
+        for number in 0..pieces {
+            let offset = number * PIECE_BYTES;
+            self.progress.backups.advance(offset, length, runtime.now());
+            // A piece is tried again, so that a short failure does not waste a long backup.
+            let write = || {
+                let (path, runtime) = (snapshot.file.0.clone(), runtime.clone());
+                let read = move || {
+                    runtime
+                        .disk()
+                        .read_part(&path, offset, PIECE_BYTES as usize)
+                        .map_err(unreadable)
+                };
+                archive.write(&folder, File::Copy { id, number }, read)
+            };
+            self.archiver
+                .persist(&self.progress.backups, || self.log.database(), write)
+                .await;
+        }
+        let file = File::Backup {
+            time: snapshot.head.time,
+        };
+        let backup = Backup {
+            head: snapshot.head,
+            sequence_values: snapshot.sequence_values,
+            copy: id,
+            pieces,
+        };
+        archive.put(&folder, file, backup).await
+    }
+}

@@ -1,0 +1,169 @@
+//! Finds out what an archive has, and whether it is intact.
+
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::Catalog;
+use pyql_types::id::ClusterId;
+
+use crate::archive::Archive;
+use crate::generations::{self, Listing};
+use crate::key::damaged;
+use crate::layout::{CATALOGS, File};
+use crate::records::{Backup, Entry, Segment};
+use crate::rewind::Route;
+
+/// The catalog as of a moment.
+pub struct ArchivedCatalog {
+    /// When it was archived, in microseconds since 1970.
+    pub time: i64,
+    pub catalog: Catalog,
+    /// The same with the roles of the next catalog, which may have been created just before the
+    /// moment.
+    pub with_later_roles: Catalog,
+}
+
+/// What the archive has of a data cluster. Times are in microseconds since 1970.
+#[derive(Default)]
+pub struct Extent {
+    /// The times of the backups, the oldest first.
+    pub backups: Vec<i64>,
+    /// The time of the last backup or write.
+    pub last: Option<i64>,
+    /// Whether some moments between them cannot be restored.
+    pub has_gap: bool,
+}
+
+/// Returns the last catalog up to a moment, or the last of all; `None` if there is none.
+pub async fn catalog(archive: &Archive, at: Option<i64>) -> Result<Option<ArchivedCatalog>> {
+    let files = archive.files(CATALOGS).await?;
+    let last = File::Catalog {
+        time: at.unwrap_or(i64::MAX),
+    };
+    let (earlier, later) = files.split_at(files.partition_point(|it| *it <= last));
+    let Some(&file @ File::Catalog { time }) = earlier.last() else {
+        return Ok(None);
+    };
+    let catalog: Catalog = archive.get(CATALOGS, file).await?;
+    let mut with_later_roles = catalog.clone();
+    if let Some(next) = later.first() {
+        let next: Catalog = archive.get(CATALOGS, *next).await?;
+        let users = Arc::make_mut(&mut with_later_roles.users);
+        for (id, user) in next.users.iter() {
+            users.entry(*id).or_insert_with(|| user.clone());
+        }
+    }
+    Ok(Some(ArchivedCatalog {
+        time,
+        catalog,
+        with_later_roles,
+    }))
+}
+
+async fn listings(archive: &Archive, cluster: ClusterId) -> Result<Vec<Listing>> {
+    let mut listings = Vec::new();
+    for generation in generations::list(archive, cluster).await? {
+        listings.push(Listing::of(archive, generation).await?);
+    }
+    Ok(listings)
+}
+
+pub async fn extent(archive: &Archive, cluster: ClusterId) -> Result<Extent> {
+    let listings = listings(archive, cluster).await?;
+    let mut extent = Extent::default();
+    for (position, listing) in listings.iter().enumerate() {
+        let folder = listing.generation.folder();
+        let Some(time) = listing.backups().next() else {
+            continue;
+        };
+        if extent.backups.is_empty() {
+            let backup: Backup = archive.get(&folder, File::Backup { time }).await?;
+            extent.has_gap = Route::new(&listings[position..], backup.head.index).has_gap;
+        }
+        extent.backups.push(time);
+    }
+    extent.last = extent.backups.last().copied();
+    let last = listings
+        .iter()
+        .rev()
+        .find_map(|it| Some((it.generation, it.segments().next_back()?)));
+    if let Some((generation, (after, upto))) = last.filter(|_| extent.last.is_some()) {
+        let segment: Segment = archive
+            .get(&generation.folder(), File::Segment { after, upto })
+            .await?;
+        extent.last = extent
+            .last
+            .max(segment.entries.last().and_then(|it| it.time));
+    }
+    Ok(extent)
+}
+
+/// Reads all files, and returns their number. `report` gets an error for each that is damaged, or
+/// that is missing although another one refers to it.
+pub async fn verify(archive: &Archive, report: &mut dyn FnMut(Error)) -> Result<u64> {
+    let mut folders = vec![(CATALOGS.to_owned(), archive.files(CATALOGS).await?)];
+    let mut count = 0;
+    let mut clusters = archive.clusters().await?.into_iter();
+    loop {
+        for (folder, files) in folders.drain(..) {
+            for file in &files {
+                match verify_file(archive, &folder, *file, &files).await {
+                    Err(error)
+                        if error.state() == SqlState::IO_ERROR || error.kind().is_retryable() =>
+                    {
+                        return Err(error);
+                    }
+                    Err(error) => report(error),
+                    Ok(()) => {}
+                }
+                count += 1;
+            }
+        }
+        let Some(cluster) = clusters.next() else {
+            return Ok(count);
+        };
+        for listing in listings(archive, cluster).await? {
+            if Route::new(std::slice::from_ref(&listing), first_index(&listing)).has_gap {
+                report(damaged(
+                    &listing.generation.folder(),
+                    "lacks a segment of the log",
+                ));
+            }
+            folders.push((listing.generation.folder(), listing.files));
+        }
+    }
+}
+
+/// The index after which a generation's own segments begin.
+fn first_index(listing: &Listing) -> pyql_types::id::Index {
+    listing
+        .segments()
+        .next()
+        .map_or(listing.generation.after, |it| {
+            it.0.max(listing.generation.after)
+        })
+}
+
+async fn verify_file(archive: &Archive, folder: &str, file: File, files: &[File]) -> Result<()> {
+    let needed = match file {
+        File::Backup { .. } => {
+            let Backup {
+                copy: id, pieces, ..
+            } = archive.get(folder, file).await?;
+            Vec::from_iter((0..pieces).map(|number| File::Copy { id, number }))
+        }
+        File::Segment { .. } => {
+            let segment: Segment = archive.get(folder, file).await?;
+            let lists = segment.entries.iter().filter_map(Entry::chunks);
+            lists
+                .flat_map(|it| &it.chunks)
+                .map(|it| File::Chunk(it.index))
+                .collect()
+        }
+        _ => return archive.read(folder, file, |_, _| Ok(())).await,
+    };
+    match needed.iter().find(|it| files.binary_search(it).is_err()) {
+        Some(missing) => Err(damaged(&format!("{folder}/{missing}"), "is missing")),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,145 @@
+//! The names of an archive's folders and files. Times are in microseconds since 1970.
+//!
+//! ```text
+//! GROUP/group                       shows that a node has the right store and key
+//! GROUP/catalogs/catalog-TIME       the users and the directory from that time on
+//! GROUP/clusters/ID/dropped-TIME    when the data cluster was found to be dropped
+//! GROUP/clusters/ID/EPOCH-AFTER-TIME/                 a generation
+//!     copy-ID-NUMBER                a piece of a replica's file
+//!     backup-TIME                   completes these pieces
+//!     log-AFTER-UPTO                a segment: the writes between two indexes
+//!     chunk-INDEX                   a chunk to which an entry of a segment refers
+//! ```
+
+use std::fmt;
+
+use pyql_types::id::{ClusterId, Index};
+
+pub(crate) const CATALOGS: &str = "catalogs";
+pub(crate) const CLUSTERS: &str = "clusters";
+
+/// A backup of a data cluster, and the segments that were written until the next one began. They
+/// are ordered from the oldest to the newest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Generation {
+    pub(crate) cluster: ClusterId,
+    /// The number of recoveries. The entries of different epochs do not continue each other.
+    pub(crate) epoch: u64,
+    /// The entries after this one are in this generation or later ones, as far as they are after
+    /// its backup.
+    pub(crate) after: Index,
+    pub(crate) begun: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum File {
+    Group,
+    Catalog { time: i64 },
+    Dropped { time: i64 },
+    Backup { time: i64 },
+    Copy { id: u64, number: u64 },
+    Segment { after: Index, upto: Index },
+    Chunk(Index),
+}
+
+pub(crate) fn cluster_folder(cluster: ClusterId) -> String {
+    format!("{CLUSTERS}/{cluster}")
+}
+
+impl Generation {
+    pub(crate) fn parse(cluster: ClusterId, name: &str) -> Option<Generation> {
+        let [epoch, after, begun] = numbers(name)?[..] else {
+            return None;
+        };
+        let generation = Generation {
+            cluster,
+            epoch,
+            after: Index(after),
+            begun: begun.try_into().ok()?,
+        };
+        (generation.name() == name).then_some(generation)
+    }
+
+    fn name(&self) -> String {
+        format!("{}-{:012}-{}", self.epoch, self.after.0, self.begun)
+    }
+
+    pub(crate) fn folder(&self) -> String {
+        format!("{}/{}", cluster_folder(self.cluster), self.name())
+    }
+}
+
+impl File {
+    /// Returns `None` for a name that an archive does not use.
+    pub(crate) fn parse(name: &str) -> Option<File> {
+        let Some((kind, rest)) = name.split_once('-') else {
+            return (name == "group").then_some(File::Group);
+        };
+        let time = |it: u64| i64::try_from(it).ok();
+        let file = match (kind, &numbers(rest)?[..]) {
+            ("catalog", &[it]) => File::Catalog { time: time(it)? },
+            ("dropped", &[it]) => File::Dropped { time: time(it)? },
+            ("backup", &[it]) => File::Backup { time: time(it)? },
+            ("copy", &[id, number]) => File::Copy { id, number },
+            ("log", &[after, upto]) => File::Segment {
+                after: Index(after),
+                upto: Index(upto),
+            },
+            ("chunk", &[index]) => File::Chunk(Index(index)),
+            _ => return None,
+        };
+        (file.to_string() == name).then_some(file)
+    }
+}
+
+impl fmt::Display for File {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            File::Group => write!(f, "group"),
+            File::Catalog { time } => write!(f, "catalog-{time}"),
+            File::Dropped { time } => write!(f, "dropped-{time}"),
+            File::Backup { time } => write!(f, "backup-{time}"),
+            File::Copy { id, number } => write!(f, "copy-{id}-{number:06}"),
+            File::Segment { after, upto } => write!(f, "log-{:012}-{:012}", after.0, upto.0),
+            File::Chunk(index) => write!(f, "chunk-{:012}", index.0),
+        }
+    }
+}
+
+fn numbers(text: &str) -> Option<Vec<u64>> {
+    text.split('-').map(|it| it.parse().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_names_of_an_archive_are_read() {
+        let segment = File::Segment {
+            after: Index(7),
+            upto: Index(9),
+        };
+        for file in [
+            File::Group,
+            File::Backup { time: 5 },
+            File::Copy {
+                id: u64::MAX,
+                number: 0,
+            },
+            segment,
+        ] {
+            assert_eq!(File::parse(&file.to_string()), Some(file));
+        }
+        for name in [
+            "",
+            "log-7-9",
+            "backup-5.new",
+            "backup-+5",
+            "chunk",
+            "notes-1",
+        ] {
+            assert_eq!(File::parse(name), None, "{name}");
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! The archive: an encrypted copy of a whole group in a store, from which it can be restored as of
+//! any moment. `docs/archive.md` describes what operators see.
+//!
+//! The leader of each data cluster writes its backups and its log (`cluster`), and the leader of
+//! the system group writes the catalog and deletes what has expired (`system`). Their state is in
+//! the store alone, so a new leader goes on where the last one has stopped. A deposed leader does no
+//! harm, since it writes only what is committed, under names that say what that is (`layout`).
+//!
+//! A restore needs no node of the old group. [`rewind`] builds a data cluster's file as of a moment,
+//! and a client sends that to a new group like any backup.
+//!
+//! It knows no protocol and no session.
+
+// The futures of statements that run other statements are deeply nested.
+#![recursion_limit = "256"]
+
+mod archive;
+mod archiver;
+mod cluster;
+pub mod excerpt;
+mod generations;
+pub mod inspect;
+mod key;
+mod layout;
+mod records;
+pub mod rewind;
+mod system;
+
+use std::sync::Arc;
+
+use pyql_base::runtime::TaskSet;
+use pyql_dispatch::leaders::Leaders;
+
+pub use archive::{Archive, ArchiveStore};
+pub use archiver::ArchiveConfig;
+use archiver::Archiver;
+pub use key::ArchiveKey;
+
+/// Starts to archive each group in each term in which this node leads it.
+pub fn start(store: ArchiveStore, config: &ArchiveConfig, leaders: &Arc<Leaders>, tasks: &TaskSet) {
+    let archive = store.of_group(leaders.groups.parts().logs.node.group());
+    let archiver = Arc::new(Archiver::new(archive, config));
+    let (leaders, own_tasks) = (leaders.clone(), tasks.clone());
+    tasks.spawn("start archiving", async move {
+        let terms = leaders.groups.services.watch_terms(|dispatch| {
+            let Some(progress) = dispatch.archive().filter(|it| it.claim()).cloned() else {
+                return;
+            };
+            let archiver = archiver.clone();
+            if dispatch.group.log.cluster_id().is_some() {
+                own_tasks.spawn("archive", cluster::run(archiver, dispatch, progress));
+            } else {
+                let group = dispatch.group.clone();
+                let run = system::run(archiver, group.clone(), leaders.clone(), progress);
+                group.spawn("archive", run);
+            }
+        });
+        own_tasks.token().run_until_cancelled(terms).await;
+    });
+}

@@ -1,0 +1,251 @@
+//! Restores what a backup of a data cluster lacks: roles, limits, access and placement.
+//!
+//! Each step can be repeated. Roles that exist are never changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::defaults::DefaultScope;
+use pyql_catalog::role::{Granted, RoleChange, RoleOptions};
+use pyql_catalog::{Catalog, Cluster, User, UserKind};
+use pyql_dispatch::Dispatch;
+use pyql_log::command::CatalogCommand;
+use pyql_manager::admin::CatalogAdmin;
+use pyql_session::checked_default;
+use pyql_types::id::{ClusterId, UserId};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// The maximum number of notes.
+const NOTES_MAX: usize = 100;
+
+/// A part of an earlier catalog that is to be restored.
+#[derive(Serialize, Deserialize)]
+pub struct CatalogRestore {
+    /// The group that had it.
+    pub group: Uuid,
+    /// Its data clusters must exist again, under these names and owners.
+    pub catalog: Catalog,
+}
+
+/// What a client must know of a group before it restores into it.
+#[derive(Serialize, Deserialize)]
+pub struct GroupDirectory {
+    pub group: Uuid,
+    /// The data clusters as `owner/name`.
+    pub clusters: BTreeSet<String>,
+}
+
+impl GroupDirectory {
+    pub fn of(dispatch: &Dispatch) -> GroupDirectory {
+        let catalog = dispatch.catalog();
+        GroupDirectory {
+            group: dispatch.group.log.node.group(),
+            clusters: catalog
+                .clusters
+                .values()
+                .map(|it| catalog.qualified_name(it))
+                .collect(),
+        }
+    }
+}
+
+/// The role that stands for one of an earlier catalog: that with its id, or else with its name.
+fn own_role(catalog: &Catalog, old: &User) -> Option<UserId> {
+    let same = catalog
+        .users
+        .get(&old.id)
+        .filter(|it| it.kind != UserKind::Service);
+    same.or_else(|| catalog.user_named(&old.name))
+        .map(|it| it.id)
+}
+
+impl CatalogRestore {
+    /// Makes the changes through an admin, and returns notes on what differs from the old catalog.
+    pub async fn run(&self, dispatch: &Dispatch, admin: &CatalogAdmin) -> Result<Vec<String>> {
+        let mut run = Run {
+            old: &self.catalog,
+            is_own_group: self.group == dispatch.group.log.node.group(),
+            dispatch,
+            admin,
+            notes: Vec::new(),
+        };
+        run.create_roles().await?;
+        for setting in self.catalog.limits.iter() {
+            let user = setting.user.map(|it| run.role(it)).transpose()?;
+            let (limit, value) = (setting.limit, Some(setting.value));
+            admin
+                .change(CatalogCommand::SetLimit { limit, user, value })
+                .await?;
+        }
+        let everybody = DefaultScope {
+            cluster: None,
+            user: None,
+        };
+        run.set_defaults(everybody, everybody).await?;
+        for cluster in self.catalog.clusters.values() {
+            run.restore_access(cluster).await?;
+        }
+        run.notes.truncate(NOTES_MAX);
+        Ok(run.notes)
+    }
+}
+
+struct Run<'a> {
+    old: &'a Catalog,
+    /// Whether this group had the old catalog, so that a missing role was dropped on purpose.
+    is_own_group: bool,
+    dispatch: &'a Dispatch,
+    admin: &'a CatalogAdmin,
+    notes: Vec<String>,
+}
+
+impl Run<'_> {
+    fn role(&self, old: UserId) -> Result<UserId> {
+        let user = self.old.principal(old);
+        let found = user.and_then(|it| own_role(&self.dispatch.catalog(), it));
+        found.ok_or_else(|| {
+            Error::new(
+                SqlState::UNDEFINED_OBJECT,
+                format!("role {old} does not exist"),
+            )
+        })
+    }
+
+    fn roles<'i>(&self, old: impl IntoIterator<Item = &'i UserId>) -> Result<Vec<UserId>> {
+        old.into_iter().map(|it| self.role(*it)).collect()
+    }
+
+    /// Creates the missing roles, each after those of which it is a member.
+    async fn create_roles(&mut self) -> Result<()> {
+        let users = self.old.users.values();
+        let accounts =
+            BTreeMap::from_iter(users.clone().filter_map(|it| Some((it.parent?, it.id))));
+        let mut waiting = Vec::from_iter(users.filter(|it| it.kind != UserKind::Service));
+        let mut done = BTreeSet::new();
+        while !waiting.is_empty() {
+            let (ready, rest): (Vec<_>, _) = waiting
+                .into_iter()
+                .partition(|it| it.options.member_of.keys().all(|role| done.contains(role)));
+            if ready.is_empty() {
+                let message = "a role is a member of one that is not given, or of itself";
+                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            }
+            for user in ready {
+                self.create_role(user, accounts.get(&user.id).copied())
+                    .await?;
+                done.insert(user.id);
+            }
+            waiting = rest;
+        }
+        Ok(())
+    }
+
+    async fn create_role(&mut self, old: &User, account: Option<UserId>) -> Result<()> {
+        let (id, name) = (old.id, &old.name);
+        if let Some(own) = own_role(&self.dispatch.catalog(), old) {
+            if own != id {
+                let note = format!("role {name} exists, and keeps its password and attributes");
+                self.notes.push(note);
+            }
+            return Ok(());
+        }
+        let (kind, verifier, options) = if self.is_own_group {
+            let note =
+                format!("role {name} was dropped, and returns without login and memberships");
+            self.notes.push(note);
+            let options = RoleOptions {
+                no_login: true,
+                ..RoleOptions::default()
+            };
+            (UserKind::User, None, options)
+        } else {
+            let mut options = old.options.clone();
+            let memberships = &old.options.member_of;
+            let roles = self.roles(memberships.keys())?.into_iter();
+            options.member_of = roles.zip(memberships.values().copied()).collect();
+            (old.kind, old.verifier.clone(), options)
+        };
+        let command = CatalogCommand::CreateUser {
+            id,
+            service: account.unwrap_or_else(|| UserId(self.dispatch.runtime().random_uuid())),
+            name: name.clone(),
+            email: old.email.clone().filter(|_| !self.is_own_group),
+            kind,
+            verifier,
+            options,
+        };
+        self.admin.change(command).await?;
+        let sessions = DefaultScope {
+            cluster: None,
+            user: Some(id),
+        };
+        self.set_defaults(sessions, sessions).await
+    }
+
+    async fn set_defaults(&mut self, old: DefaultScope, own: DefaultScope) -> Result<()> {
+        for (name, value) in self.old.defaults_of(old) {
+            match checked_default(name, value) {
+                Ok(change) => {
+                    self.admin
+                        .change(CatalogCommand::Defaults(own, change))
+                        .await?
+                }
+                Err(error) => {
+                    let note = format!("the setting {name} is left out: {}", error.message());
+                    self.notes.push(note);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn cluster(&self, old: &Cluster) -> Result<ClusterId> {
+        let (catalog, owner) = (self.dispatch.catalog(), self.role(old.owner)?);
+        let mut clusters = catalog.clusters.values();
+        let found = clusters.find(|it| it.owner == owner && it.name == old.name);
+        found.map(|it| it.id).ok_or_else(|| {
+            let message = format!("database \"{}\" does not exist", old.name);
+            Error::new(SqlState::INVALID_CATALOG_NAME, message)
+        })
+    }
+
+    async fn restore_access(&mut self, old: &Cluster) -> Result<()> {
+        let cluster = self.cluster(old)?;
+        old.placement.check()?;
+        let (placement, access) = (old.placement.clone(), self.roles(&old.access)?);
+        let mut commands = vec![
+            CatalogCommand::SetPlacement { cluster, placement },
+            CatalogCommand::SetAccess { cluster, access },
+        ];
+        for (role, privileges) in &old.granted {
+            commands.push(CatalogCommand::Roles(RoleChange {
+                granted: Granted::OnCluster(cluster, *privileges),
+                grantees: vec![self.role(*role)?],
+                is_revoke: false,
+            }));
+        }
+        let names = self.old.names.iter();
+        for binding in names.filter(|it| it.owner == old.owner && it.name == old.name) {
+            let users = self.roles(&binding.users)?;
+            commands.push(CatalogCommand::BindName { cluster, users });
+        }
+        for command in commands {
+            self.admin.change(command).await?;
+        }
+        for defaults in self
+            .old
+            .defaults
+            .iter()
+            .filter(|it| it.of.cluster == Some(old.id))
+        {
+            let user = defaults.of.user.map(|it| self.role(it)).transpose()?;
+            let own = DefaultScope {
+                cluster: Some(cluster),
+                user,
+            };
+            self.set_defaults(defaults.of, own).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,42 @@
+//! Applies log entries to a file like that of a replica, by the code that applies them to replicas.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::Schema;
+use pyql_endpoint::{Delivery, apply_batch};
+use pyql_sqlite::transfer::TransferSource;
+use pyql_sqlite::writer::{ApplyBatch, Writer};
+use pyql_types::id::Index;
+
+use super::rows::failed;
+
+pub struct Replay(Writer);
+
+impl Replay {
+    pub fn open(path: &Path) -> Result<Replay> {
+        Writer::open(path, Index(0)).map(Replay).map_err(failed)
+    }
+
+    /// Applies the next entries of the data cluster, which are all up to an index.
+    pub fn apply(&mut self, entries: &[Delivery], upto: Index) -> Result<()> {
+        let position = self.0.log_position();
+        let batch = ApplyBatch {
+            term: position.term,
+            after: position.applied,
+            upto,
+            entries: entries.iter().map(apply_batch::entry).collect(),
+        };
+        self.0.apply(&batch, &mut |_| {}).map_err(|error| {
+            let message = format!("the log cannot be applied to the backup: {error}");
+            Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        })?;
+        self.0.bound_log().map_err(failed)
+    }
+}
+
+/// Reads the schema of a file to which no entries are being applied.
+pub fn schema_of(path: &Path) -> Result<Arc<Schema>> {
+    Ok(TransferSource::open(path).map_err(failed)?.schema.clone())
+}

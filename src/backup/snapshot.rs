@@ -1,0 +1,204 @@
+//! Copies a data cluster to a file at one index of its log, while clients go on.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::Schema;
+use pyql_catalog::source::Phase;
+use pyql_catalog::{Replica, ReplicaLocation, ReplicaState, SequenceValues};
+use pyql_dispatch::Dispatch;
+use pyql_endpoint::{CopyProgress, CopySource};
+use pyql_leader::cluster::DataCluster;
+use pyql_leader::refused::dropped;
+use pyql_manager::source::Order;
+use pyql_sqlite::copy::discard;
+use pyql_types::id::Index;
+use tokio_util::sync::CancellationToken;
+
+use super::format::Head;
+use super::history;
+
+/// The time limit for the replicas in sync to apply an entry.
+const STABLE_MAX: Duration = Duration::from_secs(60);
+
+/// The time limit for copying a replica; then another one is tried.
+const COPY_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// The time limit for getting the counters of a source that is followed.
+const CATCH_UP_MAX: Duration = Duration::from_secs(10);
+
+pub struct SnapshotRequest<'a> {
+    /// The dispatch of the data cluster's leader.
+    pub dispatch: &'a Dispatch,
+    pub cluster: &'a DataCluster,
+    /// Once this is cancelled, no further replica is tried.
+    pub cancel: &'a CancellationToken,
+    /// Called for each replica that is tried. It returns the counter of the copied rows.
+    pub begin: &'a (dyn Fn() -> Arc<CopyProgress> + Sync),
+}
+
+/// A data cluster at one index.
+pub struct Snapshot {
+    /// A file like that of an embedded replica.
+    pub file: CopyFile,
+    /// It has no count of the rows yet.
+    pub head: Head,
+    /// The schema of the file, with the hidden tables of a source.
+    pub schema: Arc<Schema>,
+    pub sequence_values: SequenceValues,
+}
+
+/// The file with a copy, which is deleted when this is dropped.
+pub struct CopyFile(pub PathBuf);
+
+impl Drop for CopyFile {
+    fn drop(&mut self) {
+        discard(&self.0);
+    }
+}
+
+/// Copies the data cluster with all writes that were acknowledged before.
+pub async fn take(request: &SnapshotRequest<'_>) -> Result<Snapshot> {
+    let cluster = request.cluster;
+    request.dispatch.group.prove_leadership().await?;
+    cluster.replicas.idle.note_use();
+    let mut time = cluster.runtime.unix_micros();
+    let state = cluster.log.state();
+    let _hold = request
+        .dispatch
+        .manager()?
+        .compactor
+        .hold_log(state.applied);
+    let (catalog, entry) = (&request.dispatch.catalog(), cluster.entry()?);
+    let before = state.cluster.as_ref().ok_or_else(dropped)?;
+    // Replicas that were just opened pass the fencing entry only after their checks.
+    let fencing_index = cluster.log.fencing_index().unwrap_or_default();
+    wait_until_stable(cluster, before.last_write.max(fencing_index)).await?;
+    let (file, copy) = copy_any(request, before.last_write).await?;
+    // The positions of sequences are not in the replicas, and may have moved since.
+    let mut sequence_values = before.sequence_values.clone();
+    history::scan(&cluster.log, state.applied, copy.index, |entry| {
+        if let Some(moved) = history::sequence_values(entry, cluster.id) {
+            sequence_values.extend(moved.iter().copied());
+            time = time.max(entry.time.unwrap_or(time));
+        }
+    })
+    .await?;
+    if copy.schema.is_hidden() {
+        let message = "the data cluster has no tables to back up until its source is imported";
+        return Err(Error::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            message,
+        ));
+    }
+    if copy
+        .schema
+        .source
+        .as_ref()
+        .is_some_and(|it| it.phase == Phase::Following)
+    {
+        sequence_values = counters_of_source(request).await?;
+    }
+    let head = Head {
+        format: catalog.common_format(),
+        group: cluster.log.node.group(),
+        epoch: before.epoch.map_or(0, |it| it.number),
+        cluster: cluster.id,
+        name: entry.name.clone(),
+        owner: catalog
+            .principal(entry.owner)
+            .map(|it| it.name.clone())
+            .unwrap_or_default(),
+        index: copy.index.max(state.applied),
+        time,
+        rows: 0,
+        lacks_imports: copy.schema.without_imports().tables.len() != copy.schema.tables.len(),
+    };
+    Ok(Snapshot {
+        file,
+        head,
+        schema: copy.schema,
+        sequence_values,
+    })
+}
+
+/// The positions of sequences after the rows that were followed. These arrive before their counters.
+async fn counters_of_source(request: &SnapshotRequest<'_>) -> Result<SequenceValues> {
+    let cluster = request.cluster;
+    let manager = request.dispatch.manager()?;
+    let caught_up = cluster
+        .runtime
+        .timeout(CATCH_UP_MAX, manager.source.order(Order::CatchUp));
+    if !matches!(caught_up.await, Ok(Ok(_))) {
+        tracing::warn!(
+            database = cluster.log.database(),
+            "the source does not answer, so the sequences of a backup may be behind its rows"
+        );
+    }
+    Ok(cluster.definition()?.sequence_values.clone())
+}
+
+/// Copies a replica in sync, if possible one of this node.
+async fn copy_any(
+    request: &SnapshotRequest<'_>,
+    at_least: Index,
+) -> Result<(CopyFile, CopySource)> {
+    let state = request.cluster.definition()?;
+    let mut sources: Vec<&Replica> = state.in_sync().collect();
+    let here = ReplicaLocation::Embedded(request.dispatch.node());
+    sources.sort_by_key(|it| (it.location != here, it.location.is_remote()));
+    let mut copied = Err(Error::unavailable("no replica is in sync"));
+    for replica in sources {
+        if copied.is_err() && !request.cancel.is_cancelled() {
+            copied = copy(request, replica, at_least).await;
+        }
+    }
+    copied
+}
+
+async fn copy(
+    request: &SnapshotRequest<'_>,
+    replica: &Replica,
+    at_least: Index,
+) -> Result<(CopyFile, CopySource)> {
+    let cluster = request.cluster;
+    let unusable = |reason: &dyn std::fmt::Display| {
+        Error::unavailable(format!("replica {} cannot be copied: {reason}", replica.id))
+    };
+    let failed = |fault| {
+        let message = "a replica cannot be copied; the leader's log says why";
+        Error::of_engine(SqlState::CANNOT_CONNECT_NOW, message, fault)
+    };
+    let member = cluster.replicas.member(replica.id);
+    let member = member.ok_or_else(|| unusable(&"it is not served yet"))?;
+    let copying = member.endpoint.copy_out((request.begin)());
+    let copied = cluster.runtime.timeout(COPY_MAX, copying).await;
+    let copied = copied.map_err(|_| unusable(&"it takes too long"))?;
+    let copy = copied.map_err(failed)?;
+    let file = CopyFile(copy.path.clone());
+    member.endpoint.check().await.map_err(failed)?;
+    // The replica may have been ahead of the others, and diverge from them in its last entries.
+    wait_until_stable(cluster, copy.index.min(cluster.definition()?.last_write)).await?;
+    let now = cluster.replicas.replica(replica.id);
+    let has_stayed = now.is_some_and(|it| {
+        it.state == ReplicaState::InSync
+            && (it.since == replica.since || replica.incarnation.is_none())
+    });
+    if has_stayed && copy.index >= at_least && !member.damaged.load(Ordering::Relaxed) {
+        Ok((file, copy))
+    } else {
+        Err(unusable(&"it has not stayed in sync"))
+    }
+}
+
+async fn wait_until_stable(cluster: &DataCluster, index: Index) -> Result<()> {
+    let mut stable = cluster.replicas.stable_watch();
+    let reached = async { stable.wait_for(|it| *it >= index).await.is_ok() };
+    match cluster.runtime.timeout(STABLE_MAX, reached).await {
+        Ok(true) => Ok(()),
+        _ => Err(Error::unavailable("the replicas do not apply the log")),
+    }
+}

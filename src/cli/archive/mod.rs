@@ -1,0 +1,110 @@
+//! The command `pyql archive`, and the flags with which nodes write an archive.
+
+mod flags;
+mod restore;
+
+use clap::{Args, Subcommand};
+use pyql_archive::{Archive, inspect};
+use pyql_backup::format::{DAMAGED, shown_time};
+use pyql_base::error::{Error, Result};
+use pyql_base::runtime::Runtime;
+
+use super::backup::meter::{plain, print_columns, say};
+use super::quantities::moment;
+use super::run::print;
+
+pub(super) use flags::ArchiveFlags;
+use flags::SourceFlags;
+
+const EXAMPLES: &str = "\
+Examples:
+  pyql archive list --from s3://backups/pyql --key-file archive.key
+  pyql archive restore --from s3://backups/pyql --key-file archive.key --user admin";
+
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct ArchiveCommand {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Lists the data clusters in an archive, with the moments that can be restored.
+    #[command(after_help = "Examples:\n  pyql archive list --from archive --key-file archive.key")]
+    List {
+        #[command(flatten)]
+        source: SourceFlags,
+        /// Lists those that existed at this moment. In UTC unless it has a time zone
+        #[arg(long, value_name = "TIME", value_parser = moment)]
+        at: Option<i64>,
+    },
+    /// Reads all files of an archive, and checks that none was changed or is missing.
+    #[command(
+        after_help = "Examples:\n  pyql archive verify --from archive --key-file archive.key"
+    )]
+    Verify(SourceFlags),
+    /// Restores users and data clusters into a running group, as of any moment.
+    Restore(Box<restore::Restore>),
+}
+
+impl ArchiveCommand {
+    pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
+        let ran = match self.action {
+            Action::List { source, at } => list(&source.archives(&runtime).await?, at).await,
+            Action::Verify(source) => verify(&source.archives(&runtime).await?).await,
+            Action::Restore(restore) => restore.run(&runtime).await,
+        };
+        ran.map_err(|error| error.map_texts(plain))
+    }
+}
+
+async fn list(archives: &[Archive], at: Option<i64>) -> Result<()> {
+    let heading = ["group", "data cluster", "backups", "from", "to", "gaps"];
+    let mut lines = vec![heading.map(str::to_owned)];
+    for archive in archives {
+        let Some(found) = inspect::catalog(archive, at).await? else {
+            continue;
+        };
+        for cluster in found.catalog.clusters.values() {
+            let extent = inspect::extent(archive, cluster.id).await?;
+            lines.push([
+                archive.group.to_string(),
+                found.catalog.qualified_name(cluster),
+                extent.backups.len().to_string(),
+                extent
+                    .backups
+                    .first()
+                    .copied()
+                    .map(shown_time)
+                    .unwrap_or_default(),
+                extent.last.map(shown_time).unwrap_or_default(),
+                if extent.has_gap { "some" } else { "none" }.to_owned(),
+            ]);
+        }
+    }
+    lines[1..].sort();
+    print_columns(&lines);
+    Ok(())
+}
+
+async fn verify(archives: &[Archive]) -> Result<()> {
+    let (mut files, mut faults) = (0, 0);
+    for archive in archives {
+        // With a wrong key, each file would be reported.
+        inspect::catalog(archive, None).await?;
+        let mut report = |error: Error| {
+            say(error.message());
+            faults += 1;
+        };
+        files += inspect::verify(archive, &mut report).await?;
+    }
+    if faults > 0 {
+        return Err(Error::new(
+            DAMAGED,
+            format!("damaged or missing: {faults} of {files} files"),
+        ));
+    }
+    print(&format!("intact, {files} files\n"));
+    Ok(())
+}
