@@ -32,6 +32,39 @@ pub(crate) fn run_pgadmin(arguments: &[&str]) -> Result<(), String> {
     run_with(&python, "test_pgadmin.py", arguments)
 }
 
+/// Sends requests that are generated from the OpenAPI description, as the owner of a data cluster.
+pub(crate) fn run_schemathesis(sandbox: &Sandbox) -> Result<(), String> {
+    let python = environment(
+        "schemathesis",
+        &["schemathesis>=4,<5"],
+        "import schemathesis",
+    )?;
+    let checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance";
+    let directory = crate::directory();
+    let settings = "[parameters]\n\"path.cluster\" = \"company\"\n\"path.table\" = \"stocks\"\n";
+    std::fs::write(directory.path().join("schemathesis.toml"), settings)
+        .map_err(|it| it.to_string())?;
+    finish(
+        Command::new(python.with_file_name("schemathesis"))
+            .args([
+                "run",
+                &format!("{}/openapi.json", sandbox.url()),
+                "--auth",
+                "demo:demo1234",
+            ])
+            .args([
+                "--checks",
+                checks,
+                "--max-examples",
+                "40",
+                "--phases",
+                "examples,fuzzing",
+            ])
+            .args(["--seed", &crate::seed().to_string()])
+            .current_dir(directory.path()),
+    )
+}
+
 /// Runs a script of `sql-tests/console`, which starts its nodes itself.
 pub(crate) fn run_console(script: &str) -> Result<(), String> {
     let arguments = [crate::program(), env!("CARGO_TARGET_TMPDIR")];

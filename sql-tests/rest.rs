@@ -4,6 +4,8 @@
 //! the requests for which the contract requires another answer. The tables are
 //! first created over REST, in a data cluster of a new user.
 
+mod clients;
+
 use std::time::Duration;
 
 use base64::Engine;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_frontend_http::AllowedOrigins;
 use pyql_frontend_pg::RESERVED_SESSIONS;
 use pyql_leader::cluster::TRANSACTION_BYTES;
 use pyql_manager::retention::{LogRetention, RETAINED_BYTES};
@@ -25,6 +26,16 @@ pub(super) struct Listen {
     http: String,
     #[command(flatten)]
     tls: ServerFlags,
+    /// Lets the pages of an origin, such as https://app.example, call the REST API; * for all. It can
+    /// be repeated
+    #[arg(
+        long = "cors-origin",
+        env = "PYQL_CORS_ORIGINS",
+        value_name = "ORIGIN",
+        value_delimiter = ','
+    )]
+    #[allow(rustdoc::bare_urls, reason = "the help shows this text")]
+    cors_origins: Vec<String>,
     /// The number of sessions of PostgreSQL clients; the last three are for admins
     #[arg(long, env = "PYQL_MAX_CONNECTIONS", default_value_t = SESSIONS_MAX)]
     max_connections: usize,
@@ -84,6 +95,7 @@ impl Listen {
             close_after: self.close_after.unwrap_or(pyql_manager::CLOSE_AFTER),
             timeout_scale: 1,
             tls: self.tls.config(),
+            origins: AllowedOrigins::new(&self.cors_origins)?,
             transaction_bytes: self.transaction_memory,
             log_retention: LogRetention {
                 age: self.keep_log.unwrap_or_default(),

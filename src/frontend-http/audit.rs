@@ -93,7 +93,9 @@ fn is_audited(method: &Method, path: &str) -> bool {
     }
     match path.split('/').collect::<Vec<_>>()[..] {
         ["", "cluster", _, "table", _, "state", _] => true,
-        ["", "cluster", _, "table", _, "select"] | ["", "cluster", "jobqueue", _] => false,
+        ["", "cluster", _, "table", _, "select"]
+        | ["", "cluster", _, "sql"]
+        | ["", "cluster", "jobqueue", _] => false,
         ["", "cluster", name, "table", ..] => percent_decode_str(name).eq(SYSTEM_CLUSTER.bytes()),
         ["", "pyql", "backups" | "quorum", ..] | ["", "console", "leader", "query"] => false,
         ["", "db" | "cache" | "replica", ..] => false,

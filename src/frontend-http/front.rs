@@ -25,6 +25,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::cors::AllowedOrigins;
 use super::error::Failure;
 use super::job_nodes::{self, FOUND, job_of};
 use super::local_reads::{Declined, LocalReads};
@@ -40,16 +41,18 @@ pub struct Front {
     leaders: Arc<Leaders>,
     node: Arc<NodeState>,
     routes: Router,
+    origins: AllowedOrigins,
     /// Limits the memory for request bodies that are kept for a retry while the leader answers.
     room: Semaphore,
 }
 
 impl Front {
-    pub fn new(leaders: Arc<Leaders>, logins: Arc<Logins>) -> Arc<Front> {
+    pub fn new(leaders: Arc<Leaders>, logins: Arc<Logins>, origins: AllowedOrigins) -> Arc<Front> {
         Arc::new(Front {
             leaders,
             node: NodeState::new(logins),
             routes: router(),
+            origins,
             room: Semaphore::new(relay::SHARED_BYTES),
         })
     }
@@ -198,10 +201,9 @@ impl Front {
         }
         Ok(answer)
     }
-}
 
-impl RequestHandler for Front {
-    async fn answer(&self, mut request: Request<Incoming>) -> Response {
+    /// Answers a client, and counts the failures.
+    async fn answer_counted(&self, mut request: Request<Incoming>) -> Response {
         request.headers_mut().remove(ATTEMPT);
         // The leader gets the same id.
         let id = request_id::ensure(request.headers_mut());
@@ -221,6 +223,20 @@ impl RequestHandler for Front {
             failure.body["quorum"] = quorum_json(&Quorum::check(&system.group).await);
         }
         ([(request_id::HEADER, id)], failure).into_response()
+    }
+}
+
+impl RequestHandler for Front {
+    async fn answer(&self, request: Request<Incoming>) -> Response {
+        let Some(sharing) = self.origins.sharing(&request) else {
+            return self.answer_counted(request).await;
+        };
+        let mut response = match sharing.preflight() {
+            Some(response) => response,
+            None => Box::pin(self.answer_counted(request)).await,
+        };
+        sharing.add_to(&mut response);
+        response
     }
 
     fn is_probe(&self, path: &str) -> bool {

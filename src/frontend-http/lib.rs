@@ -17,6 +17,7 @@
 // The futures of statements that run other statements are deeply nested.
 #![recursion_limit = "256"]
 
+mod access;
 pub mod audit;
 mod backups;
 pub mod body;
@@ -24,6 +25,7 @@ pub mod checkup;
 mod clock;
 mod clusters;
 mod console;
+mod cors;
 pub mod credentials;
 pub mod encode;
 pub mod error;
@@ -33,6 +35,7 @@ mod join;
 mod local_reads;
 mod metrics;
 mod occupied;
+mod openapi;
 mod place;
 mod placement;
 mod plans;
@@ -44,6 +47,7 @@ mod router;
 mod rows;
 pub mod server;
 mod source;
+mod sql;
 mod stall;
 mod state;
 mod status;
@@ -62,6 +66,7 @@ use pyql_base::tls::ListenerTls;
 use tokio::net::TcpListener;
 
 pub use clock::now;
+pub use cors::AllowedOrigins;
 pub use front::Front;
 pub(crate) use state::Http;
 

@@ -390,6 +390,19 @@ impl RestCaller {
         }
     }
 
+    /// Finds a data cluster of which the user is the owner, or any for an admin.
+    pub(super) fn administered(&self, http: &Http, name: &str) -> Result<Arc<Cluster>, Failure> {
+        match http.dispatch.catalog().clusters_named(name, &self.user)[..] {
+            [found] if found.is_administered_by(&self.user) => Ok(found.clone()),
+            [found] if found.admits(self.user.id) => Err(Failure::unauthorized()),
+            [_, _, ..] => Err(Failure::warning(
+                StatusCode::CONFLICT,
+                format!("several users have a cluster {name}; use owner%2F{name}"),
+            )),
+            _ => Err(self.no_cluster(name)),
+        }
+    }
+
     fn no_cluster(&self, name: &str) -> Failure {
         Failure::warning(
             StatusCode::NOT_FOUND,

@@ -5,7 +5,8 @@ use axum::{Router, middleware};
 
 use super::server::around;
 use super::{
-    backups, checkup, clusters, console, join, placement, rows, source, status, system, users,
+    access, backups, checkup, clusters, console, join, openapi, placement, rows, source, sql,
+    status, system, users,
 };
 
 /// Returns all routes with their common middleware.
@@ -18,6 +19,9 @@ pub(super) fn router() -> Router {
 fn routes() -> Router {
     Router::new()
         .merge(rows::routes())
+        .merge(sql::routes())
+        .merge(access::routes())
+        .merge(openapi::routes())
         .merge(users::routes())
         .merge(clusters::routes())
         .merge(checkup::routes())
@@ -32,11 +36,45 @@ fn routes() -> Router {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
     fn no_route_hides_another() {
         // The router panics if two paths are ambiguous.
         let _ = routes();
+    }
+
+    /// The routes that only the program's own commands and pages use.
+    const INTERNAL: [&str; 5] = [
+        "/console",
+        "/pyql/backups/",
+        "/pyql/restore/",
+        "/pyql/checkup",
+        "/internal/",
+    ];
+
+    #[test]
+    fn the_description_has_all_routes() {
+        // A router shows its paths in no other way.
+        let shown = format!("{:?}", routes());
+        let paths = shown
+            .split('"')
+            .filter(|it| it.starts_with('/') && it.len() > 1 && !it.contains("__private"));
+        let public = paths.filter(|path| !INTERNAL.iter().any(|it| path.starts_with(it)));
+        let description: serde_json::Value = serde_json::from_str(openapi::DESCRIPTION).unwrap();
+        // The fixed words after a table share one route with the keys of rows.
+        let route = |path: &String| match path.strip_prefix("/cluster/{cluster}/table/{table}/") {
+            Some(word) if !word.contains('/') => {
+                "/cluster/{cluster}/table/{table}/{word}".to_owned()
+            }
+            _ => path.replace("/table/create", "/table/{table}"),
+        };
+        let described = description["paths"].as_object().unwrap().keys().map(route);
+        assert_eq!(
+            BTreeSet::from_iter(described),
+            public.map(str::to_owned).collect()
+        );
     }
 }

@@ -5,7 +5,7 @@
 //! them.
 
 use axum::Router;
-use axum::extract::Path;
+use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
@@ -21,15 +21,13 @@ use super::encode::RowEncoder;
 use super::error::{Failure, ok};
 use super::place::declined;
 use super::request::{NamedCluster, RestCaller, ServedCluster, find_table};
+use super::unread::TABLE;
 use super::write::{RunningStatement, TableWrite, start};
 use super::{Http, clusters, stream, system, views};
 
 pub(super) fn routes() -> Router {
     Router::new()
-        .route(
-            "/cluster/{cluster}/table/{table}",
-            get(get_table).post(post_table).put(put_table),
-        )
+        .route(TABLE, get(get_table).post(post_table).put(put_table))
         .route(
             "/cluster/{cluster}/table/{table}/{word}",
             get(get_word).post(post_word).delete(delete_word),
@@ -43,8 +41,50 @@ async fn get_table(
     http: Http,
     caller: RestCaller,
     Path((cluster, table)): Names,
+    Query(parameters): Query<Vec<(String, String)>>,
 ) -> Result<Response, Failure> {
-    read(&http, &caller, &cluster, &table, RowSelection::All).await
+    if parameters.is_empty() {
+        return read(&http, &caller, &cluster, &table, RowSelection::All).await;
+    }
+    let wanted = select_of(parameters)?;
+    read(
+        &http,
+        &caller,
+        &cluster,
+        &table,
+        RowSelection::Some(&wanted),
+    )
+    .await
+}
+
+/// Converts query parameters such as `order=-qty,name&limit=10` to the body of a select.
+fn select_of(parameters: Vec<(String, String)>) -> Result<Json, Failure> {
+    let text = |it: &str| Json::Text(it.to_owned());
+    let sort_item = |it: &str| match it.strip_prefix('-') {
+        Some(name) => Json::Object(vec![(name.to_owned(), text("desc"))]),
+        None => text(it),
+    };
+    let mut members = vec![("select".to_owned(), text("*"))];
+    for (name, value) in parameters {
+        let is_new = members.iter().all(|it| it.0 != name);
+        let value = match name.as_str() {
+            "order" if is_new => Json::List(value.split(',').map(sort_item).collect()),
+            "limit" | "offset" | "count" if is_new => {
+                let parsed = Json::parse(value.as_bytes())
+                    .ok()
+                    .filter(|it| *it != Json::Null);
+                parsed.unwrap_or(Json::Text(value))
+            }
+            _ => {
+                let text = format!(
+                    "unknown query parameter '{name}': this route takes order, limit, offset and count, once each"
+                );
+                return Err(Failure::error(StatusCode::BAD_REQUEST, text));
+            }
+        };
+        members.push((name, value));
+    }
+    Ok(Json::Object(members))
 }
 
 async fn post_table(

@@ -28,9 +28,10 @@ use super::request::{
 use super::unread::NoBody;
 use super::views::RestSystemTable;
 use super::write::acknowledged;
-use super::{Http, checkup, metrics};
+use super::{Http, checkup, metrics, openapi};
 
 const READY: &str = "/cluster/pyql/ready";
+const ALIVE: &str = "/healthz";
 const METRICS: &str = "/metrics";
 pub(super) const NODE: &str = "/pyql/node";
 
@@ -39,7 +40,7 @@ const QUORUM_ANSWER_MAX: Scaled = Scaled::from_secs(1);
 
 /// Whether monitoring systems use this path to check the node.
 pub(super) fn is_probe(path: &str) -> bool {
-    [READY, METRICS].contains(&path)
+    [READY, ALIVE, METRICS].contains(&path)
 }
 
 /// Whether a request asks for the state of the node that receives it, or for its console.
@@ -50,6 +51,7 @@ pub(super) fn is_about_node(path: &str) -> bool {
             "/",
             "/console",
             NODE,
+            openapi::PATH,
             checkup::GROUP,
             checkup::NODE,
             "/pyql/quorum",
@@ -62,6 +64,7 @@ pub(super) fn is_about_node(path: &str) -> bool {
 pub(super) fn routes() -> Router {
     Router::new()
         .route(READY, get(ready))
+        .route(ALIVE, get(alive))
         .route(METRICS, get(metrics::render))
         .route(NODE, get(node))
         .route("/pyql/quorum", get(local_quorum).post(local_quorum))
@@ -83,6 +86,11 @@ pub(super) fn routes() -> Router {
 /// use it.
 async fn ready(http: Http) -> Result<Response, Failure> {
     readiness(&http.check_quorum().await)
+}
+
+/// Shows that the process answers, whatever the state of the others. It ends if its log fails.
+async fn alive() -> Response {
+    ok(&json!({"alive": true}))
 }
 
 fn readiness(quorum: &Quorum) -> Result<Response, Failure> {

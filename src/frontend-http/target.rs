@@ -51,7 +51,7 @@ pub(super) fn cluster(catalog: &Catalog, parts: &Parts, body: Option<&[u8]>) -> 
         };
     }
     let (name, rest) = path.strip_prefix("/cluster/")?.split_once('/')?;
-    if rest == "create" || rest.starts_with("placement") {
+    if rest == "create" || rest.starts_with("placement") || rest.starts_with("access") {
         return None;
     }
     let name = decoded(name);
@@ -92,6 +92,7 @@ pub(super) fn may_be_read(method: &Method, path: &str) -> bool {
     let is_get = method == Method::GET || method == Method::HEAD;
     match path.split('/').collect::<Vec<_>>()[..] {
         ["", "cluster", _, "tables"] | ["", "cluster", _, "table", _] => is_get,
+        ["", "cluster", _, "sql"] => method == Method::POST,
         ["", "cluster", _, "table", _, word] => match &*decoded(word) {
             "select" => is_get || method == Method::POST,
             // These show the states of replicas, for whose changes no lease is waited.

@@ -12,6 +12,9 @@ use super::error::Failure;
 const NOTHING_BYTES_MAX: usize = 64;
 const BODY_LIMIT: Duration = Duration::from_secs(30);
 
+/// The only route whose GET reads query parameters.
+pub(super) const TABLE: &str = "/cluster/{cluster}/table/{table}";
+
 /// The body of a route that reads none. It may be empty, `null` or `{}`, which clients send for
 /// "nothing".
 pub struct NoBody;
@@ -38,10 +41,16 @@ async fn expect_nothing(body: axum::body::Body) -> Result<(), Failure> {
 
 /// Refuses what no route reads: query parameters, and the body of GET, HEAD and DELETE.
 pub(super) async fn refuse_unread(mut request: Request) -> Result<Request, Failure> {
-    if request.extensions().get::<MatchedPath>().is_none() {
+    let Some(route) = request.extensions().get::<MatchedPath>() else {
         return Ok(request);
-    }
-    if let Some(query) = request.uri().query().filter(|query| !query.is_empty()) {
+    };
+    let reads_query =
+        route.as_str() == TABLE && [Method::GET, Method::HEAD].contains(request.method());
+    if let Some(query) = request
+        .uri()
+        .query()
+        .filter(|query| !query.is_empty() && !reads_query)
+    {
         let name = query.split(['=', '&']).next().unwrap_or_default();
         let text = format!("unknown query parameter '{name}': this route takes none");
         return Err(Failure::error(StatusCode::BAD_REQUEST, text));

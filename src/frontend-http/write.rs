@@ -8,6 +8,7 @@ use pyql_planner::Plan;
 use pyql_planner::pyql::Translation;
 use pyql_planner::statement::Statement;
 use pyql_session::{Reply, Session};
+use pyql_types::Value;
 use serde_json::{Map, Value as Json, json};
 
 use super::body::Body;
@@ -33,6 +34,24 @@ pub(super) async fn start(
     cluster: &str,
     statement: Translation,
 ) -> Result<RunningStatement> {
+    let mut session = open(http, caller, cluster, false).await?;
+    let planned = plan(http, &mut session, &statement);
+    execute(
+        session,
+        caller,
+        &statement.sql,
+        planned.map(|it| (it, statement.parameters)),
+    )
+    .await
+}
+
+/// Opens the session of a request. With `has_defaults` it has the settings of its user and database.
+pub(super) async fn open(
+    http: &Http,
+    caller: &RestCaller,
+    cluster: &str,
+    has_defaults: bool,
+) -> Result<Session> {
     let mut startup = vec![
         ("application_name".to_owned(), "rest".to_owned()),
         (
@@ -47,7 +66,8 @@ pub(super) async fn start(
             .map(|id| ("pyql.request_id".to_owned(), id)),
     );
     let user = caller.user.clone();
-    let mut session = Session::open(http.dispatch.clone(), user, cluster, &startup)?;
+    let mut session =
+        Session::open_with(http.dispatch.clone(), user, cluster, &startup, has_defaults)?;
     if let Some(attempt) = caller.attempt {
         session
             .request()
@@ -56,24 +76,32 @@ pub(super) async fn start(
             session.recall(attempt.since).await?;
         }
     }
+    Ok(session)
+}
+
+/// Starts a planned statement with the values of its parameters, or reports why there is none.
+pub(super) async fn execute(
+    mut session: Session,
+    caller: &RestCaller,
+    sql: &str,
+    planned: Result<(Arc<Plan>, Vec<Value>)>,
+) -> Result<RunningStatement> {
     let id = request_id::current();
-    let planned = plan(http, &mut session, &statement);
     if caller.place.is_follower() {
         // What is left to the leader is logged and counted only there.
         session.activity().hold_counts();
         caller
             .place
-            .check(&session, planned.as_ref().map_err(Error::clone)?)?;
+            .check(&session, &planned.as_ref().map_err(Error::clone)?.0)?;
     }
-    session
-        .activity()
-        .log_statement(&statement.sql, id.as_deref());
+    session.activity().log_statement(sql, id.as_deref());
     let running = async {
-        let plan = planned.map_err(|error| session.explain_by_failover(&error).unwrap_or(error))?;
+        let (plan, values) =
+            planned.map_err(|error| session.explain_by_failover(&error).unwrap_or(error))?;
         session.activity().begin_trace(&plan, id.as_deref());
-        let reply = match session.read_now(&plan, &statement.parameters) {
+        let reply = match session.read_now(&plan, &values) {
             Some(reply) => reply,
-            None => session.execute(&plan, statement.parameters).await?,
+            None => session.execute(&plan, values).await?,
         };
         Ok::<_, Error>((plan, reply))
     };

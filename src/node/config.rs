@@ -9,6 +9,7 @@ use pyql_base::error::{Error, SqlState};
 use pyql_base::tls::client::Roots;
 use pyql_base::tls::{TlsConfig, TlsError};
 use pyql_catalog::placement::Labels;
+use pyql_frontend_http::AllowedOrigins;
 use pyql_manager::retention::LogRetention;
 use pyql_peer::joining::JoinCredentials;
 
@@ -52,6 +53,8 @@ pub struct NodeConfig {
     /// `log_statement`: the kinds of statements that are logged.
     pub log_statement: String,
     pub tls: TlsConfig,
+    /// The origins whose pages may call the REST API.
+    pub origins: AllowedOrigins,
 }
 
 /// How a node reaches other nodes.

@@ -144,7 +144,7 @@ impl Node {
                 _lock: lock,
             };
             let logins = Arc::new(Logins::default());
-            let rest = http::Front::new(leaders.clone(), logins.clone());
+            let rest = http::Front::new(leaders.clone(), logins.clone(), config.origins.clone());
             let sessions = pg::Server::new(leaders.clone(), tls.clone(), logins, client_limits.pg);
             if let Some((listener, _)) = peer_listener {
                 node.serve_peers(listener, &rest, &sessions)?;

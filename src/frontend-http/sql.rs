@@ -1,0 +1,153 @@
+//! The route that runs one SQL statement with parameters, as a transaction of its own.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::Path;
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::routing::post;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_planner::Plan;
+use pyql_planner::pyql::{self, Json};
+use pyql_planner::statement::Statement;
+use pyql_session::{Reply, Session, Tag};
+use pyql_types::Value;
+use serde_json::json;
+
+use super::body::Body;
+use super::encode::RowEncoder;
+use super::error::{Failure, ok};
+use super::place::declined;
+use super::request::RestCaller;
+use super::write::{self, RunningStatement};
+use super::{Http, stream};
+
+/// The maximum length of a statement. Values belong in its parameters.
+const SQL_BYTES_MAX: usize = 1 << 20;
+
+pub(super) fn routes() -> Router {
+    Router::new().route("/cluster/{cluster}/sql", post(answer))
+}
+
+async fn answer(
+    http: Http,
+    caller: RestCaller,
+    Path(name): Path<String>,
+    body: Body,
+) -> Result<Response, Failure> {
+    caller.home(&http, &name)?;
+    let body = body.json_of(&["sql", "parameters"])?;
+    let (sql, given) = match (body.get("sql"), body.get("parameters")) {
+        (Some(Json::Text(sql)), Some(Json::List(given))) => (sql, given.as_slice()),
+        (Some(Json::Text(sql)), None) => (sql, &[][..]),
+        _ => {
+            let text = "expected {\"sql\": \"…\", \"parameters\": […]}";
+            return Err(Failure::error(StatusCode::BAD_REQUEST, text));
+        }
+    };
+    if sql.len() > SQL_BYTES_MAX {
+        let text = format!("the statement is longer than {SQL_BYTES_MAX} bytes");
+        return Err(Failure::error(StatusCode::PAYLOAD_TOO_LARGE, text));
+    }
+    let answered = async {
+        let mut session = write::open(&http, &caller, &name, true).await?;
+        let planned = plan(&mut session, sql, given);
+        respond(Box::pin(write::execute(session, &caller, sql, planned)).await?).await
+    };
+    answered.await.map_err(|error| {
+        if caller.place.declines(&error) {
+            return declined();
+        }
+        let mut failure = Failure::request(&error);
+        // What is missing is named in the statement, and not in the path.
+        if failure.status == StatusCode::NOT_FOUND {
+            failure.status = StatusCode::BAD_REQUEST;
+        }
+        failure
+    })
+}
+
+fn plan(session: &mut Session, sql: &str, given: &[Json]) -> Result<(Arc<Plan>, Vec<Value>)> {
+    if sql.contains('\0') {
+        let message = "invalid byte sequence for encoding \"UTF8\": 0x00";
+        return Err(Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message));
+    }
+    let statements = session.planner().split(sql)?;
+    let [statement] = statements.as_slice() else {
+        return Err(Error::new(
+            SqlState::SYNTAX_ERROR,
+            "expected exactly one statement",
+        ));
+    };
+    let plan = session.plan(statement, &[])?;
+    if needs_connection(&plan) {
+        return Err(Error::unsupported("this statement over REST").hint(
+            "Each request has a session and a transaction of its own. Use a PostgreSQL client.",
+        ));
+    }
+    let mut names = HashSet::new();
+    if let Some(twice) = plan.columns.iter().find(|it| !names.insert(&it.name)) {
+        let message = format!("column \"{}\" appears twice in the result", twice.name);
+        return Err(
+            Error::new(SqlState::DUPLICATE_COLUMN, message).hint("Name the columns with AS.")
+        );
+    }
+    let types = &plan.parameters;
+    if given.len() != types.len() {
+        let message = format!(
+            "the statement has {} parameters, but {} are given",
+            types.len(),
+            given.len()
+        );
+        return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message));
+    }
+    let io = session.env().io_for(types);
+    let read = || {
+        given
+            .iter()
+            .zip(types)
+            .map(|(it, ty)| pyql::of_type(it, ty, io))
+            .collect()
+    };
+    let values = session.env().read_values(types, read)?;
+    Ok((plan, values))
+}
+
+/// Whether a statement has its effect only in later ones of its session, or exchanges more messages.
+fn needs_connection(plan: &Plan) -> bool {
+    match plan.statement {
+        Statement::Transaction(_) | Statement::Copy(_) => true,
+        Statement::Session(_) => plan.columns.is_empty(),
+        _ => false,
+    }
+}
+
+async fn respond(running: RunningStatement) -> Result<Response> {
+    let RunningStatement {
+        session,
+        plan,
+        reply,
+    } = running;
+    let tag = match reply {
+        Reply::Rows { rows, .. } => {
+            let names = plan.columns.iter().map(|it| it.name.as_str());
+            let encoder = RowEncoder::new(names, plan.columns.iter().map(|it| it.ty.clone()));
+            let end = async {
+                session.close().await;
+                Ok(())
+            };
+            return stream::data(encoder, rows, end).await;
+        }
+        Reply::Done { tag } => Ok(tag),
+        _ => Err(Error::unsupported("this statement over REST")),
+    };
+    session.close().await;
+    let tag = tag?;
+    let command = match &tag {
+        Tag::Complete(text) => text.trim_end_matches(|it: char| it == ' ' || it.is_ascii_digit()),
+        Tag::Counted(command) => command,
+    };
+    Ok(ok(&json!({"command": command, "count": tag.rows(0)})))
+}
