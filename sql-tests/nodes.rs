@@ -47,9 +47,14 @@ pub(crate) struct Group {
 
 impl Group {
     pub(crate) async fn start(count: usize) -> Group {
+        Group::start_with(count, &[]).await
+    }
+
+    /// Starts a group whose nodes have further flags.
+    pub(crate) async fn start_with(count: usize, flags: &[String]) -> Group {
         let directory = tempfile::tempdir().expect("temporary directories can be made");
         let data = |number: usize| directory.path().join(number.to_string());
-        let peer = ["--peer".to_owned(), "127.0.0.1:0".to_owned()];
+        let peer = [&["--peer".to_owned(), "127.0.0.1:0".to_owned()], flags].concat();
         let founds = ["--init".to_owned(), format!("--admin-password={PASSWORD}")];
         let first = Sandbox::node(&data(0), &[&peer[..], &founds].concat());
         let token = join_token(&first).await;
@@ -65,7 +70,7 @@ impl Group {
                 1 => &with_password[..],
                 _ => &with_token,
             };
-            nodes.push(Sandbox::node(&data(number), &[&peer, joins].concat()));
+            nodes.push(Sandbox::node(&data(number), &[&peer[..], joins].concat()));
         }
         let group = Group {
             nodes,

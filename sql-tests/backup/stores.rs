@@ -8,11 +8,14 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::extract::{Query, Request, State};
 use axum::http::{Method, StatusCode, Uri};
+use axum::routing::get;
 use parking_lot::Mutex;
 
+use super::archive::{KEY, founder, is_archived};
 use super::{Tool, databases, dumped};
-use crate::cluster::{Sandbox, http, send_signal};
-use crate::endpoints::run;
+use crate::cluster::{Sandbox, has_logged, http, send_signal};
+use crate::endpoints::{answer, run};
+use crate::nodes::PASSWORD;
 
 const SECRET: &str = "not-to-be-shown";
 
@@ -88,14 +91,79 @@ fn listing(bucket: &Bucket, query: &BTreeMap<String, String>) -> String {
     xml + "</ListBucketResult>"
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_to_s3_that_breaks_off_resumes() {
+/// Serves a bucket, and credentials as a container gets them. Returns it with its URL.
+async fn start_bucket() -> (Shared, String) {
     let bucket = Shared::default();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
     let listener = listener.expect("a port is free");
-    let routes = axum::Router::new().fallback(serve);
+    let routes = axum::Router::new()
+        .route("/role", get(role))
+        .fallback(serve);
     let endpoint = format!("http://{}", listener.local_addr().expect("it is bound"));
     tokio::spawn(axum::serve(listener, routes.with_state(bucket.clone())).into_future());
+    (bucket, endpoint)
+}
+
+async fn role() -> String {
+    let credentials = serde_json::json!({
+        "AccessKeyId": SECRET, "SecretAccessKey": SECRET, "Token": SECRET, "Expiration": "2999-01-01T00:00:00Z",
+    });
+    credentials.to_string()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_archive_in_s3_is_written_with_a_role_and_read_with_a_profile() {
+    let (_, endpoint) = start_bucket().await;
+    let directory = crate::directory();
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    std::fs::write(path("key"), KEY).expect("it can be written");
+    let profile =
+        format!("[default]\naws_access_key_id = {SECRET}\naws_secret_access_key = {SECRET}\n");
+    std::fs::write(path("profiles"), profile).expect("it can be written");
+    let flags = [
+        "--peer=127.0.0.1:0".to_owned(),
+        "--init".to_owned(),
+        format!("--admin-password={PASSWORD}"),
+        "--archive=s3://bucket/a".to_owned(),
+        format!("--archive-key-file={}", path("key")),
+    ];
+    let variables = format!(
+        "export AWS_ENDPOINT_URL={endpoint} AWS_CONTAINER_CREDENTIALS_FULL_URI={endpoint}/role"
+    );
+    let mut old = Sandbox::node_after(&variables, &directory.path().join("old"), &flags);
+    let client = async |node: &Sandbox, database| {
+        node.client_as("admin", PASSWORD, database)
+            .await
+            .expect("it exists")
+    };
+    run(&client(&old, "pyql").await, "CREATE DATABASE shop").await;
+    is_archived(std::slice::from_ref(&old)).await;
+    // The second is within the interval, and is archived when the node stops.
+    for sql in ["CREATE TABLE t (a int)", "INSERT INTO t VALUES (7)"] {
+        run(&client(&old, "shop").await, sql).await;
+    }
+    assert!(old.terminate());
+
+    let new = founder(&directory.path().join("new"), &[]);
+    let mut tool = Tool::new(&new, "admin", PASSWORD);
+    tool.variables.extend([
+        ("AWS_ENDPOINT_URL", endpoint),
+        ("AWS_SHARED_CREDENTIALS_FILE", path("profiles")),
+    ]);
+    tool.says(
+        &format!(
+            "archive restore --from s3://bucket/a --key-file {}",
+            path("key")
+        ),
+        "admin/shop has",
+    );
+    assert_eq!(answer(&client(&new, "shop").await, "TABLE t").await, "7");
+    assert!(!has_logged(SECRET));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_to_s3_that_breaks_off_resumes() {
+    let (bucket, endpoint) = start_bucket().await;
     let sandbox = Sandbox::start();
     let mut tool = Tool::new(&sandbox, "demo", "demo1234");
     tool.variables.extend([
