@@ -139,3 +139,75 @@ groups:
         annotations:
           summary: "One write in a hundred takes more than a second."
           description: "The dashboard shows whether the log or a replica is slow."
+      - alert: PyqlDiskLow
+        expr: pyql_disk_free_bytes < 0.1 * pyql_disk_size_bytes and pyql_disk_free_bytes < 100 * 2^30
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Less than a tenth of the disk of {{ $labels.instance }} is free."
+          description: "Enlarge the volume. pyql_cluster_size_bytes shows what takes the room."
+      - alert: PyqlDiskFillsUp
+        expr: predict_linear(pyql_disk_free_bytes[6h], 24 * 3600) < 0 and pyql_disk_free_bytes < 0.5 * pyql_disk_size_bytes
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "At this pace the disk of {{ $labels.instance }} is full within a day."
+          description: "Enlarge the volume. pyql_cluster_size_bytes shows what grows."
+      - alert: PyqlMemoryHigh
+        expr: pyql_memory_resident_bytes > 0.9 * pyql_memory_limit_bytes
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} uses more than nine tenths of its memory."
+          description: "Give it more, or lower --memory or --max-connections."
+      - alert: PyqlArchiveFailing
+        expr: pyql_archive_failing == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot write the archive."
+          description: "pyql doctor says why. Until then, new writes could not be restored."
+      - alert: PyqlArchiveBehind
+        expr: pyql_archive_lag_seconds > 300
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The archive of {{ $labels.instance }} is more than five minutes behind."
+          description: "Check the network to the store."
+      - alert: PyqlBackupOverdue
+        expr: pyql_backup_overdue_seconds > 6 * 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A backup on {{ $labels.instance }} has been due for six hours."
+          description: "pyql.jobs shows its progress, or why it fails."
+      - alert: PyqlArchiveMissing
+        expr: (pyql_ready unless pyql_archive_failing) and on (namespace, job) max by (namespace, job) (pyql_archive_failing)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} archives nothing, unlike other nodes."
+          description: "Give all nodes the same --archive."
+      - alert: PyqlCertificateEnds
+        expr: pyql_certificate_end_seconds - time() < 14 * 86400
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} ends within two weeks."
+          description: "Renew the files of --tls-cert and --tls-key, and send the node SIGHUP."
+      - alert: PyqlVersionsDiffer
+        expr: count by (namespace, job) (count by (namespace, job, version) (pyql_build_info)) > 1
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The nodes have had different versions for six hours."
+          description: "Finish the upgrade. New features wait for the last node."

@@ -257,3 +257,19 @@ async fn losses_are_shown(group: &mut Group) {
         "wrong user or password"
     );
 }
+
+#[test]
+fn alerts_fire_when_they_should() {
+    let cases = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/sql-tests/nodes/alert_cases.yaml"
+    );
+    let promtool = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/target/prometheus/usr/bin/promtool"
+    );
+    let tested = Command::new(promtool)
+        .args(["test", "rules", cases])
+        .status();
+    assert!(tested.expect("./test has unpacked promtool").success());
+}

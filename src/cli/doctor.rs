@@ -2,10 +2,7 @@
 //! data cluster.
 
 mod database;
-mod findings;
 mod group;
-mod machines;
-mod replicas;
 
 use clap::Args;
 use pyql_base::error::Result;

@@ -22,7 +22,8 @@ use serde_json::json;
 
 use super::Http;
 use super::error::{Failure, ok};
-use super::request::AdminWithoutQuorum;
+use super::request::{AdminOrNode, AdminWithoutQuorum};
+use super::vitals::{Vitals, vitals};
 
 /// The path of a [`Checkup`], and that of the [`Vitals`] of the node that is asked.
 pub const GROUP: &str = "/pyql/checkup";
@@ -37,7 +38,7 @@ const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of [shortfalls](Checkup::shortfalls).
 const SHORTFALLS_MAX: usize = 20;
 
-/// The headers that other nodes need to authenticate the user.
+/// The headers that nodes of version 0.3.0 need to authenticate the user.
 const CREDENTIALS: [&str; 2] = ["authorization", "authentication"];
 
 /// The state of all nodes and agents, as one node has collected it.
@@ -87,44 +88,14 @@ pub struct ExaminedNode {
     pub clock: Option<[i64; 2]>,
 }
 
-/// A node's report on its own state. Times are in microseconds since 1970.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Vitals {
-    pub time: i64,
-    pub in_quorum: bool,
-    pub ready: bool,
-    /// The free and the total bytes of the log's disk.
-    pub disk: Option<[u64; 2]>,
-    pub refuses_writes: bool,
-    /// Whether the node was started from an older copy of its directory, and therefore may not
-    /// vote.
-    pub is_rolled_back: bool,
-    /// When the certificate for clients expires; `None` if it was generated.
-    pub certificate_ends: Option<i64>,
-}
-
 pub(super) fn routes() -> Router {
     Router::new()
         .route(GROUP, get(group))
         .route(NODE, get(node))
 }
 
-async fn node(http: Http, _: AdminWithoutQuorum) -> Response {
+async fn node(http: Http, _: AdminOrNode) -> Response {
     ok(&json!(vitals(&http).await))
-}
-
-async fn vitals(http: &Http) -> Vitals {
-    let quorum = http.check_quorum().await;
-    let dispatch = &http.dispatch;
-    Vitals {
-        in_quorum: quorum.in_quorum,
-        ready: quorum.ready,
-        disk: dispatch.group.log.node.disk_bytes(),
-        is_rolled_back: dispatch.group.log.node.is_rolled_back(),
-        refuses_writes: dispatch.group.log.node.check_disk_space().is_err(),
-        certificate_ends: *dispatch.metrics().certificate_ends.lock(),
-        time: dispatch.runtime().unix_micros(),
-    }
 }
 
 /// Returns the [`Checkup`] of the group. Fails on a node that was removed, which gets no more
@@ -135,26 +106,32 @@ async fn group(http: Http, _: AdminWithoutQuorum, headers: HeaderMap) -> Result<
         let message = format!("node {} was removed from its group", dispatch.node());
         return Err(Failure::read(&Error::unavailable(message)));
     }
+    Ok(ok(&json!(collect(&http, &headers).await)))
+}
+
+/// Asks all nodes and agents.
+pub(super) async fn collect(http: &Http, headers: &HeaderMap) -> Checkup {
+    let dispatch = &http.dispatch;
     let catalog = dispatch.catalog();
     let nodes = catalog.nodes.values();
-    let nodes = join_all(nodes.map(|node| examine(&http, node, &headers)));
+    let nodes = join_all(nodes.map(|node| examine(http, node, headers)));
     let states = dispatch.services.gather_states(ClusterScope::Open).await;
     let mut agents = Vec::new();
     for cluster in states.values() {
         for replica in cluster.replicas.values() {
             if let ReplicaLocation::Remote(agent) = &replica.location {
-                agents.push(examine_agent(&http, cluster.id, agent));
+                agents.push(examine_agent(http, cluster.id, agent));
             }
         }
     }
     let (nodes, agents) = join(nodes, join_all(agents)).await;
-    Ok(ok(&json!(Checkup {
+    Checkup {
         time: dispatch.runtime().unix_micros(),
         nodes,
         agents,
         shortfalls: shortfalls(&catalog),
         is_balancer_paused: catalog.is_balancer_paused,
-    })))
+    }
 }
 
 fn shortfalls(catalog: &Catalog) -> Vec<Shortfall> {

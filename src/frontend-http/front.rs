@@ -34,7 +34,7 @@ use super::relay::{self, ATTEMPT, Addressee, RelayAttempt, RelayedBody};
 use super::router::router;
 use super::server::{RequestHandler, route};
 use super::state::NodeState;
-use super::{Http, request_id, system, target};
+use super::{Http, metrics, request_id, system, target};
 
 /// The REST API of a node, whichever groups it leads.
 pub struct Front {
@@ -63,6 +63,15 @@ impl Front {
 
     pub(super) fn shutdown(&self) -> &CancellationToken {
         &self.parts().shutdown
+    }
+
+    /// Keeps the history of the counters. Never returns.
+    pub(super) async fn record_history(self: Arc<Self>) {
+        let parts = self.parts();
+        self.node
+            .history
+            .record(&parts.runtime, &parts.metrics, metrics::traffic)
+            .await;
     }
 
     /// Tells another node whether this one has a backup or a restore.

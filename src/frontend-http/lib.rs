@@ -27,9 +27,11 @@ mod clusters;
 mod console;
 mod cors;
 pub mod credentials;
+pub mod doctor;
 pub mod encode;
 pub mod error;
 mod front;
+mod history;
 mod job_nodes;
 mod join;
 mod local_reads;
@@ -57,6 +59,7 @@ mod target;
 pub mod unread;
 mod users;
 mod views;
+pub mod vitals;
 mod write;
 
 use std::sync::Arc;
@@ -79,6 +82,10 @@ pub fn serve(
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let shutdown = front.shutdown().clone();
-        server::serve(listener, front, tls, connections, shutdown).await;
+        let sampling = shutdown
+            .clone()
+            .run_until_cancelled_owned(front.clone().record_history());
+        let serving = server::serve(listener, front, tls, connections, shutdown);
+        futures::join!(sampling, serving);
     })
 }

@@ -2,6 +2,7 @@
 //! users, data clusters or tables.
 
 mod page;
+mod resources;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -30,7 +31,30 @@ pub(super) async fn render(http: Http) -> String {
     replicas(&mut page, dispatch);
     lag(&mut page, dispatch);
     activity(&mut page, dispatch);
+    resources::machine(&mut page, dispatch);
+    resources::sizes(&mut page, dispatch);
+    resources::archive(&mut page, dispatch);
     page.encode()
+}
+
+/// Renders the counters from which the console draws its charts.
+pub(super) fn traffic(metrics: &Metrics) -> Vec<String> {
+    let mut page = MetricsPage::new();
+    timings(&mut page, metrics);
+    errors(&mut page, metrics);
+    traffic_lines(&page.encode())
+}
+
+/// Selects these counters from all metrics.
+pub(super) fn traffic_lines(page: &str) -> Vec<String> {
+    let names = [
+        "pyql_statement_seconds",
+        "pyql_write_stage_seconds",
+        "pyql_sql_errors_total",
+        "pyql_http_errors_total",
+    ];
+    let is_wanted = |line: &&str| names.iter().any(|it| line.starts_with(it));
+    page.lines().filter(is_wanted).map(str::to_owned).collect()
 }
 
 fn timings(page: &mut MetricsPage, metrics: &Metrics) {

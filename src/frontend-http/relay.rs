@@ -96,8 +96,15 @@ impl RelayAttempt {
     }
 }
 
-/// Adds the original client's address to a request that another node has relayed.
+/// The extension of a request that another node has made itself, and not for a client.
+#[derive(Clone, Copy)]
+pub(super) struct OfNode;
+
+/// Adds the original client's address to a request that another node has sent, or else [`OfNode`].
 pub(super) fn learn_client(request: &mut Request<Incoming>) {
+    if !request.headers().contains_key(CLIENT) {
+        request.extensions_mut().insert(OfNode);
+    }
     let told = request.headers().get(CLIENT);
     let client = told.and_then(|text| serde_json::from_slice::<ClientInfo>(text.as_bytes()).ok());
     request.extensions_mut().insert(client.unwrap_or_default());

@@ -26,7 +26,7 @@ use super::credentials::{credentials, wrong_password};
 use super::error::Failure;
 use super::place::{Place, declined};
 use super::quorum::quorum_json;
-use super::relay::RelayAttempt;
+use super::relay::{OfNode, RelayAttempt};
 use super::{Http, audit, now};
 
 /// The headers in which a client may send an idempotency key, so that a repeated write is applied
@@ -62,6 +62,9 @@ pub(super) struct LocalService;
 
 /// Like level `pyql`, but does not require a quorum.
 pub(super) struct AdminWithoutQuorum;
+
+/// Like [`AdminWithoutQuorum`], but also accepts another node that asks on its own behalf.
+pub(super) struct AdminOrNode;
 
 /// Any user that this node knows, even if it is not in quorum.
 pub(super) struct KnownUser(pub(super) Arc<User>);
@@ -154,6 +157,17 @@ impl FromRequestParts<()> for AdminWithoutQuorum {
             return Err(Failure::unauthorized());
         }
         Ok(AdminWithoutQuorum)
+    }
+}
+
+impl FromRequestParts<()> for AdminOrNode {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<AdminOrNode, Failure> {
+        if parts.extensions.get::<OfNode>().is_none() {
+            AdminWithoutQuorum::from_request_parts(parts, &()).await?;
+        }
+        Ok(AdminOrNode)
     }
 }
 

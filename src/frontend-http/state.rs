@@ -16,6 +16,7 @@ use pyql_manager::{ClusterManager, Quorum};
 
 use super::credentials::Passwords;
 use super::error::Failure;
+use super::history::History;
 use super::plans::PlanCache;
 
 /// How long the result of a quorum check is reused for the metrics.
@@ -37,8 +38,20 @@ pub(crate) struct NodeState {
     /// Signs this process's own service token. No other process has this key.
     pub(crate) local_key: [u8; 32],
     pub(crate) plans: PlanCache,
+    pub(crate) history: History,
+    /// The last examination for the console.
+    pub(crate) health: tokio::sync::Mutex<Option<Arc<Health>>>,
     /// The last quorum check. The lock is never held across an await.
     quorum: Mutex<Option<(Instant, Quorum)>>,
+}
+
+/// An examination of the group, as the console shows it.
+pub(crate) struct Health {
+    pub(crate) at: Instant,
+    /// The number of findings that need attention, and these.
+    pub(crate) attention: usize,
+    pub(crate) findings: serde_json::Value,
+    pub(crate) nodes: serde_json::Value,
 }
 
 impl NodeState {
@@ -49,6 +62,8 @@ impl NodeState {
             logins,
             local_key: rand::random(),
             plans: PlanCache::new(),
+            history: History::default(),
+            health: Default::default(),
             quorum: Mutex::new(None),
         })
     }

@@ -120,18 +120,24 @@ fn known_nodes(http: &Http) -> Vec<serde_json::Value> {
 
 /// Returns the rows of each relation as the user sees them in the database `pyql`.
 pub(super) async fn status(http: Http, caller: RestCaller) -> Result<Response, Failure> {
+    let text = status_text(&http, &caller).await?;
+    Ok(([(CONTENT_TYPE, "application/json")], text).into_response())
+}
+
+/// The rows that a user may see, as JSON.
+pub(super) async fn status_text(http: &Http, caller: &RestCaller) -> Result<String, Failure> {
     let mut text = String::new();
     for (relation, order) in SHOWN {
         text.push_str(if text.is_empty() { "{" } else { "," });
         text.push_str(&format!("\"{relation}\":["));
         let sql = format!("SELECT * FROM pyql.{relation} ORDER BY {order}");
-        let running = start(&http, &caller, SYSTEM_CLUSTER, Translation::of(sql)).await;
+        let running = start(http, caller, SYSTEM_CLUSTER, Translation::of(sql)).await;
         let appended = async { append_rows(running?, &mut text).await };
         appended.await.map_err(|error| Failure::read(&error))?;
         text.push(']');
     }
     text.push_str("}\n");
-    Ok(([(CONTENT_TYPE, "application/json")], text).into_response())
+    Ok(text)
 }
 
 async fn append_rows(running: RunningStatement, text: &mut String) -> Result<()> {

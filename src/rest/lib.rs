@@ -77,6 +77,9 @@ const NODE: &str = "/pyql/node";
 /// The path of the readiness probe. Nodes use the same, so that one check suits both.
 const READY: &str = "/cluster/pyql/ready";
 
+/// The path at which it shows that the process answers.
+const ALIVE: &str = "/healthz";
+
 /// A running agent.
 pub struct RunningAgent {
     pub http: SocketAddr,
@@ -199,7 +202,7 @@ impl RequestHandler for Routes {
     }
 
     fn is_probe(&self, path: &str) -> bool {
-        [NODE, READY].contains(&path)
+        [NODE, READY, ALIVE].contains(&path)
     }
 
     fn key_acceptor(&self) -> Option<TlsAcceptor> {
@@ -219,6 +222,7 @@ fn routes() -> Router<Arc<ServedDatabase>> {
     Router::new()
         .route(NODE, get(node))
         .route(READY, get(ready))
+        .route(ALIVE, get(|| async { ok(&json!({"alive": true})) }))
         .route("/auth/token/local", get(local::local_token))
         .route("/internal/jobs", get(jobs))
         .route("/internal/job", get(job))

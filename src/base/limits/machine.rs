@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 const MEMORY_UNKNOWN: u64 = 2 << 30;
 
 /// Bytes of memory that this process may use.
-pub(crate) fn memory() -> u64 {
+pub fn memory() -> u64 {
     let known = [machine(), container(Path::new("/")), address_space()];
     known.into_iter().flatten().min().unwrap_or(MEMORY_UNKNOWN)
 }

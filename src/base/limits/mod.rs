@@ -30,6 +30,7 @@ use parking_lot::Mutex;
 use crate::error::{Error, Result, SqlState};
 use crate::runtime::{Instant, offload};
 
+pub use machine::memory as machine_bytes;
 pub use reservation::Reservation;
 pub use scope::{StopCondition, append, check_allocation, check_value, push, spend};
 pub use sort::sorted;

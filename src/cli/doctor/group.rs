@@ -4,11 +4,9 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_frontend_http::checkup;
 use pyql_frontend_http::checkup::Checkup;
+use pyql_frontend_http::doctor::{self, Finding, Severity, StatusReport, report};
 use serde::de::DeserializeOwned;
 
-use super::findings::{Finding, Severity, report};
-use super::machines;
-use super::replicas::{self, StatusReport};
 use crate::ask::Nodes;
 use crate::run::print;
 
@@ -29,30 +27,17 @@ pub(super) async fn examine(
         error.hint(hint)
     })?;
     let own_clock = [sent, runtime.unix_micros()].map(|it| it.saturating_sub(checkup.time));
-    let mut checks = vec![
-        ("nodes", machines::nodes(&checkup)),
-        ("clocks", machines::clocks(&checkup, own_clock)),
-        ("disks", machines::disks(&checkup)),
-        ("versions", machines::versions(&checkup)),
-        ("certificates", machines::certificates(&checkup)),
-    ];
-    if !checkup.agents.is_empty() {
-        checks.insert(1, ("endpoints", machines::endpoints(&checkup)));
-    }
-    checks.push(("placement", replicas::placement(&checkup)));
+    let mut checks = doctor::of_machines(&checkup, Some(own_clock));
     // The rest may take a while.
     print(&report(&checks));
     let printed = checks.len();
-    let of_leader = if machines::has_leader(&checkup) {
+    let of_leader = if doctor::has_leader(&checkup) {
         ask::<StatusReport>(nodes, "/pyql/status", login).await
     } else {
         Err(Error::unavailable("there is no leader"))
     };
     match of_leader {
-        Ok(status) => checks.extend([
-            ("replicas", replicas::replicas(&status, &checkup.agents)),
-            ("transactions", replicas::transactions(&status)),
-        ]),
+        Ok(status) => checks.extend(doctor::of_status(&status, &checkup)),
         Err(error) => {
             let text = format!("not checked: {}", error.message());
             let advice = "`pyql status` shows their last known states.";

@@ -1,8 +1,11 @@
 //! The results of checks, and the report about them.
 
+use serde::Serialize;
+
 /// How urgent a finding is.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Severity {
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
     Ok,
     /// Clients are served, but not as safely as they could be, or not for long.
     Warning,
@@ -10,16 +13,16 @@ pub(super) enum Severity {
     Problem,
 }
 
-#[derive(Debug)]
-pub(super) struct Finding {
-    pub(super) severity: Severity,
+#[derive(Debug, Serialize)]
+pub struct Finding {
+    pub severity: Severity,
     pub(super) text: String,
     /// What to do.
     pub(super) advice: String,
 }
 
 impl Finding {
-    pub(super) fn warning(text: String, advice: impl Into<String>) -> Finding {
+    pub fn warning(text: String, advice: impl Into<String>) -> Finding {
         Finding {
             severity: Severity::Warning,
             text,
@@ -47,7 +50,7 @@ pub(super) fn or_ok(mut findings: Vec<Finding>, fine: impl Into<String>) -> Vec<
 }
 
 /// Returns a line for each finding of these checks, and one for its advice.
-pub(super) fn report(checks: &[(&str, Vec<Finding>)]) -> String {
+pub fn report(checks: &[(&str, Vec<Finding>)]) -> String {
     let mut report = String::new();
     let mut line = |severity: &str, check: &str, text: &str| {
         // Names and reasons must not control the terminal.

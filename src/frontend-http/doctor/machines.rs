@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::checkup::{Checkup, ExaminedAgent, ExaminedNode};
+use crate::vitals::Vitals;
 use pyql_catalog::group::Version;
-use pyql_frontend_http::checkup::{Checkup, ExaminedAgent, ExaminedNode, Vitals};
 
 use super::findings::{Finding, or_ok};
 
@@ -21,11 +22,14 @@ const FREE_BYTES_MIN: u64 = 1 << 30;
 const FREE_PERCENT_MIN: u64 = 10;
 const PLENTY_BYTES: u64 = 100 << 30;
 
+/// The share of its memory that a node should use at most.
+const MEMORY_PERCENT_MAX: u64 = 90;
+
 /// The number of days before its expiry at which a certificate should be renewed.
 const RENEWAL_DAYS: i64 = 30;
 
 /// The nodes that have reported their vitals.
-fn reporting_nodes(checkup: &Checkup) -> impl Iterator<Item = (u64, &Vitals)> {
+pub(super) fn reporting_nodes(checkup: &Checkup) -> impl Iterator<Item = (u64, &Vitals)> {
     let nodes = checkup.nodes.iter();
     nodes.filter_map(|it| Some((it.id, it.vitals.as_ref()?)))
 }
@@ -34,7 +38,7 @@ fn name_of(agent: &ExaminedAgent) -> String {
     format!("pyql rest at {}", agent.address)
 }
 
-pub(super) fn has_leader(checkup: &Checkup) -> bool {
+pub fn has_leader(checkup: &Checkup) -> bool {
     reporting_nodes(checkup).any(|(_, it)| it.in_quorum)
 }
 
@@ -109,9 +113,9 @@ pub(super) fn endpoints(checkup: &Checkup) -> Vec<Finding> {
     or_ok(findings.collect(), format!("{count} of {count} answer"))
 }
 
-/// `own` is the clock of this machine, in the terms of [`ExaminedNode::clock`]. The clocks that
+/// `own` is the clock of a client's machine, in the terms of [`ExaminedNode::clock`]. The clocks that
 /// differ from the most others are taken to be wrong.
-pub(super) fn clocks(checkup: &Checkup, own: [i64; 2]) -> Vec<Finding> {
+pub(super) fn clocks(checkup: &Checkup, own: Option<[i64; 2]>) -> Vec<Finding> {
     let nodes = checkup.nodes.iter();
     let nodes = nodes.filter_map(|it| Some((format!("node {}", it.id), it.clock?)));
     let agents = checkup
@@ -120,7 +124,7 @@ pub(super) fn clocks(checkup: &Checkup, own: [i64; 2]) -> Vec<Finding> {
         .filter_map(|it| Some((name_of(it), it.clock?)));
     let clocks: Vec<_> = nodes
         .chain(agents)
-        .chain([("this machine".to_owned(), own)])
+        .chain(own.map(|it| ("this machine".to_owned(), it)))
         .collect();
     // How far a clock is certainly ahead of each other one, or behind it.
     let differences = |[least, most]: [i64; 2]| {
@@ -138,7 +142,7 @@ pub(super) fn clocks(checkup: &Checkup, own: [i64; 2]) -> Vec<Finding> {
     let most = all.iter().map(|(_, others)| others.len()).max();
     let wrong = all.iter().filter(|(_, others)| Some(others.len()) == most);
     // Of only two clocks, each differs from the other.
-    let findings = wrong.take(clocks.len() - 1).filter_map(|(name, others)| {
+    let findings = wrong.take(clocks.len().saturating_sub(1)).filter_map(|(name, others)| {
         let (other, difference) = others.first()?;
         let seconds = difference.unsigned_abs() as f64 / SECOND as f64;
         let side = if *difference > 0 {
@@ -180,6 +184,23 @@ pub(super) fn disks(checkup: &Checkup) -> Vec<Finding> {
         findings.collect(),
         fine.unwrap_or("of unknown size".to_owned()),
     )
+}
+
+pub(super) fn memory(checkup: &Checkup) -> Vec<Finding> {
+    let all = || reporting_nodes(checkup).filter_map(|(id, it)| Some((id, it.memory?)));
+    let short = all().filter(|(_, [used, limit])| *used > limit / 100 * MEMORY_PERCENT_MAX);
+    let findings = short.map(|(id, [used, limit])| {
+        let text = format!("node {id} uses {} of {}", bytes(used), bytes(limit));
+        Finding::warning(
+            text,
+            "Give it more memory, or lower --memory or --max-connections.",
+        )
+    });
+    let most = all().map(|(_, [used, _])| used).max();
+    let fine = most.map_or("of unknown size".to_owned(), |it| {
+        format!("at most {} used", bytes(it))
+    });
+    or_ok(findings.collect(), fine)
 }
 
 fn bytes(count: u64) -> String {
@@ -274,11 +295,12 @@ mod tests {
     }
 
     fn found(checkup: &Checkup, own_clock: [i64; 2]) -> String {
-        let checks = [nodes, endpoints, disks, versions, certificates].map(|check| check(checkup));
+        let checks =
+            [nodes, endpoints, disks, memory, versions, certificates].map(|check| check(checkup));
         let all = checks
             .into_iter()
             .flatten()
-            .chain(clocks(checkup, own_clock));
+            .chain(clocks(checkup, Some(own_clock)));
         let all = all.filter(|it| it.severity != Severity::Ok);
         let all = all.map(|it| format!("{:?}: {}", it.severity, it.text));
         all.collect::<Vec<_>>().join("\n")
@@ -310,6 +332,10 @@ mod tests {
         check(
             |_, it| it.disk = Some([500 << 20, 1 << 30]),
             "Warning: node 3 has 500 MiB",
+        );
+        check(
+            |_, it| it.memory = Some([1000 << 20, 1 << 30]),
+            "Warning: node 3 uses 1000 MiB of 1.0 GiB",
         );
         check(
             |_, it| it.refuses_writes = true,

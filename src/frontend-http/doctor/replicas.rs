@@ -1,6 +1,6 @@
 //! The checks of what the leader knows: the replicas and the open transactions.
 
-use pyql_frontend_http::checkup::{Checkup, ExaminedAgent};
+use crate::checkup::{Checkup, ExaminedAgent};
 use serde::Deserialize;
 
 use super::findings::{Finding, or_ok};
@@ -10,7 +10,7 @@ const TRANSACTION_SECONDS_MAX: f64 = 300.0;
 
 /// The parts of the answer to `GET /pyql/status` that are checked.
 #[derive(Deserialize)]
-pub(super) struct StatusReport {
+pub struct StatusReport {
     replicas: Vec<ReplicaReport>,
     transactions: Vec<TransactionReport>,
     #[serde(default)]

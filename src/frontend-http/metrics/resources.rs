@@ -1,0 +1,98 @@
+//! The metrics by which an operator sees trouble coming: room, versions and the archive.
+
+use pyql_base::limits::machine_bytes;
+use pyql_catalog::group::Version;
+use pyql_dispatch::Dispatch;
+
+use super::page::{Labels, MetricsPage, label};
+use crate::vitals::{ArchiveVitals, resident_bytes};
+
+/// Adds a gauge without labels, which has no value if that is not known.
+fn optional(page: &mut MetricsPage, name: &str, help: &str, value: Option<f64>) {
+    page.gauges(name, help, value.map(|it| (Labels::new(), it)));
+}
+
+pub(super) fn machine(page: &mut MetricsPage, dispatch: &Dispatch) {
+    let disk = dispatch.group.log.node.disk_bytes();
+    for (name, help, bytes) in [
+        (
+            "disk_free_bytes",
+            "The free space on the disk of its data",
+            disk.map(|it| it[0]),
+        ),
+        (
+            "disk_size_bytes",
+            "The size of that disk",
+            disk.map(|it| it[1]),
+        ),
+        (
+            "memory_resident_bytes",
+            "The memory of the process, without mapped files",
+            resident_bytes(),
+        ),
+        (
+            "memory_limit_bytes",
+            "The memory of its container or machine",
+            Some(machine_bytes()),
+        ),
+    ] {
+        page.gauges(name, help, bytes.map(|it| (Labels::new(), it)));
+    }
+    let Version { release, format } = Version::current();
+    let labels = [label("version", release), label("format", format)].concat();
+    page.gauges(
+        "build_info",
+        "1, with the version of the program",
+        [(labels, 1)],
+    );
+}
+
+/// The sizes of the data clusters that this node leads, or has led until they were closed.
+pub(super) fn sizes(page: &mut MetricsPage, dispatch: &Dispatch) {
+    let catalog = dispatch.catalog();
+    let own = catalog
+        .clusters
+        .values()
+        .filter(|it| it.group.report.leader == Some(dispatch.node()));
+    let sizes = own.map(|it| {
+        let led = dispatch.group.parts.led(it.id);
+        let measured = led.filter(|it| it.sequencer.storage.is_measured());
+        let bytes = measured.map(|it| it.sequencer.storage.measured().file_bytes);
+        (
+            label("cluster_id", it.id),
+            bytes.unwrap_or(it.group.report.storage_bytes),
+        )
+    });
+    page.gauges(
+        "cluster_size_bytes",
+        "The size of one replica of a data cluster",
+        sizes,
+    );
+}
+
+pub(super) fn archive(page: &mut MetricsPage, dispatch: &Dispatch) {
+    let vitals = ArchiveVitals::of(dispatch);
+    let mut gauge = |name, help, value: fn(&ArchiveVitals) -> f64| {
+        optional(page, name, help, vitals.as_ref().map(value));
+    };
+    gauge(
+        "archive_lag_seconds",
+        "For how long changes have waited to be archived",
+        |it| it.lag_seconds,
+    );
+    gauge(
+        "backup_age_seconds",
+        "The age of the oldest last backup of a data cluster that has changed since",
+        |it| it.backup_age_seconds,
+    );
+    gauge(
+        "backup_overdue_seconds",
+        "For how long a backup has been due",
+        |it| it.backup_overdue_seconds,
+    );
+    gauge(
+        "archive_failing",
+        "Whether the last attempt to use the archive has failed",
+        |it| u8::from(it.failure.is_some()).into(),
+    );
+}

@@ -1,0 +1,94 @@
+//! What a node reports about itself: its room, its certificate and its part of the archive.
+
+use pyql_base::limits::machine_bytes;
+use pyql_dispatch::Dispatch;
+use serde::{Deserialize, Serialize};
+
+use super::Http;
+
+/// A node's report on its own state. Times are in microseconds since 1970.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Vitals {
+    pub time: i64,
+    pub in_quorum: bool,
+    pub ready: bool,
+    /// The free and the total bytes of the log's disk.
+    pub disk: Option<[u64; 2]>,
+    pub refuses_writes: bool,
+    /// Whether the node was started from an older copy of its directory, and therefore may not
+    /// vote.
+    pub is_rolled_back: bool,
+    /// When the certificate for clients expires; `None` if it was generated.
+    pub certificate_ends: Option<i64>,
+    /// The resident bytes of the process, and the most that it may have.
+    #[serde(default)]
+    pub memory: Option<[u64; 2]>,
+    /// `None` if the node has no archive.
+    #[serde(default)]
+    pub archive: Option<ArchiveVitals>,
+}
+
+/// The worst state of the archive among the groups that a node leads.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct ArchiveVitals {
+    /// For how long changes have waited to be archived.
+    pub lag_seconds: f64,
+    /// The age of the last backup of a data cluster that has changed since.
+    pub backup_age_seconds: f64,
+    /// For how long a backup has been due.
+    pub backup_overdue_seconds: f64,
+    /// Why the last attempt to use the store has failed.
+    pub failure: Option<String>,
+}
+
+impl ArchiveVitals {
+    pub(super) fn of(dispatch: &Dispatch) -> Option<ArchiveVitals> {
+        let now = dispatch.runtime().unix_micros();
+        let raise = |most: &mut f64, since: Option<i64>| {
+            *most = most.max(since.map_or(0.0, |it| (now - it) as f64 / 1e6));
+        };
+        let mut vitals = ArchiveVitals::default();
+        for progress in dispatch
+            .services
+            .all_leading()
+            .iter()
+            .filter_map(|it| it.archive())
+        {
+            let state = progress.state.lock().clone();
+            raise(&mut vitals.lag_seconds, state.behind_since);
+            raise(&mut vitals.backup_age_seconds, state.outdated_backup);
+            raise(&mut vitals.backup_overdue_seconds, state.due_since);
+            vitals.failure = vitals.failure.or_else(|| progress.failure());
+        }
+        dispatch
+            .group
+            .parts
+            .log_retention
+            .is_archived
+            .then_some(vitals)
+    }
+}
+
+pub(super) async fn vitals(http: &Http) -> Vitals {
+    let quorum = http.check_quorum().await;
+    let dispatch = &http.dispatch;
+    Vitals {
+        memory: resident_bytes().map(|it| [it, machine_bytes()]),
+        archive: ArchiveVitals::of(dispatch),
+        in_quorum: quorum.in_quorum,
+        ready: quorum.ready,
+        disk: dispatch.group.log.node.disk_bytes(),
+        is_rolled_back: dispatch.group.log.node.is_rolled_back(),
+        refuses_writes: dispatch.group.log.node.check_disk_space().is_err(),
+        certificate_ends: *dispatch.metrics().certificate_ends.lock(),
+        time: dispatch.runtime().unix_micros(),
+    }
+}
+
+/// The memory of this process that the kernel cannot take back; `None` except on Linux.
+pub(super) fn resident_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let line = status.lines().find_map(|it| it.strip_prefix("RssAnon:"))?;
+    let kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
+    Some(kib << 10)
+}
