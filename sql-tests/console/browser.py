@@ -105,9 +105,7 @@ class Browser:
         self.sees(title, "h1")
 
     def query(self, text, button="Run"):
-        editor = self.find("textarea")
-        script = "arguments[0].value = arguments[1]; arguments[0].dispatchEvent(new Event('input'))"
-        self.run(script, editor, text)
+        self.run("arguments[0].CodeMirror.setValue(arguments[1])", self.find(".CodeMirror"), text)
         self.click(button)
 
     def requests(self):

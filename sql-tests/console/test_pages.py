@@ -2,6 +2,7 @@
 
 import os
 import re
+import subprocess
 import threading
 import unittest
 from urllib.parse import urlsplit
@@ -10,9 +11,9 @@ import psycopg
 from selenium.webdriver.common.keys import Keys
 
 from browser import DESKTOP, PHONE, Browser
-from servers import PASSWORD, Server, basic, start_group, start_node, start_sandbox, until
+from servers import OUTPUT, PASSWORD, PROGRAM, Server, basic, start_group, start_node, start_sandbox, until
 
-PAGES = ["Cluster", "Charts", "Transactions", "Query", "Tables", "Users", "Sharing", "Tokens"]
+PAGES = ["Cluster", "Charts", "Transactions", "Statements", "Storage", "Query", "Tables", "Users", "Sharing", "Tokens"]
 
 
 def setUpModule():
@@ -50,20 +51,56 @@ class InASandbox(Pages):
         page.sees("demo", ".who")
 
         # The keyboard reaches the menu, and live updates leave the focus where it is.
-        page.press(Keys.TAB * 6)
+        page.press(Keys.TAB * 8)
         page.poll()
         page.press(Keys.ENTER)
         page.sees("Query", "h1")
-        page.find("textarea").send_keys("SELECT 6 * 7", Keys.CONTROL, Keys.ENTER)
+        page.find(".CodeMirror").click()
+        page.press("SELECT 6 * 7", Keys.CONTROL, Keys.ENTER)
         page.sees("42", ".grid")
 
         page.run("return import('./lib/api.js').then((api) => api.signIn('demo', arguments[0], 0))", PASSWORD)
         page.sees("The session has expired")
         page.submit(user="demo", password=PASSWORD)
-        self.assertEqual(page.find("textarea").get_property("value"), "SELECT 6 * 7")
+        page.sees("SELECT 6 * 7", ".CodeMirror")
         page.click("Sign out")
         page.sees("Sign in to pyql")
         self.assertIsNone(page.run("return localStorage.getItem('pyql.ticket')"))
+
+    def test_the_editor_highlights_and_completes(self):
+        page = self.page
+        page.sign_in(self.url, "demo")
+        page.visit("Query")
+        page.query("", "Explain")
+        page.sees("Nothing to run")
+        page.find(".CodeMirror").click()
+        page.press("SELECT count(*) FROM employ")
+        page.sees("employees", ".CodeMirror-hint-active")
+        page.press(Keys.TAB, " e WHERE e.posi")
+        page.sees("e.position_id", ".CodeMirror-hint-active")
+        page.sees("WHERE", ".cm-keyword")
+
+    def test_the_statements_that_cost_most_have_plans(self):
+        page = self.page
+        page.sign_in(self.url, "demo")
+        page.visit("Statements")
+        page.click("Record them")
+        page.loses("not recorded")
+        self.node.run("SELECT count(*) FROM employees, generate_series(1, 300000) AS slow WHERE id = 1000", "demo", "company")
+        page.click("Refresh")
+        page.sees("slow", "tbody tr:first-child")
+        page.click("Plan")
+        page.sees("employees", ".output .card")
+
+    def test_it_is_not_healthy_while_the_doctor_warns(self):
+        page = self.page
+        self.node.run("CALL pyql.pause_balancer(true)")
+        self.addCleanup(self.node.run, "CALL pyql.pause_balancer(false)")
+        page.sign_in(self.url, "demo")
+        page.sees("Needs attention", ".state")
+        page.loses("balancer")
+        page.sign_in(self.url, "admin")
+        page.sees("The balancer is paused")
 
     def test_the_policy_stops_other_origins_and_html_from_strings(self):
         page = self.page
@@ -261,10 +298,15 @@ class InAGroup(Pages):
         page.sees("3 of 3 in sync")
         page.loses("Node 4", ".nodes")
 
+    def state_by_the_doctor(self):
+        """The disk of this machine may need attention."""
+        doctor = [PROGRAM, "doctor", f"--url={self.url}", "--user=admin", f"--password={PASSWORD}"]
+        return "Needs attention" if "WARNING  disks" in subprocess.run(doctor, capture_output=True, text=True).stdout else "Healthy"
+
     def test_lost_nodes(self):
         page, (first, _, third) = self.page, self.nodes
         page.sign_in(self.url, "demo")
-        page.sees("Healthy", ".state")
+        page.sees(self.state_by_the_doctor(), ".state")
         third.kill()
         self.node.run("INSERT INTO departments VALUES (1, 'Late')", "demo", "company")
         page.sees("Out of sync", ".replica")
@@ -272,7 +314,7 @@ class InAGroup(Pages):
         page.sees("Degraded", ".state")
         third.start()
         page.sees("3 of 3 in sync")
-        page.sees("Healthy", ".state")
+        page.sees(self.state_by_the_doctor(), ".state")
 
         first.kill()
         third.kill()
@@ -282,6 +324,28 @@ class InAGroup(Pages):
         self.assertEqual(page.text(".nodes .list").count("Missing"), 2)
         self.node.kill()
         page.sees("Node 2 does not answer")
+
+
+class WithAnArchive(Pages):
+    def test_storage_and_earlier_traffic(self):
+        page, key = self.page, OUTPUT / "archive.key"
+        key.write_text("k" * 32)
+        node = start_node(self.addCleanup, "--init", f"--admin-password={PASSWORD}", "--archive=archive", f"--archive-key-file={key}")
+        node.run("CREATE DATABASE shop")
+        node.run("CREATE TABLE t AS SELECT generate_series(1, 100)", database="shop")
+        page.sign_in(node.url, "admin")
+        page.visit("Storage")
+        page.sees(" ago", "td[data-title='Last backup']")
+        page.sees("iB of ", "td[data-title=Disk]")
+        page.sees("s behind", "td[data-title=Archive]")
+        page.shoot("storage")
+
+        samples = "return import('./lib/api.js').then((api) => api.call('node/history')).then((it) => it[1].samples.length)"
+        until("two samples", lambda: page.run(samples) >= 2)
+        page.driver.refresh()
+        page.visit("Charts")
+        first = page.run("return import('./lib/live.js').then((it) => it.live.traffic.points[0].time * 1000 - performance.timeOrigin)")
+        self.assertLess(first, 0)
 
 
 # The tests of a class run in the order of their names; test_lost_nodes leaves no node.

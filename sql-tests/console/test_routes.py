@@ -59,7 +59,8 @@ class Routes(unittest.TestCase):
         forged = [f"{user}.{int(end) + 1}.{nonce}", f"{admin}.{end}.{nonce}", "", "..."]
         refused = [{}, {"Cookie": cookie}, {"pyql-ticket": ticket}, basic("demo"), self.sign_in("demo", 0)]
         for headers in refused + [{"pyql-ticket": it, "Cookie": cookie} for it in forged]:
-            for path in [SESSION, "/console/node/status", "/console/node/traffic", "/console/leader/status"]:
+            for path in [SESSION, "/console/node/status", "/console/node/traffic", "/console/leader/status",
+                         "/console/node/history", "/console/node/own-history", "/console/leader/health"]:
                 self.assertEqual(self.node.request(path, headers=headers)[0], 401, (path, headers))
             self.assertEqual(self.node.request(QUERY, {}, headers)[0], 401, headers)
         self.assertEqual(self.node.request("/auth/token/user", headers=self.demo)[0], 401)

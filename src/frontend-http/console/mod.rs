@@ -8,6 +8,7 @@
 //! works without a quorum.
 
 mod files;
+mod health;
 mod query;
 mod results;
 mod sessions;
@@ -44,6 +45,9 @@ pub(super) fn routes() -> Router {
         .route("/console/node/session", session)
         .route("/console/node/status", get(status::own_status))
         .route("/console/node/traffic", get(traffic::of_all_nodes))
+        .route("/console/node/history", get(traffic::history_of_all_nodes))
+        .route(traffic::HISTORY, get(traffic::own_history))
+        .route("/console/leader/health", get(health::answer))
         .route("/console/leader/status", get(status::status))
         .route(QUERY, post(query::answer))
         .layer(map_response(protect))

@@ -98,6 +98,7 @@ pub(super) async fn describe(http: Http, KnownUser(user): KnownUser) -> Response
             "may_connect": cluster.admits(user.id),
             "may_manage": cluster.is_administered_by(&user),
             "replicas": replicas,
+            "bytes": cluster.group.report.storage_bytes,
         })
     };
     let visible = catalog

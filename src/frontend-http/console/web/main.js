@@ -14,6 +14,8 @@ import { movesPage } from "./pages/moves.js";
 import { queryPage } from "./pages/query.js";
 import { sharingPage } from "./pages/sharing.js";
 import { signInPage } from "./pages/signin.js";
+import { statementsPage } from "./pages/statements.js";
+import { storagePage } from "./pages/storage.js";
 import { tablesPage } from "./pages/tables.js";
 import { tokensPage } from "./pages/tokens.js";
 import { transactionsPage } from "./pages/transactions.js";
@@ -23,6 +25,8 @@ const PAGES = [
   { name: "cluster", title: "Cluster", group: "Watch", page: clusterPage },
   { name: "charts", title: "Charts", page: chartsPage },
   { name: "transactions", title: "Transactions", page: transactionsPage },
+  { name: "statements", title: "Statements", page: statementsPage },
+  { name: "storage", title: "Storage", page: storagePage },
   { name: "query", title: "Query", group: "Data", page: queryPage },
   { name: "tables", title: "Tables", page: tablesPage },
   { name: "moves", title: "Moves", page: movesPage },

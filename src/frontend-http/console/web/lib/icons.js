@@ -21,6 +21,8 @@ const PATHS = {
   route: `${circle(5.5, 6, 2)}${circle(18.5, 18, 2)}M7.5 6H15a3 3 0 0 1 0 6H9a3 3 0 0 0 0 6h7.5`,
   run: "M7 5v14l12-7z",
   sharing: `${circle(6, 12, 2.5)}${circle(18, 5.5, 2.5)}${circle(18, 18.5, 2.5)}M8.4 10.7l7.2-4M8.4 13.3l7.2 4`,
+  statements: `${circle(12, 13, 8)}M12 9v4l2.5 2.5M9.5 2.5h5`,
+  storage: "M4 13.5h16v6H4zM4 13.5l2.5-9h11l2.5 9M7.5 16.5h.5",
   stop: "M6.5 6.5h11v11h-11z",
   tables: "M4 5h16v14H4zM4 10h16M4 14.5h16M10 10v9",
   theme: "M20 14.5A8.5 8.5 0 1 1 9.5 4 7 7 0 0 0 20 14.5z",

@@ -14,6 +14,8 @@ export const live = {
   /** The rows of `pyql.nodes`, `pyql.replicas` and so on. Without a leader some are missing. */
   status: null,
   traffic: null,
+  /** What `pyql doctor` would find: how much needs `attention`, and for admins the `findings` and `nodes`. */
+  health: null,
   /** Why the leader did not answer, and why this node did not. */
   leaderFailure: null,
   failure: null,
@@ -30,7 +32,7 @@ export function watch(signal, show) {
 
 /** Polls until `signal` is aborted. Returns after the first time. */
 export async function startPolling(signal) {
-  Object.assign(live, { session: null, status: null, traffic: new Traffic() });
+  Object.assign(live, { session: null, status: null, health: null, traffic: new Traffic() });
   const poll = async () => {
     if (signal.aborted) return;
     if (!document.hidden || !live.session) await refresh();
@@ -56,11 +58,14 @@ async function fetchState() {
     leaderFailure = failure;
     return get("node/status");
   };
-  const [status] = await Promise.all([
+  const { traffic } = live;
+  const history = traffic.hasGap(Date.now() / 1000) && get("node/history").then((nodes) => traffic.recall(nodes));
+  const [status, health] = await Promise.all([
     get("leader/status", LEADER_MILLISECONDS).catch(ownView),
-    get("node/traffic").then((lines) => live.traffic.add(Date.now() / 1000, lines)),
+    get("leader/health", LEADER_MILLISECONDS).catch(() => null),
+    Promise.all([get("node/traffic"), history]).then(([lines]) => traffic.add(Date.now() / 1000, lines)),
   ]);
-  return { session: await get("node/session"), status, leaderFailure, failure: null };
+  return { session: await get("node/session"), status, health, leaderFailure, failure: null };
 }
 
 /** The data clusters that the user may see, by name, each with its replicas. */
@@ -101,5 +106,7 @@ export function health() {
     return { tone: "bad", text: quorum[0].reached < quorum[0].needed ? "No quorum" : "No leader" };
   const isSound = (it) => ["in_sync", "followed"].includes(it.state);
   const isWhole = nodes.every((it) => it.state !== "missing") && replicas.every(isSound);
-  return isWhole ? { tone: "good", text: "Healthy" } : { tone: "warn", text: "Degraded" };
+  if (!isWhole) return { tone: "warn", text: "Degraded" };
+  if (!live.health) return { tone: "warn", text: "Not checked" };
+  return live.health.attention > 0 ? { tone: "warn", text: "Needs attention" } : { tone: "good", text: "Healthy" };
 }

@@ -1,9 +1,11 @@
 // Turns the counters of the nodes, which are lines of `/metrics`, into points for the charts.
 
 /** How far back the points reach. */
-export const HISTORY_SECONDS = 300;
+export const HISTORY_SECONDS = 1800;
 /** Each point is an average over this time. Only every 31st read is counted, so less would jump. */
 const WINDOW_SECONDS = 10;
+/** A longer time without counters is a gap. The nodes keep theirs for every ten seconds. */
+const GAP_SECONDS = 25;
 
 const READS = { name: "pyql_statement_seconds", label: 'kind="query"' };
 const WRITES = { name: "pyql_write_stage_seconds", label: 'stage="answer"' };
@@ -15,16 +17,36 @@ export class Traffic {
   /** By how much the counters have grown between the polls of the last window. */
   #steps = [];
 
+  /** Whether the last counters are too old to go on from them, as when the page was hidden. */
+  hasGap(time) {
+    return !this.#last || time - this.#last.time > GAP_SECONDS;
+  }
+
+  /** Adds the samples that the nodes have kept, by their ids. */
+  recall(histories) {
+    const byTime = new Map();
+    for (const [id, { series, samples }] of Object.entries(histories)) {
+      for (const [time, values] of samples) {
+        if (!byTime.has(time)) byTime.set(time, new Map());
+        byTime.get(time).set(id, new Map(series.map((name, at) => [name, values[at]])));
+      }
+    }
+    for (const [time, nodes] of [...byTime].sort((a, b) => a[0] - b[0])) this.#advance(time, nodes);
+  }
+
   /** Adds the lines of the nodes, by their ids. */
   add(time, lines) {
-    const nodes = new Map(Object.entries(lines).map(([id, its]) => [id, parse(its)]));
+    this.#advance(time, new Map(Object.entries(lines).map(([id, its]) => [id, parse(its)])));
+  }
+
+  #advance(time, nodes) {
     const last = this.#last;
     if (last && time <= last.time) return;
     this.#last = { time, nodes };
     if (!last) return;
     this.points = this.points.filter((it) => it.time > time - HISTORY_SECONDS);
     this.#steps = this.#steps.filter((it) => it.time > time - WINDOW_SECONDS);
-    if (time - last.time > WINDOW_SECONDS) {
+    if (time - last.time > GAP_SECONDS) {
       this.points.push({ time });
       return;
     }

@@ -44,7 +44,7 @@ const CHARTS = [
 ];
 
 export function chartsPage(_, signal) {
-  const summary = "All nodes together, averaged over ten seconds. The charts begin when you open the console.";
+  const summary = "All nodes together, averaged over ten seconds, for up to half an hour.";
   return [
     heading("Charts", summary),
     h(

@@ -3,14 +3,16 @@
 import { h, patch } from "../lib/dom.js";
 import { count, duration, number, sentence, words } from "../lib/format.js";
 import { clusters, lagOf, live, watch } from "../lib/live.js";
-import { badge, button, card, empty, heading, progress, stateBadge, table } from "../lib/widgets.js";
+import { badge, button, callout, card, empty, heading, progress, stateBadge, table } from "../lib/widgets.js";
 import { addEndpoint, addNode, createCluster, removeEndpoint, removeNode, setWeight } from "./members.js";
 import { nodesPicture, replicaTile } from "./picture.js";
 import { setPlacement, whereabouts } from "./placement.js";
 
+const ARCHIVING = ["backup", "archive_log", "archive_catalog", "expire_archive"];
+
 export function clusterPage(_, signal) {
   const content = h("div.stack");
-  watch(signal, () => patch(content, figures(), nodes(), dataClusters(), jobs()));
+  watch(signal, () => patch(content, findings(), figures(), nodes(), dataClusters(), jobs()));
   const create = button("New data cluster", createCluster, { icon: "add" });
   return [heading("Cluster", "The nodes, and where your data is.", create), content];
 }
@@ -18,6 +20,14 @@ export function clusterPage(_, signal) {
 /** Whether changes can be made now. */
 function isLed() {
   return !live.leaderFailure && !live.failure;
+}
+
+/** What `pyql doctor` would say. Only admins are told the details. */
+function findings() {
+  const { attention, findings } = live.health ?? {};
+  if (!attention) return null;
+  if (!findings) return callout("warn", `An admin should look at ${count(attention, "finding")}`);
+  return findings.map((it) => callout(it.severity === "problem" ? "bad" : "warn", sentence(it.text), [it.advice]));
 }
 
 function figures() {
@@ -89,7 +99,8 @@ function dataCluster(cluster) {
 
 /** The jobs that do something, or wait for something other than their next turn. */
 function jobs() {
-  const isRoutine = (it) => ["compare", "compact_log"].includes(it.kind) && it.state !== "waiting";
+  const isResting = (it) => ARCHIVING.includes(it.kind) && it.state === "queued" && !it.note;
+  const isRoutine = (it) => (["compare", "compact_log"].includes(it.kind) && it.state !== "waiting") || isResting(it);
   const jobs = live.status.jobs?.filter((it) => !isRoutine(it)) ?? [];
   const done = (it) => [
     progress(it.done, it.total, words(it.kind)),

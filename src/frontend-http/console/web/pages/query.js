@@ -2,6 +2,7 @@
 
 import { query, sql } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
+import { createEditor } from "../lib/editor.js";
 import { databases, live } from "../lib/live.js";
 import { button, callout, failure, field, heading, select } from "../lib/widgets.js";
 import { answerView } from "./results.js";
@@ -19,6 +20,13 @@ const EXAMPLES = {
 
 /** The tables that PYQL JSON can name. */
 const TABLES = "SELECT tablename FROM pg_tables WHERE schemaname = 'public' ORDER BY 1";
+
+/** The columns of the tables and views that are completed. */
+const COLUMNS = `SELECT CASE nspname WHEN 'public' THEN '' ELSE quote_ident(nspname) || '.' END || quote_ident(relname) AS relation,
+    quote_ident(attname) AS name
+  FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace JOIN pg_attribute ON attrelid = c.oid
+  WHERE relkind IN ('r', 'p', 'v', 'm') AND attnum > 0 AND NOT attisdropped AND nspname NOT IN ('pg_catalog', 'information_schema')
+  ORDER BY 1, attnum`;
 
 /** What the user has typed. It may hold secrets, so it is only kept in memory. */
 let draft = {};
@@ -41,22 +49,17 @@ export function queryPage(_, signal) {
 
   const output = h("div.stack.output");
   const target = h("div.target");
-  const editor = h("textarea", { "aria-label": "Statements", rows: 7, spellcheck: "false", autocapitalize: "none" });
   const { buttons, run } = runner(output, signal);
-  editor.oninput = () => (draft[draft.language] = editor.value);
-  editor.onkeydown = (event) => {
-    if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return;
-    event.preventDefault();
-    run(event.shiftKey);
-  };
+  const editor = createEditor({ onchange: (text) => (draft[draft.language] = text), onrun: run }, signal);
 
   const show = () => {
-    editor.value = draft[draft.language];
-    editor.placeholder = EXAMPLES[draft.language === "sql" ? "sql" : draft.action];
+    const isSql = draft.language === "sql";
+    editor.show(draft[draft.language], isSql, EXAMPLES[isSql ? "sql" : draft.action]);
   };
   const choose = (key) => (event) => {
     draft[key] = event.target.value;
     show();
+    if (key === "database") learnColumns(editor, signal);
     if (key === "database" || key === "language") showTarget(target, choose, output);
   };
   const language = (value, label) =>
@@ -73,6 +76,7 @@ export function queryPage(_, signal) {
     ),
   );
   show();
+  learnColumns(editor, signal);
   showTarget(target, choose, output);
   if (draft.runsAtOnce) run(false);
   draft.runsAtOnce = false;
@@ -87,9 +91,18 @@ export function queryPage(_, signal) {
   );
   return [
     heading("Query", "Each run has a session of its own, and is one transaction unless you say otherwise."),
-    h("section.card.editor", toolbar, editor, h("footer", buttons, keys)),
+    h("section.card.editor", toolbar, editor.element, h("footer", buttons, keys)),
     output,
   ];
+}
+
+/** Tells the editor what it can complete. Without an answer it still has the keywords. */
+async function learnColumns(editor, signal) {
+  const { database } = draft;
+  const { results } = await sql(database, COLUMNS, [], signal).catch(() => ({ results: [[]] }));
+  const tables = Object.entries(Object.groupBy(results[0], (it) => it.relation));
+  const names = tables.map(([table, columns]) => [table, columns.map((it) => it.name)]);
+  if (draft.database === database) editor.know(Object.fromEntries(names));
 }
 
 /** Offers the table and the action, which in a REST request are parts of the path. */
