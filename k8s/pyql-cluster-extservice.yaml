@@ -1,3 +1,4 @@
+# Written by k8s/render from the chart.
 # Leads clients to the pods that are ready.
 apiVersion: v1
 kind: Service

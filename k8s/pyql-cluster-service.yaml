@@ -1,3 +1,4 @@
+# Written by k8s/render from the chart.
 # The stable names of the pods.
 apiVersion: v1
 kind: Service

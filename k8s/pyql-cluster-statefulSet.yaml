@@ -1,3 +1,4 @@
+# Written by k8s/render from the chart.
 # The nodes. See docs/kubernetes.md.
 apiVersion: apps/v1
 kind: StatefulSet
@@ -16,13 +17,14 @@ spec:
   template:
     metadata:
       labels: {app: pyql-cluster}
-      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "80"}
+      annotations:
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "80"
     spec:
       serviceAccountName: pyql-cluster
       # For other pods to return if this one is needed for a majority, for clients to finish, the
       # lead to be handed over, and the data clusters of a surplus pod to move. Most stops take seconds.
       terminationGracePeriodSeconds: 3600
-      enableServiceLinks: false
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -37,6 +39,7 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {app: pyql-cluster}
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 900
@@ -99,17 +102,20 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 2
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
           lifecycle:
             # Services stop sending new clients. Then SIGTERM lets the others finish.
             preStop:
               exec: {command: [sleep, "5"]}
           resources:
-            requests: {cpu: 250m, memory: 512Mi}
-            limits: {memory: 2Gi}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: 250m
+              memory: 512Mi
           volumeMounts:
             - {name: pyql-cluster-db, mountPath: /mnt/pyql-cluster}
             - {name: tmp, mountPath: /tmp}

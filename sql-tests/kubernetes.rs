@@ -26,3 +26,16 @@ fn manifests_match_the_schemas() {
 fn rehearsal_with_containers() {
     run("rehearsal.py");
 }
+
+#[test]
+#[ignore = "needs a Kubernetes; runs with ./test all"]
+fn the_chart_on_a_real_kubernetes() {
+    let Ok(images) = std::env::var("PYQL_TEST_IMAGES") else {
+        return crate::left_out(
+            "the chart, since PYQL_TEST_IMAGES names no images in a Kubernetes",
+        );
+    };
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("sql-tests/kubernetes/chart");
+    let ran = Command::new(script).args(images.split(' ')).status();
+    assert!(ran.expect("it starts").success());
+}

@@ -1,3 +1,10 @@
+# Written by k8s/render from the chart.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: pyql-cluster
+  labels: {app: pyql-cluster}
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -9,11 +16,26 @@ data:
   # Must be the port "http" of the StatefulSet.
   PYQL_PORT: "80"
 ---
-apiVersion: v1
-kind: ServiceAccount
+# The labels of the machines have their zones. Without this the nodes run, but may know no zones.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
 metadata:
-  name: pyql-cluster
+  name: pyql-cluster-zones
   labels: {app: pyql-cluster}
+rules:
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: pyql-cluster-zones
+  labels: {app: pyql-cluster}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: pyql-cluster-zones}
+subjects:
+  # Must be the namespace of the pods.
+  - {kind: ServiceAccount, name: pyql-cluster, namespace: default}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -43,24 +65,3 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: pyql-cluster}
 subjects:
   - {kind: ServiceAccount, name: pyql-cluster}
----
-# The labels of the machines have their zones. Without this the nodes run, but may know no zones.
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRole
-metadata:
-  name: pyql-cluster-zones
-  labels: {app: pyql-cluster}
-rules:
-  - apiGroups: [""]
-    resources: [nodes]
-    verbs: [get]
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRoleBinding
-metadata:
-  name: pyql-cluster-zones
-  labels: {app: pyql-cluster}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: pyql-cluster-zones}
-subjects:
-  # Must be the namespace of the pods.
-  - {kind: ServiceAccount, name: pyql-cluster, namespace: default}

@@ -1,14 +1,4 @@
-# Evictions leave a majority of three or more nodes.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: pyql-cluster
-  labels: {app: pyql-cluster}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app: pyql-cluster}
----
+# Written by k8s/render from the chart.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -27,3 +17,14 @@ spec:
             matchLabels: {app: pyql-cluster}
         - podSelector:
             matchLabels: {job-name: pyql-cluster-recover}
+---
+# Evictions leave a majority of three or more nodes.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: pyql-cluster
+  labels: {app: pyql-cluster}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: pyql-cluster}

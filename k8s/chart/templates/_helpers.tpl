@@ -1,0 +1,118 @@
+{{- define "pyql.image" -}}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end }}
+
+{{/* The settings of a pod that nodes and endpoints share. */}}
+{{- define "pyql.pod" -}}
+enableServiceLinks: false
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . }}
+  {{- end }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{ toJson . }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{ toJson . }}
+{{- end }}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 900
+  runAsGroup: 900
+  {{- if not .Values.storage.ownedByRoot }}
+  fsGroup: 900
+  fsGroupChangePolicy: OnRootMismatch
+  {{- end }}
+  seccompProfile: {type: RuntimeDefault}
+  sysctls:
+    - {name: net.ipv4.ip_unprivileged_port_start, value: "0"}
+{{- if .Values.storage.ownedByRoot }}
+initContainers:
+  # A directory of the host belongs to root, and fsGroup does not apply to it.
+  - name: own-volume
+    image: {{ include "pyql.image" . }}
+    imagePullPolicy: {{ .Values.image.pullPolicy }}
+    command: [install, --directory, --owner=900, --group=900, --mode=700, /mnt/pyql-cluster/data]
+    securityContext:
+      runAsNonRoot: false
+      runAsUser: 0
+      allowPrivilegeEscalation: false
+      readOnlyRootFilesystem: true
+      capabilities: {drop: [ALL], add: [CHOWN, DAC_OVERRIDE, FOWNER]}
+    resources:
+      requests: {cpu: 10m, memory: 16Mi}
+    volumeMounts:
+      - {name: {{ .Release.Name }}-db, mountPath: /mnt/pyql-cluster}
+{{- end }}
+{{- end }}
+
+{{/* The probes and the privileges of the container with pyql. */}}
+{{- define "pyql.container" -}}
+startupProbe:
+  httpGet: {path: /pyql/node, port: http}
+  periodSeconds: 2
+  timeoutSeconds: 5
+  failureThreshold: 300
+# It does not depend on other processes, since a restart would not bring them back.
+livenessProbe:
+  httpGet: {path: /pyql/node, port: http}
+  periodSeconds: 10
+  timeoutSeconds: 5
+  failureThreshold: 6
+readinessProbe:
+  httpGet: {path: /cluster/pyql/ready, port: http}
+  periodSeconds: 2
+  timeoutSeconds: 5
+  failureThreshold: 2
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* Takes the root and a size. */}}
+{{- define "pyql.claim" -}}
+{{- $root := first . -}}
+volumeClaimTemplates:
+  - metadata:
+      name: {{ $root.Release.Name }}-db
+    spec:
+      {{- with $root.Values.storage.className }}
+      storageClassName: {{ . }}
+      {{- end }}
+      accessModes: [ReadWriteOnce]
+      resources:
+        requests: {storage: {{ last . }}}
+{{- end }}
+
+{{/* The variables of the nodes that the values choose, as lines of a ConfigMap. */}}
+{{- define "pyql.settings" -}}
+{{- $settings := dict }}
+{{- with .Values.tls }}
+  {{- if .secretName }}
+    {{- $settings = merge $settings (dict "PYQL_TLS_CERT" "/etc/pyql/tls/tls.crt" "PYQL_TLS_KEY" "/etc/pyql/tls/tls.key") }}
+  {{- else if .required }}
+    {{- fail "tls.required needs tls.secretName" }}
+  {{- end }}
+  {{- if .required }}
+    {{- $settings = merge $settings (dict "PYQL_REQUIRE_TLS" "true" "PYQL_TLS_CA" "/etc/pyql/tls/ca.crt") }}
+  {{- end }}
+{{- end }}
+{{- with .Values.archive }}
+  {{- if or (and .s3 .claimName) (ne (empty .keySecretName) (empty (or .s3 .claimName))) }}
+    {{- fail "an archive needs archive.keySecretName, and either archive.s3 or archive.claimName" }}
+  {{- else if .keySecretName }}
+    {{- $settings = merge $settings (dict
+      "PYQL_ARCHIVE" (.s3 | default "/mnt/archive") "PYQL_ARCHIVE_KEY_FILE" "/etc/pyql/archive/key"
+      "PYQL_BACKUP_EVERY" .backupEvery "PYQL_ARCHIVE_LOG_EVERY" .logEvery "PYQL_ARCHIVE_KEEP" .keep
+      "AWS_REGION" .region "AWS_ENDPOINT_URL" .endpoint) }}
+  {{- end }}
+{{- end }}
+{{- range $name, $value := mergeOverwrite $settings .Values.env }}
+{{- if toString $value }}
+  {{ $name }}: {{ toString $value | quote }}
+{{- end }}
+{{- end }}
+{{- end }}

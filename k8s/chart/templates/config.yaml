@@ -1,0 +1,76 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name }}-config
+  labels: {app: {{ .Release.Name }}}
+data:
+  # Where endpoints reach the nodes: the value for --pyqlclustersvc. The nodes do not read it.
+  PYQL_CLUSTER_SVC: {{ .Release.Name }}-lb.{{ .Release.Namespace }}.svc.cluster.local
+  # Must be the port "http" of the StatefulSet.
+  PYQL_PORT: "80"
+  {{- include "pyql.settings" . }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ .Release.Name }}
+  labels: {app: {{ .Release.Name }}}
+  {{- with .Values.serviceAccount.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ .Release.Name }}
+  labels: {app: {{ .Release.Name }}}
+rules:
+  # The wanted number of pods tells a scale-down from a restart.
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    resourceNames: [{{ .Release.Name }}]
+    verbs: [get]
+  # The first pod founds no group while another volume may hold one.
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    verbs: [list]
+  # A pod tells its address before DNS does, and on which machine it runs.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ .Release.Name }}
+  labels: {app: {{ .Release.Name }}}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .Release.Name }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ .Release.Name }}}
+{{- if .Values.zones.read }}
+{{- $zones := printf "%s-zones" .Release.Name }}
+{{- if ne .Release.Namespace "default" }}
+  {{- $zones = printf "%s-%s" .Release.Namespace $zones }}
+{{- end }}
+---
+# The labels of the machines have their zones. Without this the nodes run, but may know no zones.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $zones }}
+  labels: {app: {{ .Release.Name }}}
+rules:
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $zones }}
+  labels: {app: {{ .Release.Name }}}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $zones }}}
+subjects:
+  # Must be the namespace of the pods.
+  - {kind: ServiceAccount, name: {{ .Release.Name }}, namespace: {{ .Release.Namespace }}}
+{{- end }}

@@ -1,0 +1,83 @@
+{{- range .Values.endpoints }}
+{{- $name := printf "%s-%s" $.Release.Name .name }}
+---
+# The agent of one database.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {app: pyql-rest}
+spec:
+  replicas: 1
+  serviceName: {{ $name }}
+  selector:
+    matchLabels: {app: pyql-rest, pyql-rest-set: {{ $name }}}
+  template:
+    metadata:
+      labels: {app: pyql-rest, pyql-rest-set: {{ $name }}}
+    spec:
+      automountServiceAccountToken: false
+      {{- include "pyql.pod" $ | nindent 6 }}
+      containers:
+        - name: pyql-rest
+          image: {{ include "pyql.image" $ }}
+          imagePullPolicy: {{ $.Values.image.pullPolicy }}
+          args: [rest]
+          envFrom:
+            - secretRef: {name: {{ .secretName }}}
+          env:
+            - {name: PYQL_HTTP, value: "0.0.0.0:80"}
+            - {name: PYQL_ADVERTISE, value: "{{ $name }}-0.{{ $name }}.{{ $.Release.Namespace }}.svc:80"}
+            - {name: PYQL_VOLUME_PATH, value: /mnt/pyql-cluster/data}
+            - {name: PYQL_CLUSTER_SVC, value: "{{ $.Release.Name }}-lb.{{ $.Release.Namespace }}.svc:80"}
+            - {name: PYQL_CLUSTER_NAME, value: {{ quote .cluster }}}
+            - {name: PYQL_CLUSTER_ACTION, value: {{ .action }}}
+            {{- if $.Values.tls.required }}
+            - {name: PYQL_TLS_CA, value: /etc/pyql/tls/ca.crt}
+            {{- end }}
+          ports:
+            - {name: http, containerPort: 80}
+          {{- include "pyql.container" $ | nindent 10 }}
+          resources:
+            requests: {cpu: 100m, memory: 128Mi}
+          volumeMounts:
+            - {name: {{ $.Release.Name }}-db, mountPath: /mnt/pyql-cluster}
+            - {name: tmp, mountPath: /tmp}
+            {{- if $.Values.tls.required }}
+            - {name: tls, mountPath: /etc/pyql/tls, readOnly: true}
+            {{- end }}
+      volumes:
+        - {name: tmp, emptyDir: {}}
+        {{- if $.Values.tls.required }}
+        - name: tls
+          secret: {secretName: {{ $.Values.tls.secretName }}, items: [{key: ca.crt, path: ca.crt}]}
+        {{- end }}
+  {{- include "pyql.claim" (list $ (.size | default $.Values.storage.size)) | nindent 2 }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {app: pyql-rest}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app: pyql-rest, pyql-rest-set: {{ $name }}}
+  ports:
+    - {name: http, port: 80, targetPort: http}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}
+  labels: {app: pyql-rest}
+spec:
+  podSelector:
+    matchLabels: {app: pyql-rest, pyql-rest-set: {{ $name }}}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: http}]
+      from:
+        - podSelector:
+            matchLabels: {app: {{ $.Release.Name }}}
+{{- end }}

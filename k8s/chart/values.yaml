@@ -1,0 +1,81 @@
+# See docs/kubernetes.md. The objects are named after the release. No value is a secret.
+
+# The number of nodes.
+replicas: 3
+
+image:
+  repository: pyql
+  # Empty for the version of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # The names of Secrets for the registry.
+  pullSecrets: []
+
+storage:
+  # Empty for the default class.
+  className: ""
+  size: 20Gi
+  # For volumes to which fsGroup does not apply, such as directories of the host. A container that runs
+  # as root then hands them over, which the Pod Security Standard "restricted" forbids.
+  ownedByRoot: false
+
+resources:
+  requests: {cpu: 250m, memory: 512Mi}
+  limits: {memory: 2Gi}
+
+zones:
+  # Lets the pods read the zones of their machines. This needs a ClusterRole.
+  read: true
+  # Leaves a pod unscheduled rather than let the zones be uneven.
+  required: false
+
+nodeSelector: {}
+tolerations: []
+
+# Further variables of the nodes, such as PYQL_CORS_ORIGINS; see docs/command-line.md.
+env: {}
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+serviceAccount:
+  # Such as the role with which the pods write to S3.
+  annotations: {}
+
+tls:
+  # A Secret with tls.crt and tls.key. Without one the nodes generate certificates.
+  secretName: ""
+  # Refuses clients without TLS. The Secret then also needs ca.crt, and the certificate must name
+  # *.RELEASE.NAMESPACE.svc and RELEASE-lb.NAMESPACE.svc, by which nodes and endpoints join.
+  required: false
+
+archive:
+  # s3://BUCKET/PREFIX, or else the name of a claim that all pods can mount. See docs/archive.md.
+  s3: ""
+  claimName: ""
+  # A Secret with the archive's key under the name "key".
+  keySecretName: ""
+  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, unless the pods have a role.
+  credentialsSecretName: ""
+  region: ""
+  endpoint: ""
+  backupEvery: 1d
+  logEvery: 5s
+  keep: 7d
+
+monitoring:
+  # Creates a PodMonitor for the Prometheus Operator, with these labels.
+  podMonitor: false
+  labels: {}
+
+# Databases of yours that join a data cluster, each through a pod with `pyql rest`. For example:
+#   - name: shop
+#     cluster: shop
+#     # init, join or follow; see docs/databases.md and docs/moving.md.
+#     action: follow
+#     # A Secret with the database's URL as PYQL_DB, and PYQL_CLUSTER_JOIN_TOKEN.
+#     secretName: shop-database
+#     # Its volume needs room for one copy of the tables.
+#     size: 20Gi
+endpoints: []
