@@ -4,7 +4,8 @@ import base64
 
 from common import at_once, free_port, run, serving
 
-RECORDS = 12
+CLIENTS = 4
+RECORDS = 4
 LOGIN = {"Authorization": "Basic " + base64.b64encode(b"ann:secret").decode()}
 
 
@@ -24,15 +25,21 @@ def install(site):
     run("kinto", "migrate", "--ini", configure(site, 0))
 
 
+def use_bucket(site, request, bucket):
+    records = f"{bucket}/collections/tasks/records"
+    request("PUT", f"{bucket}/collections/tasks", {}, LOGIN)
+    added = [request("POST", records, {"data": {"n": it, "tags": ["a", str(it)]}}, LOGIN) for it in range(RECORDS)]
+    request("DELETE", f"{records}/{added[0]['data']['id']}", None, LOGIN)
+    found = request("GET", f"{records}?max_n=2&contains_tags=a&_sort=-n", None, LOGIN)["data"]
+    assert [it["n"] for it in found] == [2] * site.round + [1] * site.round, found
+    assert len(request("GET", f"{bucket}/history?action=delete", None, LOGIN)["data"]) == site.round
+
+
 def use(site):
     port = free_port()
     with serving(site, port, "kinto", "start", "--ini", configure(site, port)) as request:
-        tasks = "/v1/buckets/home/collections/tasks"
-        for path in ("/v1/buckets/home", tasks):
-            request("PUT", path, {}, LOGIN)
-        add = lambda number: request("POST", f"{tasks}/records", {"data": {"n": number, "tags": ["a", str(number)]}}, LOGIN)
-        added = at_once(add, RECORDS)
-        request("DELETE", f"{tasks}/records/{added[0]['data']['id']}", None, LOGIN)
-        found = request("GET", f"{tasks}/records?max_n=2&contains_tags=a&_sort=-n", None, LOGIN)["data"]
-        assert [it["n"] for it in found] == [2] * site.round + [1] * site.round, found
-        assert len(request("GET", "/v1/buckets/home/history?action=delete", None, LOGIN)["data"]) == site.round
+        # Each client has its own, since Kinto refuses two writes to a bucket in the same millisecond.
+        buckets = [f"/v1/buckets/home{it}" for it in range(CLIENTS)]
+        for bucket in buckets:
+            request("PUT", bucket, {}, LOGIN)
+        at_once(lambda it: use_bucket(site, request, buckets[it]), CLIENTS)

@@ -32,8 +32,9 @@ def use(site):
         first = {"type": "m.login.password", "identifier": {"type": "m.id.user", "user": "user1"}, "password": "secret"}
         login = {"Authorization": "Bearer " + request("POST", f"{CLIENT}/login", first)["access_token"]}
         room = request("POST", f"{CLIENT}/createRoom", {"name": "Garden"}, login)["room_id"]
-        message = {"msgtype": "m.text", "body": "the roses are blooming"}
-        at_once(lambda it: request("PUT", f"{CLIENT}/rooms/{room}/send/m.room.message/{site.round}.{it}", message, login), MESSAGES)
+        # Equal messages of the same millisecond would be one event, since its ID is a hash.
+        message = lambda number: {"msgtype": "m.text", "body": f"{number} roses are blooming"}
+        at_once(lambda it: request("PUT", f"{CLIENT}/rooms/{room}/send/m.room.message/{site.round}.{it}", message(it), login), MESSAGES)
         assert len(request("GET", f"{CLIENT}/sync", None, login)["rooms"]["join"]) == site.round
         found = request("POST", f"{CLIENT}/search", {"search_categories": {"room_events": {"search_term": "rose bloom"}}}, login)
         assert len(found["search_categories"]["room_events"]["results"]) == MESSAGES * site.round, found
