@@ -34,7 +34,7 @@ Examples:
 
   # One data cluster as it was before a mistake, beside the current one
   pyql archive restore --from archive --key-file archive.key --user admin --password-file password \\
-      --cluster shop --as shop_before --at '2026-03-01 14:29:58+01'";
+      --cluster shop --as shop_before --at 2026-03-01T14:29:58+01";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
