@@ -115,7 +115,11 @@ pub fn select(schema: &Schema, table: &Arc<Table>, body: &Json, io: Io<'_>) -> R
         &scope,
         columns,
         conditions,
-        Paging::of(body, &scope)?,
+        Paging::of(body, |name| {
+            scope
+                .resolve(name)
+                .map(|(table, column)| scope.name(table, column))
+        })?,
     ))
 }
 
@@ -300,7 +304,7 @@ fn render_select(
     translation.sql.push_str(" FROM ");
     scope.render_from(&mut translation.sql);
     translation.push_where(scope, conditions);
-    for (clause, number) in paging.render(scope, &mut translation.sql) {
+    for (clause, number) in paging.render(scope.key_order(), &mut translation.sql) {
         translation.sql.push_str(clause);
         translation.push_parameter(Value::Int(number), Type::Int8);
     }

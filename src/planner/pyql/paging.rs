@@ -3,7 +3,6 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 
-use super::join::Scope;
 use super::json::Json;
 
 #[derive(Default)]
@@ -15,7 +14,8 @@ pub(super) struct Paging {
 }
 
 impl Paging {
-    pub(super) fn of(body: &Json, scope: &Scope) -> Result<Paging> {
+    /// Reads the members. `sql_name` gives the name that a column of the request has in the SQL.
+    pub(super) fn of(body: &Json, sql_name: impl Fn(&str) -> Result<String>) -> Result<Paging> {
         let items = match body.get("order") {
             None | Some(Json::Null) => &[],
             Some(Json::List(items)) => items.as_slice(),
@@ -24,21 +24,22 @@ impl Paging {
         Ok(Paging {
             order: items
                 .iter()
-                .map(|it| sort_item(it, scope))
+                .map(|it| {
+                    sort_item(it).and_then(|(name, descends)| Ok((sql_name(name)?, descends)))
+                })
                 .collect::<Result<_>>()?,
             limit: number_of_rows(body, "limit", SqlState::INVALID_ROW_COUNT_IN_LIMIT)?,
             offset: number_of_rows(body, "offset", SqlState::INVALID_ROW_COUNT_IN_OFFSET)?,
         })
     }
 
-    /// Appends ORDER BY, and returns the clauses that follow with their numbers. The primary keys
+    /// Appends ORDER BY, and returns the clauses that follow with their numbers. The primary `keys`
     /// decide among rows that are otherwise equal, so that pages do not overlap.
     pub(super) fn render(
         self,
-        scope: &Scope,
+        mut keys: Vec<String>,
         sql: &mut String,
     ) -> impl Iterator<Item = (&'static str, i64)> + use<> {
-        let mut keys = scope.key_order();
         keys.retain(|key| self.order.iter().all(|(name, _)| name != key));
         let chosen = self
             .order
@@ -73,17 +74,18 @@ pub(super) fn counts(body: &Json) -> Result<bool> {
     }
 }
 
-fn sort_item(item: &Json, scope: &Scope) -> Result<(String, bool)> {
-    let (name, descends) = match item {
-        Json::Text(name) => (name, false),
+/// Returns the column of an item of `order`, and whether it descends.
+fn sort_item(item: &Json) -> Result<(&str, bool)> {
+    match item {
+        Json::Text(name) => Ok((name, false)),
         Json::Object(members) => match members.as_slice() {
-            [(name, Json::Text(word))] if word == "asc" || word == "desc" => (name, word == "desc"),
-            _ => return Err(wrong_order()),
+            [(name, Json::Text(word))] if word == "asc" || word == "desc" => {
+                Ok((name, word == "desc"))
+            }
+            _ => Err(wrong_order()),
         },
-        _ => return Err(wrong_order()),
-    };
-    let (table, column) = scope.resolve(name)?;
-    Ok((scope.name(table, column), descends))
+        _ => Err(wrong_order()),
+    }
 }
 
 fn number_of_rows(body: &Json, member: &str, state: SqlState) -> Result<Option<i64>> {
