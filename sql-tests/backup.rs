@@ -1,7 +1,7 @@
 //! `pyql backup` and `pyql restore`. `endpoints/objects.rs` tries them with all kinds of objects
 //! and engines.
 
-mod archive;
+pub(crate) mod archive;
 mod hostile;
 mod moments;
 mod old;

@@ -140,9 +140,19 @@ impl Sandbox {
         matches!(self.child.try_wait(), Ok(None))
     }
 
+    /// The program's directory in `/proc`.
+    pub(crate) fn process(&self) -> PathBuf {
+        format!("/proc/{}", self.child.id()).into()
+    }
+
+    /// The directory on which the program was started.
+    pub(crate) fn data(&self) -> &Path {
+        self.data.as_deref().expect("it was given a directory")
+    }
+
     /// The resident memory of the program.
     pub(crate) fn memory_mib(&self) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id()));
+        let status = std::fs::read_to_string(self.process().join("status"));
         let status = status.expect("the program runs");
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let kib = line.and_then(|line| line.trim().strip_suffix(" kB"));

@@ -43,6 +43,7 @@ mod protocol;
 mod replicas;
 mod rest;
 mod scripts;
+mod soak;
 mod standalone;
 mod steps;
 mod transport;

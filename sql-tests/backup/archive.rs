@@ -28,13 +28,13 @@ const CATALOG: &str = "
     SELECT rolname, rolcanlogin, rolcreatedb, rolconnlimit FROM pg_roles ORDER BY 1";
 
 /// A directory with a key, in which the store is to be.
-fn directory() -> Arc<tempfile::TempDir> {
+pub(crate) fn directory() -> Arc<tempfile::TempDir> {
     let directory = crate::directory();
     std::fs::write(directory.path().join("key"), KEY).expect("it can be written");
     Arc::new(directory)
 }
 
-fn flags(directory: &Path, more: &[&str]) -> Vec<String> {
+pub(crate) fn flags(directory: &Path, more: &[&str]) -> Vec<String> {
     let directory = directory.display();
     let own = [
         format!("--archive={directory}/store"),
@@ -136,7 +136,7 @@ async fn transfer(client: tokio_postgres::Client, stop: Arc<AtomicBool>) {
 }
 
 /// Fills a group with users, data clusters and a joined database.
-async fn populate(group: &mut Group, directory: &Path) -> Agent {
+pub(crate) async fn populate(group: &mut Group, directory: &Path) -> Agent {
     let admin = group.admin(0).await;
     for sql in GROUP.split(';') {
         run(&admin, sql).await;
