@@ -63,6 +63,13 @@ POST /table/stocks/select {"select": ["order_num", "price"]} => 200 {"data": [{"
 POST /table/old {"id": 1, "made": "2024-01-31T10:00:00", "day": "2024-01-31", "amount": 1.5, "doc": {"a": [1]}, "name": "é"} => 200 {"message": "items added"}
 GET /table/old/1 => 200 {"data": [{"id": 1, "made": "2024-01-31T10:00:00", "day": "2024-01-31", "amount": 1.5, "doc": {"a": [1]}, "name": "é"}]}
 POST /table/old {"id": 2, "name": "é"} => 400 error
+POST /table/old [{"id": 5, "name": "a"}, {"name": "b", "id": 6}] => 200 {"message": "items added"}
+POST /table/old [{"id": 7, "name": "c"}, {"id": 8, "name": "a"}] => 400 error
+POST /table/old [{"id": 7, "name": "a"}, {"id": 8}] => 400 error
+POST /table/old/select {"count": true} => 200 {"data": [{"count": 3}]}
+POST /table/old/select {"select": ["id"], "order": [{"id": "desc"}], "offset": 1} => 200 {"data": [{"id": 5}, {"id": 1}]}
+POST /table/old/select {"select": ["id"], "limit": 1, "offset": 1} => 200 {"data": [{"id": 5}]}
+POST /table/old/delete {"where": [["id", ">", 1]]} => 200 {"message": "OK"}
 POST /table/old {"id": 2, "day": "never"} => 400 error
 POST /table/create {"made": {"columns": [{"name": "id", "type": "str", "mods": ""}, {"name": "ok", "type": "bool", "mods": "DEFAULT 1 NOT NULL"}, {"name": "bin", "type": "blob", "mods": "UNIQUE"}], "primary_key": "id"}} => 200 {"message": "table made created successfully "}
 POST /table/made {"id": "a/b", "bin": "AQI="} => 200 {"message": "items added"}

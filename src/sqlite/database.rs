@@ -228,6 +228,10 @@ impl Database for SqliteDatabase {
     }
 
     async fn execute(&self, statement: Translation) -> Result<()> {
+        if statement.names_default {
+            let message = "on SQLite all rows of an insert need values for the same columns";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
         let execute = move |connection: &Connection| {
             let mut prepared = prepare(connection, &statement)?;
             let done = prepared.execute(params_from_iter(parameters(&statement)?));

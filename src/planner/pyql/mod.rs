@@ -50,6 +50,8 @@ pub struct Translation {
     pub keys: Vec<String>,
     /// The result columns as the SQL names them, with their types.
     pub selected: Vec<(String, Type)>,
+    /// Whether the word DEFAULT stands for a value in a row, which SQLite does not know.
+    pub names_default: bool,
 }
 
 impl Translation {
@@ -185,7 +187,10 @@ pub fn insert(table: &Table, input: &Json, io: Io<'_>) -> Result<Translation> {
             match row.iter().find(|it| it.0.id == column.id) {
                 Some((_, value)) => translation
                     .push_parameter(convert(value, column, io)?, column.ty.without_modifier()),
-                None => translation.sql.push_str("DEFAULT"),
+                None => {
+                    translation.sql.push_str("DEFAULT");
+                    translation.names_default = true;
+                }
             }
         }
         translation.sql.push(')');
