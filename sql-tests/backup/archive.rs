@@ -1,5 +1,6 @@
 //! The archive: a lost group comes back whole, and damage is noticed.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -293,6 +294,7 @@ async fn an_archive_is_secret_and_its_damage_is_noticed() {
     )];
     let (node, admin) = (&nodes[0], as_admin(&nodes[0], "pyql").await);
     run(&admin, "CREATE USER demo PASSWORD 'demo1234'").await;
+    is_archived(&nodes).await;
     run(&admin, "CREATE DATABASE shop OWNER demo").await;
     let shop = demo(node, "shop").await;
     for sql in [
@@ -327,32 +329,74 @@ async fn an_archive_is_secret_and_its_damage_is_noticed() {
         tool.fails(&restore, "was changed");
         std::fs::write(&file, intact).expect("it can be written");
     }
-    let segment = files(&store, "log")
-        .into_iter()
-        .nth_back(1)
-        .expect("there are three");
-    std::fs::rename(&segment, tool.path("aside")).expect("it can be moved");
-    tool.fails(&verify, "lacks a segment");
-    tool.fails(&restore, "has a gap");
-    tool.says(&format!("archive list {ARCHIVE}"), "some");
-    std::fs::rename(tool.path("aside"), &segment).expect("it can be moved");
+    missing_files_are_noticed(&tool, &store, &restore);
     assert_eq!(databases(&admin).await, "shop");
-
-    // A role that was dropped on purpose does not get its login back.
     let before = now(&shop).await;
     drop(shop);
-    run(&admin, "DROP DATABASE shop WITH (FORCE)").await;
-    run(&admin, "DROP USER demo").await;
-    tool.says(
-        &format!("{restore} --at '{before}'"),
-        "returns without login",
-    );
-    assert!(node.client_as("demo", "demo1234", "copy").await.is_err());
-    run(&admin, "GRANT SHARE ON DATABASE copy TO admin").await;
-    assert_eq!(
-        answer(&as_admin(node, "copy").await, "SELECT count(*) FROM t").await,
-        "2001"
-    );
+    the_owner_is_the_same_role(&tool, &nodes, &before).await;
+
+    // The catalog of that moment.
+    let moment = format!("SELECT (extract(epoch FROM timestamptz '{before}') * 1e6)::bigint");
+    let moment = OsString::from(format!("catalog-{}", answer(&admin, &moment).await));
+    let mut catalogs = files(&store, "catalog");
+    let last = catalogs
+        .iter()
+        .rposition(|it| it.file_name() <= Some(&moment));
+    std::fs::remove_file(catalogs.remove(last.expect("it is archived"))).expect("it exists");
+    tool.fails(&verify, "is missing");
+    tool.fails(&format!("{restore}_4 --at '{before}'"), "is missing");
+}
+
+fn missing_files_are_noticed(tool: &Tool, store: &Path, restore: &str) {
+    let verify = format!("archive verify {ARCHIVE}");
+    let without = |path: &Path, check: &dyn Fn()| {
+        std::fs::rename(path, tool.path("aside")).expect("it can be moved");
+        check();
+        std::fs::rename(tool.path("aside"), path).expect("it can be moved");
+    };
+    let segments = files(store, "log");
+    without(&segments[segments.len() - 2], &|| {
+        tool.fails(&verify, "lacks a segment");
+        tool.fails(restore, "has a gap");
+        tool.says(&format!("archive list {ARCHIVE}"), "some");
+    });
+    let catalogs = files(store, "catalog").remove(0).with_file_name("");
+    for (path, message) in [
+        (&segments[0], "has a gap"),
+        (&files(store, "backup")[0], "demo/shop has no backup"),
+        (&files(store, "group")[0], "is missing"),
+        (&catalogs, "is empty"),
+    ] {
+        without(path, &|| drop(tool.fails(&verify, message)));
+    }
+    tool.says(&verify, "intact");
+}
+
+/// A restore follows a role that was renamed, and gives nothing to one that has taken its name.
+async fn the_owner_is_the_same_role(tool: &Tool, [node]: &[Sandbox; 1], before: &str) {
+    let admin = as_admin(node, "pyql").await;
+    let restore = format!("archive restore {ARCHIVE} --at '{before}' --cluster demo/shop --as");
+    run(&admin, "ALTER USER demo RENAME TO former").await;
+    run(&admin, "CREATE USER demo PASSWORD 'demo1234'").await;
+    tool.says(&format!("{restore} copy_1"), "former/copy_1 has");
+    assert!(node.client_as("demo", "demo1234", "copy_1").await.is_err());
+
+    // A role that was dropped on purpose does not get its login back.
+    for sql in [
+        "DROP DATABASE shop WITH (FORCE)",
+        "DROP DATABASE copy_1",
+        "DROP USER former",
+    ] {
+        run(&admin, sql).await;
+    }
+    tool.says(&format!("{restore} copy_2"), "returns without login");
+    assert!(node.client_as("demo", "demo1234", "copy_2").await.is_err());
+    let owner = "SELECT rolname ~ '^demo_.{8}$', rolcanlogin FROM pg_roles, pyql.clusters
+        WHERE rolname = owner AND name = 'copy_2'";
+    assert_eq!(answer(&admin, owner).await, "t f");
+    run(&admin, "GRANT SHARE ON DATABASE copy_2 TO admin").await;
+    let copy = as_admin(node, "copy_2").await;
+    assert_eq!(answer(&copy, "SELECT count(*) FROM t").await, "2001");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

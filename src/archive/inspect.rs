@@ -5,12 +5,13 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::Catalog;
 use pyql_types::id::ClusterId;
+use uuid::Uuid;
 
 use crate::archive::Archive;
 use crate::generations::{self, Listing};
 use crate::key::damaged;
 use crate::layout::{CATALOGS, File};
-use crate::records::{Backup, Entry, Segment};
+use crate::records::{Backup, CatalogRecord, Entry, Segment};
 use crate::rewind::Route;
 
 /// The catalog as of a moment.
@@ -35,6 +36,7 @@ pub struct Extent {
 }
 
 /// Returns the last catalog up to a moment, or the last of all; `None` if there is none.
+/// Fails with XX001 if one that may be that is missing.
 pub async fn catalog(archive: &Archive, at: Option<i64>) -> Result<Option<ArchivedCatalog>> {
     let files = archive.files(CATALOGS).await?;
     let last = File::Catalog {
@@ -44,12 +46,16 @@ pub async fn catalog(archive: &Archive, at: Option<i64>) -> Result<Option<Archiv
     let Some(&file @ File::Catalog { time }) = earlier.last() else {
         return Ok(None);
     };
-    let catalog: Catalog = archive.get(CATALOGS, file).await?;
+    let record: CatalogRecord = archive.get(CATALOGS, file).await?;
+    let catalog = Arc::unwrap_or_clone(record.catalog);
     let mut with_later_roles = catalog.clone();
     if let Some(next) = later.first() {
-        let next: Catalog = archive.get(CATALOGS, *next).await?;
+        let next: CatalogRecord = archive.get(CATALOGS, *next).await?;
+        if let Some(time) = next.previous.filter(|it| *it > time) {
+            return Err(missing(CATALOGS, File::Catalog { time }));
+        }
         let users = Arc::make_mut(&mut with_later_roles.users);
-        for (id, user) in next.users.iter() {
+        for (id, user) in next.catalog.users.iter() {
             users.entry(*id).or_insert_with(|| user.clone());
         }
     }
@@ -101,7 +107,14 @@ pub async fn extent(archive: &Archive, cluster: ClusterId) -> Result<Extent> {
 /// Reads all files, and returns their number. `report` gets an error for each that is damaged, or
 /// that is missing although another one refers to it.
 pub async fn verify(archive: &Archive, report: &mut dyn FnMut(Error)) -> Result<u64> {
-    let mut folders = vec![(CATALOGS.to_owned(), archive.files(CATALOGS).await?)];
+    let catalogs = archive.files(CATALOGS).await?;
+    if catalogs.is_empty() {
+        report(damaged(CATALOGS, "is empty"));
+    }
+    let mut folders = vec![
+        (String::new(), vec![File::Group]),
+        (CATALOGS.to_owned(), catalogs),
+    ];
     let mut count = 0;
     let mut clusters = archive.clusters().await?.into_iter();
     loop {
@@ -146,6 +159,13 @@ fn first_index(listing: &Listing) -> pyql_types::id::Index {
 
 async fn verify_file(archive: &Archive, folder: &str, file: File, files: &[File]) -> Result<()> {
     let needed = match file {
+        File::Group => return archive.get::<Uuid>(folder, file).await.map(drop),
+        File::Catalog { .. } => {
+            let record: CatalogRecord = archive.get(folder, file).await?;
+            let previous = record.previous.map(|time| File::Catalog { time });
+            // Those before the first have expired.
+            Vec::from_iter(previous.filter(|it| files.first() < Some(it)))
+        }
         File::Backup { .. } => {
             let Backup {
                 copy: id, pieces, ..
@@ -163,7 +183,11 @@ async fn verify_file(archive: &Archive, folder: &str, file: File, files: &[File]
         _ => return archive.read(folder, file, |_, _| Ok(())).await,
     };
     match needed.iter().find(|it| files.binary_search(it).is_err()) {
-        Some(missing) => Err(damaged(&format!("{folder}/{missing}"), "is missing")),
+        Some(file) => Err(missing(folder, *file)),
         None => Ok(()),
     }
+}
+
+fn missing(folder: &str, file: File) -> Error {
+    damaged(&format!("{folder}/{file}"), "is missing")
 }

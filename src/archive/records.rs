@@ -5,11 +5,19 @@ use std::sync::Arc;
 use pyql_backup::format::Head;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::group::Format;
-use pyql_catalog::{SequenceValue, SequenceValues};
+use pyql_catalog::{Catalog, SequenceValue, SequenceValues};
 use pyql_log::LogEntry;
 use pyql_log::command::{Batch, ChunkList, Command, SchemaEntry};
 use pyql_types::id::{Index, ObjectId, TransactionId};
 use serde::{Deserialize, Serialize};
+
+/// The users and the directory from a moment on.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CatalogRecord {
+    pub(crate) catalog: Arc<Catalog>,
+    /// The time of the record before it, by which a missing one is noticed.
+    pub(crate) previous: Option<i64>,
+}
 
 /// Completes a backup, whose pieces were written before.
 #[derive(Serialize, Deserialize)]

@@ -14,6 +14,7 @@ use pyql_types::id::ClusterId;
 
 use crate::archiver::{Archiver, micros};
 use crate::layout::{CATALOGS, File, cluster_folder};
+use crate::records::CatalogRecord;
 use crate::{excerpt, generations};
 
 /// The shortest interval between two catalogs.
@@ -76,24 +77,37 @@ async fn begin(archiver: &Archiver) -> Result<i64> {
 async fn write_catalogs(archiver: &Archiver, group: &GroupHandle, progress: &ArchiveProgress) {
     let mut applied = group.log.node.catalog_applied();
     let mut written: Option<Arc<Catalog>> = None;
+    let list = || archiver.archive.files(CATALOGS);
+    let mut previous = match archiver.persist(&progress.changes, name, list).await.last() {
+        Some(File::Catalog { time }) => Some(*time),
+        _ => None,
+    };
     loop {
         applied.mark_unchanged();
         let catalog = Arc::new(excerpt::archived(&group.catalog()));
         if written.as_ref() != Some(&catalog) {
-            let time = archiver.now();
+            // The clock of the last leader may have been ahead.
+            let time = archiver
+                .now()
+                .max(previous.map_or(0, |it| it.saturating_add(1)));
             progress.state.lock().behind_since = Some(time);
             let write = || async {
                 // A deposed leader's catalog would seem newer than it is.
                 group.prove_leadership().await?;
+                let catalog = catalog.clone();
                 archiver
                     .archive
-                    .put(CATALOGS, File::Catalog { time }, catalog.clone())
+                    .put(
+                        CATALOGS,
+                        File::Catalog { time },
+                        CatalogRecord { catalog, previous },
+                    )
                     .await
             };
             archiver.persist(&progress.changes, name, write).await;
             progress.state.lock().behind_since = None;
             progress.changes.end(Ok(time), group.runtime.now());
-            written = Some(catalog);
+            (written, previous) = (Some(catalog), Some(time));
         }
         group.runtime.sleep(CATALOG_EVERY).await;
         if applied.changed().await.is_err() {

@@ -3,6 +3,7 @@
 //! Each step can be repeated. Roles that exist are never changed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::defaults::DefaultScope;
@@ -19,6 +20,9 @@ use uuid::Uuid;
 /// The maximum number of notes.
 const NOTES_MAX: usize = 100;
 
+/// The bytes that a role keeps of its name if that is taken, so that a suffix fits an identifier.
+const NAME_STEM_BYTES: usize = 54;
+
 /// A part of an earlier catalog that is to be restored.
 #[derive(Serialize, Deserialize)]
 pub struct CatalogRestore {
@@ -34,18 +38,47 @@ pub struct GroupDirectory {
     pub group: Uuid,
     /// The data clusters as `owner/name`.
     pub clusters: BTreeSet<String>,
+    /// The names of the roles.
+    pub roles: BTreeMap<UserId, String>,
 }
 
 impl GroupDirectory {
     pub fn of(dispatch: &Dispatch) -> GroupDirectory {
         let catalog = dispatch.catalog();
+        let roles = catalog
+            .users
+            .values()
+            .filter(|it| it.kind != UserKind::Service);
         GroupDirectory {
+            roles: roles.map(|it| (it.id, it.name.clone())).collect(),
             group: dispatch.group.log.node.group(),
             clusters: catalog
                 .clusters
                 .values()
                 .map(|it| catalog.qualified_name(it))
                 .collect(),
+        }
+    }
+
+    /// Gives the roles of an earlier catalog of a group the names that they have here, or are to get.
+    ///
+    /// A role of another group stands for the one with its name here. But a role that has only taken
+    /// over the name of a dropped or renamed one must not get that one's data.
+    pub fn rename_roles(&self, group: Uuid, old: &mut Catalog) {
+        let by_name = BTreeMap::from_iter(self.roles.iter().map(|(id, name)| (name, id)));
+        let before = old.users.clone();
+        let is_stranger = |id: &&UserId| group == self.group || before.contains_key(id);
+        let users = Arc::make_mut(&mut old.users).values_mut();
+        for user in users.filter(|it| it.kind != UserKind::Service) {
+            let name = match self.roles.get(&user.id) {
+                Some(name) => name.clone(),
+                None if by_name.get(&user.name).is_some_and(is_stranger) => {
+                    let stem = &user.name[..user.name.floor_char_boundary(NAME_STEM_BYTES)];
+                    format!("{stem}_{:08x}", user.id.0.as_fields().0)
+                }
+                None => continue,
+            };
+            Arc::make_mut(user).name = name;
         }
     }
 }
@@ -214,6 +247,13 @@ impl Run<'_> {
         let cluster = self.cluster(old)?;
         old.placement.check()?;
         let (placement, access) = (old.placement.clone(), self.roles(&old.access)?);
+        if self.is_own_group {
+            let roles = BTreeSet::from_iter(old.access.iter().chain(old.granted.keys()));
+            let roles = roles.into_iter().filter_map(|it| self.old.principal(*it));
+            let note = |it: &Arc<User>| format!("role {} has its access of that moment", it.name);
+            self.notes
+                .extend(roles.filter(|it| it.id != old.owner).map(note));
+        }
         let mut commands = vec![
             CatalogCommand::SetPlacement { cluster, placement },
             CatalogCommand::SetAccess { cluster, access },

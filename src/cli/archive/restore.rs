@@ -87,7 +87,12 @@ impl Restore {
         let archives = self.source.archives(runtime).await?;
         let node = self.node.connect(runtime)?;
         let target = node.directory().await?;
-        let (archive, old) = self.wanted.choose(archives, &target).await?;
+        let (archive, mut old) = self.wanted.choose(archives, &target).await?;
+        // They are chosen by the names that their owners had then.
+        let clusters = self.wanted.clusters(&old.catalog)?;
+        for catalog in [&mut old.catalog, &mut old.with_later_roles] {
+            target.rename_roles(archive.group, catalog);
+        }
         say(&format!(
             "the users and databases are those of group {} as of {}",
             archive.group,
@@ -100,12 +105,35 @@ impl Restore {
             archive,
             old,
         }
-        .run()
+        .run(&clusters)
         .await
     }
 }
 
 impl Wanted {
+    /// The data clusters to restore, with the names that they are to have.
+    fn clusters(&self, catalog: &Catalog) -> Result<Vec<Arc<Cluster>>> {
+        let Some(name) = &self.cluster else {
+            return Ok(catalog.clusters.values().cloned().collect());
+        };
+        match named(catalog, name)[..] {
+            [found] => {
+                let name = self.new_name.as_ref().unwrap_or(&found.name).clone();
+                Ok(vec![Arc::new(Cluster {
+                    name,
+                    ..Cluster::clone(found)
+                })])
+            }
+            [] => Err(
+                wrong(format!("the archive has no database {name} at that moment"))
+                    .hint("A database that was dropped needs --at with a moment before that."),
+            ),
+            _ => Err(wrong(format!(
+                "several users had a database {name}; name it OWNER/{name}"
+            ))),
+        }
+    }
+
     /// Chooses among the archives in a store. A new group may have begun one there, too.
     async fn choose(
         &self,
@@ -146,8 +174,7 @@ fn named<'a>(catalog: &'a Catalog, name: &str) -> Vec<&'a Arc<Cluster>> {
 }
 
 impl Restoring<'_> {
-    async fn run(&self) -> Result<()> {
-        let clusters = self.clusters()?;
+    async fn run(&self, clusters: &[Arc<Cluster>]) -> Result<()> {
         let name_of = |it: &Cluster| self.old.catalog.qualified_name(it);
         let mut names = clusters.iter().map(|it| name_of(it));
         let Wanted {
@@ -164,7 +191,7 @@ impl Restoring<'_> {
                 .await?;
         }
         let mut failures = Vec::new();
-        for cluster in &clusters {
+        for cluster in clusters {
             // One that is damaged must not keep the others from coming back.
             if let Err(error) = self.restore_cluster(cluster).await {
                 if clusters.len() == 1 {
@@ -189,29 +216,6 @@ impl Restoring<'_> {
         );
         Err(Error::new(*state, message)
             .hint("With --resume the same command tries only those again."))
-    }
-
-    /// The data clusters to restore, with the names that they are to have.
-    fn clusters(&self) -> Result<Vec<Arc<Cluster>>> {
-        let catalog = &self.old.catalog;
-        let Some(name) = &self.flags.cluster else {
-            return Ok(catalog.clusters.values().cloned().collect());
-        };
-        match named(catalog, name)[..] {
-            [found] => {
-                let name = self.flags.new_name.as_ref().unwrap_or(&found.name).clone();
-                Ok(vec![Arc::new(Cluster {
-                    name,
-                    ..Cluster::clone(found)
-                })])
-            }
-            [] => Err(wrong(format!(
-                "the archive has no database {name} at that moment"
-            ))),
-            _ => Err(wrong(format!(
-                "several users had a database {name}; name it OWNER/{name}"
-            ))),
-        }
     }
 
     async fn restore_catalog(&self, catalog: Catalog) -> Result<()> {
