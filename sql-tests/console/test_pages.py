@@ -85,7 +85,7 @@ class InASandbox(Pages):
         page.sign_in(self.url, "demo")
         page.visit("Statements")
         page.click("Record them")
-        page.loses("not recorded")
+        page.loses("Record them")
         self.node.run("SELECT count(*) FROM employees, generate_series(1, 300000) AS slow WHERE id = 1000", "demo", "company")
         page.click("Refresh")
         page.sees("slow", "tbody tr:first-child")
@@ -229,7 +229,7 @@ class InASandbox(Pages):
         self.assertEqual(page.run(ground), dark)
         for title in PAGES:
             page.visit(title)
-            page.find(".page .card")
+            page.find(".page .card, .page .callout")
             self.assertEqual(page.run("return document.documentElement.scrollWidth"), PHONE[0], title)
 
 

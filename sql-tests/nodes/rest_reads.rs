@@ -14,6 +14,7 @@ const EMPLOYEE: &str = "GET /cluster/company/table/employees/1000";
 
 /// Reads that a follower answers itself.
 const LOCAL: &str = r#"GET /cluster/company/table/employees
+GET /cluster/company/table/employees?limit=1
 GET /cluster/company/table/employees/select
 GET /cluster/company/table/employees/1000
 GET /cluster/demo%2Fcompany/table/employees/7
@@ -28,7 +29,7 @@ const RELAYED: &str = r#"GET /cluster/company/table/missing
 GET /cluster/missing/tables
 GET /cluster/company/table/employees/text
 GET /cluster/company/table/employees/path
-GET /cluster/company/table/employees?limit=1
+GET /cluster/company/table/employees?limit=-1
 POST /cluster/company/table/employees/select {"select": ["missing"]}
 POST /cluster/company/table/employees/select {"#;
 
