@@ -400,14 +400,7 @@ pub(crate) async fn killed_leaders(group: &mut Group, rounds: usize) -> Vec<Stri
                 }
             }
         }
-        // Whichever node leads now must reach the first replica as its leader.
-        let client = group.nodes[0].client().await;
-        let first = values(
-            &client,
-            "SET pyql.replica = 0; SELECT count(*) > 0 FROM employees",
-        )
-        .await;
-        wrong.extend((first != "t").then(|| format!("round {round}, replica 0: {first}")));
+        wrong.extend(the_first_replica_answers(&group.nodes[0]).await);
         let acknowledged = written
             .iter()
             .filter(|(_, it)| *it == Outcome::Acknowledged);
@@ -586,4 +579,15 @@ pub(crate) fn join_flags(url: &str) -> Vec<String> {
         PASSWORD,
     ];
     flags.map(str::to_owned).to_vec()
+}
+
+/// Whichever node leads now must reach the first replica as its leader, unless that was removed.
+async fn the_first_replica_answers(node: &Sandbox) -> Option<String> {
+    let client = node.client().await;
+    if values(&client, "SELECT id FROM pyql.replicas WHERE id = 0").await != "0" {
+        return None;
+    }
+    let read = "SET pyql.replica = 0; SELECT count(*) > 0 FROM employees";
+    let found = values(&client, read).await;
+    (found != "t").then(|| format!("replica 0: {found}"))
 }
