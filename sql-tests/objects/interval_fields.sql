@@ -23,3 +23,6 @@ INSERT INTO terms VALUES (1, '3', '4:5');
 INSERT INTO terms VALUES (2, '3 years', '4 minutes');
 UPDATE terms SET y = '7' WHERE id = 2;
 SELECT * FROM terms ORDER BY id;
+
+-- A literal is printed without the fields of its cast, so a dump of the restored dump would differ.
+ALTER TABLE spans ALTER d DROP DEFAULT;
