@@ -91,10 +91,10 @@ spec:
       volumes:
         - {name: tmp, emptyDir: {}}
         {{- with .Values.tls.secretName }}
-        - {name: tls, secret: {secretName: {{ . }}}}
+        - {name: tls, secret: {secretName: {{ . }}, defaultMode: 0440}}
         {{- end }}
         {{- with .Values.archive.keySecretName }}
-        - {name: archive-key, secret: {secretName: {{ . }}}}
+        - {name: archive-key, secret: {secretName: {{ . }}, defaultMode: 0440}}
         {{- end }}
         {{- with .Values.archive.claimName }}
         - {name: archive, persistentVolumeClaim: {claimName: {{ . }}}}
