@@ -151,7 +151,8 @@ pub(crate) async fn over_postgresql() -> Vec<String> {
     created.expect("a table can be made");
     let url = format!("postgres://test@127.0.0.1:{}/company", server.port);
     run(&url, directory.path(), async || {
-        let sql = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+        // Without a time limit the function returns before the connection has ended.
+        let sql = "SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity
             WHERE pid <> pg_backend_pid() AND datname = 'company'";
         let ended = client.execute(sql, &[]).await;
         ended.expect("connections can be ended");
