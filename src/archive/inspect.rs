@@ -111,40 +111,37 @@ pub async fn verify(archive: &Archive, report: &mut dyn FnMut(Error)) -> Result<
     if catalogs.is_empty() {
         report(damaged(CATALOGS, "is empty"));
     }
-    let mut folders = vec![
-        (String::new(), vec![File::Group]),
-        (CATALOGS.to_owned(), catalogs),
-    ];
-    let mut count = 0;
-    let mut clusters = archive.clusters().await?.into_iter();
-    loop {
-        for (folder, files) in folders.drain(..) {
-            for file in &files {
-                match verify_file(archive, &folder, *file, &files).await {
-                    Err(error)
-                        if error.state() == SqlState::IO_ERROR || error.kind().is_retryable() =>
-                    {
-                        return Err(error);
-                    }
-                    Err(error) => report(error),
-                    Ok(()) => {}
-                }
-                count += 1;
-            }
-        }
-        let Some(cluster) = clusters.next() else {
-            return Ok(count);
-        };
+    let mut count = verify_folder(archive, "", &[File::Group], report).await?;
+    count += verify_folder(archive, CATALOGS, &catalogs, report).await?;
+    for cluster in archive.clusters().await? {
         for listing in listings(archive, cluster).await? {
+            let folder = listing.generation.folder();
             if Route::new(std::slice::from_ref(&listing), first_index(&listing)).has_gap {
-                report(damaged(
-                    &listing.generation.folder(),
-                    "lacks a segment of the log",
-                ));
+                report(damaged(&folder, "lacks a segment of the log"));
             }
-            folders.push((listing.generation.folder(), listing.files));
+            count += verify_folder(archive, &folder, &listing.files, report).await?;
         }
     }
+    Ok(count)
+}
+
+/// Returns the number of the files. Fails only if the store does.
+async fn verify_folder(
+    archive: &Archive,
+    folder: &str,
+    files: &[File],
+    report: &mut dyn FnMut(Error),
+) -> Result<u64> {
+    for file in files {
+        match verify_file(archive, folder, *file, files).await {
+            Err(error) if error.state() == SqlState::IO_ERROR || error.kind().is_retryable() => {
+                return Err(error);
+            }
+            Err(error) => report(error),
+            Ok(()) => {}
+        }
+    }
+    Ok(files.len() as u64)
 }
 
 /// The index after which a generation's own segments begin.
