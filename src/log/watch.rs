@@ -55,6 +55,8 @@ struct Watcher {
     /// Since when it has found no leader.
     vacant_since: Option<Instant>,
     bypassed_since: Option<Instant>,
+    /// Whether the group has had a leader since this member was opened.
+    has_found_leader: bool,
     /// On the leader, the marks that the nodes of the other members had at its last look.
     marks: Vec<Option<NodeMark>>,
 }
@@ -68,6 +70,7 @@ impl Log {
             campaign_at: None,
             vacant_since: None,
             bypassed_since: None,
+            has_found_leader: false,
             marks: Vec::new(),
         };
         let stop = self.tasks.token().clone();
@@ -173,6 +176,7 @@ impl Watcher {
         });
         let leadership = log.leadership();
         if leadership.leads {
+            self.has_found_leader = true;
             self.trust(None);
             self.judge(minority);
             self.inform_followers().await;
@@ -196,6 +200,7 @@ impl Watcher {
         let poll = self.poll().await;
         let leads = |(_, pulse): &(&NodeId, &Pulse)| matches!(pulse, Pulse::Leads(_));
         let found = poll.iter().find(leads).map(|(node, _)| *node);
+        self.has_found_leader |= found.is_some();
         let is_known = found.is_some() && found == leadership.leader;
         self.trust(current.filter(|_| is_known));
         let bypassed = self.bypassed(leadership.leader, &poll);
@@ -300,9 +305,9 @@ impl Watcher {
         let lost = lost.filter(|_| poll.values().any(|it| *it != Pulse::HearsNone));
         let now = log.runtime.now();
         self.bypassed_since = lost.map(|_| self.bypassed_since.unwrap_or(now));
-        let lasts = self
-            .bypassed_since
-            .is_some_and(|it| now.since(it) >= BYPASSED_MAX.get());
+        // Members that were just opened say that they support a leader, because they may have.
+        let limit = BYPASSED_MAX.get() + SUPPORT.get() * u32::from(!self.has_found_leader);
+        let lasts = self.bypassed_since.is_some_and(|it| now.since(it) >= limit);
         let own = log.node();
         lost.filter(|_| lasts).map(|leader| {
             format!("node {own} is not in quorum: it cannot reach the leader, node {leader}")
@@ -322,16 +327,18 @@ impl Watcher {
         } else {
             reason
         };
-        let database = log.database();
         log.isolation.send_if_modified(|isolation| {
             match (&isolation.reason, &reason) {
                 (None, Some(reason)) => {
-                    tracing::warn!(database, "{reason}");
+                    tracing::warn!(database = log.database(), "{reason}");
                     isolation.count += 1;
                     isolation.is_of_cluster = log.cluster_id.is_some();
                     log.node.note_resignation();
                 }
-                (Some(_), None) => tracing::warn!(database, "node {own} reaches the others again"),
+                (Some(_), None) => tracing::warn!(
+                    database = log.database(),
+                    "node {own} reaches the others again"
+                ),
                 _ => {}
             }
             std::mem::replace(&mut isolation.reason, reason) != isolation.reason
