@@ -3,10 +3,11 @@
 //!
 //! The replica takes part in every write. [`reads`] decides how it answers a query.
 
+mod copies;
 mod pins;
 mod reads;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,15 +15,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use pyql_base::error::Result;
-use pyql_base::limits::{Limits, NodeLimits};
+use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::{Runtime, Scaled};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Agent, EngineKind, SequenceValues};
 use pyql_executor::read::cancelled;
 use pyql_source::message::{Setback, SourceAnswer, SourceRequest};
 use pyql_sqlite::build::{BuildRequest, BuildState};
-use pyql_sqlite::transfer::CopyBounds;
-use pyql_sqlite::{copy, untrusted};
 use pyql_types::chunk;
 use pyql_types::chunk::ChunkReader;
 use pyql_types::difference::{ChangedKeys, Difference};
@@ -33,8 +32,8 @@ use tokio::sync::Notify;
 
 use super::calls::{ReplicaClient, unexpected};
 use super::message::{
-    CallResult, CopyHead, CopyId, DatabaseDescription, DeliveryHeader, EndpointAnswer,
-    EndpointRequest, EntryChunk, EntryContent, OrderedEntry, PART_BYTES, PinRequest,
+    CallResult, DatabaseDescription, DeliveryHeader, EndpointAnswer, EndpointRequest, EntryChunk,
+    EntryContent, OrderedEntry, PinRequest,
 };
 use super::transport::Transport;
 use super::{
@@ -43,6 +42,8 @@ use super::{
     ReplicaPosition, SnapshotId, Stamp, TableHash,
 };
 
+use copies::RemoteCopies;
+pub use copies::{Expectation, ExpectedCopy};
 use reads::RemoteReads;
 
 /// The time limit for calls that the replica answers from memory.
@@ -60,39 +61,20 @@ const SOURCE_SCAN_MAX: Duration = Duration::from_secs(6 * 3600);
 /// The time limit for hashing a part of a table. The leader has a lower one, by the table's size.
 const HASH_MAX: Duration = Duration::from_secs(6 * 3600);
 
-/// The disk space that a fetched copy must leave free, above all for the log.
-const COPY_RESERVE_BYTES: u64 = 48 << 20;
-
 /// The memory for the differing rows of one agent. The agent's own file has all of them.
 const SAVED_BYTES_MAX: usize = 256 << 10;
 
-/// The catalog's constraints on the copies that an agent may send.
-pub struct ExpectedCopy {
-    pub schema: Arc<Schema>,
-    /// The maximum size in bytes, which follows from the owner's storage limit.
-    pub bytes_max: u64,
-}
-
-/// Returns the current constraints on copies; `None` if the data cluster was dropped.
-pub type Expectation = Box<dyn Fn() -> Option<ExpectedCopy> + Send + Sync>;
-
 /// A replica in another process.
 pub struct Remote {
-    /// Set unless the process is a node, whose copies are used as they are.
-    expectation: Option<Expectation>,
     calls: Arc<ReplicaClient>,
     engine: EngineKind,
     runtime: Runtime,
     reads: RemoteReads,
+    copies: RemoteCopies,
     /// What the replica's node has last reported as [`Endpoint::retained_bytes`].
     retained_bytes: AtomicU64,
     /// Ends the reads that wait for the remote process when its replica is taken out of sync.
     revoked: Notify,
-    /// Where copies from the process are stored until another replica has read them.
-    directory: PathBuf,
-    limits: Arc<NodeLimits>,
-    /// The copy that was last sent to the process, by its path here.
-    sent: Mutex<Option<(PathBuf, CopyHead)>>,
     /// The differing rows that the replica has saved; `None` until it was asked for them.
     saved_rows: Mutex<Option<Vec<Difference>>>,
 }
@@ -115,31 +97,26 @@ impl Remote {
             term,
         });
         Remote {
-            expectation: None,
             reads: RemoteReads::new(&calls, engine, directory.clone(), limits),
+            copies: RemoteCopies::new(&calls, directory, limits),
             retained_bytes: AtomicU64::new(0),
             revoked: Notify::new(),
             calls,
             engine,
             runtime: runtime.clone(),
-            directory,
-            limits: limits.clone(),
-            sent: Mutex::default(),
             saved_rows: Mutex::default(),
         }
     }
 
-    /// Makes the endpoint distrust the copies that it receives; see [`untrusted`].
-    pub fn expecting(self, expectation: Expectation) -> Remote {
-        Remote {
-            expectation: Some(expectation),
-            ..self
-        }
+    /// Makes the endpoint distrust the copies that it receives; see [`pyql_sqlite::untrusted`].
+    pub fn expecting(mut self, expectation: Expectation) -> Remote {
+        self.copies.expectation = Some(expectation);
+        self
     }
 
     /// Caches the differing rows that the replica has saved; for an agent, only the newest.
     fn keep(&self, mut rows: Vec<Difference>) {
-        if self.expectation.is_some() {
+        if self.copies.expectation.is_some() {
             let mut bytes = 0;
             let too_many = rows.iter().rposition(|row| {
                 let texts = [&row.held, &row.agreed].into_iter().flatten();
@@ -150,12 +127,6 @@ impl Remote {
             rows = rows.split_off(too_many.map_or(0, |at| at + 1));
         }
         *self.saved_rows.lock() = Some(rows);
-    }
-
-    fn expected(&self) -> Option<ExpectedCopy> {
-        self.expectation
-            .as_ref()
-            .and_then(|expectation| expectation())
     }
 
     async fn ask(&self, request: EndpointRequest) -> CallResult {
@@ -228,122 +199,6 @@ impl Remote {
                 bytes,
             };
             self.ask(EndpointRequest::StoreChunk(chunk)).await?;
-        }
-        Ok(())
-    }
-
-    /// Sends a copy to the node, unless it has received it already.
-    async fn send(&self, source: &CopySource) -> Result<CopyHead, Fault> {
-        let known = self.sent.lock().clone();
-        if let Some((_, head)) = known.filter(|(path, _)| *path == source.path) {
-            return Ok(head);
-        }
-        let copy = CopyId(self.runtime.random_u64());
-        let mut offset = 0;
-        loop {
-            let bytes = self.part(&source.path, offset).await?;
-            if bytes.is_empty() {
-                break;
-            }
-            let length = bytes.len() as u64;
-            let request = EndpointRequest::WriteCopy {
-                copy,
-                offset,
-                bytes,
-            };
-            self.ask(request).await?;
-            offset += length;
-        }
-        let head = CopyHead {
-            copy,
-            index: source.index,
-            checksum: source.checksum,
-            schema: source.schema.clone(),
-            length: offset,
-        };
-        *self.sent.lock() = Some((source.path.clone(), head.clone()));
-        Ok(head)
-    }
-
-    async fn part(&self, path: &Path, offset: u64) -> Result<Vec<u8>, Fault> {
-        let disk = self.runtime.disk();
-        let path = path.to_owned();
-        let read = move || disk.read_part(&path, offset, PART_BYTES);
-        let read = self.runtime.blocking(read).await;
-        read.map_err(|error| Fault::Failed(format!("a copy cannot be read: {error}")))
-    }
-
-    /// Fetches a copy from an agent, and writes its rows to a new file at `path`. Returns the
-    /// catalog's schema for it. `before` is what was expected when the copy was asked for.
-    async fn fetch_untrusted(
-        &self,
-        head: &CopyHead,
-        path: &Path,
-        before: Option<ExpectedCopy>,
-    ) -> Result<Arc<Schema>, Fault> {
-        let refused = |reason: &str| Fault::Failed(format!("a copy is not used: {reason}"));
-        let mut candidates = before.into_iter().chain(self.expected());
-        let Some(expected) = candidates.find(|it| it.schema.version == head.schema.version) else {
-            return Err(refused("it has another schema than the data cluster"));
-        };
-        if head.length > expected.bytes_max {
-            return Err(refused("it is larger than storage_bytes_per_user permits"));
-        }
-        // The disk must take both files.
-        self.check_room(head.length.saturating_mul(2))?;
-        let received = path.with_extension(format!("fetched-{:016x}", self.runtime.random_u64()));
-        if let Err(fault) = self.fetch(head, &received).await {
-            let _ = self.runtime.disk().remove(&received);
-            return Err(fault);
-        }
-        let target = path.to_owned();
-        let applied = head.index;
-        // The indexes are built here, and may be much larger than the rows.
-        let bounds = CopyBounds {
-            bytes_max: expected.bytes_max.min(self.room()),
-            limits: Limits::shared(&self.limits),
-        };
-        let rewritten = self.runtime.blocking(move || {
-            let schema = &expected.schema;
-            let rewritten = untrusted::rewrite(&received, &target, schema, applied, bounds);
-            copy::discard(&received);
-            rewritten.map(|()| expected.schema)
-        });
-        rewritten.await.map_err(|error| refused(&error.to_string()))
-    }
-
-    /// The disk space that a copy may take, in bytes.
-    fn room(&self) -> u64 {
-        let free = self.runtime.disk().available(&self.directory);
-        free.map_or(u64::MAX, |free| free.saturating_sub(COPY_RESERVE_BYTES))
-    }
-
-    fn check_room(&self, bytes: u64) -> Result<(), Fault> {
-        if bytes > self.room() {
-            return Err(Fault::Failed("the disk has no room for a copy".to_owned()));
-        }
-        Ok(())
-    }
-
-    /// Fetches a copy without validating it.
-    async fn fetch(&self, head: &CopyHead, path: &Path) -> Result<(), Fault> {
-        self.check_room(head.length)?;
-        let mut offset = 0;
-        while offset < head.length {
-            let copy = head.copy;
-            let part = match self.ask(EndpointRequest::ReadCopy { copy, offset }).await? {
-                EndpointAnswer::Part(part) if !part.is_empty() => part,
-                _ => return Err(Fault::Failed("a copy broke off".to_owned())),
-            };
-            let disk = self.runtime.disk();
-            let path = path.to_owned();
-            let from = offset;
-            offset += part.len() as u64;
-            let written = self
-                .runtime
-                .blocking(move || disk.write_part(&path, from, &part));
-            let stored = written.await;
-            stored.map_err(|error| Fault::Failed(format!("a copy cannot be stored: {error}")))?;
         }
         Ok(())
     }
@@ -494,38 +349,7 @@ impl Endpoint for Remote {
     }
 
     async fn copy_out(&self, copy_progress: Arc<CopyProgress>) -> Result<CopySource, Fault> {
-        let copy = CopyId(self.runtime.random_u64());
-        let before = self.expected();
-        let head = match self
-            .calls
-            .ask(EndpointRequest::CopyOut(copy), &copy_progress)
-            .await?
-        {
-            EndpointAnswer::Copy(head) => head,
-            _ => return unexpected(),
-        };
-        let name = format!("{}.fetched-{:016x}", self.calls.replica, copy.0);
-        let path = self.directory.join(name);
-        let made = self.runtime.disk().create_directory(&self.directory);
-        made.map_err(|error| Fault::Failed(format!("no place for a copy: {error}")))?;
-        let fetched = if self.expectation.is_some() {
-            self.fetch_untrusted(&head, &path, before).await
-        } else {
-            let fetched = self.fetch(&head, &path).await;
-            fetched.map(|()| head.schema.clone())
-        };
-        // If this fails, the node deletes the copy at its next start.
-        let _ = self
-            .ask_within(SHORT_MAX.get(), EndpointRequest::DropCopy(head.copy))
-            .await;
-        let schema = fetched.inspect_err(|_| drop(self.runtime.disk().remove(&path)))?;
-        Ok(CopySource {
-            index: head.index,
-            checksum: head.checksum,
-            schema,
-            path,
-            term: None,
-        })
+        self.copies.copy_out(&copy_progress).await
     }
 
     async fn copy_in(
@@ -533,17 +357,7 @@ impl Endpoint for Remote {
         source: CopySource,
         copy_progress: Arc<CopyProgress>,
     ) -> Result<ReplicaPosition, Fault> {
-        let sent = self.send(&source).await;
-        *self.sent.lock() = None;
-        let _ = self.runtime.disk().remove(&source.path);
-        match self
-            .calls
-            .ask(EndpointRequest::CopyIn(sent?), &copy_progress)
-            .await?
-        {
-            EndpointAnswer::Position(position) => Ok(position),
-            _ => unexpected(),
-        }
+        self.copies.copy_in(source, &copy_progress).await
     }
 
     async fn restore_deleted(&self) -> Result<ReplicaPosition, Fault> {
@@ -562,7 +376,7 @@ impl Endpoint for Remote {
         source: &CopySource,
         since: ChangedKeys,
     ) -> Result<u64, Fault> {
-        let head = self.send(source).await?;
+        let head = self.copies.send(source).await?;
         match self
             .ask(EndpointRequest::KeepDifferences(head, since))
             .await?
