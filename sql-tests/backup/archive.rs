@@ -356,7 +356,7 @@ fn missing_files_are_noticed(tool: &Tool, store: &Path, restore: &str) {
     };
     let segments = files(store, "log");
     without(&segments[segments.len() - 2], &|| {
-        tool.fails(&verify, "lacks a segment");
+        tool.fails(&verify, "demo/shop has a gap");
         tool.fails(restore, "has a gap");
         tool.says(&format!("archive list {ARCHIVE}"), "some");
     });

@@ -1,7 +1,9 @@
 //! Finds out what an archive has, and whether it is intact.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pyql_backup::format::shown_time;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::Catalog;
 use pyql_types::id::ClusterId;
@@ -75,7 +77,10 @@ async fn listings(archive: &Archive, cluster: ClusterId) -> Result<Vec<Listing>>
 }
 
 pub async fn extent(archive: &Archive, cluster: ClusterId) -> Result<Extent> {
-    let listings = listings(archive, cluster).await?;
+    extent_of(archive, &listings(archive, cluster).await?).await
+}
+
+async fn extent_of(archive: &Archive, listings: &[Listing]) -> Result<Extent> {
     let mut extent = Extent::default();
     for (position, listing) in listings.iter().enumerate() {
         let folder = listing.generation.folder();
@@ -105,23 +110,72 @@ pub async fn extent(archive: &Archive, cluster: ClusterId) -> Result<Extent> {
 }
 
 /// Reads all files, and returns their number. `report` gets an error for each that is damaged, or
-/// that is missing although another one refers to it.
+/// that is missing although another one refers to it, and for each data cluster of which some
+/// moments cannot be restored.
 pub async fn verify(archive: &Archive, report: &mut dyn FnMut(Error)) -> Result<u64> {
-    let catalogs = archive.files(CATALOGS).await?;
-    if catalogs.is_empty() {
+    // This comes first, since with a wrong key each file would be reported.
+    let last = catalog(archive, None).await?.map(|it| it.catalog);
+    if last.is_none() {
         report(damaged(CATALOGS, "is empty"));
     }
     let mut count = verify_folder(archive, "", &[File::Group], report).await?;
-    count += verify_folder(archive, CATALOGS, &catalogs, report).await?;
-    for cluster in archive.clusters().await? {
-        for listing in listings(archive, cluster).await? {
-            let folder = listing.generation.folder();
-            if Route::new(std::slice::from_ref(&listing), first_index(&listing)).has_gap {
-                report(damaged(&folder, "lacks a segment of the log"));
-            }
-            count += verify_folder(archive, &folder, &listing.files, report).await?;
-        }
+    count += verify_folder(archive, CATALOGS, &archive.files(CATALOGS).await?, report).await?;
+    let mut clusters = BTreeSet::from_iter(archive.clusters().await?);
+    clusters.extend(
+        last.iter()
+            .flat_map(|it| it.clusters.values())
+            .map(|it| it.id),
+    );
+    for cluster in clusters {
+        let name = last
+            .as_ref()
+            .and_then(|it| Some(it.qualified_name(it.cluster(cluster)?)));
+        count += verify_cluster(archive, cluster, name, report).await?;
     }
+    Ok(count)
+}
+
+/// Returns the number of the files. A data cluster that was dropped has no name, and needs no backup.
+async fn verify_cluster(
+    archive: &Archive,
+    cluster: ClusterId,
+    name: Option<String>,
+    report: &mut dyn FnMut(Error),
+) -> Result<u64> {
+    let listings = listings(archive, cluster).await?;
+    let (mut count, mut is_intact) = (0, true);
+    for listing in &listings {
+        let mut report = |error| {
+            is_intact = false;
+            report(error);
+        };
+        count += verify_folder(
+            archive,
+            &listing.generation.folder(),
+            &listing.files,
+            &mut report,
+        )
+        .await?;
+    }
+    if !is_intact {
+        return Ok(count);
+    }
+    let extent = extent_of(archive, &listings).await?;
+    let fault = match extent.backups.last() {
+        None if name.is_some() => "has no backup".to_owned(),
+        Some(last) if extent.has_gap => {
+            format!(
+                "has a gap in its log; its last backup is of {}",
+                shown_time(*last)
+            )
+        }
+        _ => return Ok(count),
+    };
+    let name = name.unwrap_or_else(|| format!("the dropped data cluster {cluster}"));
+    report(Error::new(
+        SqlState::DATA_CORRUPTED,
+        format!("{name} {fault}"),
+    ));
     Ok(count)
 }
 
@@ -142,16 +196,6 @@ async fn verify_folder(
         }
     }
     Ok(files.len() as u64)
-}
-
-/// The index after which a generation's own segments begin.
-fn first_index(listing: &Listing) -> pyql_types::id::Index {
-    listing
-        .segments()
-        .next()
-        .map_or(listing.generation.after, |it| {
-            it.0.max(listing.generation.after)
-        })
 }
 
 async fn verify_file(archive: &Archive, folder: &str, file: File, files: &[File]) -> Result<()> {

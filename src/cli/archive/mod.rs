@@ -8,7 +8,6 @@ use pyql_archive::{Archive, inspect};
 use pyql_backup::format::{DAMAGED, shown_time};
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
-use pyql_catalog::Catalog;
 
 use super::backup::meter::{plain, print_columns, say};
 use super::quantities::moment;
@@ -92,16 +91,11 @@ async fn list(archives: &[Archive], at: Option<i64>) -> Result<()> {
 async fn verify(archives: &[Archive]) -> Result<()> {
     let (mut files, mut faults) = (0, 0);
     for archive in archives {
-        // This comes first, since with a wrong key each file would be reported.
-        let last = inspect::catalog(archive, None).await?;
         let mut report = |error: Error| {
             say(error.message());
             faults += 1;
         };
         files += inspect::verify(archive, &mut report).await?;
-        if let Some(last) = last.filter(|_| faults == 0) {
-            faults += report_unrestorable(archive, &last.catalog).await?;
-        }
     }
     if faults > 0 {
         let message =
@@ -110,25 +104,4 @@ async fn verify(archives: &[Archive]) -> Result<()> {
     }
     print(&format!("intact, {files} files\n"));
     Ok(())
-}
-
-/// Names the data clusters of which some moments cannot be restored, and returns their number.
-async fn report_unrestorable(archive: &Archive, catalog: &Catalog) -> Result<u64> {
-    let mut count = 0;
-    for cluster in catalog.clusters.values() {
-        let extent = inspect::extent(archive, cluster.id).await?;
-        let fault = match extent.backups.last() {
-            None => "has no backup".to_owned(),
-            Some(last) if extent.has_gap => {
-                format!(
-                    "has a gap in its log; its last backup is of {}",
-                    shown_time(*last)
-                )
-            }
-            Some(_) => continue,
-        };
-        say(&format!("{} {fault}", catalog.qualified_name(cluster)));
-        count += 1;
-    }
-    Ok(count)
 }
