@@ -71,7 +71,7 @@ async fn as_admin(node: &Sandbox, database: &str) -> tokio_postgres::Client {
     login.expect("the admin can log in")
 }
 
-async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+pub(super) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     let began = Instant::now();
     while !holds().await {
         assert!(began.elapsed() < REACH_MAX, "waited in vain for {what}");

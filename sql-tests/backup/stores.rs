@@ -11,11 +11,11 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::routing::get;
 use parking_lot::Mutex;
 
-use super::archive::{KEY, founder, is_archived};
+use super::archive::{KEY, directory, founder, is_archived, until};
 use super::{Tool, databases, dumped};
 use crate::cluster::{Sandbox, has_logged, http, send_signal};
 use crate::endpoints::{answer, run};
-use crate::nodes::PASSWORD;
+use crate::nodes::{Group, PASSWORD};
 
 const SECRET: &str = "not-to-be-shown";
 
@@ -25,6 +25,7 @@ struct Bucket {
     files: BTreeMap<String, Bytes>,
     /// The end of the names of files that it refuses.
     refused: Option<&'static str>,
+    refusals: usize,
     writes: usize,
 }
 
@@ -45,6 +46,7 @@ async fn serve(
     };
     match method {
         Method::PUT if bucket.refused.is_some_and(|it| key.ends_with(it)) => {
+            bucket.refusals += 1;
             return error(StatusCode::FORBIDDEN, "AccessDenied");
         }
         Method::PUT => {
@@ -159,6 +161,49 @@ async fn an_archive_in_s3_is_written_with_a_role_and_read_with_a_profile() {
     );
     assert_eq!(answer(&client(&new, "shop").await, "TABLE t").await, "7");
     assert!(!has_logged(SECRET));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_to_the_archive_outlasts_the_term_of_its_leader() {
+    let (bucket, endpoint) = start_bucket().await;
+    let mut group = Group::start(3).await;
+    let fill = "CREATE TABLE big AS SELECT repeat('x', 100000) FROM generate_series(1, 90)";
+    run(&group.nodes[0].client().await, fill).await;
+    run(&group.admin(0).await, "CALL pyql.pause_balancer()").await;
+    bucket.lock().refused = Some("-000001");
+    let directory = directory();
+    let archives = format!(
+        "export AWS_ENDPOINT_URL={endpoint} AWS_CONTAINER_CREDENTIALS_FULL_URI={endpoint}/role \
+        PYQL_ARCHIVE=s3://bucket/a PYQL_ARCHIVE_KEY_FILE={}/key",
+        directory.path().display()
+    );
+    for node in 0..3 {
+        assert!(group.nodes[node].terminate());
+        group.nodes[node].restart_after(&archives);
+        group.is_whole().await;
+    }
+    let count = |word| {
+        bucket
+            .lock()
+            .files
+            .keys()
+            .filter(|it| it.contains(word))
+            .count()
+    };
+    until("the first piece", async || bucket.lock().refusals > 0).await;
+    let admin = group.admin(0).await;
+    let follower =
+        "SELECT min(node) FROM pyql.members WHERE cluster = 'company' AND state = 'follower'";
+    let follower = answer(&admin, follower).await;
+    run(
+        &admin,
+        &format!("CALL pyql.move_leader({follower}, 'company')"),
+    )
+    .await;
+    let pieces = count("/copy-");
+    bucket.lock().refused = None;
+    is_archived(&group.nodes).await;
+    assert_eq!((count("/copy-"), count("/backup-")), (pieces + 1, 1));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,9 +1,11 @@
 //! What the archiving of all groups on a node shares.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::TaskSet;
 use pyql_leader::recurring::RecurringJob;
 use pyql_store::Location;
 use tokio::sync::Semaphore;
@@ -38,17 +40,20 @@ pub struct ArchiveConfig {
 pub(crate) struct Archiver {
     pub(crate) archive: Archive,
     pub(crate) config: ArchiveConfig,
-    pub(crate) backup_turns: Semaphore,
+    /// The tasks of the node, which outlast its terms.
+    pub(crate) tasks: TaskSet,
+    pub(crate) backup_turns: Arc<Semaphore>,
     pub(crate) segment_turns: Semaphore,
     is_checked: AtomicBool,
 }
 
 impl Archiver {
-    pub(crate) fn new(archive: Archive, config: &ArchiveConfig) -> Archiver {
+    pub(crate) fn new(archive: Archive, config: &ArchiveConfig, tasks: &TaskSet) -> Archiver {
         Archiver {
             archive,
             config: config.clone(),
-            backup_turns: Semaphore::new(BACKUPS_MAX),
+            tasks: tasks.clone(),
+            backup_turns: Arc::new(Semaphore::new(BACKUPS_MAX)),
             segment_turns: Semaphore::new(SEGMENTS_MAX),
             is_checked: AtomicBool::new(false),
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join};
 use parking_lot::Mutex;
 use pyql_backup::history;
-use pyql_backup::snapshot::{self, Snapshot, SnapshotRequest};
+use pyql_backup::snapshot::{self, SnapshotRequest};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_dispatch::Dispatch;
 use pyql_leader::cluster::DataCluster;
@@ -24,9 +24,7 @@ use crate::archiver::{Archiver, micros};
 use crate::generations::{self, Listing};
 use crate::layout::{File, Generation};
 use crate::records::{Backup, Entry, Segment};
-
-/// The length of the pieces of a replica's file.
-const PIECE_BYTES: u64 = 8 << 20;
+use crate::upload::{STALL_MAX, Upload};
 
 /// The interval at which it is checked whether a backup is due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -119,17 +117,7 @@ impl ClusterArchiver {
             return Ok(());
         };
         let listing = Listing::of(archive, generation).await?;
-        let time = listing.backups().next_back();
-        let mut backup = None;
-        if let Some(time) = time {
-            let folder = generation.folder();
-            match archive.get::<Backup>(&folder, File::Backup { time }).await {
-                Ok(found) => backup = Some((found.head.index, time)),
-                // The next backup replaces it.
-                Err(error) if error.state() == SqlState::DATA_CORRUPTED => {}
-                Err(error) => return Err(error),
-            }
-        }
+        let backup = self.backup_in(&listing).await?;
         let ends = listing.segments().map(|(_, upto)| upto);
         let archived = ends.fold(generation.after, Index::max);
         self.update(|it| {
@@ -139,10 +127,52 @@ impl ClusterArchiver {
                 backup,
             })
         });
-        if let Some((_, time)) = backup {
-            self.progress.backups.end(Ok(time), archive.runtime().now());
-        }
         Ok(())
+    }
+
+    /// The index and the time of the last backup of a generation.
+    async fn backup_in(&self, listing: &Listing) -> Result<Option<(Index, i64)>> {
+        let Some(time) = listing.backups().next_back() else {
+            return Ok(None);
+        };
+        let (archive, folder) = (&self.archiver.archive, listing.generation.folder());
+        match archive.get::<Backup>(&folder, File::Backup { time }).await {
+            Ok(found) => {
+                self.progress.backups.end(Ok(time), archive.runtime().now());
+                Ok(Some((found.head.index, time)))
+            }
+            // The next backup replaces it.
+            Err(error) if error.state() == SqlState::DATA_CORRUPTED => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Waits while a former leader adds pieces to the backup of the current generation.
+    async fn await_upload(&self) -> Result<()> {
+        let archive = &self.archiver.archive;
+        let unfinished = self.position.lock().filter(|it| it.backup.is_none());
+        let Some(Position { generation, .. }) = unfinished else {
+            return Ok(());
+        };
+        let mut pieces = 0;
+        loop {
+            let listing = Listing::of(archive, generation).await?;
+            if let Some(backup) = self.backup_in(&listing).await? {
+                self.note_backup(generation, backup);
+                return Ok(());
+            }
+            if std::mem::replace(&mut pieces, listing.pieces()) == pieces {
+                return Ok(());
+            }
+            archive.runtime().sleep(STALL_MAX).await;
+        }
+    }
+
+    fn note_backup(&self, generation: Generation, backup: (Index, i64)) {
+        self.update(|it| {
+            let own = it.iter_mut().filter(|it| it.generation == generation);
+            own.for_each(|it| it.backup = Some(backup));
+        });
     }
 
     /// Writes new entries at once, but not more often than at the interval. Never returns.
@@ -249,6 +279,7 @@ impl ClusterArchiver {
     async fn write_backups(&self, dispatch: &Dispatch, cluster: &DataCluster) {
         let (archiver, job) = (&self.archiver, &self.progress.backups);
         let name = || self.log.database();
+        archiver.persist(job, name, || self.await_upload()).await;
         loop {
             if self.is_backup_due(cluster) {
                 let time = archiver
@@ -306,7 +337,8 @@ impl ClusterArchiver {
 
     /// Writes a backup, deletes what has expired, and returns the backup's time.
     async fn write_backup(&self, dispatch: &Dispatch, cluster: &DataCluster) -> Result<i64> {
-        let _turn = self.archiver.backup_turns.acquire().await;
+        let turn = self.archiver.backup_turns.clone().acquire_owned().await;
+        let turn = turn.map_err(|error| Error::internal(error.to_string()))?;
         let _lead = dispatch.group.keep_lead();
         let generation = self.begin_generation(cluster);
         let archive = &self.archiver.archive;
@@ -323,55 +355,17 @@ impl ClusterArchiver {
         };
         let snapshot = Box::pin(snapshot::take(&request)).await?;
         let backup = (snapshot.head.index, snapshot.head.time);
-        self.write_snapshot(generation, snapshot).await?;
-        self.update(|it| {
-            let own = it.iter_mut().filter(|it| it.generation == generation);
-            own.for_each(|it| it.backup = Some(backup));
-        });
+        let upload = Upload {
+            archiver: self.archiver.clone(),
+            progress: self.progress.clone(),
+            database: self.log.database(),
+            generation,
+            snapshot,
+            id: dispatch.runtime().random_u64(),
+            _turn: turn,
+        };
+        upload.run(&dispatch.group).await?;
+        self.note_backup(generation, backup);
         Ok(backup.1)
-    }
-
-    async fn write_snapshot(&self, generation: Generation, snapshot: Snapshot) -> Result<()> {
-        let (archive, folder) = (&self.archiver.archive, generation.folder());
-        let runtime = archive.runtime();
-        let unreadable = |error| {
-            Error::new(
-                SqlState::IO_ERROR,
-                format!("the copy of a replica cannot be read: {error}"),
-            )
-        };
-        let length = runtime
-            .disk()
-            .length(&snapshot.file.0)
-            .map_err(unreadable)?;
-        let (id, pieces) = (runtime.random_u64(), length.div_ceil(PIECE_BYTES));
-        for number in 0..pieces {
-            let offset = number * PIECE_BYTES;
-            self.progress.backups.advance(offset, length, runtime.now());
-            // A piece is tried again, so that a short failure does not waste a long backup.
-            let write = || {
-                let (path, runtime) = (snapshot.file.0.clone(), runtime.clone());
-                let read = move || {
-                    runtime
-                        .disk()
-                        .read_part(&path, offset, PIECE_BYTES as usize)
-                        .map_err(unreadable)
-                };
-                archive.write(&folder, File::Copy { id, number }, read)
-            };
-            self.archiver
-                .persist(&self.progress.backups, || self.log.database(), write)
-                .await;
-        }
-        let file = File::Backup {
-            time: snapshot.head.time,
-        };
-        let backup = Backup {
-            head: snapshot.head,
-            sequence_values: snapshot.sequence_values,
-            copy: id,
-            pieces,
-        };
-        archive.put(&folder, file, backup).await
     }
 }

@@ -27,6 +27,12 @@ impl Listing {
         })
     }
 
+    /// The number of pieces of all backups, also of unfinished ones.
+    pub(crate) fn pieces(&self) -> usize {
+        let is_piece = |it: &&File| matches!(it, File::Copy { .. });
+        self.files.iter().filter(is_piece).count()
+    }
+
     /// The indexes after and up to which the segments have entries, in order. They can overlap.
     pub(crate) fn segments(&self) -> impl DoubleEndedIterator<Item = (Index, Index)> {
         self.files.iter().filter_map(|it| match it {

@@ -25,6 +25,7 @@ mod layout;
 mod records;
 pub mod rewind;
 mod system;
+mod upload;
 
 use std::sync::Arc;
 
@@ -39,7 +40,7 @@ pub use key::ArchiveKey;
 /// Starts to archive each group in each term in which this node leads it.
 pub fn start(store: ArchiveStore, config: &ArchiveConfig, leaders: &Arc<Leaders>, tasks: &TaskSet) {
     let archive = store.of_group(leaders.groups.parts().logs.node.group());
-    let archiver = Arc::new(Archiver::new(archive, config));
+    let archiver = Arc::new(Archiver::new(archive, config, tasks));
     let (leaders, own_tasks) = (leaders.clone(), tasks.clone());
     tasks.spawn("start archiving", async move {
         let terms = leaders.groups.services.watch_terms(|dispatch| {

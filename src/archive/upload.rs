@@ -1,0 +1,106 @@
+//! Writes the copy of a replica to the archive as a backup.
+//!
+//! Only the first piece needs the lead. It puts the generation into the store, where each later
+//! leader finds it, continues its log, and waits for the other pieces as long as they keep coming.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pyql_backup::snapshot::Snapshot;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_manager::GroupHandle;
+use pyql_manager::archive::ArchiveProgress;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use crate::archiver::Archiver;
+use crate::layout::{File, Generation};
+use crate::records::Backup;
+
+/// The length of the pieces of a replica's file.
+const PIECE_BYTES: u64 = 8 << 20;
+
+/// The time without a new piece after which a former leader gives its backup up, and the next one
+/// begins its own.
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(15);
+
+pub(crate) struct Upload {
+    pub(crate) archiver: Arc<Archiver>,
+    pub(crate) progress: Arc<ArchiveProgress>,
+    /// The data cluster's name, for the log.
+    pub(crate) database: String,
+    pub(crate) generation: Generation,
+    pub(crate) snapshot: Snapshot,
+    /// Tells its pieces from those of other attempts.
+    pub(crate) id: u64,
+    pub(crate) _turn: OwnedSemaphorePermit,
+}
+
+impl Upload {
+    /// Returns when the backup is complete. After the first piece, it goes on if the future is dropped.
+    pub(crate) async fn run(self, group: &GroupHandle) -> Result<()> {
+        let disk = group.runtime.disk();
+        let length = disk.length(&self.snapshot.file.0).map_err(unreadable)?;
+        self.write_piece(0, length).await;
+        group.prove_leadership().await?;
+        let (tell, outcome) = oneshot::channel();
+        let (tasks, ended) = (self.archiver.tasks.clone(), group.ended().clone());
+        let stop = tasks.token().clone();
+        tasks.spawn("backup to the archive", async move {
+            if let Some(finished) = stop.run_until_cancelled(self.finish(length, ended)).await {
+                let _ = tell.send(finished);
+            }
+        });
+        let stopped = || Err(Error::unavailable("the node is stopping"));
+        outcome.await.unwrap_or_else(|_| stopped())
+    }
+
+    /// Writes the other pieces, and the file that completes them. `ended` tells the end of the term.
+    async fn finish(self, length: u64, ended: CancellationToken) -> Result<()> {
+        let archive = &self.archiver.archive;
+        let pieces = length.div_ceil(PIECE_BYTES);
+        for number in 1..pieces {
+            let stalled = async {
+                ended.cancelled().await;
+                archive.runtime().sleep(STALL_MAX).await;
+            };
+            tokio::select! {
+                biased;
+                () = self.write_piece(number, length) => {}
+                () = stalled => return Err(Error::unavailable("the backup is left to the next leader")),
+            }
+        }
+        let time = self.snapshot.head.time;
+        let backup = Backup {
+            head: self.snapshot.head,
+            sequence_values: self.snapshot.sequence_values,
+            copy: self.id,
+            pieces,
+        };
+        let folder = self.generation.folder();
+        archive.put(&folder, File::Backup { time }, backup).await
+    }
+
+    /// Tries until it succeeds, so that a short failure does not waste a long backup.
+    async fn write_piece(&self, number: u64, length: u64) {
+        let (archive, folder) = (&self.archiver.archive, self.generation.folder());
+        let (runtime, job) = (archive.runtime(), &self.progress.backups);
+        let (id, offset) = (self.id, number * PIECE_BYTES);
+        job.advance(offset, length, runtime.now());
+        let write = || {
+            let (path, disk) = (self.snapshot.file.0.clone(), runtime.disk());
+            let read = move || {
+                disk.read_part(&path, offset, PIECE_BYTES as usize)
+                    .map_err(unreadable)
+            };
+            archive.write(&folder, File::Copy { id, number }, read)
+        };
+        let database = || self.database.clone();
+        self.archiver.persist(job, database, write).await;
+    }
+}
+
+fn unreadable(error: std::io::Error) -> Error {
+    let message = format!("the copy of a replica cannot be read: {error}");
+    Error::new(SqlState::IO_ERROR, message)
+}
