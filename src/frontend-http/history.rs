@@ -20,7 +20,7 @@ pub(crate) struct History(Mutex<Samples>);
 
 #[derive(Default)]
 struct Samples {
-    /// The names of the series, with their labels. They are the same in each sample.
+    /// The names of the series, with their labels. Samples of other series are dropped.
     series: Vec<String>,
     /// The Unix time of each sample in seconds, and its values.
     values: VecDeque<(i64, Vec<f64>)>,
@@ -52,7 +52,12 @@ impl History {
         });
         let (series, values) = parsed.unzip();
         let mut samples = self.0.lock();
-        samples.series = series;
+        if samples.series != series {
+            *samples = Samples {
+                series,
+                values: VecDeque::new(),
+            };
+        }
         if samples.values.len() == SAMPLES_MAX {
             samples.values.pop_front();
         }
