@@ -60,7 +60,8 @@ pub struct PartialReplica {
     enforces_keys: Option<bool>,
 }
 
-/// The changes of one table, in the order in which they must be written.
+/// The changes of one table, in the order in which they must be written. A writer that does not
+/// update in place deletes the [`old_keys`](Self::old_keys) and inserts the [`new_rows`](Self::new_rows).
 #[derive(Debug)]
 pub struct TableChanges {
     pub table: Arc<Table>,
