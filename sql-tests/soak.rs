@@ -60,16 +60,18 @@ fn statements(step: u64) -> String {
 }
 
 /// Sends statements and requests until a moment. Returns the number of acknowledged steps.
+/// Fails unless some of each kind succeed.
 async fn client(node: &Sandbox, step: &mut u64, until: Instant) -> u64 {
     let rows = format!("{}/cluster/company/table/ring?limit=5", node.url());
-    let mut acknowledged = 0;
+    let (mut acknowledged, mut has_read) = (0, false);
     while Instant::now() < until {
         let Ok(session) = node.client_as("demo", "demo1234", "company").await else {
             tokio::time::sleep(PAUSE).await;
             continue;
         };
         let request = http().get(&rows).basic_auth("demo", Some("demo1234"));
-        let _ = request.timeout(STEP_MAX).send().await;
+        let answer = request.timeout(STEP_MAX).send().await;
+        has_read |= answer.is_ok_and(|it| it.status().is_success());
         for _ in 0..SESSION_STEPS {
             *step += 1;
             let sql = statements(*step);
@@ -78,6 +80,7 @@ async fn client(node: &Sandbox, step: &mut u64, until: Instant) -> u64 {
             tokio::time::sleep(PAUSE).await;
         }
     }
+    assert!(acknowledged > 0 && has_read, "a node was out for a round");
     acknowledged
 }
 
@@ -96,8 +99,8 @@ async fn fault(round: u32, lasting: &[Sandbox], mortal: &mut Sandbox) {
 
 /// Drops a data cluster and creates it again.
 async fn churn(admin: &Client) {
-    answer(admin, "DROP DATABASE IF EXISTS passing").await;
-    answer(admin, "CREATE DATABASE passing").await;
+    run(admin, "DROP DATABASE IF EXISTS passing").await;
+    run(admin, "CREATE DATABASE passing").await;
 }
 
 fn kib_below(path: &Path) -> u64 {
@@ -186,7 +189,6 @@ async fn an_hour_of_load_and_faults_leaves_all_level() {
             client(&lasting[1], &mut second, until),
             fault(round, lasting, &mut mortal[0]),
         );
-        assert!(one > 0 && other > 0, "a node was out in round {round}");
         group.is_whole().await;
         churn(&group.admin(0).await).await;
         for (number, node) in group.nodes[..2].iter().enumerate() {
