@@ -10,7 +10,7 @@ const TABLES: &str = "
     CREATE TABLE notes (note text)";
 
 /// Statements, each with the changes that it makes.
-const CASES: [(&str, &str); 14] = [
+const CASES: [(&str, &str); 18] = [
     (
         "INSERT INTO items VALUES (1, 'a', 1), (2, 'b', 2)",
         "items INSERT 1 'a' 1, items INSERT 2 'b' 2",
@@ -51,6 +51,19 @@ const CASES: [(&str, &str); 14] = [
     ),
     ("INSERT INTO notes VALUES ('x')", "notes INSERT 'x'"),
     ("UPDATE notes SET note = 'y'", "notes UPDATE 'y'"),
+    (
+        "ALTER TABLE items ALTER qty TYPE text USING qty * 2, ALTER name TYPE char(2)",
+        "",
+    ),
+    (
+        "UPDATE items SET more = 8 WHERE id = 1",
+        "items UPDATE 1 'bb' '0' 8",
+    ),
+    (
+        "ALTER TABLE notes ALTER note TYPE int USING ascii(note)",
+        "",
+    ),
+    ("DELETE FROM notes", "notes DELETE"),
     ("TRUNCATE parts", "parts TRUNCATE (no-flags)"),
 ];
 
@@ -88,6 +101,7 @@ async fn a_joined_postgresql_publishes_the_changes_of_clients() {
     let (client, database) = (bed.client("shop").await, bed.database("shop").await);
     // With a publication, the server refuses to change rows that it cannot identify.
     run(&database, "CREATE PUBLICATION capture FOR ALL TABLES").await;
+    run(&database, "CREATE PUBLICATION named FOR TABLE items").await;
     receive(&bed, &["--create-slot", "--plugin=test_decoding"]);
     let mut wrong = Vec::new();
     for (sql, expected) in CASES {
@@ -100,6 +114,8 @@ async fn a_joined_postgresql_publishes_the_changes_of_clients() {
         let found = Vec::from_iter(printed.lines().filter_map(change)).join(", ");
         wrong.extend((found != expected).then(|| format!("{sql}: {found}")));
     }
+    let named = "SELECT tablename FROM pg_publication_tables WHERE pubname = 'named'";
+    assert_eq!(answer(&database, named).await, "items");
     wrong.extend(bed.differences("shop", &["items", "parts"]).await);
     crate::report(&wrong);
 }

@@ -1,8 +1,7 @@
 //! Applies schema changes, one step after another, in the open transaction.
 //!
 //! Whether existing rows satisfy a new constraint was checked before the entry
-//! was logged. Values that get another type are converted by pyql, because a
-//! cast of the server could give another value.
+//! was logged.
 
 use std::sync::Arc;
 
@@ -17,8 +16,9 @@ use pyql_types::Value;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::name::quote;
 
+use super::convert::ColumnConversion;
 use super::room::{has_dependents, make_room};
-use super::rows::{insert, next_page};
+use super::rows::next_page;
 use super::schema::{
     add_primary_key, column_type, create_index, create_namespace, create_side_table, create_table,
     definition, drop_folded_key, drop_namespace, key_name, literal, names, side_table,
@@ -26,9 +26,6 @@ use super::schema::{
 use super::session::Session;
 use super::write::insert_entries;
 use super::{edits, failed, privileges, statistics, stored};
-
-/// The temporary name of a table whose rows are being converted.
-const REBUILT: &str = "_pyql_rebuilt";
 
 pub(super) async fn apply(
     session: &mut Session,
@@ -310,8 +307,8 @@ impl ServerSchemaChange<'_> {
             .await
     }
 
-    /// Changes the type of a column by evaluating the expression for each row,
-    /// and inserting the rows into a new table.
+    /// Changes the type of a column by evaluating the expression for each row. If objects of other
+    /// programs use the table, they keep it, and a new one takes its place.
     async fn set_type(
         &mut self,
         id: TableId,
@@ -323,30 +320,27 @@ impl ServerSchemaChange<'_> {
         let position = new.position(column);
         let position = position.ok_or_else(|| StorageError::failed("no such column"))?;
         let ty = &new.columns[position].ty;
-        let conversion = TypeConversion::parse(using, &old, self.before, ty).map_err(failed)?;
+        let values = TypeConversion::parse(using, &old, self.before, ty).map_err(failed)?;
         let mut filled = Table::clone(&new);
         for column in &mut filled.columns {
             column.not_null &= self.is_filled(id, column.id);
         }
-        let rebuilt = new.namespace.qualify(REBUILT);
-        self.session.run(&create_table(&filled, &rebuilt)).await?;
-        let mut pages = Pages::after(None);
-        loop {
-            let mut rows = next_page(self.session, &old, &mut pages).await?;
-            if rows.is_empty() {
-                break;
-            }
-            for row in &mut rows {
-                row[position] = conversion.of(row).map_err(failed)?;
-            }
-            insert(self.session, &new, &rebuilt, &rows).await?;
-        }
+        let conversion = ColumnConversion {
+            old: &old,
+            new: &filled,
+            position,
+            values,
+        };
         privileges::save(self.session, old.namespace, &old.name).await?;
-        drop_table(self.session, &old).await?;
-        let name = quote(&new.name);
-        self.session
-            .run(&format!("ALTER TABLE {rebuilt} RENAME TO {name}"))
-            .await?;
+        if has_dependents(self.session, old.namespace, &old.name).await? {
+            let rebuilt = conversion.rebuild(self.session).await?;
+            drop_table(self.session, &old).await?;
+            let rename = format!("ALTER TABLE {rebuilt} RENAME TO {}", quote(&new.name));
+            self.session.run(&rename).await?;
+        } else {
+            conversion.in_place(self.session).await?;
+            drop_entries(self.session, &old).await?;
+        }
         finish(self.session, self.after, &new).await
     }
 

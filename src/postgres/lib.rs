@@ -15,6 +15,7 @@ mod bulk;
 mod change;
 mod config;
 mod connection;
+mod convert;
 mod copy;
 pub mod database;
 mod edits;
