@@ -217,6 +217,7 @@ async fn a_backup_to_s3_that_breaks_off_resumes() {
         ("AWS_SECRET_ACCESS_KEY", SECRET.to_owned()),
     ]);
     let backup = "backup --cluster company --to s3://bucket/a/b";
+    tool.fails(&format!("{backup}/../c"), "cannot have the parts");
     let before = dumped(&sandbox, "company");
     bucket.lock().refused = Some("04");
     assert!(!tool.fails(backup, "AccessDenied").contains(SECRET));

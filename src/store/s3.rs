@@ -64,6 +64,13 @@ impl S3 {
         if name.is_empty() || !name.chars().all(is_plain) {
             return Err(wrong("expected s3://BUCKET/PREFIX, without credentials"));
         }
+        let prefix = prefix.trim_matches('/');
+        // URLs cannot name such keys.
+        if !prefix.is_empty() && prefix.split('/').any(|it| matches!(it, "" | "." | "..")) {
+            return Err(wrong(
+                "a prefix in S3 cannot have the parts \".\" or \"..\", or empty ones",
+            ));
+        }
         let region = server.region.clone();
         let amazon = format!("https://s3.{region}.amazonaws.com");
         // Certificates do not cover the host names of buckets with dots.
@@ -79,7 +86,7 @@ impl S3 {
                 .ok_or_else(|| wrong("--s3-endpoint must be a URL with http or https"))?,
             credentials: CredentialChain::new()?,
             file_bytes_max,
-            prefix: as_prefix(prefix.trim_matches('/')),
+            prefix: as_prefix(prefix),
             client: client(CONNECT_MAX).map_err(|error| Error::internal(error.to_string()))?,
             runtime: runtime.clone(),
         })
