@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::archive::Archive;
 use crate::generations::{self, Listing};
 use crate::key::damaged;
-use crate::layout::{CATALOGS, File};
+use crate::layout::{CATALOGS, File, cluster_folder};
 use crate::records::{Backup, CatalogRecord, Entry, Segment};
 use crate::rewind::Route;
 
@@ -143,7 +143,9 @@ async fn verify_cluster(
     report: &mut dyn FnMut(Error),
 ) -> Result<u64> {
     let listings = listings(archive, cluster).await?;
-    let (mut count, mut is_intact) = (0, true);
+    let folder = cluster_folder(cluster);
+    let mut count = verify_folder(archive, &folder, &archive.files(&folder).await?, report).await?;
+    let mut is_intact = true;
     for listing in &listings {
         let mut report = |error| {
             is_intact = false;
