@@ -448,6 +448,11 @@ async fn an_archive_catches_up_after_a_failure_and_expires() {
     point_to(&store, "disk");
     until("the first backup to expire", async || !first.exists()).await;
     is_archived(&nodes).await;
+    // The store loses everything.
+    std::fs::create_dir(directory.path().join("empty")).expect("it is new");
+    point_to(&store, "empty");
+    let has = |word| !files(&store, word).is_empty();
+    until("a new archive", async || has("backup") && has("catalog")).await;
     tool.says(
         &format!("archive restore {ARCHIVE} --cluster shop --as copy"),
         "admin/copy has",

@@ -1,11 +1,11 @@
 //! What the archiving of all groups on a node shares.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::runtime::TaskSet;
+use pyql_base::runtime::{Instant, TaskSet};
 use pyql_leader::recurring::RecurringJob;
 use pyql_store::Location;
 use tokio::sync::Semaphore;
@@ -20,6 +20,9 @@ const BACKUPS_MAX: usize = 1;
 
 /// The number of data clusters whose logs a node writes at once.
 const SEGMENTS_MAX: usize = 16;
+
+/// The longest interval between two checks of the store.
+const CHECK_EVERY: Duration = Duration::from_secs(60);
 
 /// The pause after a failure. It doubles with each further one, up to the second value.
 const RETRY: Duration = Duration::from_millis(250);
@@ -44,7 +47,8 @@ pub(crate) struct Archiver {
     pub(crate) tasks: TaskSet,
     pub(crate) backup_turns: Arc<Semaphore>,
     pub(crate) segment_turns: Semaphore,
-    is_checked: AtomicBool,
+    /// When the store was last found to have this archive.
+    checked: Mutex<Option<Instant>>,
 }
 
 impl Archiver {
@@ -55,7 +59,7 @@ impl Archiver {
             tasks: tasks.clone(),
             backup_turns: Arc::new(Semaphore::new(BACKUPS_MAX)),
             segment_turns: Semaphore::new(SEGMENTS_MAX),
-            is_checked: AtomicBool::new(false),
+            checked: Mutex::default(),
         }
     }
 
@@ -69,9 +73,16 @@ impl Archiver {
         self.now().saturating_sub(micros(self.config.keep))
     }
 
+    /// The interval at which leaders make sure that the store still has what they have written.
+    pub(crate) fn check_every(&self) -> Duration {
+        CHECK_EVERY.min(self.config.backup_every)
+    }
+
     /// Fails unless this node has the store and the key of the node that has begun the archive.
     pub(crate) async fn check_store(&self) -> Result<()> {
-        if !self.is_checked.load(Ordering::Relaxed) {
+        let now = self.archive.runtime().now();
+        let checked = *self.checked.lock();
+        if checked.is_none_or(|it| now.since(it) >= self.check_every()) {
             if !self.archive.files("").await?.contains(&File::Group) {
                 let message =
                     "the store has no archive of this group yet; all nodes need the same store";
@@ -81,7 +92,7 @@ impl Archiver {
                 ));
             }
             self.archive.get::<Uuid>("", File::Group).await?;
-            self.is_checked.store(true, Ordering::Relaxed);
+            *self.checked.lock() = Some(now);
         }
         Ok(())
     }

@@ -70,6 +70,8 @@ pub(crate) fn run(
             stable: cluster.replicas.stable_watch(),
             position: Mutex::default(),
         };
+        // Until the store has answered, any write may be missing there.
+        own.progress.state.lock().behind_since = Some(own.archiver.now());
         let name = || own.log.database();
         let archived = async {
             let resume = || own.resume(&cluster);
@@ -158,7 +160,7 @@ impl ClusterArchiver {
         loop {
             let listing = Listing::of(archive, generation).await?;
             if let Some(backup) = self.backup_in(&listing).await? {
-                self.note_backup(generation, backup);
+                self.note_backup(generation, Some(backup));
                 return Ok(());
             }
             if std::mem::replace(&mut pieces, listing.pieces()) == pieces {
@@ -168,10 +170,10 @@ impl ClusterArchiver {
         }
     }
 
-    fn note_backup(&self, generation: Generation, backup: (Index, i64)) {
+    fn note_backup(&self, generation: Generation, backup: Option<(Index, i64)>) {
         self.update(|it| {
             let own = it.iter_mut().filter(|it| it.generation == generation);
-            own.for_each(|it| it.backup = Some(backup));
+            own.for_each(|it| it.backup = backup);
         });
     }
 
@@ -280,7 +282,12 @@ impl ClusterArchiver {
         let (archiver, job) = (&self.archiver, &self.progress.backups);
         let name = || self.log.database();
         archiver.persist(job, name, || self.await_upload()).await;
+        let mut checked = dispatch.runtime().now();
         loop {
+            if dispatch.runtime().now().since(checked) >= archiver.check_every() {
+                archiver.persist(job, name, || self.check_backup()).await;
+                checked = dispatch.runtime().now();
+            }
             if self.is_backup_due(cluster) {
                 let time = archiver
                     .persist(job, name, || self.write_backup(dispatch, cluster))
@@ -289,6 +296,31 @@ impl ClusterArchiver {
                 self.progress.state.lock().due_since = None;
             }
             dispatch.runtime().tick(LOOK_EVERY).await;
+        }
+    }
+
+    /// Forgets the last backup if the store has lost it, so that another one is due.
+    async fn check_backup(&self) -> Result<()> {
+        self.archiver.check_store().await?;
+        let position = *self.position.lock();
+        let Some((generation, (_, time))) =
+            position.and_then(|it| Some((it.generation, it.backup?)))
+        else {
+            return Ok(());
+        };
+        let (archive, folder) = (&self.archiver.archive, generation.folder());
+        match archive.get::<Backup>(&folder, File::Backup { time }).await {
+            Err(error) if error.state() == SqlState::DATA_CORRUPTED => {
+                let (database, reason) = (self.log.database(), error.message());
+                tracing::warn!(
+                    database,
+                    reason,
+                    "the last backup is lost, so another one is written"
+                );
+                self.note_backup(generation, None);
+                Ok(())
+            }
+            found => found.map(drop),
         }
     }
 
@@ -365,7 +397,7 @@ impl ClusterArchiver {
             _turn: turn,
         };
         upload.run(&dispatch.group).await?;
-        self.note_backup(generation, backup);
+        self.note_backup(generation, Some(backup));
         Ok(backup.1)
     }
 }

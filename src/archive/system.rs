@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join};
+use futures::future::BoxFuture;
 use pyql_base::error::Result;
 use pyql_catalog::{Catalog, SYSTEM_CLUSTER};
 use pyql_dispatch::leaders::Leaders;
@@ -34,26 +34,58 @@ pub(crate) fn run(
     progress: Arc<ArchiveProgress>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let begun = archiver
-            .persist(&progress.changes, name, || begin(&archiver))
-            .await;
-        let sweeps = async {
-            loop {
-                open_closed(&archiver, &group, &leaders, begun).await;
-                archiver
-                    .persist(&progress.backups, name, || expire(&archiver, &group))
-                    .await;
-                progress
-                    .backups
-                    .end(Ok(archiver.now()), group.runtime.now());
-                group
-                    .runtime
-                    .sleep(SWEEP_EVERY.min(archiver.config.backup_every))
-                    .await;
+        loop {
+            progress.state.lock().behind_since = Some(archiver.now());
+            let begun = archiver
+                .persist(&progress.changes, name, || begin(&archiver))
+                .await;
+            tokio::select! {
+                biased;
+                () = write_catalogs(&archiver, &group, &progress) => {}
+                () = sweep(&archiver, &group, &leaders, &progress, begun) => {}
+                () = loss(&archiver, &progress) => {}
             }
-        };
-        join(write_catalogs(&archiver, &group, &progress), sweeps).await;
+            tracing::warn!(
+                "the store has lost the archive, which begins anew; earlier moments cannot be restored"
+            );
+        }
     })
+}
+
+/// Opens closed data clusters and deletes what has expired, at intervals. Never returns.
+async fn sweep(
+    archiver: &Archiver,
+    group: &GroupHandle,
+    leaders: &Leaders,
+    progress: &ArchiveProgress,
+    begun: i64,
+) {
+    let job = &progress.backups;
+    loop {
+        open_closed(archiver, group, leaders, begun).await;
+        archiver
+            .persist(job, name, || expire(archiver, group))
+            .await;
+        job.end(Ok(archiver.now()), group.runtime.now());
+        let pause = SWEEP_EVERY.min(archiver.config.backup_every);
+        group.runtime.sleep(pause).await;
+    }
+}
+
+/// Returns when the store answers, but no longer has the archive or any of its catalogs.
+async fn loss(archiver: &Archiver, progress: &ArchiveProgress) {
+    let archive = &archiver.archive;
+    let is_lost = || async {
+        let has_written = progress.state.lock().behind_since.is_none();
+        Ok(!archive.files("").await?.contains(&File::Group)
+            || has_written && archive.files(CATALOGS).await?.is_empty())
+    };
+    loop {
+        archive.runtime().sleep(archiver.check_every()).await;
+        if archiver.persist(&progress.backups, name, is_lost).await {
+            return;
+        }
+    }
 }
 
 fn name() -> String {
