@@ -79,6 +79,8 @@ class InASandbox(Pages):
         page.press(Keys.TAB, " e WHERE e.posi")
         page.sees("e.position_id", ".CodeMirror-hint-active")
         page.sees("WHERE", ".cm-keyword")
+        page.press(Keys.TAB, " = 1 AND positi")
+        page.sees("position_id", ".CodeMirror-hint-active")
 
     def test_the_statements_that_cost_most_have_plans(self):
         page = self.page
@@ -91,6 +93,13 @@ class InASandbox(Pages):
         page.sees("slow", "tbody tr:first-child")
         page.click("Plan")
         page.sees("employees", ".output .card")
+        page.sees("may not be the plan")
+        for field in page.driver.find_elements("css selector", ".values input:not([name=path])"):
+            field.send_keys("1000")
+        page.click("Plan again")
+        page.loses("may not be the plan")
+        page.sees("1000", ".output .card")
+        page.shoot("plan")
 
     def test_it_is_not_healthy_while_the_doctor_warns(self):
         page = self.page

@@ -38,6 +38,7 @@ pub(super) fn relations() -> [Relation; 3] {
         ("finished", Type::Timestamptz(None)),
         ("note", Type::Text),
         ("seconds_left", Type::Float8),
+        ("subject", Type::Text),
     ];
     [
         Relation::new(9007, Namespace::Pyql, "quorum", &of_quorum, quorum),
@@ -114,6 +115,7 @@ fn jobs(view: &CatalogView) -> SparseRows {
                 .map_or(Value::Null, |it| Value::Timestamptz(it + UNIX_EPOCH)),
             optional(job.note.as_deref()),
             job.seconds_left.map_or(Value::Null, Value::Float),
+            optional(job.subject.as_deref()),
         ]
     };
     let is_shown = |job: &&JobView| job.cluster.is_some() || view.is_admin();

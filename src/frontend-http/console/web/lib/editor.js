@@ -5,11 +5,25 @@ import { h } from "./dom.js";
 /** The number of letters from which completions are offered while typing. */
 const LETTERS_MIN = 2;
 
+/** The library's completions, with the columns of the tables that the text names, or of all if it names none. */
+function hint(editor, options) {
+  const found = CodeMirror.hint.sql(editor, options);
+  const typed = editor.getRange(found.from, found.to).toLowerCase();
+  if (typed.includes(".")) return found;
+  const words = new Set(editor.getValue().toLowerCase().match(/[\p{L}\p{N}_$]+/gu));
+  const all = Object.entries(options.tables);
+  const named = all.filter(([table]) => words.has(table.split(".").at(-1).replaceAll('"', "").toLowerCase()));
+  const columns = new Set((named.length > 0 ? named : all).flatMap(([, columns]) => columns));
+  const fits = (it) => it.replace('"', "").toLowerCase().startsWith(typed);
+  const offered = [...columns].filter(fits);
+  return { ...found, list: named.length > 0 ? [...offered, ...found.list] : [...found.list, ...offered] };
+}
+
 /** Calls `onchange` with each new text, and `onrun` with whether Shift was held. */
 export function createEditor({ onchange, onrun }, signal) {
   const element = h("div.text");
   let tables = {};
-  const complete = () => editor.showHint({ hint: CodeMirror.hint.sql, tables, completeSingle: false, customKeys });
+  const complete = () => editor.showHint({ hint, tables, completeSingle: false, customKeys });
   // Enter stays a line break, so that typing never inserts a word that was not chosen.
   const customKeys = {
     Up: (_, menu) => menu.moveFocus(-1),

@@ -16,9 +16,13 @@ const RECORD = "CREATE EXTENSION IF NOT EXISTS pg_stat_statements SCHEMA public"
 /** The statements that have a plan. */
 const PLANNED = /^\s*(select|with|values|table|insert|update|delete|merge)\b/i;
 
-/** The number of lines that are shown of a plan, and the most parameters that it may have. */
+/** The number of bytes from which the text of a statement may have been cut off. */
+const CUT_BYTES = 4093;
+
+/** The number of lines that are shown of a plan, the most parameters that it may have, and those that get a field. */
 const LINES = 1000;
 const PARAMETERS_MAX = 10_000;
+const FIELDS_MAX = 20;
 
 export function statementsPage(_, signal) {
   const names = databases();
@@ -32,12 +36,12 @@ export function statementsPage(_, signal) {
       const [rows, extensions] = (await sql(database, STATEMENTS, [], signal)).results;
       if (database !== chooser.value) return;
       if (extensions.length === 0) fill(list, offer(() => load(RECORD)));
-      else fill(list, statements(rows, (text) => explain(database, text, plan, signal)));
+      else fill(list, statements(rows, (text) => explain(database, text, {}, plan, signal)));
     } catch (error) {
       if (!signal.aborted) fill(list, failure(error));
     }
   };
-  const summary = "What has taken the most time since the leader began. Values are not recorded.";
+  const summary = "What has taken the most time since the database was opened by its present leader.";
   if (names.length === 0) {
     return [heading("Statements", summary), h("section.card", empty("database", "No data cluster yet", "Create one first."))];
   }
@@ -50,6 +54,10 @@ function offer(record) {
   return callout("plain", "The statements of this database are not recorded", [text], button("Record them", record));
 }
 
+function hasPlan(text) {
+  return PLANNED.test(text) && new TextEncoder().encode(text).length < CUT_BYTES;
+}
+
 function statements(rows, explain) {
   const time = (milliseconds) => duration(milliseconds / 1000);
   const columns = [
@@ -58,22 +66,37 @@ function statements(rows, explain) {
     ["Calls", (it) => number(it.calls), "number"],
     ["Mean", (it) => time(it.mean_exec_time), "number"],
     ["Rows", (it) => number(it.rows), "number"],
-    ["", (it) => PLANNED.test(it.query) && button("Plan", () => explain(it.query), { icon: "route" }), "tools"],
+    ["", (it) => hasPlan(it.query) && button("Plan", () => explain(it.query), { icon: "route" }), "tools"],
   ];
   if (rows.length === 0) return h("section.card", empty("statements", "No statement yet", "They appear as clients run them."));
   return card({ title: "By total time" }, table(columns, rows));
 }
 
-/** Shows the plan that a statement has without the values of its parameters. It is not run. */
-async function explain(database, text, output, signal) {
+/** Shows the plan of a statement, which is not run. `given` has the search path, and the values of parameters by their numbers. */
+async function explain(database, text, given, output, signal) {
   const numbers = [...text.matchAll(/\$(\d+)/g)].map((it) => Number(it[1]));
-  const parameters = Array(Math.min(PARAMETERS_MAX, Math.max(0, ...numbers))).fill(null);
-  const [request, began] = [{ database, text, parameters, explain: true, rows: LINES }, performance.now()];
-  try {
-    const answer = await query(request, signal);
-    fill(output, h("code.statement", text), answerView(request, answer, (performance.now() - began) / 1000));
-  } catch (error) {
-    if (!signal.aborted) fill(output, failure(error));
-  }
+  const length = Math.min(PARAMETERS_MAX, Math.max(0, ...numbers));
+  const parameters = Array.from({ length }, (_, at) => given[at + 1] || null);
+  const request = { database, text, parameters, search_path: given.path || undefined, explain: true, rows: LINES };
+  const began = performance.now();
+  const view = (answer) => answerView(request, answer, (performance.now() - began) / 1000);
+  const plan = await query(request, signal).then(view, failure);
+  if (signal.aborted) return;
+  const doubt = "The values of parameters are not recorded, so it assumes NULL. Ranges and partial indexes need typical values.";
+  fill(
+    output,
+    h("code.statement", text),
+    parameters.includes(null) && callout("warn", "This may not be the plan that clients get", [doubt]),
+    values(Math.min(length, FIELDS_MAX), given, (chosen) => explain(database, text, chosen, output, signal)),
+    plan,
+  );
   scrollTo(0, 0);
+}
+
+/** A form for the values with which a statement is planned. */
+function values(count, given, plan) {
+  const input = (label, name) => field(label, h("input", { name, value: given[name] ?? "" }));
+  const fields = Array.from({ length: count }, (_, at) => input(`$${at + 1}`, at + 1));
+  const onsubmit = (event) => (event.preventDefault(), plan(Object.fromEntries(new FormData(event.target))));
+  return h("form.values", { onsubmit }, fields, input("Search path", "path"), button("Plan again", null, { type: "submit" }));
 }

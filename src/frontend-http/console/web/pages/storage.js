@@ -32,7 +32,7 @@ function dataClusters() {
 
 /** When a job of a data cluster was last completed, or why it fails. */
 function outcome(cluster, kind) {
-  const job = live.status.jobs?.find((it) => it.kind === kind && it.cluster === cluster.name.split("/").at(-1));
+  const job = live.status.jobs?.find((it) => it.kind === kind && it.subject === cluster.id);
   if (job?.note) return [badge("Fails", "bad"), " ", sentence(job.note)];
   if (job?.state === "running") return progress(job.done, job.total, "Backup");
   return job?.finished ? `${duration(Math.max(1, (Date.now() - Date.parse(job.finished)) / 1000))} ago` : "–";
