@@ -44,6 +44,8 @@ spec:
         runAsNonRoot: true
         runAsUser: 900
         runAsGroup: 900
+        fsGroup: 900
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
         sysctls:
           - {name: net.ipv4.ip_unprivileged_port_start, value: "0"}
@@ -125,7 +127,7 @@ spec:
     - metadata:
         name: pyql-cluster-db
       spec:
-        storageClassName: pyql-pv-manual-sc
+        storageClassName: "pyql-pv-manual-sc"
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 20Gi}

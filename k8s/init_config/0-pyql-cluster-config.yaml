@@ -32,10 +32,10 @@ kind: ClusterRoleBinding
 metadata:
   name: pyql-cluster-zones
   labels: {app: pyql-cluster}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: pyql-cluster-zones}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "pyql-cluster-zones"}
 subjects:
   # Must be the namespace of the pods.
-  - {kind: ServiceAccount, name: pyql-cluster, namespace: default}
+  - {kind: ServiceAccount, name: pyql-cluster, namespace: "default"}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

@@ -2,6 +2,15 @@
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
 
+{{/* Fails unless a name is free, and fits a StatefulSet and a Service. */}}
+{{- define "pyql.checkName" -}}
+{{- if not (regexMatch "^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$" .) }}
+  {{- fail (printf "the name %s must begin with a letter, and have at most 52 letters, digits and hyphens" .) }}
+{{- else if or (eq . "pyql-rest") (not (kindIs "string" (fromYaml (print "name: " .)).name)) }}
+  {{- fail (printf "the name %s is reserved" .) }}
+{{- end }}
+{{- end }}
+
 {{/* The settings of a pod that nodes and endpoints share. */}}
 {{- define "pyql.pod" -}}
 enableServiceLinks: false
@@ -21,10 +30,8 @@ securityContext:
   runAsNonRoot: true
   runAsUser: 900
   runAsGroup: 900
-  {{- if not .Values.storage.ownedByRoot }}
   fsGroup: 900
   fsGroupChangePolicy: OnRootMismatch
-  {{- end }}
   seccompProfile: {type: RuntimeDefault}
   sysctls:
     - {name: net.ipv4.ip_unprivileged_port_start, value: "0"}
@@ -80,7 +87,7 @@ volumeClaimTemplates:
       name: {{ $root.Release.Name }}-db
     spec:
       {{- with $root.Values.storage.className }}
-      storageClassName: {{ . }}
+      storageClassName: {{ quote . }}
       {{- end }}
       accessModes: [ReadWriteOnce]
       resources:
@@ -110,9 +117,14 @@ volumeClaimTemplates:
       "AWS_REGION" .region "AWS_ENDPOINT_URL" .endpoint) }}
   {{- end }}
 {{- end }}
+{{- range $name := list "CLUSTER_SVC" "PORT" "HTTP" "PG" "PEER" "ADVERTISE" "DATA" }}
+  {{- if hasKey $.Values.env (print "PYQL_" $name) }}
+    {{- fail (printf "env cannot have PYQL_%s, which the chart sets" $name) }}
+  {{- end }}
+{{- end }}
 {{- range $name, $value := mergeOverwrite $settings .Values.env }}
 {{- if toString $value }}
-  {{ $name }}: {{ toString $value | quote }}
+  {{ $name }}: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
 {{- end }}
 {{- end }}
 {{- end }}

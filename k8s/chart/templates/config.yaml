@@ -50,7 +50,7 @@ subjects:
 {{- if .Values.zones.read }}
 {{- $zones := printf "%s-zones" .Release.Name }}
 {{- if ne .Release.Namespace "default" }}
-  {{- $zones = printf "%s-%s" .Release.Namespace $zones }}
+  {{- $zones = printf "%s:%s" .Release.Namespace $zones }}
 {{- end }}
 ---
 # The labels of the machines have their zones. Without this the nodes run, but may know no zones.
@@ -69,8 +69,8 @@ kind: ClusterRoleBinding
 metadata:
   name: {{ $zones }}
   labels: {app: {{ .Release.Name }}}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $zones }}}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ quote $zones }}}
 subjects:
   # Must be the namespace of the pods.
-  - {kind: ServiceAccount, name: {{ .Release.Name }}, namespace: {{ .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ .Release.Name }}, namespace: {{ quote .Release.Namespace }}}
 {{- end }}

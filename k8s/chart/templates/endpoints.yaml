@@ -1,5 +1,6 @@
 {{- range .Values.endpoints }}
 {{- $name := printf "%s-%s" $.Release.Name .name }}
+{{- include "pyql.checkName" $name }}
 ---
 # The agent of one database.
 apiVersion: apps/v1

@@ -3,7 +3,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ .Release.Name }}
-  labels: {{ merge (dict "app" .Release.Name) .Values.monitoring.labels | toJson }}
+  labels: {{ mergeOverwrite (dict "app" .Release.Name) .Values.monitoring.labels | toJson }}
 spec:
   selector:
     matchLabels: {app: {{ .Release.Name }}}
