@@ -21,7 +21,7 @@ const ROUND: Duration = Duration::from_secs(60);
 const FAULT: Duration = Duration::from_secs(8);
 
 /// A client's pause between two steps, and the time after which it gives a step up.
-const PAUSE: Duration = Duration::from_millis(200);
+const PAUSE: Duration = Duration::from_millis(50);
 const STEP_MAX: Duration = Duration::from_secs(30);
 
 /// The steps of a client before it logs in again.
@@ -135,8 +135,10 @@ impl Levels {
             entries.expect("the node runs").count() as u64
         };
         let entries = node.metric("pyql_log_entries").await;
+        // This leaves out the program's own pages, which are read as they are first needed.
+        let memory = node.metric("pyql_memory_resident_bytes").await;
         let measured = [
-            ("memory in MiB", 10, node.memory_mib()),
+            ("memory in MiB", 10, memory.expect("it is a metric") >> 20),
             ("open files", 10, count("fd")),
             ("threads", 8, count("task")),
             ("log entries", 2000, entries.expect("it is a metric")),
@@ -153,7 +155,7 @@ impl Levels {
         for (name, Series { slack, values }) in &self.0 {
             let thirds = values.chunks(values.len().div_ceil(3));
             let peaks: Vec<u64> = thirds.filter_map(|it| it.iter().copied().max()).collect();
-            println!("{name}: {peaks:?}");
+            println!("{name}: {peaks:?} of {values:?}");
             if let [.., middle, last] = peaks[..]
                 && last as f64 > middle as f64 * GROWTH_MAX + *slack as f64
             {
