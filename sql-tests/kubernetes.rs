@@ -28,14 +28,23 @@ fn rehearsal_with_containers() {
 }
 
 #[test]
-#[ignore = "needs a Kubernetes; runs with ./test all"]
+#[ignore = "long; runs with ./test all"]
 fn the_chart_on_a_real_kubernetes() {
-    let Ok(images) = std::env::var("PYQL_TEST_IMAGES") else {
-        return crate::left_out(
-            "the chart, since PYQL_TEST_IMAGES names no images in a Kubernetes",
-        );
+    let succeeds = |command: &str| {
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-ec", command])
+            .env("PROGRAM", crate::program());
+        let ran = shell.current_dir(env!("CARGO_MANIFEST_DIR")).status();
+        ran.expect("there is a shell").success()
     };
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("sql-tests/kubernetes/chart");
-    let ran = Command::new(script).args(images.split(' ')).status();
-    assert!(ran.expect("it starts").success());
+    if !succeeds("[ $(id -u) = 0 ] && { docker info && command -v micromamba; } >/dev/null 2>&1") {
+        return crate::left_out("the chart, whose Kubernetes needs root, Docker and micromamba");
+    }
+    assert!(succeeds(
+        r#"sql-tests/containers/image-of "$PROGRAM" pyql-test:new
+        sql-tests/containers/image-of "${PYQL_PREVIOUS:-$PROGRAM}" pyql-test:previous
+        images="pyql-test:new pyql-test:previous"
+        sql-tests/kubernetes/cluster $images -- sql-tests/kubernetes/chart $images"#
+    ));
 }

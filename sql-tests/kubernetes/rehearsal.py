@@ -25,16 +25,9 @@ REPLICAS = "pyql-rest-replica-ss-cluster-data1"
 VOTERS = 3
 
 
-def build_image(program, context):
-    """Builds the last stage of the Dockerfile around a program that is already built."""
-    subprocess.run([ROOT / "sql-tests/containers/base-images", "debian:bookworm-slim", "mariadb:10.11"], check=True)
-    context.mkdir()
-    subprocess.run(["strip", "-o", context / "pyql", program], check=True)
-    shutil.copy("/etc/ssl/certs/ca-certificates.crt", context)
-    (context / "Dockerfile").write_text(
-        "FROM scratch AS build\nCOPY pyql /pyql/target/release/\nCOPY ca-certificates.crt /etc/ssl/certs/\nFROM "
-        + (ROOT / "Dockerfile").read_text().rpartition("\nFROM ")[2])
-    docker("build", "--tag", NETWORK, context)
+def build_image(program):
+    subprocess.run([ROOT / "sql-tests/containers/base-images", "mariadb:10.11"], check=True)
+    subprocess.run([ROOT / "sql-tests/containers/image-of", program, NETWORK], check=True)
 
 
 def rest(pod, user, path, body=None):
@@ -227,7 +220,7 @@ def main(program):
     if not shutil.which("docker") or subprocess.run(["docker", "info"], capture_output=True).returncode:
         return print("*** LEFT OUT: the rehearsal of Kubernetes, since no Docker engine answers ***")
     with tempfile.TemporaryDirectory() as directory:
-        build_image(program, Path(directory, "image"))
+        build_image(program)
         rehearsal = Rehearsal(program, Path(directory))
         try:
             rehearsal.start()
