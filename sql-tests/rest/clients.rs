@@ -31,6 +31,10 @@ demo | POST sql | {"sql": "UPDATE items SET name = $1 WHERE qty = 2", "parameter
 demo | POST sql | {"sql": "INSERT INTO items (id) VALUES ($1) RETURNING name;", "parameters": [9]} | 200 | {"data": [{"name": "none"}]}
 demo | POST sql | {"sql": "CREATE TABLE more (a int)"} | 200 | {"command": "CREATE TABLE", "count": 0}
 demo | POST sql | {"sql": "SELECT count(*) FROM items, (SELECT count(*) FROM more) AS m"} | 200 | {"data": [{"count": 5}]}
+demo | POST sql | {"sql": "SELECT $1::regclass AS a, $2::regtype[] AS b, nextval($3) > 0 AS c", "parameters": ["items", ["int4"], "items_id_seq"]} | 200 | {"data": [{"a": "items", "b": ["integer"], "c": true}]}
+demo | POST sql | {"sql": "SHOW statement_timeout"} | 200 | 1min
+demo | POST sql | {"sql": "ALTER USER demo SET statement_timeout = '50s'"} | 200 | ALTER ROLE
+demo | POST sql | {"sql": "SHOW statement_timeout"} | 200 | 50s
 demo | POST sql | {"sql": "SELECT 1; DELETE FROM items"} | 400 | 42601
 demo | POST sql | {"sql": "SELECT $1::int", "parameters": [1, 2]} | 400 | 42P02
 demo | POST sql | {"sql": "SELECT 1, 2"} | 400 | 42701

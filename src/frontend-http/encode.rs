@@ -5,8 +5,12 @@
 //! array, it is returned as that value, because clients' objects are stored as
 //! text.
 
+use std::sync::Arc;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use pyql_expression::context::Context;
+use pyql_expression::evaluate::cast;
 use pyql_types::settings::{Io, Settings};
 use pyql_types::{Array, Type, Value, text};
 use serde::de::IgnoredAny;
@@ -17,6 +21,8 @@ pub struct RowEncoder {
     /// and the type.
     members: Vec<(String, usize, Type)>,
     settings: Settings,
+    /// Finds the names that types such as regclass print.
+    names: Option<Arc<Context>>,
 }
 
 impl RowEncoder {
@@ -42,7 +48,12 @@ impl RowEncoder {
             // The default settings, so that responses do not depend on a
             // session's settings.
             settings: Settings::default(),
+            names: None,
         }
+    }
+
+    pub(crate) fn with_names(self, names: Option<Arc<Context>>) -> RowEncoder {
+        RowEncoder { names, ..self }
     }
 
     /// Appends a row.
@@ -53,7 +64,12 @@ impl RowEncoder {
                 out.push(',');
             }
             out.push_str(name);
-            self.value(row.get(*position).unwrap_or(&Value::Null), ty, out);
+            let value = row.get(*position).unwrap_or(&Value::Null);
+            let named = self
+                .names
+                .as_ref()
+                .and_then(|it| cast::with_names(value, ty, it));
+            self.value(named.as_ref().unwrap_or(value), ty, out);
         }
         out.push('}');
     }

@@ -9,11 +9,13 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::post;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_expression::evaluate::cast::cast;
 use pyql_planner::Plan;
 use pyql_planner::pyql::{self, Json};
 use pyql_planner::statement::Statement;
 use pyql_session::{Reply, Session, Tag};
-use pyql_types::Value;
+use pyql_types::packed::Kind;
+use pyql_types::{Type, Value};
 use serde_json::json;
 
 use super::body::Body;
@@ -103,16 +105,26 @@ fn plan(session: &mut Session, sql: &str, given: &[Json]) -> Result<(Arc<Plan>, 
         );
         return Err(Error::new(SqlState::UNDEFINED_PARAMETER, message));
     }
-    let io = session.env().io_for(types);
-    let read = || {
-        given
-            .iter()
-            .zip(types)
-            .map(|(it, ty)| pyql::of_type(it, ty, io))
-            .collect()
+    let (io, names) = (
+        session.env().io_for(types),
+        session.env().naming(&mut types.iter())?,
+    );
+    let read = |(given, ty): (&Json, &Type)| match (&names, as_names(ty)) {
+        (Some(names), Some(text)) => cast(pyql::of_type(given, &text, io)?, &text, ty, true, names),
+        _ => pyql::of_type(given, ty, io),
     };
-    let values = session.env().read_values(types, read)?;
+    let values = session
+        .env()
+        .read_values(types, || given.iter().zip(types).map(read).collect())?;
     Ok((plan, values))
+}
+
+/// The type as which the names for a type such as regclass are read; `None` for other types.
+fn as_names(ty: &Type) -> Option<Type> {
+    match ty {
+        Type::Array(element) if element.is_reg() => Some(Type::Array(Type::Text.into())),
+        _ => (ty.is_reg() || ty.kind() == Some(Kind::Regconfig)).then_some(Type::Text),
+    }
 }
 
 /// Whether a statement has its effect only in later ones of its session, or exchanges more messages.
@@ -133,7 +145,9 @@ async fn respond(running: RunningStatement) -> Result<Response> {
     let tag = match reply {
         Reply::Rows { rows, .. } => {
             let names = plan.columns.iter().map(|it| it.name.as_str());
-            let encoder = RowEncoder::new(names, plan.columns.iter().map(|it| it.ty.clone()));
+            let types = || plan.columns.iter().map(|it| &it.ty);
+            let encoder = RowEncoder::new(names, types().cloned())
+                .with_names(session.env().naming(&mut types())?);
             let end = async {
                 session.close().await;
                 Ok(())

@@ -1,6 +1,7 @@
 //! Runs statements and creates the responses to writes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::response::Response;
 use pyql_base::error::{Error, Result};
@@ -17,8 +18,8 @@ use super::plans::PlanCache;
 use super::request::RestCaller;
 use super::{Http, request_id};
 
-/// The time limit of a statement in milliseconds.
-const STATEMENT_LIMIT_MILLISECONDS: &str = "60000";
+/// The time limit of a statement.
+const STATEMENT_MAX: Duration = Duration::from_secs(60);
 
 /// A running statement with the session of its request.
 pub(super) struct RunningStatement {
@@ -52,13 +53,7 @@ pub(super) async fn open(
     cluster: &str,
     has_defaults: bool,
 ) -> Result<Session> {
-    let mut startup = vec![
-        ("application_name".to_owned(), "rest".to_owned()),
-        (
-            "statement_timeout".to_owned(),
-            STATEMENT_LIMIT_MILLISECONDS.to_owned(),
-        ),
-    ];
+    let mut startup = vec![("application_name".to_owned(), "rest".to_owned())];
     startup.extend(
         caller
             .request_id
@@ -68,6 +63,7 @@ pub(super) async fn open(
     let user = caller.user.clone();
     let mut session =
         Session::open_with(http.dispatch.clone(), user, cluster, &startup, has_defaults)?;
+    session.limit_statement_timeout(STATEMENT_MAX);
     if let Some(attempt) = caller.attempt {
         session
             .request()

@@ -19,6 +19,7 @@ mod utility;
 mod with_effects;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use pyql_base::error::Result;
 use pyql_catalog::User;
@@ -210,6 +211,21 @@ impl Session {
     /// Plans a statement. `types` has the parameter types that the client specified.
     pub fn plan(&mut self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Plan>> {
         self.planner().plan(sql, types)
+    }
+
+    /// Sets `statement_timeout` to this limit, unless it is shorter already.
+    pub fn limit_statement_timeout(&mut self, limit: Duration) {
+        let Environment {
+            settings, identity, ..
+        } = &mut self.env;
+        if settings
+            .parsed()
+            .statement_timeout
+            .is_none_or(|it| it > limit)
+        {
+            let milliseconds = limit.as_millis().to_string();
+            settings.change(identity, |it| it.fix("statement_timeout", &milliseconds));
+        }
     }
 
     /// Sets a value that the front end provides, such as `max_connections`, for SHOW.
