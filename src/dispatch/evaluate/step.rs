@@ -50,6 +50,9 @@ impl Evaluator<'_> {
     ) -> Result<(), Refused> {
         let before = self.schema.clone();
         self.refuse_pending(change)?;
+        if let Some(table) = change.table() {
+            self.transaction.check_unguarded(table)?;
+        }
         let after = match (change.is_temporary(), &self.transaction.write_set.temporary) {
             (true, Some(temporary)) => temporary.change(change, &before, &self.context)?,
             (true, None) => return Err(Error::internal("a temporary object has no session").into()),
@@ -339,9 +342,11 @@ impl Evaluator<'_> {
                     row: &row,
                     parameters: &[],
                 };
+                let guard = self.transaction.guard(id);
                 filled[position] = self
                     .computed(|context, _| evaluate(&fill.value, &scope, context))
                     .await?;
+                drop(guard);
                 if table.columns[position].not_null && filled[position].is_null() {
                     return Err(contains_nulls(&table.columns[position].name, &table).into());
                 }

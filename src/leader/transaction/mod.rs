@@ -10,7 +10,7 @@ mod rows;
 mod yielding;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
@@ -61,6 +61,8 @@ pub struct OpenTransaction {
     pub builds: Vec<Build>,
     /// The estimated bytes that the schema changes and written rows add to a replica.
     pub growth: u64,
+    /// The tables that must not change while their [`TableGuard`](rows::TableGuard) lives.
+    altered: Vec<Weak<TableId>>,
     /// What queries see instead of the written rows while a STABLE routine runs.
     pub frozen: Option<Arc<Overlay>>,
     /// The rows written since the last schema change.
@@ -249,6 +251,7 @@ impl OpenTransaction {
             conversions: Vec::new(),
             builds: Vec::new(),
             growth: 0,
+            altered: Vec::new(),
             frozen: None,
             write_set: WriteSet::default(),
             temporary: None,
