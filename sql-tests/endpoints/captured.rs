@@ -10,7 +10,7 @@ const TABLES: &str = "
     CREATE TABLE notes (note text)";
 
 /// Statements, each with the changes that it makes.
-const CASES: [(&str, &str); 18] = [
+const CASES: [(&str, &str); 25] = [
     (
         "INSERT INTO items VALUES (1, 'a', 1), (2, 'b', 2)",
         "items INSERT 1 'a' 1, items INSERT 2 'b' 2",
@@ -64,6 +64,28 @@ const CASES: [(&str, &str); 18] = [
         "",
     ),
     ("DELETE FROM notes", "notes DELETE"),
+    (
+        "ALTER TABLE items ALTER more TYPE text USING nullif(more, 7) + floor(random())",
+        "",
+    ),
+    ("DELETE FROM items WHERE id = 3", "items DELETE 3"),
+    (
+        "ALTER TABLE items DROP CONSTRAINT items_pkey CASCADE, ADD PRIMARY KEY (id, name)",
+        "",
+    ),
+    ("UPDATE items SET qty = 'q'", "items UPDATE 1 'bb' 'q' '8'"),
+    (
+        "INSERT INTO parts VALUES (5, 1), (2, 1)",
+        "parts INSERT 2 1, parts INSERT 5 1",
+    ),
+    (
+        "ALTER TABLE parts RENAME id TO number; ALTER TABLE parts DROP CONSTRAINT parts_pkey",
+        "",
+    ),
+    (
+        "UPDATE parts SET item = 0 WHERE number = 5",
+        "parts UPDATE 5 0",
+    ),
     ("TRUNCATE parts", "parts TRUNCATE (no-flags)"),
 ];
 
@@ -102,6 +124,11 @@ async fn a_joined_postgresql_publishes_the_changes_of_clients() {
     // With a publication, the server refuses to change rows that it cannot identify.
     run(&database, "CREATE PUBLICATION capture FOR ALL TABLES").await;
     run(&database, "CREATE PUBLICATION named FOR TABLE items").await;
+    run(
+        &database,
+        "ALTER TABLE items REPLICA IDENTITY USING INDEX items_pkey",
+    )
+    .await;
     receive(&bed, &["--create-slot", "--plugin=test_decoding"]);
     let mut wrong = Vec::new();
     for (sql, expected) in CASES {
@@ -114,8 +141,13 @@ async fn a_joined_postgresql_publishes_the_changes_of_clients() {
         let found = Vec::from_iter(printed.lines().filter_map(change)).join(", ");
         wrong.extend((found != expected).then(|| format!("{sql}: {found}")));
     }
+    // The replica takes only the converted column from such a statement.
+    let changes_its_table =
+        "CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'UPDATE items SET qty = 0 RETURNING 1';
+        ALTER TABLE items ALTER more TYPE int USING f()";
+    assert_eq!(answer(&client, changes_its_table).await, "55006");
     let named = "SELECT tablename FROM pg_publication_tables WHERE pubname = 'named'";
     assert_eq!(answer(&database, named).await, "items");
-    wrong.extend(bed.differences("shop", &["items", "parts"]).await);
+    wrong.extend(bed.differences("shop", &["items"]).await);
     crate::report(&wrong);
 }

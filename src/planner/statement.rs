@@ -252,6 +252,9 @@ impl SchemaStatement {
     }
 }
 
+/// The temporary last column of a table, for the values of ALTER COLUMN TYPE if the leader computes them.
+pub const CONVERTED_COLUMN: &str = "_pyql_converted";
+
 /// An added column. Each row gets its own result of `value`.
 #[derive(Clone, Debug)]
 pub struct ColumnFill {

@@ -10,6 +10,7 @@ use pyql_catalog::schema::{Column, Index, PrimaryKey, Schema, Table};
 use pyql_db_server::connection::{Schemas, table_of};
 use pyql_db_server::pages::Pages;
 use pyql_executor::layout::{has_side_table, key_columns};
+use pyql_planner::statement::CONVERTED_COLUMN;
 use pyql_sqlite::StorageError;
 use pyql_sqlite::apply::{SideEntries, TypeConversion};
 use pyql_types::Value;
@@ -24,8 +25,9 @@ use super::schema::{
     definition, drop_folded_key, drop_namespace, key_name, literal, names, side_table,
 };
 use super::session::Session;
+use super::staged::StagedColumn;
 use super::write::insert_entries;
-use super::{edits, failed, privileges, statistics, stored};
+use super::{edits, failed, identity, privileges, statistics};
 
 pub(super) async fn apply(
     session: &mut Session,
@@ -37,6 +39,16 @@ pub(super) async fn apply(
         before,
         after,
     } = schemas;
+    let identity = match change {
+        SchemaChange::SetType { table, .. }
+        | SchemaChange::DropColumn { table, .. }
+        | SchemaChange::DropIndex { table, .. }
+        | SchemaChange::AddPrimaryKey { table, .. }
+        | SchemaChange::DropPrimaryKey { table, .. } => {
+            identity::save(session, table_of(before, *table)?).await?
+        }
+        _ => None,
+    };
     ServerSchemaChange {
         session,
         entry: first,
@@ -44,7 +56,11 @@ pub(super) async fn apply(
         after,
     }
     .run(change)
-    .await
+    .await?;
+    match identity {
+        Some(restore) => session.run(&restore).await,
+        None => Ok(()),
+    }
 }
 
 /// Creates a table with its indexes.
@@ -290,6 +306,9 @@ impl ServerSchemaChange<'_> {
         column: &Column,
         fill: &Value,
     ) -> Result<(), StorageError> {
+        if let Some(staged) = StagedColumn::converted(table_of(self.after, id)?) {
+            staged.create(self.session).await?;
+        }
         if fill.is_null() {
             // Rows that the same entry writes may fill it.
             let column = Column {
@@ -317,6 +336,9 @@ impl ServerSchemaChange<'_> {
     ) -> Result<(), StorageError> {
         let old = self.table_before(id)?;
         let new = self.table_after(id)?;
+        if let Some(staged) = StagedColumn::converted(&old) {
+            staged.apply(self.session, CONVERTED_COLUMN).await?;
+        }
         let position = new.position(column);
         let position = position.ok_or_else(|| StorageError::failed("no such column"))?;
         let ty = &new.columns[position].ty;
@@ -404,34 +426,18 @@ impl ServerSchemaChange<'_> {
         };
         let column = new.column(*column);
         let column = column.ok_or_else(|| StorageError::failed("no such column"))?;
-        let name = quote(&column.name);
-        let table = old.qualified();
-        let old_key = key_columns(&old);
-        let key = names(&old, &old_key);
-        let order = stored::key_order(&old);
-        let parts = old_key.iter().filter_map(|id| old.column(*id));
-        let same = parts.map(|it| quote(&it.name));
-        let same: Vec<String> = same.map(|it| format!("t.{it} = n.{it}")).collect();
-        let nullable = Column {
-            not_null: false,
-            ..column.clone()
-        };
-        let sql = format!(
-            "ALTER TABLE {table} ADD COLUMN {}; \
-             UPDATE {table} AS t SET {name} = n.number FROM ( \
-             SELECT {key}, row_number() OVER (ORDER BY {order}) AS number FROM {table}) AS n \
-             WHERE {}; \
-             ALTER TABLE {table} DROP CONSTRAINT {}",
-            definition(&nullable),
-            same.join(" AND "),
-            quote(&key_name(&old)),
-        );
-        self.session.run(&sql).await?;
+        self.add_column(id, column, &Value::Null).await?;
+        let numbers = StagedColumn::new(&old, column);
+        numbers.create(self.session).await?;
+        numbers.number(self.session).await?;
+        self.alter(id, &format!("DROP CONSTRAINT {}", quote(&key_name(&old))))
+            .await?;
+        numbers.apply(self.session, "NULL").await?;
         if let Some(sql) = drop_folded_key(&old) {
             self.session.run(&sql).await?;
         }
         self.take_key(&old, &new).await?;
-        self.set_not_null(id, &old_key).await
+        self.set_not_null(id, &key_columns(&old)).await
     }
 
     /// Adds the new primary key. The side tables are filled again, because their

@@ -22,6 +22,7 @@ mod edits;
 mod errors;
 mod existing;
 mod fetch;
+mod identity;
 mod locks;
 mod named_objects;
 mod objects;
@@ -39,6 +40,7 @@ mod running;
 mod schema;
 pub mod session;
 mod source;
+mod staged;
 mod statistics;
 mod stored;
 #[cfg(test)]

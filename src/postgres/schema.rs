@@ -55,6 +55,12 @@ pub(super) fn create_table(table: &Table, name: &str) -> String {
     format!("CREATE TABLE {name} ({})", columns.join(", "))
 }
 
+/// Like [`create_table`], for a table whose rows logical decoding does not show.
+pub(super) fn create_unlogged(table: &Table, name: &str) -> String {
+    let columns = joined(table.columns.iter().map(definition));
+    format!("CREATE UNLOGGED TABLE {name} ({columns})")
+}
+
 pub(super) fn definition(column: &Column) -> String {
     let not_null = if column.not_null { " NOT NULL" } else { "" };
     let name = quote(&column.name);

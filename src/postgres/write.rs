@@ -14,6 +14,7 @@ use super::bulk::BulkCopy;
 use super::rows::{insert, update};
 use super::schema::{array_type, names, side_table};
 use super::session::Session;
+use super::staged::StagedColumn;
 use super::values::Parameter;
 use super::{statistics, stored};
 
@@ -34,7 +35,13 @@ pub(super) async fn write(
         session.run(&format!("TRUNCATE {tables}")).await?;
     }
     delete(session, table, &name, &changes.removed).await?;
-    update(session, table, &changes.updated).await?;
+    match StagedColumn::converted(table) {
+        Some(staged) => {
+            let last = |row: &Row| Ok(row[row.len() - 1].clone());
+            staged.add(session, &changes.updated, last).await?;
+        }
+        None => update(session, table, &changes.updated).await?,
+    }
     match changes.added.len() {
         0..BULK_ROWS => insert(session, table, &name, &changes.added).await?,
         _ => copy(session, table, &name, &changes.added).await?,

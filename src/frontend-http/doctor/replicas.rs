@@ -142,6 +142,10 @@ fn replica(replica: &ReplicaReport, agents: &[ExaminedAgent]) -> Option<Finding>
         (_, "out_of_sync") => {
             Finding::warning(text, "It is repaired once its node runs and has room.")
         }
+        _ if agent.is_some() && replica.reason.is_some() => Finding::warning(
+            text,
+            "`pyql status --watch` shows the progress. If there is none, remove that cause in its database.",
+        ),
         _ => Finding::warning(text, WAIT),
     })
 }

@@ -21,10 +21,7 @@ use super::index::not_immutable;
 use super::sequence::set_sequence_type;
 use super::volatility::is_same_everywhere;
 use crate::entry_table::EntryTable;
-use crate::statement::{ColumnFill, SchemaCheck};
-
-/// The temporary column for the converted values, if the leader computes them.
-const CONVERTED: &str = "_pyql_converted";
+use crate::statement::{CONVERTED_COLUMN, ColumnFill, SchemaCheck};
 
 impl DdlPlanner<'_> {
     /// Fails if something relies on the type of a column.
@@ -95,7 +92,7 @@ impl DdlPlanner<'_> {
             });
         }
         let id = ColumnId(of.next_column);
-        let added = Column::new(id, CONVERTED, ty.clone());
+        let added = Column::new(id, CONVERTED_COLUMN, ty.clone());
         self.column_fills.push(ColumnFill {
             table,
             column: id,
@@ -111,7 +108,7 @@ impl DdlPlanner<'_> {
             table,
             column,
             ty,
-            using: CONVERTED.to_owned(),
+            using: CONVERTED_COLUMN.to_owned(),
         })?;
         self.change(SchemaChange::DropColumn { table, column: id })
     }
