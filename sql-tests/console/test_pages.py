@@ -106,7 +106,7 @@ class InASandbox(Pages):
         self.node.run("CALL pyql.pause_balancer(true)")
         self.addCleanup(self.node.run, "CALL pyql.pause_balancer(false)")
         page.sign_in(self.url, "demo")
-        page.sees("Needs attention", ".state")
+        page.sees("Warning", ".state")
         page.loses("balancer")
         page.sign_in(self.url, "admin")
         page.sees("The balancer is paused")
@@ -310,7 +310,7 @@ class InAGroup(Pages):
     def state_by_the_doctor(self):
         """The disk of this machine may need attention."""
         doctor = [PROGRAM, "doctor", f"--url={self.url}", "--user=admin", f"--password={PASSWORD}"]
-        return "Needs attention" if "WARNING  disks" in subprocess.run(doctor, capture_output=True, text=True).stdout else "Healthy"
+        return "Warning" if "WARNING  disks" in subprocess.run(doctor, capture_output=True, text=True).stdout else "Healthy"
 
     def test_lost_nodes(self):
         page, (first, _, third) = self.page, self.nodes

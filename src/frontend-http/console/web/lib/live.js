@@ -108,5 +108,5 @@ export function health() {
   const isWhole = nodes.every((it) => it.state !== "missing") && replicas.every(isSound);
   if (!isWhole) return { tone: "warn", text: "Degraded" };
   if (!live.health) return { tone: "warn", text: "Not checked" };
-  return live.health.attention > 0 ? { tone: "warn", text: "Needs attention" } : { tone: "good", text: "Healthy" };
+  return live.health.attention > 0 ? { tone: "warn", text: "Warning" } : { tone: "good", text: "Healthy" };
 }

@@ -43,7 +43,7 @@ export function statementsPage(_, signal) {
   };
   const summary = "What has taken the most time since the database was opened by its present leader.";
   if (names.length === 0) {
-    return [heading("Statements", summary), h("section.card", empty("database", "No data cluster yet", "Create one first."))];
+    return [heading("Statements", summary), h("section.card", empty("database", "No data cluster", "You can connect to none yet. See Sharing."))];
   }
   load();
   return [heading("Statements", summary, field("Database", chooser), button("Refresh", () => load())), h("div.stack", plan, list)];
