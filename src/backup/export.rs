@@ -141,7 +141,11 @@ impl Export {
             schema,
             sequence_values,
         } = snapshot;
-        let definitions = definitions(catalog, cluster, schema.without_imports(), sequence_values);
+        let mut schema = schema.without_imports();
+        if schema.is_new() {
+            schema.locale.clone_from(&cluster.locale);
+        }
+        let definitions = definitions(catalog, cluster, schema, sequence_values);
         let source = TransferSource::open(&file.0).map_err(failed)?;
         let rows = source.count(&definitions.schema).map_err(failed)?;
         Ok(Export {

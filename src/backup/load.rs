@@ -85,7 +85,12 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -
             let hidden = restoring_name(dispatch.runtime().random_u64());
             let filled = async {
                 let id = admin
-                    .create_cluster(&hidden, *owner, Some(dispatch.node()), None)
+                    .create_unchecked(
+                        &hidden,
+                        *owner,
+                        Some(dispatch.node()),
+                        schema.locale.clone(),
+                    )
                     .await?;
                 let first = dispatch.services.first_term(id).await?;
                 let _lead = first.group.keep_lead();

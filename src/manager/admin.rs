@@ -28,6 +28,7 @@ use pyql_types::settings::Settings;
 use super::balancer;
 use super::call::CatalogCall;
 use super::group::GroupHandle;
+use super::restoring::is_restoring;
 
 /// The maximum time until a new data cluster is usable.
 const CLUSTER_READY_MAX: Scaled = Scaled::from_secs(10);
@@ -333,6 +334,19 @@ impl CatalogAdmin {
     ) -> BoxFuture<'a, Result<ClusterId>> {
         Box::pin(async move {
             check_cluster_name(name)?;
+            self.create_unchecked(name, owner, leader, locale).await
+        })
+    }
+
+    /// Creates a data cluster like [`Self::create_cluster`], also under a reserved name.
+    pub fn create_unchecked<'a>(
+        &'a self,
+        name: &'a str,
+        owner: UserId,
+        leader: Option<NodeId>,
+        locale: Option<Arc<Definition>>,
+    ) -> BoxFuture<'a, Result<ClusterId>> {
+        Box::pin(async move {
             let group = &self.group;
             let id = ClusterId(group.runtime.random_uuid());
             let catalog = group.catalog();
@@ -426,6 +440,9 @@ fn check_cluster_name(name: &str) -> Result<()> {
             SqlState::INVALID_NAME,
             "a data cluster's name is not empty and has no /",
         ))
+    } else if is_restoring(name) {
+        let message = format!("the name \"{name}\" is reserved for restores");
+        Err(Error::new(SqlState::RESERVED_NAME, message))
     } else {
         Ok(())
     }
