@@ -75,7 +75,16 @@ impl Archive {
 
     /// The files of a folder, in their order.
     pub(crate) async fn files(&self, folder: &str) -> Result<Vec<File>> {
-        let names = self.within.store.files(&self.path(folder)).await?;
+        self.files_beginning(folder, "").await
+    }
+
+    /// The files of a folder whose names begin with a text, in their order.
+    pub(crate) async fn files_beginning(&self, folder: &str, beginning: &str) -> Result<Vec<File>> {
+        let names = self
+            .within
+            .store
+            .files(&self.path(folder), beginning)
+            .await?;
         let mut files = Vec::from_iter(names.iter().filter_map(|it| File::parse(it)));
         files.sort();
         Ok(files)

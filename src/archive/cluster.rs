@@ -17,12 +17,12 @@ use pyql_log::Log;
 use pyql_log::command::Command;
 use pyql_manager::archive::ArchiveProgress;
 use pyql_manager::restoring::is_restoring;
-use pyql_types::id::Index;
+use pyql_types::id::{ClusterId, Index};
 use tokio::sync::watch;
 
 use crate::archiver::{Archiver, micros};
 use crate::generations::{self, Listing};
-use crate::layout::{File, Generation};
+use crate::layout::{File, Generation, pieces_of};
 use crate::records::{Backup, Entry, Segment};
 use crate::upload::{STALL_MAX, Upload};
 
@@ -53,7 +53,7 @@ struct ClusterArchiver {
     position: Mutex<Option<Position>>,
 }
 
-/// Archives the data cluster of a term, and returns soon after that has ended.
+/// Archives the data cluster of a term, and the last entries after that has ended.
 pub(crate) fn run(
     archiver: Arc<Archiver>,
     dispatch: Arc<Dispatch>,
@@ -81,31 +81,72 @@ pub(crate) fn run(
             join(own.write_log(), own.write_backups(&dispatch, &cluster)).await
         };
         dispatch.group.ended().run_until_cancelled(archived).await;
+        let id = cluster.id;
         drop((dispatch, cluster));
         // There may be no next leader: the data cluster was dropped, or all nodes are stopped.
         let runtime = own.archiver.archive.runtime();
         let _ = runtime
             .timeout(LAST_ENTRIES_MAX, own.write_segments())
             .await;
+        if own.log.node.with_catalog(|it| it.cluster(id).is_none()) {
+            own.record_lost_writes(id).await;
+        }
     })
 }
 
 impl ClusterArchiver {
+    /// Ends the log of a dropped data cluster with a gap if the store may lack its last writes, so
+    /// that no restore seems to have them. Tries for as long as they would have been kept.
+    async fn record_lost_writes(self, cluster: ClusterId) {
+        let last_write = self.last_stable_write();
+        let position = *self.position.lock();
+        if position.map_or(Index(0), |it| it.archived) >= last_write {
+            return;
+        }
+        let (archiver, progress) = (self.archiver.clone(), self.progress.clone());
+        let (database, time) = (self.log.database(), archiver.now());
+        let generation = Generation {
+            cluster,
+            epoch: self.epoch(),
+            after: last_write,
+            begun: time,
+        };
+        drop(self);
+        tracing::warn!(
+            database,
+            "the database was dropped, and the archive may lack its last writes"
+        );
+        let (archive, folder) = (&archiver.archive, generation.folder());
+        let write = || archive.put(&folder, File::Dropped { time }, ());
+        let written = archiver.persist(&progress.changes, || database.clone(), write);
+        let written = archive.runtime().timeout(archiver.config.keep, written);
+        archiver.tasks.token().run_until_cancelled(written).await;
+    }
+
     /// Changes the position, and tells the compaction of the log.
     fn update(&self, change: impl FnOnce(&mut Option<Position>)) {
         let mut position = self.position.lock();
         change(&mut position);
-        self.progress.state.lock().needs_after = position.map(|it| it.archived);
+        let mut state = self.progress.state.lock();
+        state.needs_after = position.map(|it| it.archived);
+        // Until a generation has its backup, it continues that of the one before it, if any.
+        state.lacks_backup = position.is_none_or(|it| it.backup.is_none() && state.lacks_backup);
     }
 
+    /// Unlike [`Log::with_cluster`], this also answers after the data cluster was dropped.
     fn last_write(&self) -> Index {
         self.log
-            .with_cluster(|it| it.last_write)
+            .with_state(|it| Some(it.cluster.as_ref()?.last_write))
             .unwrap_or_default()
     }
 
+    fn last_stable_write(&self) -> Index {
+        let stable = *self.stable.borrow();
+        stable.min(self.last_write())
+    }
+
     fn epoch(&self) -> u64 {
-        let epoch = self.log.with_cluster(|it| it.epoch).flatten();
+        let epoch = self.log.with_state(|it| it.cluster.as_ref()?.epoch);
         epoch.map_or(0, |it| it.number)
     }
 
@@ -113,7 +154,9 @@ impl ClusterArchiver {
     async fn resume(&self, cluster: &DataCluster) -> Result<()> {
         self.archiver.check_store().await?;
         let archive = &self.archiver.archive;
-        let last = generations::list(archive, cluster.id).await?.pop();
+        let mut earlier = generations::list(archive, cluster.id).await?;
+        let last = earlier.pop();
+        self.progress.state.lock().lacks_backup = earlier.is_empty();
         let Some(generation) = last.filter(|it| it.epoch == self.epoch()) else {
             self.update(|it| *it = None);
             return Ok(());
@@ -137,16 +180,38 @@ impl ClusterArchiver {
         let Some(time) = listing.backups().next_back() else {
             return Ok(None);
         };
-        let (archive, folder) = (&self.archiver.archive, listing.generation.folder());
-        match archive.get::<Backup>(&folder, File::Backup { time }).await {
-            Ok(found) => {
-                self.progress.backups.end(Ok(time), archive.runtime().now());
-                Ok(Some((found.head.index, time)))
-            }
-            // The next backup replaces it.
-            Err(error) if error.state() == SqlState::DATA_CORRUPTED => Ok(None),
-            Err(error) => Err(error),
+        let found = self.backup_index(listing.generation, time).await?;
+        if found.is_some() {
+            let now = self.archiver.archive.runtime().now();
+            self.progress.backups.end(Ok(time), now);
         }
+        Ok(found.map(|index| (index, time)))
+    }
+
+    /// The index of a backup; `None` if the store has lost it or one of its pieces.
+    async fn backup_index(&self, generation: Generation, time: i64) -> Result<Option<Index>> {
+        let (archive, folder) = (&self.archiver.archive, generation.folder());
+        let reason = match archive.get::<Backup>(&folder, File::Backup { time }).await {
+            Ok(found) => {
+                let pieces = archive
+                    .files_beginning(&folder, &pieces_of(found.copy))
+                    .await?;
+                if pieces.len() as u64 >= found.pieces {
+                    return Ok(Some(found.head.index));
+                }
+                "a piece is missing".to_owned()
+            }
+            Err(error) if error.state() == SqlState::DATA_CORRUPTED => error.message().to_owned(),
+            Err(error) => return Err(error),
+        };
+        let database = self.log.database();
+        tracing::warn!(
+            database,
+            reason,
+            "the last backup is lost, so another one is written"
+        );
+        self.progress.state.lock().lacks_backup = true;
+        Ok(None)
     }
 
     /// Waits while a former leader adds pieces to the backup of the current generation.
@@ -206,8 +271,7 @@ impl ClusterArchiver {
 
     /// The position and the last entry to archive, if that is after it.
     fn unarchived(&self) -> Option<(Position, Index)> {
-        let stable = *self.stable.borrow();
-        let end = stable.min(self.last_write());
+        let end = self.last_stable_write();
         let position = (*self.position.lock())?;
         (position.archived < end).then_some((position, end))
     }
@@ -308,20 +372,10 @@ impl ClusterArchiver {
         else {
             return Ok(());
         };
-        let (archive, folder) = (&self.archiver.archive, generation.folder());
-        match archive.get::<Backup>(&folder, File::Backup { time }).await {
-            Err(error) if error.state() == SqlState::DATA_CORRUPTED => {
-                let (database, reason) = (self.log.database(), error.message());
-                tracing::warn!(
-                    database,
-                    reason,
-                    "the last backup is lost, so another one is written"
-                );
-                self.note_backup(generation, None);
-                Ok(())
-            }
-            found => found.map(drop),
+        if self.backup_index(generation, time).await?.is_none() {
+            self.note_backup(generation, None);
         }
+        Ok(())
     }
 
     /// Decides whether a backup is due, and reports that.
@@ -367,15 +421,15 @@ impl ClusterArchiver {
         generation
     }
 
-    /// Writes a backup, deletes what has expired, and returns the backup's time.
+    /// Writes a backup, and returns its time.
     async fn write_backup(&self, dispatch: &Dispatch, cluster: &DataCluster) -> Result<i64> {
         let turn = self.archiver.backup_turns.clone().acquire_owned().await;
         let turn = turn.map_err(|error| Error::internal(error.to_string()))?;
         let _lead = dispatch.group.keep_lead();
         let generation = self.begin_generation(cluster);
         let archive = &self.archiver.archive;
-        // This also shows that the store answers, before a replica is copied for it.
-        generations::expire(archive, cluster.id, self.archiver.oldest_moment()).await?;
+        // This shows that the store answers, before a replica is copied for it.
+        generations::list(archive, cluster.id).await?;
         self.progress
             .backups
             .advance(0, 0, dispatch.runtime().now());

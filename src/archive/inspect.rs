@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use pyql_backup::format::shown_time;
 use pyql_base::error::{Error, Result, SqlState};
@@ -16,6 +17,9 @@ use crate::layout::{CATALOGS, File, cluster_folder};
 use crate::records::{Backup, CatalogRecord, Entry, Segment};
 use crate::rewind::Route;
 
+/// The time that a group which has just begun its archive gets for its first catalog.
+const FIRST_CATALOG_MAX: Duration = Duration::from_secs(3);
+
 /// The catalog as of a moment.
 pub struct ArchivedCatalog {
     /// When it was archived, in microseconds since 1970.
@@ -24,6 +28,8 @@ pub struct ArchivedCatalog {
     /// The same with the roles of the next catalog, which may have been created just before the
     /// moment.
     pub with_later_roles: Catalog,
+    /// The time of the next catalog, if its changes may have been made long before that.
+    pub uncertain_until: Option<i64>,
 }
 
 /// What the archive has of a data cluster. Times are in microseconds since 1970.
@@ -51,8 +57,10 @@ pub async fn catalog(archive: &Archive, at: Option<i64>) -> Result<Option<Archiv
     let record: CatalogRecord = archive.get(CATALOGS, file).await?;
     let catalog = Arc::unwrap_or_clone(record.catalog);
     let mut with_later_roles = catalog.clone();
-    if let Some(next) = later.first() {
-        let next: CatalogRecord = archive.get(CATALOGS, *next).await?;
+    let mut uncertain_until = None;
+    if let Some(&next @ File::Catalog { time: until }) = later.first() {
+        let next: CatalogRecord = archive.get(CATALOGS, next).await?;
+        uncertain_until = (next.follows_gap && *next.catalog != catalog).then_some(until);
         if let Some(time) = next.previous.filter(|it| *it > time) {
             return Err(missing(CATALOGS, File::Catalog { time }));
         }
@@ -65,6 +73,7 @@ pub async fn catalog(archive: &Archive, at: Option<i64>) -> Result<Option<Archiv
         time,
         catalog,
         with_later_roles,
+        uncertain_until,
     }))
 }
 
@@ -113,6 +122,9 @@ async fn extent_of(archive: &Archive, listings: &[Listing]) -> Result<Extent> {
 /// that is missing although another one refers to it, and for each data cluster of which some
 /// moments cannot be restored.
 pub async fn verify(archive: &Archive, report: &mut dyn FnMut(Error)) -> Result<u64> {
+    if archive.files(CATALOGS).await?.is_empty() {
+        archive.runtime().sleep(FIRST_CATALOG_MAX).await;
+    }
     // This comes first, since with a wrong key each file would be reported.
     let last = catalog(archive, None).await?.map(|it| it.catalog);
     if last.is_none() {
@@ -162,7 +174,11 @@ async fn verify_cluster(
     if !is_intact {
         return Ok(count);
     }
-    let extent = extent_of(archive, &listings).await?;
+    let extent = match extent_of(archive, &listings).await {
+        // The first backup has expired meanwhile.
+        Err(error) if error.state() == SqlState::DATA_CORRUPTED => extent(archive, cluster).await?,
+        found => found?,
+    };
     let fault = match extent.backups.last() {
         None if name.is_some() => "has no backup".to_owned(),
         Some(last) if extent.has_gap => {
@@ -188,12 +204,22 @@ async fn verify_folder(
     files: &[File],
     report: &mut dyn FnMut(Error),
 ) -> Result<u64> {
+    let mut remaining = files.to_vec();
     for file in files {
+        if remaining.binary_search(file).is_err() {
+            continue;
+        }
         match verify_file(archive, folder, *file, files).await {
             Err(error) if error.state() == SqlState::IO_ERROR || error.kind().is_retryable() => {
                 return Err(error);
             }
-            Err(error) => report(error),
+            Err(error) => {
+                // Nodes that run delete what expires.
+                remaining = archive.files(folder).await?;
+                if *file == File::Group || remaining.contains(file) {
+                    report(error);
+                }
+            }
             Ok(()) => {}
         }
     }

@@ -9,6 +9,7 @@
 //!     backup-TIME                   completes these pieces
 //!     log-AFTER-UPTO                a segment: the writes between two indexes
 //!     chunk-INDEX                   a chunk to which an entry of a segment refers
+//!     dropped-TIME                  alone: the log up to AFTER was dropped before it was archived
 //! ```
 
 use std::fmt;
@@ -44,6 +45,11 @@ pub(crate) enum File {
 
 pub(crate) fn cluster_folder(cluster: ClusterId) -> String {
     format!("{CLUSTERS}/{cluster}")
+}
+
+/// The beginning of the names of a copy's pieces.
+pub(crate) fn pieces_of(id: u64) -> String {
+    format!("copy-{id}-")
 }
 
 impl Generation {
@@ -99,7 +105,7 @@ impl fmt::Display for File {
             File::Catalog { time } => write!(f, "catalog-{time}"),
             File::Dropped { time } => write!(f, "dropped-{time}"),
             File::Backup { time } => write!(f, "backup-{time}"),
-            File::Copy { id, number } => write!(f, "copy-{id}-{number:06}"),
+            File::Copy { id, number } => write!(f, "{}{number:06}", pieces_of(*id)),
             File::Segment { after, upto } => write!(f, "log-{:012}-{:012}", after.0, upto.0),
             File::Chunk(index) => write!(f, "chunk-{:012}", index.0),
         }

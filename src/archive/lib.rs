@@ -16,6 +16,7 @@
 
 mod archive;
 mod archiver;
+mod catalogs;
 mod cluster;
 pub mod excerpt;
 mod generations;

@@ -17,6 +17,9 @@ pub(crate) struct CatalogRecord {
     pub(crate) catalog: Arc<Catalog>,
     /// The time of the record before it, by which a missing one is noticed.
     pub(crate) previous: Option<i64>,
+    /// Whether the differences from that record may have been made at any time between the two.
+    #[serde(default)]
+    pub(crate) follows_gap: bool,
 }
 
 /// Completes a backup, whose pieces were written before.

@@ -1,24 +1,21 @@
-//! Archives the catalog while this node leads the system group, deletes what has expired, and has
-//! closed data clusters opened so that their leaders look after them.
+//! Begins the archive while this node leads the system group, keeps the catalog in it, deletes what
+//! has expired, and has closed data clusters opened so that their leaders look after them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use pyql_base::error::Result;
-use pyql_catalog::{Catalog, SYSTEM_CLUSTER};
+use pyql_base::error::{Error, Result};
+use pyql_catalog::SYSTEM_CLUSTER;
 use pyql_dispatch::leaders::Leaders;
 use pyql_manager::GroupHandle;
 use pyql_manager::archive::ArchiveProgress;
 use pyql_types::id::ClusterId;
 
 use crate::archiver::{Archiver, micros};
+use crate::catalogs::CatalogArchiver;
+use crate::generations;
 use crate::layout::{CATALOGS, File, cluster_folder};
-use crate::records::CatalogRecord;
-use crate::{excerpt, generations};
-
-/// The shortest interval between two catalogs.
-const CATALOG_EVERY: Duration = Duration::from_millis(500);
 
 /// The longest interval between two searches for what has expired or is closed.
 const SWEEP_EVERY: Duration = Duration::from_secs(3600);
@@ -35,57 +32,51 @@ pub(crate) fn run(
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         loop {
-            progress.state.lock().behind_since = Some(archiver.now());
-            let begun = archiver
-                .persist(&progress.changes, name, || begin(&archiver))
-                .await;
+            let catalogs = CatalogArchiver::new(&archiver, &group, &progress);
+            let until_lost = async {
+                let begun = archiver
+                    .persist(&progress.changes, name, || begin(&archiver))
+                    .await;
+                tokio::select! {
+                    biased;
+                    () = catalogs.write() => {}
+                    () = sweep(&archiver, || open_closed(&archiver, &group, &leaders, begun)) => {}
+                    () = sweep(&archiver, || delete_expired(&archiver, &group, &progress)) => {}
+                }
+            };
             tokio::select! {
                 biased;
-                () = write_catalogs(&archiver, &group, &progress) => {}
-                () = sweep(&archiver, &group, &leaders, &progress, begun) => {}
-                () = loss(&archiver, &progress) => {}
+                () = catalogs.observe() => {}
+                () = until_lost => {}
             }
             tracing::warn!(
-                "the store has lost the archive, which begins anew; earlier moments cannot be restored"
+                "the store has lost files, and the archive begins anew; pyql archive verify shows what is left"
             );
         }
     })
 }
 
-/// Opens closed data clusters and deletes what has expired, at intervals. Never returns.
-async fn sweep(
-    archiver: &Archiver,
-    group: &GroupHandle,
-    leaders: &Leaders,
-    progress: &ArchiveProgress,
-    begun: i64,
-) {
-    let job = &progress.backups;
+/// Repeats a search at intervals. Never returns.
+async fn sweep<F: Future<Output = ()>>(archiver: &Archiver, search: impl Fn() -> F) {
     loop {
-        open_closed(archiver, group, leaders, begun).await;
-        archiver
-            .persist(job, name, || expire(archiver, group))
-            .await;
-        job.end(Ok(archiver.now()), group.runtime.now());
+        search().await;
         let pause = SWEEP_EVERY.min(archiver.config.backup_every);
-        group.runtime.sleep(pause).await;
+        archiver.archive.runtime().sleep(pause).await;
     }
 }
 
-/// Returns when the store answers, but no longer has the archive or any of its catalogs.
-async fn loss(archiver: &Archiver, progress: &ArchiveProgress) {
-    let archive = &archiver.archive;
-    let is_lost = || async {
-        let has_written = progress.state.lock().behind_since.is_none();
-        Ok(!archive.files("").await?.contains(&File::Group)
-            || has_written && archive.files(CATALOGS).await?.is_empty())
+/// Nothing waits for this, so a store that refuses deletions still gets all backups.
+async fn delete_expired(archiver: &Archiver, group: &GroupHandle, progress: &ArchiveProgress) {
+    let attempt = || async {
+        expire(archiver, group).await.map_err(|error| {
+            let message = format!("expired files are not deleted: {}", error.message());
+            Error::new(error.state(), message)
+        })
     };
-    loop {
-        archive.runtime().sleep(archiver.check_every()).await;
-        if archiver.persist(&progress.backups, name, is_lost).await {
-            return;
-        }
-    }
+    archiver.persist(&progress.backups, name, attempt).await;
+    progress
+        .backups
+        .end(Ok(archiver.now()), group.runtime.now());
 }
 
 fn name() -> String {
@@ -103,49 +94,6 @@ async fn begin(archiver: &Archiver) -> Result<i64> {
         Some(File::Catalog { time }) => *time,
         _ => archiver.now(),
     })
-}
-
-/// Writes the catalog whenever its archived part has changed. Never returns.
-async fn write_catalogs(archiver: &Archiver, group: &GroupHandle, progress: &ArchiveProgress) {
-    let mut applied = group.log.node.catalog_applied();
-    let mut written: Option<Arc<Catalog>> = None;
-    let list = || archiver.archive.files(CATALOGS);
-    let mut previous = match archiver.persist(&progress.changes, name, list).await.last() {
-        Some(File::Catalog { time }) => Some(*time),
-        _ => None,
-    };
-    loop {
-        applied.mark_unchanged();
-        let catalog = Arc::new(excerpt::archived(&group.catalog()));
-        if written.as_ref() != Some(&catalog) {
-            // The clock of the last leader may have been ahead.
-            let time = archiver
-                .now()
-                .max(previous.map_or(0, |it| it.saturating_add(1)));
-            progress.state.lock().behind_since = Some(time);
-            let write = || async {
-                // A deposed leader's catalog would seem newer than it is.
-                group.prove_leadership().await?;
-                let catalog = catalog.clone();
-                archiver
-                    .archive
-                    .put(
-                        CATALOGS,
-                        File::Catalog { time },
-                        CatalogRecord { catalog, previous },
-                    )
-                    .await
-            };
-            archiver.persist(&progress.changes, name, write).await;
-            progress.state.lock().behind_since = None;
-            progress.changes.end(Ok(time), group.runtime.now());
-            (written, previous) = (Some(catalog), Some(time));
-        }
-        group.runtime.sleep(CATALOG_EVERY).await;
-        if applied.changed().await.is_err() {
-            return std::future::pending().await;
-        }
-    }
 }
 
 /// Opens the data clusters that were closed before the archive began, or before the last interval

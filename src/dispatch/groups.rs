@@ -328,7 +328,7 @@ impl Groups {
             }
             self.stop_serving(&serving.log).await;
         }
-        let age = i64::try_from(log_retention.age.as_micros()).unwrap_or(i64::MAX);
+        let age = i64::try_from(log_retention.after_drop().as_micros()).unwrap_or(i64::MAX);
         let is_kept = dropped_at.is_some_and(|at| runtime.unix_micros().saturating_sub(at) < age);
         if !is_kept {
             logs.close_member(number).await;

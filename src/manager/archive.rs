@@ -31,6 +31,8 @@ pub struct ArchiveState {
     pub outdated_backup: Option<i64>,
     /// Since when a backup is due.
     pub due_since: Option<i64>,
+    /// Whether the current rows cannot be restored until that backup is complete.
+    pub lacks_backup: bool,
 }
 
 impl ArchiveProgress {

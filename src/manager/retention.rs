@@ -16,6 +16,9 @@ pub const RETAINED_BYTES: u64 = 1 << 30;
 /// The interval at which the first entry to keep is searched, which reads much of the log.
 const SEARCH_EVERY: Duration = Duration::from_secs(60);
 
+/// How long the log of a dropped data cluster stays, so that its last entries can be archived.
+const DROPPED_LOG_MIN: Duration = Duration::from_secs(20);
+
 /// How much of the log an operator wants to keep.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogRetention {
@@ -26,6 +29,17 @@ pub struct LogRetention {
     /// The maximum size of the retained entries. Beyond it, the oldest are deleted regardless of
     /// their age and of the archive.
     pub bytes: u64,
+}
+
+impl LogRetention {
+    /// How long the log of a dropped data cluster is kept.
+    pub fn after_drop(&self) -> Duration {
+        if self.is_archived {
+            self.age.max(DROPPED_LOG_MIN)
+        } else {
+            self.age
+        }
+    }
 }
 
 /// Keeps the entries after an index until it is dropped.

@@ -71,21 +71,24 @@ impl Store {
 
     /// The names of the folders in a folder, in no order.
     pub async fn folders(&self, folder: &str) -> Result<Vec<String>> {
-        self.list(folder, Listed::Folders).await
+        self.list(folder, "", Listed::Folders).await
     }
 
-    /// The names of the files in a folder, in no order.
-    pub async fn files(&self, folder: &str) -> Result<Vec<String>> {
-        self.list(folder, Listed::Files).await
+    /// The names of the files in a folder that begin with a text, in no order.
+    pub async fn files(&self, folder: &str, beginning: &str) -> Result<Vec<String>> {
+        self.list(folder, beginning, Listed::Files).await
     }
 
-    async fn list(&self, folder: &str, listed: Listed) -> Result<Vec<String>> {
+    async fn list(&self, folder: &str, beginning: &str, listed: Listed) -> Result<Vec<String>> {
         match &self.0 {
             Backend::Directory(it) => {
-                it.at(folder, move |_, it| directory::list(it, listed))
-                    .await
+                let mut names = it
+                    .at(folder, move |_, it| directory::list(it, listed))
+                    .await?;
+                names.retain(|it| it.starts_with(beginning));
+                Ok(names)
             }
-            Backend::S3(it) => it.list(folder, listed).await,
+            Backend::S3(it) => it.list(folder, beginning, listed).await,
         }
     }
 

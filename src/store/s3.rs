@@ -96,14 +96,19 @@ impl S3 {
         format!("{}{}{file}", self.prefix, as_prefix(folder))
     }
 
-    pub(crate) async fn list(&self, folder: &str, listed: Listed) -> Result<Vec<String>> {
+    pub(crate) async fn list(
+        &self,
+        folder: &str,
+        beginning: &str,
+        listed: Listed,
+    ) -> Result<Vec<String>> {
         let prefix = self.key(folder, "");
         let mut names = Vec::new();
         let mut token = None::<String>;
         for _ in 0..PAGES_MAX {
             let credentials = self.credentials.get().await?;
             let mut action = self.bucket.list_objects_v2(Some(&credentials));
-            action.with_prefix(prefix.as_str());
+            action.with_prefix(self.key(folder, beginning));
             action.with_delimiter("/");
             if let Some(token) = token.take() {
                 action.with_continuation_token(token);

@@ -128,7 +128,7 @@ pub(super) async fn list(store: &Store) -> Result<Vec<StoredBackup>> {
 
 /// The number of the first part that a folder lacks.
 pub(super) async fn first_missing(store: &Store, folder: &str) -> Result<u32> {
-    let files = BTreeSet::from_iter(store.files(folder).await?);
+    let files = BTreeSet::from_iter(store.files(folder, "").await?);
     Ok((0..u32::MAX)
         .take_while(|it| files.contains(&numbered(*it)))
         .count() as u32)
@@ -206,7 +206,7 @@ pub(super) async fn prune(store: &Store, new: &Head, keep: NonZeroUsize) -> Resu
             kept += 1;
             continue;
         }
-        let mut files = store.files(&stored.folder).await?;
+        let mut files = store.files(&stored.folder, "").await?;
         files.retain(|file| {
             let name = file.strip_suffix(".new").unwrap_or(file);
             name == END || name.parse().is_ok_and(|it| numbered(it) == name)
