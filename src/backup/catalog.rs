@@ -16,6 +16,7 @@ use pyql_session::checked_default;
 use pyql_types::id::{ClusterId, UserId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum number of notes.
 const NOTES_MAX: usize = 100;
@@ -28,8 +29,17 @@ const NAME_STEM_BYTES: usize = 54;
 pub struct CatalogRestore {
     /// The group that had it.
     pub group: Uuid,
-    /// Its data clusters must exist again, under these names and owners.
+    /// Its data clusters must exist again under their [`interim_name`]s, and get their own last.
     pub catalog: Catalog,
+    /// Whether limits are only raised, since data are still to come that may exceed them.
+    pub only_raises_limits: bool,
+}
+
+/// The name under which a data cluster has its contents, but not yet its access and placement. So
+/// one that has its own name is complete.
+pub fn interim_name(old: &Cluster) -> String {
+    let hash = xxh3_64(format!("{} {}", old.id, old.name).as_bytes());
+    format!("_pyql_incomplete_{hash:016x}")
 }
 
 /// What a client must know of a group before it restores into it.
@@ -107,6 +117,14 @@ impl CatalogRestore {
         for setting in self.catalog.limits.iter() {
             let user = setting.user.map(|it| run.role(it)).transpose()?;
             let (limit, value) = (setting.limit, Some(setting.value));
+            let current = dispatch
+                .group
+                .log
+                .node
+                .limit(limit, user.unwrap_or(UserId(Uuid::nil())));
+            if self.only_raises_limits && current.is_none_or(|it| it >= setting.value) {
+                continue;
+            }
             admin
                 .change(CatalogCommand::SetLimit { limit, user, value })
                 .await?;
@@ -235,8 +253,12 @@ impl Run<'_> {
 
     fn cluster(&self, old: &Cluster) -> Result<ClusterId> {
         let (catalog, owner) = (self.dispatch.catalog(), self.role(old.owner)?);
-        let mut clusters = catalog.clusters.values();
-        let found = clusters.find(|it| it.owner == owner && it.name == old.name);
+        let named = |name: &str| {
+            let mut clusters = catalog.clusters.values();
+            clusters.find(|it| it.owner == owner && it.name == name)
+        };
+        // It has its own name if the request is repeated.
+        let found = named(&interim_name(old)).or_else(|| named(&old.name));
         found.map(|it| it.id).ok_or_else(|| {
             let message = format!("database \"{}\" does not exist", old.name);
             Error::new(SqlState::INVALID_CATALOG_NAME, message)
@@ -265,11 +287,6 @@ impl Run<'_> {
                 is_revoke: false,
             }));
         }
-        let names = self.old.names.iter();
-        for binding in names.filter(|it| it.owner == old.owner && it.name == old.name) {
-            let users = self.roles(&binding.users)?;
-            commands.push(CatalogCommand::BindName { cluster, users });
-        }
         for command in commands {
             self.admin.change(command).await?;
         }
@@ -285,6 +302,14 @@ impl Run<'_> {
                 user,
             };
             self.set_defaults(defaults.of, own).await?;
+        }
+        self.admin.rename_cluster(cluster, &old.name).await?;
+        let names = self.old.names.iter();
+        for binding in names.filter(|it| it.owner == old.owner && it.name == old.name) {
+            let users = self.roles(&binding.users)?;
+            self.admin
+                .change(CatalogCommand::BindName { cluster, users })
+                .await?;
         }
         Ok(())
     }

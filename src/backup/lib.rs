@@ -55,6 +55,7 @@ use uuid::Uuid;
 
 use job::{Job, no_job};
 use message::JobRequest;
+pub use privileges::check_name;
 
 /// The maximum number of jobs of a user, and of all users, which does not hold back admins.
 /// Each has a copy on disk.

@@ -126,7 +126,8 @@ impl RestoreTarget {
     }
 }
 
-fn check_name(name: &str) -> Result<()> {
+/// Fails with 42602 unless a restored data cluster may get this name.
+pub fn check_name(name: &str) -> Result<()> {
     let is_forbidden = |it: char| it == '/' || it.is_control();
     let is_reserved = name == SYSTEM_CLUSTER || is_restoring(name);
     if is_reserved || !(1..=NAME_BYTES_MAX).contains(&name.len()) || name.contains(is_forbidden) {

@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use pyql_archive::inspect::{self, ArchivedCatalog};
 use pyql_archive::rewind::rewind;
 use pyql_archive::{Archive, excerpt};
-use pyql_backup::catalog::{CatalogRestore, GroupDirectory};
+use pyql_backup::catalog::{CatalogRestore, GroupDirectory, interim_name};
 use pyql_backup::export::Export;
 use pyql_backup::format::shown_time;
-use pyql_backup::message;
+use pyql_backup::{check_name, message};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::{Catalog, Cluster};
@@ -24,7 +24,7 @@ use super::flags::SourceFlags;
 use crate::backup::meter::{Meter, say};
 use crate::backup::node::{BackupClient, NodeFlags};
 use crate::backup::parts::PartSource;
-use crate::backup::restore::restore_persistently;
+use crate::backup::restore::{restore_persistently, say_restored};
 use crate::quantities::moment;
 
 const EXAMPLES: &str = "\
@@ -98,6 +98,12 @@ impl Restore {
             archive.group,
             shown_time(old.time)
         ));
+        if let Some(until) = old.uncertain_until {
+            say(&format!(
+                "warning: they have changed at an unknown time before {}. Check passwords, access and the names of databases.",
+                shown_time(until)
+            ));
+        }
         Restoring {
             flags: &self.wanted,
             node,
@@ -118,6 +124,7 @@ impl Wanted {
         };
         match named(catalog, name)[..] {
             [found] => {
+                self.new_name.as_deref().map_or(Ok(()), check_name)?;
                 let name = self.new_name.as_ref().unwrap_or(&found.name).clone();
                 Ok(vec![Arc::new(Cluster {
                     name,
@@ -175,8 +182,9 @@ fn named<'a>(catalog: &'a Catalog, name: &str) -> Vec<&'a Arc<Cluster>> {
 
 impl Restoring<'_> {
     async fn run(&self, clusters: &[Arc<Cluster>]) -> Result<()> {
-        let name_of = |it: &Cluster| self.old.catalog.qualified_name(it);
-        let mut names = clusters.iter().map(|it| name_of(it));
+        let mut names = clusters
+            .iter()
+            .map(|it| self.old.catalog.qualified_name(it));
         let Wanted {
             replace, resume, ..
         } = self.flags;
@@ -186,10 +194,21 @@ impl Restoring<'_> {
             return Err(Error::new(SqlState::DUPLICATE_DATABASE, format!("database {name} already exists"))
                 .hint("--replace replaces its contents, --as gives another name, and --resume continues a restore."));
         }
-        if self.flags.cluster.is_none() {
-            self.restore_catalog(excerpt::without_clusters(&self.old.catalog))
-                .await?;
+        if self.flags.cluster.is_some() {
+            return self.restore_clusters(clusters).await;
         }
+        let mut shared = CatalogRestore {
+            group: self.archive.group,
+            catalog: excerpt::without_clusters(&self.old.catalog),
+            only_raises_limits: true,
+        };
+        self.node.restore_catalog(&shared).await?;
+        let restored = self.restore_clusters(clusters).await;
+        shared.only_raises_limits = false;
+        restored.and(self.node.restore_catalog(&shared).await)
+    }
+
+    async fn restore_clusters(&self, clusters: &[Arc<Cluster>]) -> Result<()> {
         let mut failures = Vec::new();
         for cluster in clusters {
             // One that is damaged must not keep the others from coming back.
@@ -200,7 +219,7 @@ impl Restoring<'_> {
                 let hint = error.report().hint.as_deref().unwrap_or_default();
                 say(&format!(
                     "{} is not restored: {}. {hint}",
-                    name_of(cluster),
+                    self.old.catalog.qualified_name(cluster),
                     error.message()
                 ));
                 failures.push(error.state());
@@ -221,7 +240,11 @@ impl Restoring<'_> {
     async fn restore_catalog(&self, catalog: Catalog) -> Result<()> {
         let group = self.archive.group;
         self.node
-            .restore_catalog(&CatalogRestore { group, catalog })
+            .restore_catalog(&CatalogRestore {
+                group,
+                catalog,
+                only_raises_limits: false,
+            })
             .await
     }
 
@@ -230,14 +253,21 @@ impl Restoring<'_> {
         let exists = self.target.clusters.contains(&name);
         if exists && self.flags.resume {
             say(&format!("{name} exists, and keeps its contents"));
-        } else {
-            self.restore_contents(cluster, &name).await?;
+            return Ok(());
         }
-        if !(exists && self.flags.replace) {
-            self.restore_catalog(excerpt::of_cluster(&self.old.catalog, cluster))
-                .await?;
+        if exists {
+            say_restored(&name, self.restore_contents(cluster, &name).await?);
+            return Ok(());
         }
-        if !exists && !cluster.joined.is_empty() {
+        let interim = self.old.catalog.qualified_name(&Cluster {
+            name: interim_name(cluster),
+            ..Cluster::clone(cluster)
+        });
+        let time = self.restore_contents(cluster, &interim).await?;
+        self.restore_catalog(excerpt::of_cluster(&self.old.catalog, cluster))
+            .await?;
+        say_restored(&name, time);
+        if !cluster.joined.is_empty() {
             say(&format!(
                 "note: {name} had joined databases; they must join again, empty"
             ));
@@ -245,7 +275,8 @@ impl Restoring<'_> {
         Ok(())
     }
 
-    async fn restore_contents(&self, cluster: &Arc<Cluster>, name: &str) -> Result<()> {
+    /// Creates or replaces the data cluster with this name. Returns the time of its state.
+    async fn restore_contents(&self, cluster: &Arc<Cluster>, name: &str) -> Result<i64> {
         let runtime = &self.node.runtime;
         let scratch = self
             .flags
@@ -283,7 +314,7 @@ impl Restoring<'_> {
             .await?;
         let request = message::Restore {
             cluster: name.to_owned(),
-            replace: self.flags.replace,
+            replace: true,
             no_owner: false,
             at: None,
             source: None,

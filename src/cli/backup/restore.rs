@@ -71,16 +71,22 @@ impl Restore {
             let chosen = shelf::choose(all, self.backup.as_deref(), &request.cluster, request.at)?;
             restore_persistently(&node, || PartSource::of(&store, &chosen.folder), &request).await
         };
-        restored.await.map_err(|error| error.map_texts(plain))
+        let time = restored.await.map_err(|error| error.map_texts(plain))?;
+        say_restored(&request.cluster, time);
+        Ok(())
     }
 }
 
-/// Restores a backup, and begins again if the leader changes.
+pub(crate) fn say_restored(cluster: &str, time: i64) {
+    say(&format!("{cluster} has the state of {}", shown_time(time)));
+}
+
+/// Restores a backup, and begins again if the leader changes. Returns the time of the restored state.
 pub(crate) async fn restore_persistently<'a>(
     node: &BackupClient,
     parts: impl Fn() -> PartSource<'a>,
     request: &message::Restore,
-) -> Result<()> {
+) -> Result<i64> {
     let mut attempts = 1;
     loop {
         match restore(node, parts(), request).await {
@@ -97,7 +103,7 @@ async fn restore(
     node: &BackupClient,
     mut parts: PartSource<'_>,
     restore: &message::Restore,
-) -> Result<()> {
+) -> Result<i64> {
     let (header, first) = parts.read(0).await?;
     let head = BackupPart::open(&first)?.head()?;
     let mut meter = Meter::new(&node.runtime);
@@ -152,9 +158,7 @@ async fn restore(
     }
     drop(meter);
     report(node, job, progress).await?;
-    let time = shown_time(restore.at.unwrap_or(head.time));
-    say(&format!("{} has the state of {time}", restore.cluster));
-    Ok(())
+    Ok(restore.at.unwrap_or(head.time))
 }
 
 async fn report(node: &BackupClient, job: Uuid, progress: JobProgress) -> Result<()> {
