@@ -5,6 +5,7 @@ pub(crate) mod archive;
 mod hostile;
 mod moments;
 mod old;
+mod setbacks;
 mod stores;
 
 use std::path::PathBuf;

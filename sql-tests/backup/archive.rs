@@ -13,7 +13,7 @@ use crate::nodes::{Group, PASSWORD, join_token};
 
 pub(super) const KEY: &str = "a key of more than thirty-two characters";
 
-const ARCHIVE: &str = "--from store --key-file key";
+pub(super) const ARCHIVE: &str = "--from store --key-file key";
 
 /// The time limit for the archive to reach a state.
 const REACH_MAX: Duration = Duration::from_secs(90);
@@ -26,6 +26,7 @@ const GROUP: &str = "
 /// What a restore must bring back besides the contents of the data clusters.
 const CATALOG: &str = "
     SELECT name, owner, access, voters, read_replicas FROM pyql.clusters WHERE name <> 'pyql' ORDER BY 1;
+    SELECT datname, datcollate FROM pg_database ORDER BY 1;
     SELECT rolname, rolcanlogin, rolcreatedb, rolconnlimit FROM pg_roles ORDER BY 1";
 
 /// A directory with a key, in which the store is to be.
@@ -57,7 +58,7 @@ pub(super) fn founder(data: &Path, more: &[String]) -> Sandbox {
     Sandbox::node(data, &[&founds.map(str::to_owned), more].concat())
 }
 
-fn tool(directory: &Arc<tempfile::TempDir>, node: &Sandbox) -> Tool {
+pub(super) fn tool(directory: &Arc<tempfile::TempDir>, node: &Sandbox) -> Tool {
     let (variables, directory) = (Vec::new(), directory.clone());
     Tool {
         variables,
@@ -66,7 +67,7 @@ fn tool(directory: &Arc<tempfile::TempDir>, node: &Sandbox) -> Tool {
     .on(node, "admin", PASSWORD)
 }
 
-async fn as_admin(node: &Sandbox, database: &str) -> tokio_postgres::Client {
+pub(super) async fn as_admin(node: &Sandbox, database: &str) -> tokio_postgres::Client {
     let login = node.client_as("admin", PASSWORD, database).await;
     login.expect("the admin can log in")
 }
@@ -104,12 +105,12 @@ pub(super) async fn is_archived(nodes: &[Sandbox]) {
     .await;
 }
 
-async fn now(client: &tokio_postgres::Client) -> String {
+pub(super) async fn now(client: &tokio_postgres::Client) -> String {
     answer(client, "SELECT clock_timestamp()").await
 }
 
 /// The files below a directory whose names begin with a word.
-fn files(directory: &Path, word: &str) -> Vec<PathBuf> {
+pub(super) fn files(directory: &Path, word: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         if entry.path().is_dir() {
@@ -123,7 +124,7 @@ fn files(directory: &Path, word: &str) -> Vec<PathBuf> {
 }
 
 /// Makes a path a link to a neighbour, in one step.
-fn point_to(path: &Path, neighbour: &str) {
+pub(super) fn point_to(path: &Path, neighbour: &str) {
     let link = path.with_extension("new");
     std::os::unix::fs::symlink(neighbour, &link).expect("it is new");
     std::fs::rename(link, path).expect("it can be moved");

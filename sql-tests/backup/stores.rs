@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
+use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::routing::get;
 use parking_lot::Mutex;
 
-use super::archive::{KEY, directory, founder, is_archived, until};
+use super::archive::{KEY, as_admin, directory, founder, is_archived, until};
 use super::{Tool, databases, dumped};
 use crate::cluster::{Sandbox, has_logged, http, send_signal};
 use crate::endpoints::{answer, run};
@@ -25,8 +26,16 @@ struct Bucket {
     files: BTreeMap<String, Bytes>,
     /// The end of the names of files that it refuses.
     refused: Option<&'static str>,
+    refuses_deletions: bool,
     refusals: usize,
     writes: usize,
+}
+
+impl Bucket {
+    /// The number of files with a word in their paths.
+    fn count(&self, word: &str) -> usize {
+        self.files.keys().filter(|it| it.contains(word)).count()
+    }
 }
 
 type Shared = Arc<Mutex<Bucket>>;
@@ -53,6 +62,9 @@ async fn serve(
             bucket.files.insert(key.to_owned(), body);
             bucket.writes += 1;
         }
+        Method::DELETE if bucket.refuses_deletions => {
+            return error(StatusCode::FORBIDDEN, "AccessDenied");
+        }
         Method::DELETE => drop(bucket.files.remove(key)),
         _ if key.is_empty() => return (StatusCode::OK, listing(&bucket, &query).into()),
         _ => {
@@ -66,10 +78,10 @@ async fn serve(
 fn listing(bucket: &Bucket, query: &BTreeMap<String, String>) -> String {
     let prefix = &query["prefix"];
     let after = query.get("continuation-token");
-    let below = bucket
-        .files
-        .keys()
-        .filter_map(|it| it.strip_prefix(prefix)?.split_inclusive('/').next());
+    let below = bucket.files.keys().filter_map(|it| {
+        it.strip_prefix(prefix)
+            .map(|it| it.split_inclusive('/').next().unwrap_or(it))
+    });
     let mut names =
         Vec::from_iter(below.filter(|it| after.is_none_or(|after| *it > after.as_str())));
     names.dedup();
@@ -106,6 +118,15 @@ async fn start_bucket() -> (Shared, String) {
     (bucket, endpoint)
 }
 
+/// The shell command after which a node archives to a bucket, with the key in a directory.
+fn archiving(endpoint: &str, directory: &Path) -> String {
+    format!(
+        "export AWS_ENDPOINT_URL={endpoint} AWS_CONTAINER_CREDENTIALS_FULL_URI={endpoint}/role \
+        PYQL_ARCHIVE=s3://bucket/a PYQL_ARCHIVE_KEY_FILE={}/key",
+        directory.display()
+    )
+}
+
 async fn role() -> String {
     let credentials = serde_json::json!({
         "AccessKeyId": SECRET, "SecretAccessKey": SECRET, "Token": SECRET, "Expiration": "2999-01-01T00:00:00Z",
@@ -133,16 +154,11 @@ async fn an_archive_in_s3_is_written_with_a_role_and_read_with_a_profile() {
         "export AWS_ENDPOINT_URL={endpoint} AWS_CONTAINER_CREDENTIALS_FULL_URI={endpoint}/role"
     );
     let mut old = Sandbox::node_after(&variables, &directory.path().join("old"), &flags);
-    let client = async |node: &Sandbox, database| {
-        node.client_as("admin", PASSWORD, database)
-            .await
-            .expect("it exists")
-    };
-    run(&client(&old, "pyql").await, "CREATE DATABASE shop").await;
+    run(&as_admin(&old, "pyql").await, "CREATE DATABASE shop").await;
     is_archived(std::slice::from_ref(&old)).await;
     // The second is within the interval, and is archived when the node stops.
     for sql in ["CREATE TABLE t (a int)", "INSERT INTO t VALUES (7)"] {
-        run(&client(&old, "shop").await, sql).await;
+        run(&as_admin(&old, "shop").await, sql).await;
     }
     assert!(old.terminate());
 
@@ -159,7 +175,7 @@ async fn an_archive_in_s3_is_written_with_a_role_and_read_with_a_profile() {
         ),
         "admin/shop has",
     );
-    assert_eq!(answer(&client(&new, "shop").await, "TABLE t").await, "7");
+    assert_eq!(answer(&as_admin(&new, "shop").await, "TABLE t").await, "7");
     assert!(!has_logged(SECRET));
 }
 
@@ -172,24 +188,13 @@ async fn a_backup_to_the_archive_outlasts_the_term_of_its_leader() {
     run(&group.admin(0).await, "CALL pyql.pause_balancer()").await;
     bucket.lock().refused = Some("-000001");
     let directory = directory();
-    let archives = format!(
-        "export AWS_ENDPOINT_URL={endpoint} AWS_CONTAINER_CREDENTIALS_FULL_URI={endpoint}/role \
-        PYQL_ARCHIVE=s3://bucket/a PYQL_ARCHIVE_KEY_FILE={}/key",
-        directory.path().display()
-    );
+    let archives = archiving(&endpoint, directory.path());
     for node in 0..3 {
         assert!(group.nodes[node].terminate());
         group.nodes[node].restart_after(&archives);
         group.is_whole().await;
     }
-    let count = |word| {
-        bucket
-            .lock()
-            .files
-            .keys()
-            .filter(|it| it.contains(word))
-            .count()
-    };
+    let count = |word| bucket.lock().count(word);
     until("the first piece", async || bucket.lock().refusals > 0).await;
     let admin = group.admin(0).await;
     let follower =
@@ -204,6 +209,50 @@ async fn a_backup_to_the_archive_outlasts_the_term_of_its_leader() {
     bucket.lock().refused = None;
     is_archived(&group.nodes).await;
     assert_eq!((count("/copy-"), count("/backup-")), (pieces + 1, 1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_archive_gets_its_backups_although_s3_refuses_and_loses_files() {
+    let (bucket, endpoint) = start_bucket().await;
+    bucket.lock().refuses_deletions = true;
+    bucket.lock().refused = Some("-000000");
+    let directory = directory();
+    let flags = [
+        "--peer=127.0.0.1:0",
+        "--init",
+        &format!("--admin-password={PASSWORD}"),
+        "--backup-every=1s",
+        "--archive-keep=1s",
+        "--archive-log-every=200ms",
+    ];
+    let (variables, data) = (
+        archiving(&endpoint, directory.path()),
+        directory.path().join("data"),
+    );
+    let node = Sandbox::node_after(&variables, &data, &flags.map(str::to_owned));
+    run(&as_admin(&node, "pyql").await, "CREATE DATABASE shop").await;
+    until("the first piece", async || bucket.lock().refusals > 2).await;
+    assert!(
+        !node
+            .metrics()
+            .await
+            .contains("\npyql_archive_lag_seconds 0.0\n")
+    );
+    bucket.lock().refused = None;
+
+    let shop = as_admin(&node, "shop").await;
+    run(&shop, "CREATE TABLE t (a int)").await;
+    until("backups beyond those that have expired", async || {
+        run(&shop, "INSERT INTO t VALUES (1)").await;
+        bucket.lock().count("/backup-") > 4
+    })
+    .await;
+    Tool::new(&node, "admin", PASSWORD).fails("doctor", "expired files are not deleted");
+    // The first backup may still be due to the writes.
+    for _ in 0..3 {
+        bucket.lock().files.retain(|it, _| !it.contains("/copy-"));
+        until("another backup", async || bucket.lock().count("/copy-") > 0).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
