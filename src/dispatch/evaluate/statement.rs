@@ -134,6 +134,7 @@ impl Evaluator<'_> {
     /// them.
     pub async fn truncate(&mut self, tables: &[TableId]) -> Result<(), Refused> {
         for table in tables {
+            self.transaction.check_unguarded(*table)?;
             self.lock_table(*table, Mode::Update).await?;
         }
         for table in tables {
