@@ -10,7 +10,7 @@ const TABLES: &str = "
     CREATE TABLE notes (note text)";
 
 /// Statements, each with the changes that it makes.
-const CASES: [(&str, &str); 25] = [
+const CASES: [(&str, &str); 27] = [
     (
         "INSERT INTO items VALUES (1, 'a', 1), (2, 'b', 2)",
         "items INSERT 1 'a' 1, items INSERT 2 'b' 2",
@@ -63,6 +63,11 @@ const CASES: [(&str, &str); 25] = [
         "ALTER TABLE notes ALTER note TYPE int USING ascii(note)",
         "",
     ),
+    (
+        "ALTER TABLE notes ALTER note TYPE bigint USING note + floor(random())",
+        "",
+    ),
+    ("UPDATE notes SET note = note + 1", "notes UPDATE 122"),
     ("DELETE FROM notes", "notes DELETE"),
     (
         "ALTER TABLE items ALTER more TYPE text USING nullif(more, 7) + floor(random())",
@@ -142,10 +147,19 @@ async fn a_joined_postgresql_publishes_the_changes_of_clients() {
         wrong.extend((found != expected).then(|| format!("{sql}: {found}")));
     }
     // The replica takes only the converted column from such a statement.
-    let changes_its_table =
-        "CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'UPDATE items SET qty = 0 RETURNING 1';
-        ALTER TABLE items ALTER more TYPE int USING f()";
-    assert_eq!(answer(&client, changes_its_table).await, "55006");
+    for change in ["UPDATE items SET qty = 0", "TRUNCATE items"] {
+        let sql = format!(
+            "CREATE FUNCTION f() RETURNS int LANGUAGE plpgsql AS 'BEGIN {change}; RETURN 1; END';
+            ALTER TABLE items ALTER more TYPE int USING f()"
+        );
+        assert_eq!(answer(&client, &sql).await, "55006");
+    }
+    run(&database, "CREATE TABLE audit (old notes[])").await;
+    run(&client, "DROP TABLE notes").await;
+    assert_eq!(
+        answer(&database, "SELECT count(*) FROM pyql_kept.notes").await,
+        "0"
+    );
     let named = "SELECT tablename FROM pg_publication_tables WHERE pubname = 'named'";
     assert_eq!(answer(&database, named).await, "items");
     wrong.extend(bed.differences("shop", &["items"]).await);

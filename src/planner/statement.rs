@@ -252,7 +252,7 @@ impl SchemaStatement {
     }
 }
 
-/// The temporary last column of a table, for the values of ALTER COLUMN TYPE if the leader computes them.
+/// The temporary column for the values of ALTER COLUMN TYPE if the leader computes them.
 pub const CONVERTED_COLUMN: &str = "_pyql_converted";
 
 /// An added column. Each row gets its own result of `value`.

@@ -98,15 +98,17 @@ pub async fn sizes(
     Ok(sizes)
 }
 
-/// Whether views, foreign keys or functions of other programs use a table.
+/// Whether views, foreign keys, columns or functions of other programs use a table or its row type.
 pub(super) async fn has_dependents(
     session: &mut Session,
     namespace: Namespace,
     table: &str,
 ) -> Result<bool, StorageError> {
-    let sql = "SELECT EXISTS (SELECT FROM pg_depend AS d JOIN pg_class AS c ON c.oid = d.refobjid \
+    let sql = "SELECT EXISTS (SELECT FROM pg_class AS c JOIN pg_type AS t ON t.oid = c.reltype, \
+               LATERAL (VALUES (c.tableoid, c.oid), (t.tableoid, t.oid), (t.tableoid, t.typarray)) AS o (class, id) \
+               JOIN pg_depend AS d ON d.refclassid = o.class AND d.refobjid = o.id \
                WHERE c.relnamespace = to_regnamespace(quote_ident($2::text)) AND c.relname = $1::text \
-               AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'n')";
+               AND d.deptype = 'n')";
     let named = Parameter::bytes(table.as_bytes().to_vec());
     let rows = session
         .fetch(sql, vec![named, Parameter::bytes(namespace.name().into())])

@@ -50,8 +50,8 @@ impl<'a> StagedColumn<'a> {
     pub(super) fn converted(table: &'a Table) -> Option<StagedColumn<'a>> {
         let column = table
             .columns
-            .last()
-            .filter(|it| it.name == CONVERTED_COLUMN)?;
+            .iter()
+            .find(|it| it.name == CONVERTED_COLUMN)?;
         Some(StagedColumn::new(table, column))
     }
 
@@ -75,6 +75,18 @@ impl<'a> StagedColumn<'a> {
         };
         let rows: Result<Vec<Row>, _> = rows.iter().map(staged).collect();
         insert(session, &self.layout, &self.name, &rows?).await
+    }
+
+    /// Adds the values that some rows have in the column itself.
+    pub(super) async fn add_own(
+        &self,
+        session: &mut Session,
+        rows: &[Row],
+    ) -> Result<(), StorageError> {
+        let position = self.table.position(self.column.id);
+        let position = position.ok_or_else(|| StorageError::failed("no such column"))?;
+        self.add(session, rows, |row| Ok(row[position].clone()))
+            .await
     }
 
     /// Adds the number of each row in the order of the key.

@@ -36,10 +36,7 @@ pub(super) async fn write(
     }
     delete(session, table, &name, &changes.removed).await?;
     match StagedColumn::converted(table) {
-        Some(staged) => {
-            let last = |row: &Row| Ok(row[row.len() - 1].clone());
-            staged.add(session, &changes.updated, last).await?;
-        }
+        Some(staged) => staged.add_own(session, &changes.updated).await?,
         None => update(session, table, &changes.updated).await?,
     }
     match changes.added.len() {
