@@ -180,7 +180,8 @@ async fn verify_cluster(
         found => found?,
     };
     let fault = match extent.backups.last() {
-        None if name.is_some() => "has no backup".to_owned(),
+        // It may have been dropped meanwhile.
+        None if name.is_some() && exists(archive, cluster).await? => "has no backup".to_owned(),
         Some(last) if extent.has_gap => {
             format!(
                 "has a gap in its log; its last backup is of {}",
@@ -195,6 +196,11 @@ async fn verify_cluster(
         format!("{name} {fault}"),
     ));
     Ok(count)
+}
+
+async fn exists(archive: &Archive, cluster: ClusterId) -> Result<bool> {
+    let last = catalog(archive, None).await?;
+    Ok(last.is_some_and(|it| it.catalog.cluster(cluster).is_some()))
 }
 
 /// Returns the number of the files. Fails only if the store does.
