@@ -12,6 +12,9 @@ use super::message::{
 use super::transport::Transport;
 use super::{CopyProgress, Fault};
 
+/// The time limit for calls that the replica answers from memory.
+pub(crate) const SHORT_MAX: Scaled = Scaled::from_secs(2);
+
 /// The interval at which the process is asked about a call that has no answer yet.
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);
 

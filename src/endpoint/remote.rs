@@ -16,7 +16,7 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use pyql_base::error::Result;
 use pyql_base::limits::NodeLimits;
-use pyql_base::runtime::{Runtime, Scaled};
+use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Agent, EngineKind, SequenceValues};
 use pyql_executor::read::cancelled;
@@ -30,7 +30,7 @@ use pyql_types::id::{
 };
 use tokio::sync::Notify;
 
-use super::calls::{ReplicaClient, unexpected};
+use super::calls::{ReplicaClient, SHORT_MAX, unexpected};
 use super::message::{
     CallResult, DatabaseDescription, DeliveryHeader, EndpointAnswer, EndpointRequest, EntryChunk,
     EntryContent, OrderedEntry, PinRequest,
@@ -45,9 +45,6 @@ use super::{
 use copies::RemoteCopies;
 pub use copies::{Expectation, ExpectedCopy};
 use reads::RemoteReads;
-
-/// The time limit for calls that the replica answers from memory.
-const SHORT_MAX: Scaled = Scaled::from_secs(2);
 
 /// The time limit for describing a database, which may have to be opened first.
 const DESCRIBE_MAX: Duration = Duration::from_secs(15);

@@ -4,18 +4,21 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result};
+use pyql_catalog::Cluster;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::dropped;
 use pyql_log::command::Command;
 
+use super::admin::CatalogAdmin;
 use super::archive::ArchiveProgress;
 use super::compact::Compactor;
 use super::group::GroupHandle;
 use super::joining::JoinManager;
 use super::membership::Membership;
 use super::open_cluster::OpenCluster;
+use super::restoring::is_restoring;
 use super::source::SourceLink;
-use super::{budget, closing, handover, indirect_route, restoring};
+use super::{budget, closing, handover, indirect_route};
 
 /// The parts with which a node manages a data cluster, for one term.
 pub struct ClusterManager {
@@ -72,7 +75,7 @@ impl ClusterManager {
                 closing::run(group.clone(), cluster.clone(), compactor),
             );
             if !is_first {
-                restoring::drop_if_unfinished(group, &*cluster.entry()?);
+                drop_if_unfinished(group, &*cluster.entry()?);
             }
             Ok(manager)
         })
@@ -96,4 +99,16 @@ async fn found(group: &GroupHandle) -> Result<()> {
         assignment: entry.group.assignment.clone(),
     };
     group.agree(command).await
+}
+
+/// Drops the data cluster of a term if an earlier leader was restoring it.
+fn drop_if_unfinished(group: &Arc<GroupHandle>, entry: &Cluster) {
+    if is_restoring(&entry.name) {
+        let (id, admin) = (entry.id, CatalogAdmin::new(group));
+        group.spawn("drop an unfinished restore", async move {
+            if let Err(error) = admin.drop_cluster(id).await {
+                tracing::warn!(cluster = %id, %error, "an unfinished restore is not dropped");
+            }
+        });
+    }
 }

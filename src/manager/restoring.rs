@@ -1,12 +1,6 @@
 //! The names and files of restores that are not complete.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-
-use pyql_catalog::Cluster;
-
-use super::admin::CatalogAdmin;
-use super::group::GroupHandle;
 
 /// The beginning of the name that a new data cluster has until its restore is complete.
 const RESTORING: &str = "_pyql_restoring_";
@@ -26,16 +20,4 @@ pub fn is_restoring(name: &str) -> bool {
 /// The directory for the rows of restores, within that for temporary files.
 pub fn restores_in(scratch: &Path) -> PathBuf {
     scratch.join("restores")
-}
-
-/// Drops the data cluster of a term if an earlier leader was restoring it.
-pub(super) fn drop_if_unfinished(group: &Arc<GroupHandle>, entry: &Cluster) {
-    if is_restoring(&entry.name) {
-        let (id, admin) = (entry.id, CatalogAdmin::new(group));
-        group.spawn("drop an unfinished restore", async move {
-            if let Err(error) = admin.drop_cluster(id).await {
-                tracing::warn!(cluster = %id, %error, "an unfinished restore is not dropped");
-            }
-        });
-    }
 }

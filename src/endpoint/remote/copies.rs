@@ -9,8 +9,7 @@ use pyql_catalog::schema::Schema;
 use pyql_sqlite::transfer::CopyBounds;
 use pyql_sqlite::{copy, untrusted};
 
-use super::SHORT_MAX;
-use crate::calls::{ReplicaClient, unexpected};
+use crate::calls::{ReplicaClient, SHORT_MAX, unexpected};
 use crate::message::{CallResult, CopyHead, CopyId, EndpointAnswer, EndpointRequest, PART_BYTES};
 use crate::{CopyProgress, CopySource, Fault, ReplicaPosition};
 
