@@ -254,9 +254,11 @@ pub(crate) fn log_path() -> PathBuf {
     PathBuf::from(format!("{LOGS}/{}.{number}.log", test_name()))
 }
 
+/// The running test and its process, since the logs of earlier runs stay.
 fn test_name() -> String {
     let thread = std::thread::current();
-    thread.name().unwrap_or("unnamed").replace("::", ".")
+    let name = thread.name().unwrap_or("unnamed").replace("::", ".");
+    format!("{name}.{}", std::process::id())
 }
 
 /// Returns a message that says where the log files of this test's servers are.
