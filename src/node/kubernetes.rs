@@ -7,6 +7,7 @@ use std::time::Duration;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
 use pyql_endpoint::directory::failed;
+use pyql_peer::joining::cause;
 use reqwest::StatusCode;
 use serde_json::Value as Json;
 
@@ -143,7 +144,7 @@ async fn get_path(runtime: &Runtime, path: &str) -> Result<Option<Json>> {
     };
     asking
         .await
-        .map_err(|error| unavailable(&error.to_string()))
+        .map_err(|error| unavailable(&cause(&error).to_string()))
 }
 
 fn unavailable(reason: &str) -> Error {
