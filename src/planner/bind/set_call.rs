@@ -103,7 +103,9 @@ impl Binder<'_> {
         mut operands: impl Iterator<Item = &'e Expression>,
         location: Location,
     ) -> Result<()> {
-        if operands.any(has_set_call) {
+        if let Some(first) = operands.find(|it| has_set_call(it)) {
+            // PostgreSQL finds the errors within the operands first.
+            self.check_set_calls([first].into_iter().chain(operands), &[])?;
             Err(self.error(
                 SqlState::DATATYPE_MISMATCH,
                 location,
