@@ -122,11 +122,16 @@ impl DdlPlanner<'_> {
                 None => self.report_missing("table", path, drop)?,
             }
         }
+        self.remove_tables(tables, drop.cascade)
+    }
+
+    /// Drops tables with their partitions. Without CASCADE, other dependents are an error.
+    pub(super) fn remove_tables(&mut self, tables: Vec<TableId>, cascade: bool) -> Result<()> {
         let oids: Vec<u32> = tables.iter().map(|id| id.0).collect();
-        self.drop_views_over(&oids, drop.cascade)?;
-        let tables = self.with_dropped_partitions(tables, drop.cascade)?;
+        self.drop_views_over(&oids, cascade)?;
+        let tables = self.with_dropped_partitions(tables, cascade)?;
         for id in &tables {
-            self.drop_referring(*id, &tables, drop.cascade)?;
+            self.drop_referring(*id, &tables, cascade)?;
         }
         for id in tables {
             self.change(SchemaChange::DropTable(id))?;

@@ -195,6 +195,10 @@ impl DdlPlanner<'_> {
                 continue;
             }
             let of = self.relation_display_name(table.namespace, &table.name);
+            if self.is_in_partition_key(id, column.id) {
+                dependents.push((format!("table {of}"), used.clone()));
+                return self.remove_tables(vec![id], true);
+            }
             dependents.push((
                 format!("column {} of table {of}", column.name),
                 used.clone(),

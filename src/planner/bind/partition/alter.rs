@@ -64,26 +64,22 @@ impl DdlPlanner<'_> {
             AlterAction::SetType { column, .. } => ("alter", &column.text),
             _ => return Ok(()),
         };
-        let Some((key, (_, column))) = self
-            .schema
-            .partition_key(table.id)
-            .zip(table.column_named(name))
-        else {
-            return Ok(());
-        };
-        for part in &key.parts {
-            let is_used = match part {
-                KeyPart::Column(id) => *id == column.id,
-                KeyPart::Expression(sql, _) => sql.uses_column(column.id),
-            };
-            if is_used {
-                return Err(invalid(format!(
-                    "cannot {verb} column \"{name}\" because it is part of the partition key of relation \"{}\"",
-                    table.name
-                )));
-            }
+        let column = table.column_named(name);
+        if column.is_some_and(|(_, it)| self.is_in_partition_key(table.id, it.id)) {
+            return Err(invalid(format!(
+                "cannot {verb} column \"{name}\" because it is part of the partition key of relation \"{}\"",
+                table.name
+            )));
         }
         Ok(())
+    }
+
+    pub(in crate::bind) fn is_in_partition_key(&self, table: TableId, column: ColumnId) -> bool {
+        let key = self.schema.partition_key(table);
+        key.iter().flat_map(|it| &it.parts).any(|part| match part {
+            KeyPart::Column(id) => *id == column,
+            KeyPart::Expression(sql, _) => sql.uses_column(column),
+        })
     }
 
     /// Repeats the actions that were applied to a table for its partitions.

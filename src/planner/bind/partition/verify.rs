@@ -89,14 +89,14 @@ impl DdlPlanner<'_> {
     }
 
     fn verify_part(&self, table: &Arc<Table>, part: &KeyPart) -> Result<()> {
-        let KeyPart::Expression(sql, _) = part else {
-            return Ok(());
+        let is_complete = match part {
+            KeyPart::Column(id) => table.column(*id).is_some(),
+            KeyPart::Expression(sql, _) => self.stored(sql, table).is_ok_and(|value| {
+                !visit::any(&value, &mut |it| {
+                    matches!(&it.kind, ExpressionKind::Call { function, .. } if self.schema.namespace_of(function.extension).is_none())
+                })
+            }),
         };
-        let is_complete = self.stored(sql, table).is_ok_and(|value| {
-            !visit::any(&value, &mut |it| {
-                matches!(&it.kind, ExpressionKind::Call { function, .. } if self.schema.namespace_of(function.extension).is_none())
-            })
-        });
         if is_complete {
             return Ok(());
         }
