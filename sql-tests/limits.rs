@@ -210,7 +210,8 @@ async fn planned(sandbox: &Sandbox, wrong: &mut Vec<String>) {
             format!("DO 'DECLARE {variables} BEGIN END'"),
             "57014",
         ),
-        (timed, format!("SELECT {cases} FROM busy"), "57014"),
+        // An optimised program finds it too complex within 300 ms.
+        (limit, format!("SELECT {cases} FROM busy"), "57014"),
         (
             "SET statement_timeout = 0; SET work_mem = '16MB'",
             format!("SELECT {counts} FROM busy"),

@@ -238,7 +238,7 @@ def main(source, postgres, pyql):
                 is_same = agree(step, step.expected, answer)
                 counted, agreed = counted + 1, agreed + is_same
                 if not (is_same or answer.state or agree(step, mirrored, answer)):
-                    wrong.append(step.sql)
+                    wrong.append(f"{step.sql}\n    {answer.rows!s:.300}, not {mirrored.message or mirrored.rows!s:.300}")
         if wrong:
             print(name, len(wrong), flush=True)
         if len(wrong) > allowed.get(name, 0):
