@@ -83,22 +83,23 @@ impl Sandbox {
         if let Some(data) = data {
             command.arg("--data").arg(data);
         }
-        let mut child = command
+        let child = command
             .stdout(Stdio::piped())
             .stderr(log_file())
             .spawn()
             .expect("pyql starts");
-        let (pg, http) = ports(&mut child);
-        let data = data.map(Path::to_owned);
-        Sandbox {
+        // It is owned before it is waited for, so that it is killed if that fails.
+        let mut sandbox = Sandbox {
             child,
-            pg,
-            http,
-            data,
+            pg: 0,
+            http: 0,
+            data: data.map(Path::to_owned),
             extra: extra.to_vec(),
             shell: shell.to_owned(),
             command: kind,
-        }
+        };
+        (sandbox.pg, sandbox.http) = ports(&mut sandbox.child);
+        sandbox
     }
 
     /// Kills the process with SIGKILL.

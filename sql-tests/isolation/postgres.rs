@@ -1,10 +1,11 @@
-//! A PostgreSQL 15 for the tests, with its default settings, on a free port.
+//! A PostgreSQL 15 for the tests, on a free port.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::cluster::send_signal;
 use crate::wire::Login;
 
 /// The directory of the server in Debian's packages; `PG_BIN` selects another
@@ -12,7 +13,10 @@ use crate::wire::Login;
 const PROGRAMS: &str = "/usr/lib/postgresql/15/bin";
 
 /// The time limit for the server to accept connections.
-const START_MAX: Duration = Duration::from_secs(30);
+const START_MAX: Duration = Duration::from_secs(120);
+
+/// The file with the server's messages, in its directory.
+const LOG: &str = "log";
 
 /// The users to run the server if the tests run as root, which PostgreSQL
 /// refuses.
@@ -58,25 +62,44 @@ impl Postgres {
             .and_then(|listener| listener.local_addr())
             .expect("a free port")
             .port();
-        let child = serve(&programs, user, directory.path(), port);
-        Postgres {
-            child,
+        let mut server = Postgres {
+            child: spawn(&programs, user, directory.path(), port),
             port,
             programs,
             user,
             directory,
-        }
+        };
+        server.wait();
+        server
     }
 
     /// Ends the server with a signal and without a checkpoint, and starts it again
     /// after a time. It may forget commits that did not wait for the disk.
     pub(crate) async fn crash(&mut self, signal: &str, away: Duration) {
-        let pid = self.child.id().to_string();
-        let sent = Command::new("kill").args([signal, &pid]).status();
-        assert!(sent.expect("there is a shell").success());
+        // Its processes get the signal too: one that outlives it would prevent the next start.
+        send_signal(&self.child, "-STOP");
+        let parent = self.child.id().to_string();
+        let sent = Command::new("pkill").args([signal, "-P", &parent]).status();
+        assert!(sent.expect("pkill is installed").success());
+        send_signal(&self.child, signal);
+        send_signal(&self.child, "-CONT");
         let _ = self.child.wait();
         tokio::time::sleep(away).await;
-        self.child = serve(&self.programs, self.user, self.directory.path(), self.port);
+        self.wait();
+    }
+
+    /// Waits until the server takes sessions, and starts it whenever it has ended. It refuses to
+    /// start while processes of a killed server are left.
+    fn wait(&mut self) {
+        let (began, directory) = (Instant::now(), self.directory.path());
+        while !takes_sessions(&self.programs, self.port) {
+            let log = || std::fs::read_to_string(directory.join(LOG)).unwrap_or_default();
+            assert!(began.elapsed() < START_MAX, "PostgreSQL serves: {}", log());
+            if let Ok(Some(_)) = self.child.try_wait() {
+                self.child = spawn(&self.programs, self.user, directory, self.port);
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
     }
 
     /// Where it is, and whom it takes.
@@ -100,34 +123,24 @@ impl Drop for Postgres {
     }
 }
 
-/// Starts the server on its data, and waits until it takes sessions.
-fn serve(programs: &Path, user: Option<(u32, u32)>, directory: &Path, port: u16) -> Child {
-    let start = || {
-        command(&programs.join("postgres"), user, directory)
-            .arg("-D")
-            .arg(directory.join("data"))
-            .args(["-c", "listen_addresses=127.0.0.1"])
-            .args(["-c", "unix_socket_directories="])
-            .args(["-c", "deadlock_timeout=100ms"])
-            .args(["-c", "max_prepared_transactions=10"])
-            .args(["-c", "wal_level=logical", "-c", "max_replication_slots=40"])
-            .args(["-c", "log_min_messages=panic"])
-            .args(["-c", &format!("port={port}")])
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("PostgreSQL starts")
-    };
-    let mut child = start();
-    let started = Instant::now();
-    while !takes_sessions(programs, port) {
-        assert!(started.elapsed() < START_MAX, "PostgreSQL serves");
-        std::thread::sleep(Duration::from_millis(50));
-        // It refuses to start while processes of a killed server are left.
-        if let Ok(Some(_)) = child.try_wait() {
-            child = start();
-        }
-    }
-    child
+fn spawn(programs: &Path, user: Option<(u32, u32)>, directory: &Path, port: u16) -> Child {
+    let log = std::fs::File::create(directory.join(LOG)).expect("a log can be made");
+    command(&programs.join("postgres"), user, directory)
+        .arg("-D")
+        .arg(directory.join("data"))
+        .args(["-c", "listen_addresses=127.0.0.1"])
+        .args(["-c", "unix_socket_directories="])
+        .args(["-c", "deadlock_timeout=100ms"])
+        .args(["-c", "max_prepared_transactions=10"])
+        .args(["-c", "wal_level=logical", "-c", "max_replication_slots=40"])
+        // Only processes crash here. A recovery would first sync each of over a thousand files.
+        .args(["-c", "fsync=off"])
+        .args(["-c", "log_min_messages=log"])
+        .args(["-c", &format!("port={port}")])
+        .stdout(Stdio::null())
+        .stderr(log)
+        .spawn()
+        .expect("PostgreSQL starts")
 }
 
 /// Whether the server takes sessions: it listens before it does.
