@@ -17,6 +17,14 @@ const TAMPERED: [u16; 22] = [
 /// while the binary log is on.
 pub(super) const DENIED: [u16; 3] = [1044, 1142, 1419];
 
+/// The server's error for a statement or a stored trigger that it cannot parse.
+const SYNTAX: u16 = 1064;
+
+/// Whether the server could not parse a trigger of a table that a statement writes to.
+pub(super) fn is_broken_trigger(error: &mysql_async::ServerError) -> bool {
+    error.code == SYNTAX && error.message.contains("has an error in its body")
+}
+
 /// Whether the server has sent an error with one of these numbers.
 pub(super) fn is_among(error: &StorageError, numbers: &[u16]) -> bool {
     error_number(error).is_some_and(|number| numbers.contains(&number))

@@ -40,6 +40,7 @@ pub mod session;
 mod source;
 mod stage;
 mod switch;
+mod table_cache;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]

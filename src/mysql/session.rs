@@ -20,7 +20,7 @@ use pyql_sqlite::StorageError;
 use tokio::sync::mpsc;
 
 use super::config::{Config, SessionName};
-use crate::errors::storage_error;
+use crate::errors::{is_broken_trigger, storage_error};
 
 /// The oldest supported versions, which change tables atomically and tell what is on disk.
 const MARIADB_MIN: (u16, u16, u16) = (10, 11, 0);
@@ -277,6 +277,11 @@ impl Session {
     fn keep<T>(&mut self, connection: Conn, answer: mysql_async::Result<T>) -> Result<T> {
         if !answer.as_ref().is_err_and(mysql_async::Error::is_fatal) {
             self.connection = Some(connection);
+        }
+        if let Err(mysql_async::Error::Server(error)) = &answer
+            && is_broken_trigger(error)
+        {
+            *self.config.shared.trigger_error.lock() = Some(error.message.clone());
         }
         answer.map_err(storage_error)
     }

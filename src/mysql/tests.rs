@@ -1,7 +1,7 @@
 //! Tests of what only MySQL has. The others are those of all servers.
 
 use pyql_base::runtime::Runtime;
-use pyql_db_server::conformance::{TestServer, insert};
+use pyql_db_server::conformance::{TestServer, batch_of, insert};
 use pyql_db_server::writer::Writer;
 use pyql_sqlite::StorageError;
 use pyql_types::id::Index;
@@ -145,6 +145,30 @@ async fn edits_and_other_writers_are_noticed() {
             "another endpoint writes to the database"
         ))
     );
+}
+
+/// See [`super::table_cache`]. The trigger is long, so that the reader is interrupted in it.
+#[tokio::test]
+async fn writes_go_on_after_a_reader_was_interrupted_in_a_trigger() {
+    for trigger in ["mine", "_pyql_long"] {
+        let mut pair = Pair::new("CREATE TABLE t (id int PRIMARY KEY)").await;
+        let body = "SET @a = 1;".repeat(10_000);
+        let mut other = session(&pair.config).await;
+        let sql = format!(
+            "CREATE TRIGGER {trigger} BEFORE INSERT ON t FOR EACH ROW BEGIN {body} END; FLUSH TABLES t"
+        );
+        other.run(&sql).await.unwrap();
+        let read = "/*M! SET STATEMENT max_statement_time = 0.002 FOR */ SELECT * FROM t";
+        let _ = other.run(read).await;
+
+        let transactions = [pair.transaction(vec![insert(&pair.table("t"), &["1"])])];
+        let applied = pair.writer.log_position().applied;
+        let batch = batch_of(applied, &[pair.batch(&transactions)]);
+        // Only the first attempt may fail.
+        let _ = pair.writer.apply(&batch, &mut |_| {}).await;
+        assert!(pair.apply(&transactions).await[0].result.is_ok());
+        assert_eq!(pair.compare("one row").await, 1);
+    }
 }
 
 #[tokio::test]

@@ -26,12 +26,12 @@ use super::position::{self, PositionRow, STATE, SchemaRow};
 use super::session::{LONG_IDLE, SHORT_IDLE, Session};
 use super::stage::StagedTables;
 use super::switch::Switch;
-use super::{copy, edits, entries, release};
+use super::{copy, edits, entries, release, table_cache};
 
 /// A transaction must see the tables that are created while it runs. Foreign keys that users
-/// have added must not change other rows.
-const SETTINGS: &str =
-    "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; SET foreign_key_checks = 0";
+/// have added must not change other rows. A broken trigger is recognized by its English message.
+const SETTINGS: &str = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED; \
+    SET foreign_key_checks = 0, lc_messages = 'en_US'";
 
 /// The open transactions of other sessions, the oldest first. It needs the privilege PROCESS.
 const HOLDERS: &str = "
@@ -114,6 +114,7 @@ impl WriteConnection for MysqlWriter {
         let session = &mut self.session;
         session.clear_queue();
         session.run("ROLLBACK").await?;
+        table_cache::evict_broken(session).await?;
         let found = async {
             release::drop_drafts(session).await?;
             Switch::resume(session).await?;
