@@ -111,6 +111,7 @@ async fn a_restore_of_an_archive_exceeds_limits_and_resumes_without_harm() {
     )];
     let setup = format!(
         "CREATE USER demo PASSWORD 'demo1234'; CREATE USER eve PASSWORD '{PASSWORD}';
+        CREATE USER dismissed; CALL pyql.set_limit('databases_per_user', 1, 'dismissed');
         CREATE DATABASE shop OWNER demo; CREATE DATABASE empty OWNER demo LOCALE 'sv_SE.UTF-8';
         GRANT SHARE ON DATABASE shop TO eve; CALL pyql.set_limit('databases_per_user', 1, 'demo')"
     );
@@ -120,7 +121,16 @@ async fn a_restore_of_an_archive_exceeds_limits_and_resumes_without_harm() {
 
     let node = founder(&directory.path().join("new"), &[]);
     let (tool, admin) = (tool(&directory, &node), as_admin(&node, "pyql").await);
+    let meanwhile = tokio::spawn(async move {
+        while databases(&admin).await.is_empty() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        run(&admin, "DROP USER dismissed").await;
+        admin
+    });
     tool.says(&format!("archive restore {ARCHIVE}"), "demo/shop has");
+    let admin = meanwhile.await.expect("the user can be dropped");
+    assert_eq!(answer(&admin, "DROP USER dismissed").await, "42704");
     assert!(node.client_as("eve", PASSWORD, "shop").await.is_ok());
     let changes = "REVOKE SHARE ON DATABASE shop FROM eve; DROP DATABASE empty;
         CALL pyql.set_limit('databases_per_user', 2, 'demo')";

@@ -31,8 +31,16 @@ pub struct CatalogRestore {
     pub group: Uuid,
     /// Its data clusters must exist again under their [`interim_name`]s, and get their own last.
     pub catalog: Catalog,
-    /// Whether limits are only raised, since data are still to come that may exceed them.
-    pub only_raises_limits: bool,
+    pub step: RestoreStep,
+}
+
+/// What is restored of a catalog.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestoreStep {
+    /// All, but limits are only raised, since data are still to come that may exceed them.
+    Definitions,
+    /// Only the limits, also lower ones.
+    Limits,
 }
 
 /// The name under which a data cluster has its contents, but not yet its access and placement. So
@@ -113,29 +121,9 @@ impl CatalogRestore {
             admin,
             notes: Vec::new(),
         };
-        run.create_roles().await?;
-        for setting in self.catalog.limits.iter() {
-            let user = setting.user.map(|it| run.role(it)).transpose()?;
-            let (limit, value) = (setting.limit, Some(setting.value));
-            let current = dispatch
-                .group
-                .log
-                .node
-                .limit(limit, user.unwrap_or(UserId(Uuid::nil())));
-            if self.only_raises_limits && current.is_none_or(|it| it >= setting.value) {
-                continue;
-            }
-            admin
-                .change(CatalogCommand::SetLimit { limit, user, value })
-                .await?;
-        }
-        let everybody = DefaultScope {
-            cluster: None,
-            user: None,
-        };
-        run.set_defaults(everybody, everybody).await?;
-        for cluster in self.catalog.clusters.values() {
-            run.restore_access(cluster).await?;
+        match self.step {
+            RestoreStep::Definitions => run.restore_definitions().await?,
+            RestoreStep::Limits => run.set_limits(RestoreStep::Limits).await?,
         }
         run.notes.truncate(NOTES_MAX);
         Ok(run.notes)
@@ -165,6 +153,37 @@ impl Run<'_> {
 
     fn roles<'i>(&self, old: impl IntoIterator<Item = &'i UserId>) -> Result<Vec<UserId>> {
         old.into_iter().map(|it| self.role(*it)).collect()
+    }
+
+    async fn restore_definitions(&mut self) -> Result<()> {
+        self.create_roles().await?;
+        self.set_limits(RestoreStep::Definitions).await?;
+        let everybody = DefaultScope {
+            cluster: None,
+            user: None,
+        };
+        self.set_defaults(everybody, everybody).await?;
+        for cluster in self.old.clusters.values() {
+            self.restore_access(cluster).await?;
+        }
+        Ok(())
+    }
+
+    /// Sets the limits, except those of roles that were dropped during the restore.
+    async fn set_limits(&self, step: RestoreStep) -> Result<()> {
+        let node = &self.dispatch.group.log.node;
+        for setting in self.old.limits.iter() {
+            let Ok(user) = setting.user.map(|it| self.role(it)).transpose() else {
+                continue;
+            };
+            let (limit, value) = (setting.limit, Some(setting.value));
+            let current = node.limit(limit, user.unwrap_or(UserId(Uuid::nil())));
+            if step == RestoreStep::Limits || current.is_some_and(|it| it < setting.value) {
+                let command = CatalogCommand::SetLimit { limit, user, value };
+                self.admin.change(command).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Creates the missing roles, each after those of which it is a member.

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use pyql_archive::inspect::{self, ArchivedCatalog};
 use pyql_archive::rewind::rewind;
 use pyql_archive::{Archive, excerpt};
-use pyql_backup::catalog::{CatalogRestore, GroupDirectory, interim_name};
+use pyql_backup::catalog::{CatalogRestore, GroupDirectory, RestoreStep, interim_name};
 use pyql_backup::export::Export;
 use pyql_backup::format::shown_time;
 use pyql_backup::{check_name, message};
@@ -200,11 +200,11 @@ impl Restoring<'_> {
         let mut shared = CatalogRestore {
             group: self.archive.group,
             catalog: excerpt::without_clusters(&self.old.catalog),
-            only_raises_limits: true,
+            step: RestoreStep::Definitions,
         };
         self.node.restore_catalog(&shared).await?;
         let restored = self.restore_clusters(clusters).await;
-        shared.only_raises_limits = false;
+        shared.step = RestoreStep::Limits;
         restored.and(self.node.restore_catalog(&shared).await)
     }
 
@@ -243,7 +243,7 @@ impl Restoring<'_> {
             .restore_catalog(&CatalogRestore {
                 group,
                 catalog,
-                only_raises_limits: false,
+                step: RestoreStep::Definitions,
             })
             .await
     }
