@@ -99,8 +99,8 @@ class Routes(unittest.TestCase):
         self.assertEqual(self.code("COPY notes FROM STDIN"), "0A000")
 
     def test_parameters(self):
-        given = ["'; --", None, "stocks"]
-        self.assertEqual(self.rows("SELECT $1::text, $2::int, $3::regclass", parameters=given), [given])
+        given = ["'; --", None, "stocks", "{stocks}"]
+        self.assertEqual(self.rows("SELECT $1::text, $2::int, $3::regclass, $4::regclass[]", parameters=given), [given])
         self.assertEqual(self.code("SELECT $1::int"), "42P02")
         self.assertEqual(self.code("SELECT $1::text", parameters=["\0"]), "22021")
 

@@ -409,6 +409,8 @@ def several_statements():
         assert plan and all(isinstance(line[0], str) for line in plan)
         kind = connection.execute("SELECT pg_typeof(1), 'employees'::regclass").fetchone()
         assert kind == ("integer", "employees"), kind
+        names = ("{employees,NULL}", "english")
+        assert connection.execute("SELECT %t::regclass[]::text, %t::regconfig::text", names).fetchone() == names
         assert json.loads(json.dumps(connection.execute("SELECT NULL").fetchone()[0])) is None
 
 

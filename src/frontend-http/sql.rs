@@ -9,12 +9,11 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::post;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_expression::evaluate::cast::cast;
+use pyql_expression::evaluate::cast::read_parameter;
 use pyql_planner::Plan;
 use pyql_planner::pyql::{self, Json};
 use pyql_planner::statement::Statement;
 use pyql_session::{Reply, Session, Tag};
-use pyql_types::packed::Kind;
 use pyql_types::{Type, Value};
 use serde_json::json;
 
@@ -109,22 +108,13 @@ fn plan(session: &mut Session, sql: &str, given: &[Json]) -> Result<(Arc<Plan>, 
         session.env().io_for(types),
         session.env().naming(&mut types.iter())?,
     );
-    let read = |(given, ty): (&Json, &Type)| match (&names, as_names(ty)) {
-        (Some(names), Some(text)) => cast(pyql::of_type(given, &text, io)?, &text, ty, true, names),
-        _ => pyql::of_type(given, ty, io),
+    let read = |(given, ty): (&Json, &Type)| {
+        read_parameter(ty, names.as_deref(), |ty| pyql::of_type(given, ty, io))
     };
     let values = session
         .env()
         .read_values(types, || given.iter().zip(types).map(read).collect())?;
     Ok((plan, values))
-}
-
-/// The type as which the names for a type such as regclass are read; `None` for other types.
-fn as_names(ty: &Type) -> Option<Type> {
-    match ty {
-        Type::Array(element) if element.is_reg() => Some(Type::Array(Type::Text.into())),
-        _ => (ty.is_reg() || ty.kind() == Some(Kind::Regconfig)).then_some(Type::Text),
-    }
 }
 
 /// Whether a statement has its effect only in later ones of its session, or exchanges more messages.

@@ -311,34 +311,16 @@ fn parameter(
     io: Io<'_>,
     names: Option<&Context>,
 ) -> Result<Value> {
-    if let (Some(names), Some(Kind::Regconfig)) = (names, ty.kind()) {
-        let from = if matches!(format, Format::Text) {
-            Type::Text
-        } else {
-            Type::Oid
-        };
-        return cast::cast(
-            parameter(bytes, &from, format, io, None)?,
-            &from,
-            ty,
-            true,
-            names,
-        );
-    }
-    let bytes = &*match format {
-        Format::Text => io.settings.encoding.decode(bytes)?,
-        Format::Binary => io.settings.encoding.decode_binary(bytes, ty)?,
-    };
+    let encoding = &io.settings.encoding;
     match (format, names) {
-        (Format::Binary, _) => binary::receive(bytes, ty),
-        // For types such as regclass, the text can be the name of an object,
-        // which stands for its oid.
-        (Format::Text, Some(names)) if cast::is_reg(ty) => {
-            match text_value(bytes, &Type::Text, io)? {
-                Value::Text(name) => cast::read_reg(&name, ty, names).map(Value::Int),
-                other => Ok(other),
-            }
+        (Format::Text, _) => {
+            let bytes = encoding.decode(bytes)?;
+            cast::read_parameter(ty, names, |ty| text_value(&bytes, ty, io))
         }
-        (Format::Text, _) => text_value(bytes, ty, io),
+        (Format::Binary, Some(names)) if ty.kind() == Some(Kind::Regconfig) => {
+            let oid = binary::receive(bytes, &Type::Oid)?;
+            cast::cast(oid, &Type::Oid, ty, true, names)
+        }
+        (Format::Binary, _) => binary::receive(&encoding.decode_binary(bytes, ty)?, ty),
     }
 }

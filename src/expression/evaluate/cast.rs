@@ -36,11 +36,11 @@ pub fn cast(
         }
         _ => {}
     }
-    if is_reg(from) || is_reg(to) {
+    if from.is_reg() || to.is_reg() {
         return cast_reg(value, from, to, explicit, context);
     }
     if let Type::Array(element) = to
-        && is_reg(element)
+        && element.is_reg()
     {
         return cast_to_regs(value, from, element, explicit, context);
     }
@@ -103,8 +103,22 @@ fn cast_to_regs(
     })))
 }
 
-pub fn is_reg(ty: &Type) -> bool {
-    ty.is_reg()
+/// Reads the text of a parameter with `read`, which gets the type to read it as. For a type such
+/// as regclass that is text, which is then looked up in `names`.
+pub fn read_parameter(
+    ty: &Type,
+    names: Option<&Context>,
+    read: impl FnOnce(&Type) -> Result<Value>,
+) -> Result<Value> {
+    let Some(names) = names else {
+        return read(ty);
+    };
+    let written = match ty {
+        Type::Array(element) if element.is_reg() => Type::Array(Type::Text.into()),
+        _ if ty.is_reg() || ty.kind() == Some(Kind::Regconfig) => Type::Text,
+        _ => return read(ty),
+    };
+    cast(read(&written)?, &written, ty, true, names)
 }
 
 fn cast_reg(
@@ -115,14 +129,14 @@ fn cast_reg(
     context: &Context,
 ) -> Result<Value> {
     match &value {
-        Value::Text(text) if is_reg(to) => read_reg(text, to, context).map(Value::Int),
-        Value::Int(oid) if is_reg(from) && to.is_string() => {
+        Value::Text(text) if to.is_reg() => read_reg(text, to, context).map(Value::Int),
+        Value::Int(oid) if from.is_reg() && to.is_string() => {
             let text = Value::text(print_reg(*oid, from, context));
             pyql_types::cast::cast(&text, &Type::Text, to, explicit, context.io())
         }
         // Casts between numeric types. Both are integers.
         Value::Int(_) => {
-            let plain = |ty: &Type| if is_reg(ty) { Type::Oid } else { ty.clone() };
+            let plain = |ty: &Type| if ty.is_reg() { Type::Oid } else { ty.clone() };
             match (plain(from), plain(to)) {
                 (from, to) if from == to => Ok(value),
                 (from, to) => pyql_types::cast::cast(&value, &from, &to, explicit, context.io()),
@@ -133,7 +147,7 @@ fn cast_reg(
 }
 
 /// Returns the oid that a name stands for as a value of a reg type.
-pub fn read_reg(text: &str, ty: &Type, context: &Context) -> Result<i64> {
+pub(crate) fn read_reg(text: &str, ty: &Type, context: &Context) -> Result<i64> {
     let oid = match ty {
         Type::Regclass => {
             names::relation_oid(text, context)?.ok_or_else(|| names::unknown_relation(text))?
@@ -181,7 +195,7 @@ pub fn prints_names(ty: &Type) -> bool {
     match (ty, ty.fields()) {
         (Type::Array(element), _) => prints_names(element),
         (_, Some(fields)) => fields.iter().any(|(_, field)| prints_names(field)),
-        (_, None) => is_reg(ty),
+        (_, None) => ty.is_reg(),
     }
 }
 
@@ -195,7 +209,7 @@ pub fn with_names(value: &Value, ty: &Type, context: &Context) -> Option<Value> 
     match (value, ty) {
         (Value::Int(oid), ty) => Some(Value::text(print_reg(*oid, ty, context))),
         (Value::Array(array), Type::Array(element)) => Some(Value::Array(Arc::new(Array {
-            element: if is_reg(element) {
+            element: if element.is_reg() {
                 Type::Text
             } else {
                 array.element.clone()
@@ -233,9 +247,9 @@ pub(super) fn volatility(from: &Type, to: &Type) -> Volatility {
         (Array(from), Array(to)) => return volatility(from, to),
         _ if from.element().is_composite() || to.element().is_composite() => true,
         (Array(element), _) | (_, Array(element)) => {
-            is_reg(element) || printed_by_settings(element)
+            element.is_reg() || printed_by_settings(element)
         }
-        _ if is_reg(from) || is_reg(to) => true,
+        _ if from.is_reg() || to.is_reg() => true,
         (Timestamptz(_), Date | Time(_) | Timestamp(_)) => true,
         (from, Type::Timetz(_)) => !from.same_base(to),
         (Date | Timestamp(_), Timestamptz(_)) => true,

@@ -175,7 +175,7 @@ fn show(value: &Value, ty: &Type, context: &Context) -> String {
     if value.is_null() {
         return "NULL".to_owned();
     }
-    if let (Value::Int(oid), true) = (value, cast::is_reg(ty)) {
+    if let (Value::Int(oid), true) = (value, ty.is_reg()) {
         return cast::print_reg(*oid, ty, context);
     }
     let mut out = String::new();

@@ -281,12 +281,9 @@ fn parameters(session: &Session, types: &[Type], given: &[Option<String>]) -> Re
     given.iter().flatten().try_for_each(|it| refuse_zero(it))?;
     let names = session.env().naming(&mut types.iter())?;
     let io = session.env().io_for(types);
-    let read = |(given, ty): (&Option<String>, &Type)| match (given, &names) {
-        (None, _) => Ok(Value::Null),
-        (Some(name), Some(names)) if cast::is_reg(ty) => {
-            cast::read_reg(name, ty, names).map(Value::Int)
-        }
-        (Some(given), _) => text::input(given, ty, io),
+    let read = |(given, ty): (&Option<String>, &Type)| match given {
+        Some(given) => cast::read_parameter(ty, names.as_deref(), |ty| text::input(given, ty, io)),
+        None => Ok(Value::Null),
     };
     session
         .env()

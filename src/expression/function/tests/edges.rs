@@ -16,7 +16,6 @@ use super::super::{
 };
 use super::context;
 use crate::context::{Context, RandomState};
-use crate::evaluate::cast;
 use crate::function::Intrinsic;
 
 /// Messages of errors that are internal errors in PostgreSQL, too.
@@ -262,7 +261,7 @@ fn edges(ty: &Type, context: &Context) -> Vec<Value> {
         Type::Int2 => integers(i64::from(i16::MIN), i64::from(i16::MAX)),
         Type::Int4 => integers(i64::from(i32::MIN), i64::from(i32::MAX)),
         Type::Int8 => integers(i64::MIN, i64::MAX),
-        ty if *ty == Type::Oid || cast::is_reg(ty) => integers(0, i64::from(u32::MAX)),
+        ty if *ty == Type::Oid || ty.is_reg() => integers(0, i64::from(u32::MAX)),
         Type::Text => {
             let mut all: Vec<Value> = TEXTS.iter().map(|text| Value::text(*text)).collect();
             all.push(Value::text("x".repeat(5_000)));
