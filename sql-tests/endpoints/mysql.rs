@@ -67,6 +67,7 @@ pub(crate) async fn faults_lose_nothing() -> Vec<String> {
     let changes =
         futures::future::join_all(changes.map(|(name, sql)| changed(&testbed, name, sql))).await;
     let mut wrong = [killed, stopped, locked, restored, changes.concat()].concat();
+    wrong.extend(interrupted(&testbed).await);
     let _agent = found(&testbed, "crashed").await;
     let load = Load::start(&testbed, "crashed", 0).await;
     testbed.mysql().crash();
@@ -114,6 +115,23 @@ async fn restored(testbed: &Testbed) -> Vec<String> {
     let _ = testbed.mysql().rows("restored", &dump);
     leaves(testbed, "restored").await;
     repaired(testbed, "restored", load).await
+}
+
+/// A reader is interrupted while it parses a trigger, after which MariaDB refuses writes to the table.
+async fn interrupted(testbed: &Testbed) -> Vec<String> {
+    let _agent = found(testbed, "interrupted").await;
+    let load = Load::start(testbed, "interrupted", 0).await;
+    let body = "SET @a = 1;".repeat(10_000);
+    let trigger = format!(
+        "DELIMITER //\nCREATE TRIGGER mine BEFORE UPDATE ON idle FOR EACH ROW BEGIN {body} END//"
+    );
+    testbed.mysql().run("interrupted", &trigger);
+    let read = "FLUSH TABLES idle; \
+        /*M! SET STATEMENT max_statement_time = 0.002 FOR */ SELECT count(*) FROM idle";
+    let _ = testbed.mysql().rows("interrupted", read);
+    let client = testbed.client("interrupted").await;
+    run(&client, "UPDATE idle SET v = 'after' WHERE id = 1").await;
+    repaired(testbed, "interrupted", load).await
 }
 
 /// An idle transaction has read a table that the data cluster changes.

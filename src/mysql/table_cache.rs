@@ -29,6 +29,10 @@ pub(super) async fn evict_broken(session: &mut Session) -> Result<()> {
     let suspects = named.map_or(&triggers[..], std::slice::from_ref);
     let mut tables = Vec::from_iter(suspects.iter().map(|it| quote(&it.string(1))));
     tables.dedup();
+    tracing::warn!(
+        tables = tables.len(),
+        "the server has cached a broken trigger (error 1064); tables are opened again"
+    );
     let _exclusive = shared.tables.write().await;
     end_snapshots(session).await?;
     for table in tables {
