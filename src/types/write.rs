@@ -6,7 +6,7 @@ use pyql_base::error::{Error, SqlState};
 use serde::{Deserialize, Serialize};
 
 use super::id::{TableId, TransactionId};
-use super::value::{Row, Value};
+use super::value::{Row, Value, row_bytes};
 
 /// A hash of one row's canonical encoding (XXH3, 128 bits).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -61,6 +61,30 @@ impl Write {
             Write::EndOfStatement => &[],
         }
     }
+
+    /// The approximate memory that the write takes in bytes, heap memory included.
+    pub fn memory_bytes(&self) -> usize {
+        let of_assignment = |it: &Assignment| match &it.value {
+            Assigned::Constant(value) => value.heap_bytes(),
+            Assigned::Expression { text, parameters } => text.len() + row_bytes(parameters),
+        };
+        let of_change =
+            |it: &RowChange| row_bytes(&it.key) + it.after.as_deref().map_or(0, row_bytes);
+        let heap = match self {
+            Write::Insert { rows, .. } => list_bytes(rows, |it| row_bytes(it)),
+            Write::Update { key, set, .. } => row_bytes(key) + list_bytes(set, of_assignment),
+            Write::Delete { key, .. } => row_bytes(key),
+            Write::Rows { changes, .. } => list_bytes(changes, of_change),
+            Write::Truncate { tables } => size_of_val(&tables[..]),
+            Write::EndOfStatement => 0,
+        };
+        size_of::<Write>() + heap
+    }
+}
+
+/// The memory of a list's buffer and of what its items own.
+fn list_bytes<T>(list: &Vec<T>, heap_bytes: impl Fn(&T) -> usize) -> usize {
+    list.capacity() * size_of::<T>() + list.iter().map(heap_bytes).sum::<usize>()
 }
 
 /// A column of a point update: its position in the row and its new value.

@@ -4,24 +4,59 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use pyql_types::write::Write;
+
 use crate::command::Command;
 use crate::raft::Entry;
 
-/// The maximum size of the entries of all groups in memory. It may be exceeded by entries that are
+/// The maximum memory that the entries of all groups take. It may be exceeded by entries that are
 /// not on disk yet, and by [`OWN_BYTES`] for each group.
 const ALL_BYTES: usize = 32 << 20;
 
-/// The size of the entries that a group keeps in memory however many the others keep.
+/// The encoded size of the entries that a group keeps in memory however many the others keep.
 const OWN_BYTES: usize = 128 << 10;
 
 /// The number of entries that a group keeps in memory whatever their size, until it is idle.
 const NEWEST_KEPT: usize = 1;
 
+/// The approximate memory of a decoded entry without its writes.
+const ENTRY_OVERHEAD_BYTES: usize = 1 << 10;
+
+/// An entry with its sizes.
+struct KeptEntry {
+    entry: Entry,
+    encoded_bytes: usize,
+    memory_bytes: usize,
+}
+
+impl KeptEntry {
+    /// An entry is kept both encoded and decoded. Decoded rows can be many times as large.
+    fn new(entry: Entry, encoded_bytes: usize) -> KeptEntry {
+        let of_writes: usize = match crate::raft::command(&entry).map(Arc::as_ref) {
+            Some(Command::Batch(batch)) => {
+                let writes = batch.transactions.iter().flat_map(|it| &it.writes);
+                writes.map(Write::memory_bytes).sum()
+            }
+            Some(Command::Schema(change)) => change.all_writes().map(Write::memory_bytes).sum(),
+            _ => 0,
+        };
+        KeptEntry {
+            entry,
+            encoded_bytes,
+            memory_bytes: ENTRY_OVERHEAD_BYTES + encoded_bytes + of_writes.max(encoded_bytes),
+        }
+    }
+
+    fn index(&self) -> u64 {
+        self.entry.log_id.index
+    }
+}
+
 /// Consecutive entries up to the end of the log.
 pub(super) struct Tail {
-    entries: VecDeque<(Entry, usize)>,
-    bytes: usize,
-    /// The bytes of the tails of all groups.
+    entries: VecDeque<KeptEntry>,
+    encoded_bytes: usize,
+    /// The memory of the tails of all groups.
     all_bytes: Arc<AtomicUsize>,
     /// Entries up to here are on disk; later ones must stay in memory.
     flushed: u64,
@@ -32,29 +67,30 @@ impl Tail {
     pub(super) fn new(last: u64, all_bytes: Arc<AtomicUsize>) -> Tail {
         Tail {
             entries: VecDeque::new(),
-            bytes: 0,
+            encoded_bytes: 0,
             all_bytes,
             flushed: last,
         }
     }
 
     pub(super) fn first(&self) -> Option<u64> {
-        self.entries.front().map(|(entry, _)| entry.log_id.index)
+        self.entries.front().map(KeptEntry::index)
     }
 
     /// Adds the next entry. An entry that is not consecutive starts a new tail.
-    pub(super) fn push(&mut self, entry: Entry, bytes: usize) {
+    pub(super) fn push(&mut self, entry: Entry, encoded_bytes: usize) {
         let follows = self
             .entries
             .back()
-            .is_none_or(|(last, _)| last.log_id.index + 1 == entry.log_id.index);
+            .is_none_or(|last| last.index() + 1 == entry.log_id.index);
         if !follows {
             self.clear();
         }
-        let bytes = bytes * copies(&entry);
-        self.bytes += bytes;
-        self.all_bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.entries.push_back((entry, bytes));
+        let kept = KeptEntry::new(entry, encoded_bytes);
+        self.encoded_bytes += encoded_bytes;
+        self.all_bytes
+            .fetch_add(kept.memory_bytes, Ordering::Relaxed);
+        self.entries.push_back(kept);
     }
 
     /// Records that entries up to `index` are on disk, and drops old entries if
@@ -62,7 +98,7 @@ impl Tail {
     pub(super) fn flushed(&mut self, index: u64) {
         self.flushed = self.flushed.max(index);
         // The newest entries are about to be applied and delivered.
-        while self.bytes > OWN_BYTES
+        while self.encoded_bytes > OWN_BYTES
             && self.entries.len() > NEWEST_KEPT
             && self.all_bytes.load(Ordering::Relaxed) > ALL_BYTES
             && self.drop_oldest()
@@ -77,49 +113,46 @@ impl Tail {
 
     /// Returns `false` if there is no entry that is on disk.
     fn drop_oldest(&mut self) -> bool {
-        let is_flushed = |(entry, _): &mut (Entry, usize)| entry.log_id.index <= self.flushed;
-        let dropped = self.entries.pop_front_if(is_flushed);
-        dropped.map(|(_, bytes)| self.subtract(bytes)).is_some()
+        let dropped = self.entries.pop_front_if(|it| it.index() <= self.flushed);
+        dropped.map(|it| self.subtract(&it)).is_some()
     }
 
-    fn subtract(&mut self, bytes: usize) {
-        self.bytes -= bytes;
-        self.all_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    fn subtract(&mut self, dropped: &KeptEntry) {
+        self.encoded_bytes -= dropped.encoded_bytes;
+        self.all_bytes
+            .fetch_sub(dropped.memory_bytes, Ordering::Relaxed);
     }
 
     pub(super) fn truncate(&mut self, since: u64) {
-        while let Some((entry, bytes)) = self.entries.back() {
-            if entry.log_id.index < since {
-                break;
-            }
-            self.subtract(*bytes);
-            self.entries.pop_back();
+        while let Some(dropped) = self.entries.pop_back_if(|it| it.index() >= since) {
+            self.subtract(&dropped);
         }
         debug_assert!(
-            !self.entries.is_empty() || self.bytes == 0,
+            !self.entries.is_empty() || self.encoded_bytes == 0,
             "the bytes of the tail are those of its entries"
         );
         self.flushed = self.flushed.min(since.saturating_sub(1));
     }
 
     pub(super) fn clear(&mut self) {
-        self.entries.clear();
-        self.subtract(self.bytes);
+        for kept in std::mem::take(&mut self.entries) {
+            self.subtract(&kept);
+        }
     }
 
-    /// Entries `from..=to`, up to `limit` bytes but at least one; `None` if
+    /// Entries `from..=to`, up to `limit` encoded bytes but at least one; `None` if
     /// `from` is not in memory.
     pub(super) fn range(&self, from: u64, to: u64, limit: usize) -> Option<Vec<Entry>> {
         let first = self.first()?;
         let skip = usize::try_from(from.checked_sub(first)?).ok()?;
         let mut size = 0;
         let mut found = Vec::new();
-        for (entry, bytes) in self.entries.iter().skip(skip) {
-            size += bytes;
-            if entry.log_id.index > to || (size > limit && !found.is_empty()) {
+        for kept in self.entries.iter().skip(skip) {
+            size += kept.encoded_bytes;
+            if kept.index() > to || (size > limit && !found.is_empty()) {
                 break;
             }
-            found.push(entry.clone());
+            found.push(kept.entry.clone());
         }
         Some(found)
     }
@@ -131,11 +164,58 @@ impl Drop for Tail {
     }
 }
 
-/// The number of copies of an entry's bytes in memory: two for chunks (encoded and decoded),
-/// otherwise one.
-fn copies(entry: &Entry) -> usize {
-    match crate::raft::command(entry).map(Arc::as_ref) {
-        Some(Command::Chunk(_)) => 2,
-        _ => 1,
+#[cfg(test)]
+mod tests {
+    use pyql_types::Value;
+    use pyql_types::id::{Boot, ClusterId, NodeId, SchemaVersion, TableId, TransactionId};
+    use pyql_types::write::Transaction;
+
+    use super::*;
+    use crate::command::Batch;
+    use crate::raft::{LogId, Proposal};
+
+    /// An insert of NULLs, which take a MiB in memory and far less in the log.
+    fn wide_insert() -> Proposal {
+        let rows = vec![vec![Value::Null; (1 << 20) / size_of::<Value>()]];
+        let table = TableId(1);
+        let id = TransactionId {
+            node: NodeId(1),
+            boot: Boot(1),
+            number: 1,
+        };
+        let writes = vec![Write::Insert { table, rows }];
+        let batch = Batch {
+            cluster: ClusterId(uuid::Uuid::nil()),
+            schema: SchemaVersion(0),
+            transactions: vec![Transaction { id, writes }],
+            sequence_values: Vec::new(),
+            settled: None,
+            idempotency_records: Vec::new(),
+            chunks: None,
+        };
+        Proposal::new(Command::Batch(batch.into()), None, None, None).unwrap()
+    }
+
+    #[test]
+    fn the_limit_counts_decoded_rows() {
+        let (all_bytes, proposal) = (Arc::<AtomicUsize>::default(), wide_insert());
+        let mut tail = Tail::new(0, all_bytes.clone());
+        for index in 1..=100 {
+            let log_id = LogId {
+                index,
+                ..LogId::default()
+            };
+            let payload = openraft::EntryPayload::Normal(proposal.clone());
+            tail.push(Entry { log_id, payload }, proposal.size());
+        }
+        tail.flushed(10);
+        assert_eq!(tail.first(), Some(11), "the others are not on disk");
+        tail.flushed(100);
+        assert!((ALL_BYTES >> 21..ALL_BYTES >> 20).contains(&tail.entries.len()));
+        let message = tail.range(90, 100, 3 * proposal.size());
+        assert_eq!(message.unwrap().len(), 3);
+        tail.truncate(95);
+        drop(tail);
+        assert_eq!(all_bytes.load(Ordering::Relaxed), 0);
     }
 }
