@@ -10,6 +10,7 @@ use openraft::{AnyError, OptionalSend, RaftLogReader, StorageIOError};
 use super::Store;
 use super::database::{MetaKey, StoreChange};
 use super::file::{encode, meta};
+use super::tail::KeptEntry;
 use super::writer::{JobCompletion, WriteJob};
 use crate::raft::{Entry, Group, LogId, StorageError, Vote};
 
@@ -134,16 +135,16 @@ impl RaftLogStorage<Group> for Store {
             }
             let bytes = encode(&entry).map_err(write_failed)?;
             let index = entry.log_id.index;
-            appended.push((entry, bytes.len()));
+            appended.push(KeptEntry::new(entry, bytes.len()));
             changes.push(StoreChange::Put { index, bytes });
         }
-        let Some(last) = appended.last().map(|(entry, _)| entry.log_id) else {
+        let Some(last) = appended.last().map(KeptEntry::log_id) else {
             callback.log_io_completed(Ok(()));
             return Ok(());
         };
         {
             let mut marks = self.0.marks.lock();
-            let next = appended[0].0.log_id.index;
+            let next = appended[0].log_id().index;
             if marks.last == marks.purged {
                 marks.begin = next;
             }
@@ -160,8 +161,8 @@ impl RaftLogStorage<Group> for Store {
         }
         {
             let mut tail = self.0.tail.lock();
-            for (entry, bytes) in appended {
-                tail.push(entry, bytes);
+            for entry in appended {
+                tail.push(entry);
             }
         }
         let done = JobCompletion::Appended {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use pyql_types::write::Write;
 
 use crate::command::Command;
-use crate::raft::Entry;
+use crate::raft::{Entry, LogId};
 
 /// The maximum memory that the entries of all groups take. It may be exceeded by entries that are
 /// not on disk yet, and by [`OWN_BYTES`] for each group.
@@ -23,7 +23,7 @@ const NEWEST_KEPT: usize = 1;
 const ENTRY_OVERHEAD_BYTES: usize = 1 << 10;
 
 /// An entry with its sizes.
-struct KeptEntry {
+pub(super) struct KeptEntry {
     entry: Entry,
     encoded_bytes: usize,
     memory_bytes: usize,
@@ -31,7 +31,7 @@ struct KeptEntry {
 
 impl KeptEntry {
     /// An entry is kept both encoded and decoded. Decoded rows can be many times as large.
-    fn new(entry: Entry, encoded_bytes: usize) -> KeptEntry {
+    pub(super) fn new(entry: Entry, encoded_bytes: usize) -> KeptEntry {
         let of_writes: usize = match crate::raft::command(&entry).map(Arc::as_ref) {
             Some(Command::Batch(batch)) => {
                 let writes = batch.transactions.iter().flat_map(|it| &it.writes);
@@ -45,6 +45,10 @@ impl KeptEntry {
             encoded_bytes,
             memory_bytes: ENTRY_OVERHEAD_BYTES + encoded_bytes + of_writes.max(encoded_bytes),
         }
+    }
+
+    pub(super) fn log_id(&self) -> LogId {
+        self.entry.log_id
     }
 
     fn index(&self) -> u64 {
@@ -78,16 +82,15 @@ impl Tail {
     }
 
     /// Adds the next entry. An entry that is not consecutive starts a new tail.
-    pub(super) fn push(&mut self, entry: Entry, encoded_bytes: usize) {
+    pub(super) fn push(&mut self, kept: KeptEntry) {
         let follows = self
             .entries
             .back()
-            .is_none_or(|last| last.index() + 1 == entry.log_id.index);
+            .is_none_or(|last| last.index() + 1 == kept.index());
         if !follows {
             self.clear();
         }
-        let kept = KeptEntry::new(entry, encoded_bytes);
-        self.encoded_bytes += encoded_bytes;
+        self.encoded_bytes += kept.encoded_bytes;
         self.all_bytes
             .fetch_add(kept.memory_bytes, Ordering::Relaxed);
         self.entries.push_back(kept);
@@ -172,7 +175,7 @@ mod tests {
 
     use super::*;
     use crate::command::Batch;
-    use crate::raft::{LogId, Proposal};
+    use crate::raft::Proposal;
 
     /// An insert of NULLs, which take a MiB in memory and far less in the log.
     fn wide_insert() -> Proposal {
@@ -206,7 +209,7 @@ mod tests {
                 ..LogId::default()
             };
             let payload = openraft::EntryPayload::Normal(proposal.clone());
-            tail.push(Entry { log_id, payload }, proposal.size());
+            tail.push(KeptEntry::new(Entry { log_id, payload }, proposal.size()));
         }
         tail.flushed(10);
         assert_eq!(tail.first(), Some(11), "the others are not on disk");
