@@ -16,7 +16,7 @@ pub(super) const KEY: &str = "a key of more than thirty-two characters";
 pub(super) const ARCHIVE: &str = "--from store --key-file key";
 
 /// The time limit for the archive to reach a state.
-const REACH_MAX: Duration = Duration::from_secs(90);
+pub(super) const REACH_MAX: Duration = Duration::from_secs(90);
 
 const GROUP: &str = "
     CREATE ROLE readers; CREATE USER app PASSWORD 'the old one' IN ROLE readers CONNECTION LIMIT 9;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::archive::{
-    ARCHIVE, as_admin, directory, files, flags, founder, is_archived, now, point_to, tool, until,
+    ARCHIVE, REACH_MAX, as_admin, directory, files, flags, founder, is_archived, now, point_to,
+    tool, until,
 };
 use super::{databases, demo};
 use crate::cluster::has_logged;
@@ -122,9 +123,13 @@ async fn a_restore_of_an_archive_exceeds_limits_and_resumes_without_harm() {
     let node = founder(&directory.path().join("new"), &[]);
     let (tool, admin) = (tool(&directory, &node), as_admin(&node, "pyql").await);
     let meanwhile = tokio::spawn(async move {
-        while databases(&admin).await.is_empty() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let has_begun = async {
+            while databases(&admin).await.is_empty() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let waited = tokio::time::timeout(REACH_MAX, has_begun).await;
+        waited.expect("the restore creates a data cluster");
         run(&admin, "DROP USER dismissed").await;
         admin
     });
