@@ -60,8 +60,7 @@ pub(super) struct SessionDirectory {
     /// Shared while a snapshot is opened, and exclusive while tables are changed.
     pub(super) tables: RwLock<()>,
     pub(super) prepared: Mutex<super::xa::PreparedTransactions>,
-    /// The server's message about a trigger that it could not parse, until the writer mends that.
-    pub(super) trigger_error: Mutex<Option<String>>,
+    pub(super) trigger_error: Mutex<super::trigger_error::TriggerError>,
     /// Whether the log already says that triggers cannot be created.
     pub(super) has_warned_of_triggers: AtomicBool,
     /// Whether the server had no TLS at the last attempt. The driver learns that only by giving up

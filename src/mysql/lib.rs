@@ -45,6 +45,7 @@ mod table_cache;
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
+mod trigger_error;
 mod writing;
 mod xa;
 

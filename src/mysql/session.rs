@@ -281,7 +281,8 @@ impl Session {
         if let Err(mysql_async::Error::Server(error)) = &answer
             && is_broken_trigger(error)
         {
-            *self.config.shared.trigger_error.lock() = Some(error.message.clone());
+            let trigger_error = &self.config.shared.trigger_error;
+            trigger_error.lock().report(&error.message);
         }
         answer.map_err(storage_error)
     }

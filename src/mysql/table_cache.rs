@@ -10,34 +10,47 @@
 use pyql_db_server::connection::Result;
 use pyql_types::name::quote;
 
+use super::errors::{LOCKED, is_among};
 use super::session::Session;
 use super::switch::end_snapshots;
+use super::trigger_error::may_concern;
 
-/// The names of pyql's triggers and their tables.
-const TRIGGERS: &str = "SELECT trigger_name, event_object_table FROM information_schema.triggers \
-    WHERE event_object_schema = database() AND left(trigger_name, 6) = '_pyql_' ORDER BY 2";
+/// The triggers of pyql's tables, which are those with a trigger of pyql, and the table of each.
+const TRIGGERS: &str = "WITH found AS (
+        SELECT trigger_name AS name, event_object_table AS of_table
+        FROM information_schema.triggers WHERE event_object_schema = database())
+    SELECT name, of_table FROM found
+    WHERE BINARY of_table IN (SELECT of_table FROM found WHERE left(name, 6) = '_pyql_') ORDER BY 2";
 
-/// Closes the table whose trigger the server has last failed to parse, if there is one. Unless the
-/// error has named one of pyql's triggers, it closes all tables that have such.
+/// Closes those of pyql's tables that may have the trigger that the server last failed to parse.
+/// It skips a table that is in use, since its readers would queue behind a waiting ALTER.
 pub(super) async fn evict_broken(session: &mut Session) -> Result<()> {
     let shared = session.config.shared.clone();
-    let Some(error) = shared.trigger_error.lock().take() else {
+    let message = shared.trigger_error.lock().take_due(session.runtime.now());
+    let Some(message) = message.filter(|_| session.is_mariadb) else {
         return Ok(());
     };
-    let triggers = session.fetch(TRIGGERS).await?;
-    let named = triggers.iter().find(|it| error.contains(&it.string(0)));
-    let suspects = named.map_or(&triggers[..], std::slice::from_ref);
+    let mut suspects = session.fetch(TRIGGERS).await?;
+    suspects.retain(|it| may_concern(&message, &it.string(0)));
     let mut tables = Vec::from_iter(suspects.iter().map(|it| quote(&it.string(1))));
     tables.dedup();
-    tracing::warn!(
-        tables = tables.len(),
-        "the server has cached a broken trigger (error 1064); tables are opened again"
-    );
+    if tables.is_empty() {
+        return Ok(());
+    }
     let _exclusive = shared.tables.write().await;
     end_snapshots(session).await?;
-    for table in tables {
-        let sql = format!("ALTER TABLE {table} ENABLE KEYS");
-        session.run(&sql).await?;
+    let mut in_use = Vec::new();
+    for table in &tables {
+        let sql = format!("ALTER TABLE {table} NOWAIT ENABLE KEYS");
+        match session.run(&sql).await {
+            Err(error) if is_among(&error, &LOCKED) => in_use.push(table),
+            other => other?,
+        }
     }
+    tracing::warn!(
+        tables = tables.len(),
+        ?in_use,
+        "the server has cached a broken trigger (error 1064); tables are opened again unless in use"
+    );
     Ok(())
 }

@@ -7,7 +7,9 @@ use pyql_sqlite::StorageError;
 use pyql_types::id::Index;
 
 use super::room;
+use super::table_cache::evict_broken;
 use super::testing::{Server, session};
+use super::trigger_error::TriggerError;
 
 type Pair = pyql_db_server::conformance::ReplicaPair<Server>;
 
@@ -168,6 +170,37 @@ async fn writes_go_on_after_a_reader_was_interrupted_in_a_trigger() {
         let _ = pair.writer.apply(&batch, &mut |_| {}).await;
         assert!(pair.apply(&transactions).await[0].result.is_ok());
         assert_eq!(pair.compare("one row").await, 1);
+    }
+}
+
+#[tokio::test]
+async fn a_broken_trigger_leaves_foreign_and_locked_tables_alone() {
+    let tables = "CREATE TABLE held (id int PRIMARY KEY); CREATE TABLE t (id int PRIMARY KEY)";
+    let pair = Pair::new(tables).await;
+    let mut owner = session(&pair.config).await;
+    let sql = "CREATE TABLE audit (id int); \
+        CREATE TRIGGER on_audit BEFORE INSERT ON audit FOR EACH ROW SET @a = 1; \
+        CREATE TRIGGER on_t BEFORE INSERT ON t FOR EACH ROW SET @a = 1; \
+        BEGIN; SELECT * FROM held";
+    owner.run(sql).await.unwrap();
+    let cases = [
+        ("Trigger 'on_audit'", 0),
+        ("Trigger 'on_t'", 1),
+        // The third table is `_pyql_edits`.
+        ("Unknown trigger", 3),
+    ];
+    for (subject, alterations) in cases {
+        let mut error = TriggerError::default();
+        error.report(&format!("{subject} has an error in its body"));
+        *pair.config.shared.trigger_error.lock() = error;
+        let mut writer = session(&pair.config).await;
+        // A wait for the lock ends with an error that is not one of a lock.
+        let limits = "/*M! SET lock_wait_timeout = 60, max_statement_time = 20 */";
+        writer.run(limits).await.unwrap();
+        evict_broken(&mut writer).await.unwrap();
+        let status = writer.fetch("SHOW STATUS LIKE 'Com_alter_table'").await;
+        let expected = if writer.is_mariadb { alterations } else { 0 };
+        assert_eq!(status.unwrap()[0].parsed::<u8>(1).unwrap(), expected);
     }
 }
 
