@@ -38,10 +38,10 @@ pub async fn rewind(
     let first = listings[0].generation;
     let backup: Backup = archive.get(&first.folder(), File::Backup { time }).await?;
     check_format(backup.head.format)?;
-    let file = CopyFile(directory.join(format!("{cluster}.db")));
+    let file = CopyFile::owned(directory.join(format!("{cluster}.db")));
     for number in 0..backup.pieces {
         progress("reading the backup", (number, backup.pieces));
-        let (path, runtime) = (file.0.clone(), archive.runtime().clone());
+        let (path, runtime) = (file.path().to_owned(), archive.runtime().clone());
         let append = move |_: &str, piece: Vec<u8>| {
             let end = runtime.disk().length(&path).unwrap_or(0);
             runtime
@@ -86,7 +86,7 @@ pub async fn rewind(
             )),
         );
     }
-    let path = file.0.clone();
+    let path = file.path().to_owned();
     let schema = archive.runtime().blocking(move || schema_of(&path)).await?;
     Ok(Snapshot {
         file,
@@ -167,7 +167,7 @@ impl Rewinding<'_> {
     /// Applies the entries up to the moment. Returns whether a later one was found.
     async fn follow(&mut self, route: &Route, progress: Progress<'_>) -> Result<bool> {
         let runtime = self.archive.runtime();
-        let path = self.file.0.clone();
+        let path = self.file.path().to_owned();
         let mut replay = runtime.blocking(move || Replay::open(&path)).await?;
         for (number, &(generation, after, upto)) in route.segments.iter().enumerate() {
             progress(

@@ -40,7 +40,7 @@ impl Upload {
     /// Returns when the backup is complete. After the first piece, it goes on if the future is dropped.
     pub(crate) async fn run(self, group: &GroupHandle) -> Result<()> {
         let disk = group.runtime.disk();
-        let length = disk.length(&self.snapshot.file.0).map_err(unreadable)?;
+        let length = disk.length(self.snapshot.file.path()).map_err(unreadable)?;
         self.write_piece(0, length).await;
         group.prove_leadership().await?;
         let (tell, outcome) = oneshot::channel();
@@ -88,7 +88,7 @@ impl Upload {
         let (id, offset) = (self.id, number * PIECE_BYTES);
         job.advance(offset, length, runtime.now());
         let write = || {
-            let (path, disk) = (self.snapshot.file.0.clone(), runtime.disk());
+            let (path, disk) = (self.snapshot.file.path().to_owned(), runtime.disk());
             let read = move || {
                 disk.read_part(&path, offset, PIECE_BYTES as usize)
                     .map_err(unreadable)

@@ -146,7 +146,7 @@ impl Export {
             schema.locale.clone_from(&cluster.locale);
         }
         let definitions = definitions(catalog, cluster, schema, sequence_values);
-        let source = TransferSource::open(&file.0).map_err(failed)?;
+        let source = TransferSource::open(file.path()).map_err(failed)?;
         let rows = source.count(&definitions.schema).map_err(failed)?;
         Ok(Export {
             id,

@@ -1,6 +1,5 @@
 //! Copies a data cluster to a file at one index of its log, while clients go on.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,11 +9,11 @@ use pyql_catalog::schema::Schema;
 use pyql_catalog::source::Phase;
 use pyql_catalog::{Replica, ReplicaLocation, ReplicaState, SequenceValues};
 use pyql_dispatch::Dispatch;
+pub use pyql_endpoint::CopyFile;
 use pyql_endpoint::{CopyProgress, CopySource};
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::refused::dropped;
 use pyql_manager::source::Order;
-use pyql_sqlite::copy::discard;
 use pyql_types::id::Index;
 use tokio_util::sync::CancellationToken;
 
@@ -51,15 +50,6 @@ pub struct Snapshot {
     pub sequence_values: SequenceValues,
 }
 
-/// The file with a copy, which is deleted when this is dropped.
-pub struct CopyFile(pub PathBuf);
-
-impl Drop for CopyFile {
-    fn drop(&mut self) {
-        discard(&self.0);
-    }
-}
-
 /// Copies the data cluster with all writes that were acknowledged before.
 pub async fn take(request: &SnapshotRequest<'_>) -> Result<Snapshot> {
     let cluster = request.cluster;
@@ -77,7 +67,7 @@ pub async fn take(request: &SnapshotRequest<'_>) -> Result<Snapshot> {
     // Replicas that were just opened pass the fencing entry only after their checks.
     let fencing_index = cluster.log.fencing_index().unwrap_or_default();
     wait_until_stable(cluster, before.last_write.max(fencing_index)).await?;
-    let (file, copy) = copy_any(request, before.last_write).await?;
+    let copy = copy_any(request, before.last_write).await?;
     // The positions of sequences are not in the replicas, and may have moved since.
     let mut sequence_values = before.sequence_values.clone();
     history::scan(&cluster.log, state.applied, copy.index, |entry| {
@@ -118,7 +108,7 @@ pub async fn take(request: &SnapshotRequest<'_>) -> Result<Snapshot> {
         lacks_imports: copy.schema.without_imports().tables.len() != copy.schema.tables.len(),
     };
     Ok(Snapshot {
-        file,
+        file: copy.file,
         head,
         schema: copy.schema,
         sequence_values,
@@ -142,10 +132,7 @@ async fn counters_of_source(request: &SnapshotRequest<'_>) -> Result<SequenceVal
 }
 
 /// Copies a replica in sync, if possible one of this node.
-async fn copy_any(
-    request: &SnapshotRequest<'_>,
-    at_least: Index,
-) -> Result<(CopyFile, CopySource)> {
+async fn copy_any(request: &SnapshotRequest<'_>, at_least: Index) -> Result<CopySource> {
     let state = request.cluster.definition()?;
     let mut sources: Vec<&Replica> = state.in_sync().collect();
     let here = ReplicaLocation::Embedded(request.dispatch.node());
@@ -163,7 +150,7 @@ async fn copy(
     request: &SnapshotRequest<'_>,
     replica: &Replica,
     at_least: Index,
-) -> Result<(CopyFile, CopySource)> {
+) -> Result<CopySource> {
     let cluster = request.cluster;
     let unusable = |reason: &dyn std::fmt::Display| {
         Error::unavailable(format!("replica {} cannot be copied: {reason}", replica.id))
@@ -178,7 +165,6 @@ async fn copy(
     let copied = cluster.runtime.timeout(COPY_MAX, copying).await;
     let copied = copied.map_err(|_| unusable(&"it takes too long"))?;
     let copy = copied.map_err(failed)?;
-    let file = CopyFile(copy.path.clone());
     member.endpoint.check().await.map_err(failed)?;
     // The replica may have been ahead of the others, and diverge from them in its last entries.
     wait_until_stable(cluster, copy.index.min(cluster.definition()?.last_write)).await?;
@@ -188,7 +174,7 @@ async fn copy(
             && (it.since == replica.since || replica.incarnation.is_none())
     });
     if has_stayed && copy.index >= at_least && !member.damaged.load(Ordering::Relaxed) {
-        Ok((file, copy))
+        Ok(copy)
     } else {
         Err(unusable(&"it has not stayed in sync"))
     }

@@ -9,7 +9,7 @@ use pyql_sqlite::copy::{copy_path, remove_leftovers};
 use pyql_types::id::Term;
 
 use super::message::{CallResult, CopyHead, CopyId, EndpointAnswer, EndpointRequest, PART_BYTES};
-use super::{CopyProgress, CopySource, Endpoint, Fault};
+use super::{CopyFile, CopyProgress, CopySource, Endpoint, Fault};
 
 /// Handles one call of the leader to a replica in this process.
 pub struct CallHandler<'a> {
@@ -67,7 +67,8 @@ impl CallHandler<'_> {
         match request {
             EndpointRequest::CopyOut(copy) => {
                 let made = self.replica.copy_out(self.copy_progress.clone()).await?;
-                disk.rename(&made.path, &self.path(copy)).map_err(failed)?;
+                disk.rename(made.file.path(), &self.path(copy))
+                    .map_err(failed)?;
                 Ok(EndpointAnswer::Copy(CopyHead {
                     copy,
                     index: made.index,
@@ -104,13 +105,15 @@ impl CallHandler<'_> {
                 removed.map(|()| EndpointAnswer::Done).map_err(failed)
             }
             EndpointRequest::KeepDifferences(head, written) => {
-                let source = self.source(head);
+                // The copy is loaded by a later call.
+                let source = self.source(head, CopyFile::borrowed);
                 let added = self.replica.save_differences(&source, written).await?;
                 Ok(self.saved_rows(added))
             }
             EndpointRequest::CopyIn(head) => {
                 let copy_progress = self.copy_progress.clone();
-                let position = self.replica.copy_in(self.source(head), copy_progress).await;
+                let source = self.source(head, CopyFile::owned);
+                let position = self.replica.copy_in(source, copy_progress).await;
                 position.map(EndpointAnswer::Position)
             }
             _ => Err(Fault::Failed(
@@ -130,11 +133,11 @@ impl CallHandler<'_> {
         copy_path(self.beside, copy)
     }
 
-    fn source(&self, head: CopyHead) -> CopySource {
+    fn source(&self, head: CopyHead, file_at: fn(PathBuf) -> CopyFile) -> CopySource {
         CopySource {
             index: head.index,
             checksum: head.checksum,
-            path: self.path(head.copy),
+            file: file_at(self.path(head.copy)),
             schema: head.schema,
             term: self.term,
         }

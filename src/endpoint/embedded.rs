@@ -53,9 +53,9 @@ use super::gate::Gate;
 use super::reads::ReadService;
 use super::saved_rows::SavedRows;
 use super::{
-    Apply, ApplyResult, CopyProgress, CopySource, Endpoint, Fault, FollowerSnapshot, HashRequest,
-    HashSubject, LeaseGrant, QueryMode, QueryRows, Read, ReadError, ReadLevel, ReadNow,
-    ReplicaPosition, RowStream, SnapshotId, Stamp, TableHash,
+    Apply, ApplyResult, CopyFile, CopyProgress, CopySource, Endpoint, Fault, FollowerSnapshot,
+    HashRequest, HashSubject, LeaseGrant, QueryMode, QueryRows, Read, ReadError, ReadLevel,
+    ReadNow, ReplicaPosition, RowStream, SnapshotId, Stamp, TableHash,
 };
 
 pub use config::EmbeddedConfig;
@@ -513,7 +513,7 @@ impl Endpoint for Embedded {
     async fn copy_out(&self, copy_progress: Arc<CopyProgress>) -> Result<CopySource, Fault> {
         let path = self.path.clone();
         let named_after = self.user_copies.as_ref().unwrap_or(&path);
-        let target = copy::copy_path(named_after, self.runtime.random_u64());
+        let file = CopyFile::owned(copy::copy_path(named_after, self.runtime.random_u64()));
         let copy_out = match self.user_copies {
             Some(_) => transfer::copy_out,
             None => copy::copy_out,
@@ -523,26 +523,19 @@ impl Endpoint for Embedded {
         let before = self.applied();
         let copied = self.background.run(move || {
             let pace = RefCell::new(Throttle::of_share(COPY_SHARE));
-            let copied = copy_out(&path, &target, &|rows, of_rows| {
+            let copied = copy_out(&path, file.path(), &|rows, of_rows| {
                 copy_progress.set(rows, of_rows);
                 if gate.applied() != before {
                     pace.borrow_mut().throttle();
                 }
             });
-            match copied {
-                Ok((log_position, schema)) => Ok(CopySource {
-                    index: log_position.applied,
-                    checksum: log_position.checksum,
-                    schema,
-                    path: target,
-                    term: None,
-                }),
-                Err(error) => {
-                    // The incomplete copy is useless.
-                    let _ = std::fs::remove_file(&target);
-                    Err(error)
-                }
-            }
+            copied.map(|(log_position, schema)| CopySource {
+                index: log_position.applied,
+                checksum: log_position.checksum,
+                schema,
+                file,
+                term: None,
+            })
         });
         copied.await.map_err(failed)
     }
@@ -570,7 +563,7 @@ impl Endpoint for Embedded {
         since: ChangedKeys,
     ) -> Result<u64, Fault> {
         let own = self.path.clone();
-        let agreed = source.path.clone();
+        let agreed = source.file.path().to_owned();
         let now = self.runtime.unix_micros();
         let find = move || difference::find(&own, &agreed, &since, now);
         let found = self.background.run(find).await.map_err(failed)?;

@@ -144,7 +144,7 @@ impl Endpoint for Fenced {
         source: &CopySource,
         since: ChangedKeys,
     ) -> Result<u64, Fault> {
-        let source = source.clone().of_term(Some(self.term));
+        let source = source.borrowed().of_term(Some(self.term));
         self.admitted()?.save_differences(&source, since).await
     }
 

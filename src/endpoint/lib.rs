@@ -12,6 +12,7 @@ pub mod apply_batch;
 mod boundary;
 mod calls;
 pub mod channel;
+mod copy_file;
 pub mod directory;
 pub mod embedded;
 pub mod fenced;
@@ -34,6 +35,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+pub use copy_file::CopyFile;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Agent, EngineKind, SequenceValues};
@@ -664,17 +666,26 @@ impl CopyProgress {
 }
 
 /// A copy of a whole replica, in a file on this machine.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct CopySource {
     pub index: Index,
     pub checksum: u128,
     pub schema: Arc<Schema>,
-    pub path: std::path::PathBuf,
+    pub file: CopyFile,
     /// The term of the leader that wants it installed. It is checked again during the work.
     pub term: Option<Term>,
 }
 
 impl CopySource {
+    /// The same copy, without the ownership of its file.
+    fn borrowed(&self) -> CopySource {
+        CopySource {
+            schema: self.schema.clone(),
+            file: CopyFile::borrowed(self.file.path().to_owned()),
+            ..*self
+        }
+    }
+
     fn of_term(self, term: Option<Term>) -> CopySource {
         CopySource { term, ..self }
     }

@@ -36,8 +36,8 @@ use super::reads::ReadService;
 use super::saved_rows::SavedRows;
 use super::whole::service::QueryService;
 use super::{
-    Apply, ApplyResult, CopyProgress, CopySource, Endpoint, Fault, HashRequest, HashSubject,
-    LeaseGrant, ReplicaPosition, Stamp, TableHash,
+    Apply, ApplyResult, CopyFile, CopyProgress, CopySource, Endpoint, Fault, HashRequest,
+    HashSubject, LeaseGrant, ReplicaPosition, Stamp, TableHash,
 };
 
 use source::Readers;
@@ -413,20 +413,17 @@ impl Endpoint for ServerEndpoint {
     }
 
     async fn copy_out(&self, copy_progress: Arc<CopyProgress>) -> Result<CopySource, Fault> {
-        let path = copy::copy_path(&self.copies, self.runtime.random_u64());
+        let file = CopyFile::owned(copy::copy_path(&self.copies, self.runtime.random_u64()));
         let waiting = IdleReader::connect(&*self.server, &self.runtime).await;
         let mut snapshot = waiting.map_err(failed)?.pin().await.map_err(failed)?;
         let on_progress = |rows, of_rows| copy_progress.set(rows, of_rows);
-        if let Err(error) = snapshot.copy_out(&path, &self.runtime, &on_progress).await {
-            // The incomplete copy is useless.
-            let _ = self.runtime.disk().remove(&path);
-            return Err(failed(error));
-        }
+        let copied = snapshot.copy_out(file.path(), &self.runtime, &on_progress);
+        copied.await.map_err(failed)?;
         Ok(CopySource {
             index: snapshot.log_position.applied,
             checksum: snapshot.log_position.checksum,
             schema: snapshot.schema.clone(),
-            path,
+            file,
             term: None,
         })
     }
@@ -439,13 +436,13 @@ impl Endpoint for ServerEndpoint {
         let mut state = self.state.lock().await;
         let state = &mut *state;
         let copied = async {
-            let log_position = copy::inspect(&source.path).map_err(failed)?;
+            let log_position = copy::inspect(source.file.path()).map_err(failed)?;
             if (log_position.applied, log_position.checksum) != (source.index, source.checksum) {
                 return Err(Fault::Failed("the copy is not what it says".to_owned()));
             }
             let writer = self.open(state).await?;
             let copied = writer
-                .copy_in(&source.path, &|rows| copy_progress.set(rows, 0))
+                .copy_in(source.file.path(), &|rows| copy_progress.set(rows, 0))
                 .await;
             copied.map_err(failed)?;
             writer.set_cluster(self.cluster).await.map_err(failed)
@@ -459,7 +456,6 @@ impl Endpoint for ServerEndpoint {
             // Closing the connection takes back what was loaded.
             state.writer = None;
         }
-        copy::discard(&source.path);
         copied?;
         self.begin_incarnation(state);
         self.position_in(state).await
@@ -474,15 +470,11 @@ impl Endpoint for ServerEndpoint {
         source: &CopySource,
         since: ChangedKeys,
     ) -> Result<u64, Fault> {
-        let own = self.copy_out(Arc::default()).await?.path;
-        let agreed = source.path.clone();
+        let own = self.copy_out(Arc::default()).await?.file;
+        let agreed = source.file.path().to_owned();
         let saved_rows = self.saved_rows.clone();
         let now = self.runtime.unix_micros();
-        let find = move || {
-            let found = difference::find(&own, &agreed, &since, now);
-            copy::discard(&own);
-            found
-        };
+        let find = move || difference::find(own.path(), &agreed, &since, now);
         let found = self.runtime.blocking(find).await.map_err(failed)?;
         // Rows that a later leader has written meanwhile are no damage.
         self.gate.check_term(source.term)?;

@@ -151,7 +151,7 @@ impl WriterThread {
             }
             WriterJob::Pin(pin, reply) => self.pin(*pin, reply),
             WriterJob::CopyIn(source, copy_progress, reply) => {
-                let _ = reply.send(self.copy_in(&source, &copy_progress));
+                let _ = reply.send(self.copy_in(*source, &copy_progress));
             }
             WriterJob::RestoreDeleted(reply) => {
                 let _ = reply.send(self.restore_deleted());
@@ -422,25 +422,24 @@ impl WriterThread {
     /// Replaces the file with a copy, or only its tables if it is a user's.
     fn copy_in(
         &mut self,
-        source: &CopySource,
+        source: CopySource,
         copy_progress: &CopyProgress,
     ) -> Result<ReplicaPosition, Fault> {
-        let log_position = copy::inspect(&source.path).map_err(failed)?;
+        let log_position = copy::inspect(source.file.path()).map_err(failed)?;
         if log_position.applied != source.index || log_position.checksum != source.checksum {
             return Err(Fault::Failed("the copy is not what it says".to_owned()));
         }
         // A later leader that calls from here on waits, and then finds a new incarnation.
-        let admitted = self.gate.check_term(source.term);
-        admitted.inspect_err(|_| copy::discard(&source.path))?;
+        self.gate.check_term(source.term)?;
         self.restore_user_tables();
         self.close_file();
         let path = &self.config.path;
         let cluster = self.config.cluster;
         let replaced = match self.config.user_copies {
-            Some(_) => user_file::load(path, &source.path, cluster, &|rows| {
+            Some(_) => user_file::load(path, source.file.path(), cluster, &|rows| {
                 copy_progress.set(rows, 0)
             }),
-            None => copy::replace(path, &source.path),
+            None => copy::replace(path, source.file.path()),
         };
         replaced.map_err(failed)?;
         self.deleted = None;

@@ -7,11 +7,11 @@ use parking_lot::Mutex;
 use pyql_base::limits::{Limits, NodeLimits};
 use pyql_catalog::schema::Schema;
 use pyql_sqlite::transfer::CopyBounds;
-use pyql_sqlite::{copy, untrusted};
+use pyql_sqlite::untrusted;
 
 use crate::calls::{ReplicaClient, SHORT_MAX, unexpected};
 use crate::message::{CallResult, CopyHead, CopyId, EndpointAnswer, EndpointRequest, PART_BYTES};
-use crate::{CopyProgress, CopySource, Fault, ReplicaPosition};
+use crate::{CopyFile, CopyProgress, CopySource, Fault, ReplicaPosition};
 
 /// The disk space that a fetched copy must leave free, above all for the log.
 const COPY_RESERVE_BYTES: u64 = 48 << 20;
@@ -63,27 +63,25 @@ impl RemoteCopies {
             EndpointAnswer::Copy(head) => head,
             _ => return unexpected(),
         };
-        let name = format!("{}.fetched-{:016x}", self.calls.replica, copy.0);
-        let path = self.directory.join(name);
         let made = self.calls.runtime.disk().create_directory(&self.directory);
         made.map_err(|error| Fault::Failed(format!("no place for a copy: {error}")))?;
         let fetched = if self.expectation.is_some() {
-            self.fetch_untrusted(&head, &path, before).await
+            self.fetch_untrusted(&head, before).await
         } else {
-            let fetched = self.fetch(&head, &path).await;
-            fetched.map(|()| head.schema.clone())
+            let fetched = self.fetch(&head).await;
+            fetched.map(|file| (file, head.schema.clone()))
         };
         // If this fails, the node deletes the copy at its next start.
         let _ = self
             .calls
             .ask_within(SHORT_MAX.get(), EndpointRequest::DropCopy(head.copy))
             .await;
-        let schema = fetched.inspect_err(|_| drop(self.calls.runtime.disk().remove(&path)))?;
+        let (file, schema) = fetched?;
         Ok(CopySource {
             index: head.index,
             checksum: head.checksum,
             schema,
-            path,
+            file,
             term: None,
         })
     }
@@ -95,7 +93,7 @@ impl RemoteCopies {
     ) -> Result<ReplicaPosition, Fault> {
         let sent = self.send(&source).await;
         *self.sent.lock() = None;
-        let _ = self.calls.runtime.disk().remove(&source.path);
+        drop(source);
         match self
             .calls
             .ask(EndpointRequest::CopyIn(sent?), copy_progress)
@@ -109,13 +107,13 @@ impl RemoteCopies {
     /// Sends a copy to the node, unless it has received it already.
     pub(super) async fn send(&self, source: &CopySource) -> Result<CopyHead, Fault> {
         let known = self.sent.lock().clone();
-        if let Some((_, head)) = known.filter(|(path, _)| *path == source.path) {
+        if let Some((_, head)) = known.filter(|(path, _)| path == source.file.path()) {
             return Ok(head);
         }
         let copy = CopyId(self.calls.runtime.random_u64());
         let mut offset = 0;
         loop {
-            let bytes = self.part(&source.path, offset).await?;
+            let bytes = self.part(source.file.path(), offset).await?;
             if bytes.is_empty() {
                 break;
             }
@@ -135,7 +133,7 @@ impl RemoteCopies {
             schema: source.schema.clone(),
             length: offset,
         };
-        *self.sent.lock() = Some((source.path.clone(), head.clone()));
+        *self.sent.lock() = Some((source.file.path().to_owned(), head.clone()));
         Ok(head)
     }
 
@@ -147,14 +145,13 @@ impl RemoteCopies {
         read.map_err(|error| Fault::Failed(format!("a copy cannot be read: {error}")))
     }
 
-    /// Fetches a copy from an agent, and writes its rows to a new file at `path`. Returns the
-    /// catalog's schema for it. `before` is what was expected when the copy was asked for.
+    /// Fetches a copy from an agent, and writes its rows to a new file. Returns that with the
+    /// catalog's schema. `before` is what was expected when the copy was asked for.
     async fn fetch_untrusted(
         &self,
         head: &CopyHead,
-        path: &Path,
         before: Option<ExpectedCopy>,
-    ) -> Result<Arc<Schema>, Fault> {
+    ) -> Result<(CopyFile, Arc<Schema>), Fault> {
         let refused = |reason: &str| Fault::Failed(format!("a copy is not used: {reason}"));
         let mut candidates = before.into_iter().chain(self.expected());
         let Some(expected) = candidates.find(|it| it.schema.version == head.schema.version) else {
@@ -165,13 +162,7 @@ impl RemoteCopies {
         }
         // The disk must take both files.
         self.check_room(head.length.saturating_mul(2))?;
-        let received =
-            path.with_extension(format!("fetched-{:016x}", self.calls.runtime.random_u64()));
-        if let Err(fault) = self.fetch(head, &received).await {
-            let _ = self.calls.runtime.disk().remove(&received);
-            return Err(fault);
-        }
-        let target = path.to_owned();
+        let (received, target) = (self.fetch(head).await?, self.new_file());
         let applied = head.index;
         // The indexes are built here, and may be much larger than the rows.
         let bounds = CopyBounds {
@@ -180,11 +171,17 @@ impl RemoteCopies {
         };
         let rewritten = self.calls.runtime.blocking(move || {
             let schema = &expected.schema;
-            let rewritten = untrusted::rewrite(&received, &target, schema, applied, bounds);
-            copy::discard(&received);
-            rewritten.map(|()| expected.schema)
+            let rewritten =
+                untrusted::rewrite(received.path(), target.path(), schema, applied, bounds);
+            rewritten.map(|()| (target, expected.schema))
         });
         rewritten.await.map_err(|error| refused(&error.to_string()))
+    }
+
+    fn new_file(&self) -> CopyFile {
+        let random = self.calls.runtime.random_u64();
+        let name = format!("{}.fetched-{random:016x}", self.calls.replica);
+        CopyFile::owned(self.directory.join(name))
     }
 
     /// The disk space that a copy may take, in bytes.
@@ -201,8 +198,9 @@ impl RemoteCopies {
     }
 
     /// Fetches a copy without validating it.
-    async fn fetch(&self, head: &CopyHead, path: &Path) -> Result<(), Fault> {
+    async fn fetch(&self, head: &CopyHead) -> Result<CopyFile, Fault> {
         self.check_room(head.length)?;
+        let mut file = self.new_file();
         let mut offset = 0;
         while offset < head.length {
             let copy = head.copy;
@@ -211,17 +209,15 @@ impl RemoteCopies {
                 _ => return Err(Fault::Failed("a copy broke off".to_owned())),
             };
             let disk = self.calls.runtime.disk();
-            let path = path.to_owned();
             let from = offset;
             offset += part.len() as u64;
-            let written = self
-                .calls
-                .runtime
-                .blocking(move || disk.write_part(&path, from, &part));
-            let stored = written.await;
-            stored.map_err(|error| Fault::Failed(format!("a copy cannot be stored: {error}")))?;
+            // The write owns the file, since it goes on after a cancellation.
+            let write = move || disk.write_part(file.path(), from, &part).map(|()| file);
+            let stored = self.calls.runtime.blocking(write).await;
+            file = stored
+                .map_err(|error| Fault::Failed(format!("a copy cannot be stored: {error}")))?;
         }
-        Ok(())
+        Ok(file)
     }
 
     fn expected(&self) -> Option<ExpectedCopy> {

@@ -223,10 +223,7 @@ impl Replicas {
             }
             let went_back = || Fault::Tampered("the source went back".to_owned());
             let there = (chunks.index >= stood).then_some(()).ok_or_else(went_back);
-            if let Err(fault) = checked.and(there).and(self.still_leads().await) {
-                let _ = self.runtime.disk().remove(&chunks.path);
-                return Err(fault);
-            }
+            checked.and(there).and(self.still_leads().await)?;
             if member.status().save_differences {
                 self.save_differences(member, &chunks).await;
             }

@@ -11,26 +11,15 @@ use rusqlite::Connection;
 use super::room::make_room;
 use super::{OWN, guard, names, open, set_aside, stays, store_cluster};
 use crate::writer::Writer;
-use crate::{StorageError, copy, position, stored_schema};
+use crate::{StorageError, position, stored_schema};
 
 /// The name under which the copy is attached.
 const COPY: &str = "_pyql_copy";
 
 /// Replaces the replica's tables and position by those of a copy, in one
-/// transaction. The file of the copy is removed. After each table, `on_progress` is called with
+/// transaction. After each table, `on_progress` is called with
 /// the number of rows so far.
 pub fn load(
-    path: &Path,
-    copy: &Path,
-    cluster: ClusterId,
-    on_progress: &dyn Fn(u64),
-) -> Result<(), StorageError> {
-    let loaded = replace_tables(path, copy, cluster, on_progress);
-    copy::discard(copy);
-    loaded
-}
-
-fn replace_tables(
     path: &Path,
     copy: &Path,
     cluster: ClusterId,

@@ -130,6 +130,7 @@ impl File {
     /// Writes a copy of an embedded replica with [`TABLES`] and [`ROWS`].
     fn copy(&self) -> PathBuf {
         let path = self.directory.path().join("copy.db");
+        crate::copy::discard(&path);
         let schema = TABLES
             .split_terminator(';')
             .fold(Arc::default(), |schema, sql| applied(&schema, sql).unwrap());

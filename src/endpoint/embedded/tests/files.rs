@@ -3,12 +3,33 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use pyql_types::Value;
 use pyql_types::id::Index;
 use pyql_types::write::Write;
 
 use super::{Replica, TABLE, insert, schema, select};
-use crate::{DeliveryContent, Endpoint, Fault, ReadLevel};
+use crate::{CopyProgress, DeliveryContent, Endpoint, Fault, ReadLevel};
+
+#[tokio::test]
+async fn a_copy_that_nobody_waits_for_leaves_no_file() {
+    let replica = Replica::new().await;
+    replica.apply(vec![schema(5), insert(6)]).await.unwrap();
+    let progress = Arc::<CopyProgress>::default();
+    drop(replica.embedded.copy_out(progress.clone()).now_or_never());
+    let has_copy = || {
+        let mut files = std::fs::read_dir(replica.embedded.path().parent().unwrap()).unwrap();
+        files.any(|it| it.unwrap().file_name().to_string_lossy().contains(".copy-"))
+    };
+    let cleared = tokio::time::timeout(Duration::from_secs(60), async {
+        // The job holds the counter until it has ended.
+        while Arc::strong_count(&progress) > 1 || has_copy() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    });
+    cleared.await.expect("the copy is deleted");
+    assert_eq!(progress.get(), (1, 1), "the copy was written");
+}
 
 #[tokio::test]
 async fn a_restart_keeps_rows_and_changes_the_incarnation() {
@@ -128,7 +149,7 @@ async fn a_foreign_hand_begins_a_new_incarnation() {
         let old = replica.embedded.copy_out(Arc::default()).await.unwrap();
         replica.apply(vec![insert(6)]).await.unwrap();
         let before = replica.position().await;
-        tamper(replica.embedded.path(), &old.path);
+        tamper(replica.embedded.path(), old.file.path());
         let next = replica.request(&before, vec![insert(7)]);
         let fault = replica.embedded.apply(next.clone()).await.unwrap_err();
         assert!(matches!(fault, Fault::Tampered(_)), "{name}: {fault}");

@@ -10,8 +10,8 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Namespace, PrimaryKey, Table};
 use pyql_catalog::{EngineKind, ReplicaLocation};
 use pyql_endpoint::{
-    Apply, ApplyResult, CopyProgress, CopySource, DeliveryContent, Fault, HashRequest, QueryMode,
-    ReplicaPosition, Stamp, TableHash,
+    Apply, ApplyResult, CopyFile, CopyProgress, CopySource, DeliveryContent, Fault, HashRequest,
+    QueryMode, ReplicaPosition, Stamp, TableHash,
 };
 use pyql_log::command::{Batch, SchemaEntry};
 use pyql_log::{LogConfig, Logs};
@@ -190,7 +190,7 @@ impl Endpoint for Fake {
             index: position.applied,
             checksum: position.checksum,
             schema: Arc::default(),
-            path: PathBuf::from(self.rows.lock().to_string()),
+            file: CopyFile::borrowed(PathBuf::from(self.rows.lock().to_string())),
             term: None,
         })
     }
@@ -205,7 +205,11 @@ impl Endpoint for Fake {
         position.applied = source.index;
         position.durable = source.index;
         position.checksum = source.checksum;
-        let rows = source.path.to_str().and_then(|rows| rows.parse().ok());
+        let rows = source
+            .file
+            .path()
+            .to_str()
+            .and_then(|rows| rows.parse().ok());
         *self.rows.lock() = rows.expect("the copy is a fake's");
         Ok(position.clone())
     }
