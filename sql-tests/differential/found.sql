@@ -66,6 +66,25 @@ EXECUTE b(2, 3);
 PREPARE r AS SELECT (id, $1) IN ((1, $2), (2, 3), (n, id)) FROM pairs;
 PREPARE s AS SELECT (id, $1) IN ((1, n), (2, $2)) FROM pairs;
 EXECUTE s(1, 3);
+PREPARE mirrored AS SELECT id FROM pairs WHERE $1 BETWEEN SYMMETRIC n AND $2 ORDER BY id;
+EXECUTE mirrored(2, 1);
+PREPARE twice AS SELECT id FROM pairs WHERE $1 NOT BETWEEN n AND $1 ORDER BY id;
+EXECUTE twice(2);
+PREPARE page AS SELECT id FROM pairs WHERE (id, $1) BETWEEN SYMMETRIC ($2, n) AND ('3', $3) ORDER BY id;
+EXECUTE page(2, 1, 5);
+PREPARE inner_first AS SELECT $1 + $1 IN (SELECT n FROM pairs WHERE id = $1);
+EXECUTE inner_first(1);
+
+-- # set-returning functions in conditions
+select case when generate_series(1, 2) is null then 1 end;
+select case 1 when generate_series(1, 2) then 1 end;
+select case generate_series(1, 2) when 1 then 1 end;
+select not generate_series(1, 2) = 1;
+select true and generate_series(1, 2) = 1;
+select (generate_series(1, 2) = 1) is true;
+select generate_series(1, 2) between 1 and 2;
+select not coalesce(generate_series(1, 2), 0) = 1;
+select generate_series(1, 2), not exists (select generate_series(1, 2)), true and 1 in (select generate_series(1, 2));
 
 -- # the order of volatile calls
 CREATE SEQUENCE calls;

@@ -236,6 +236,7 @@ impl Binder<'_> {
             );
             return Err(self.error(SqlState::DATATYPE_MISMATCH, start(expr), message));
         }
+        self.check_condition(&condition, what, start(expr))?;
         let mut condition = self.coerce(condition, &Type::Bool, Strength::Implicit, start(expr))?;
         // As in PostgreSQL, routines are not called for rows that cheaper terms exclude.
         if let (ExpressionKind::And(terms), "WHERE" | "JOIN/ON") = (&mut condition.kind, what)
@@ -376,7 +377,9 @@ impl Binder<'_> {
             conditions.push(match &compared {
                 Some(compared) => {
                     let value = self.expression(condition)?;
-                    self.apply("=", compared.clone(), value, condition.location)?
+                    let equal = self.apply("=", compared.clone(), value, condition.location)?;
+                    self.check_condition(&equal, "CASE/WHEN", condition.location)?;
+                    equal
                 }
                 None => self.condition(condition, "CASE/WHEN")?,
             });

@@ -305,9 +305,17 @@ impl Binder<'_> {
         symmetric: bool,
         location: Location,
     ) -> Result<Expression> {
-        let operand = self.expression(operand)?;
-        let low = self.expression(low)?;
-        let high = self.expression(high)?;
+        let operands = [operand, low, high];
+        let are_rows = operands.iter().all(|it| matches!(it.node, Node::Row(_)));
+        let mut bind = |expr: &Expr| match &expr.node {
+            // Their literals and parameters get their types from the comparisons.
+            Node::Row(items) if are_rows => Ok(Expression {
+                kind: ExpressionKind::Record(self.row_fields(items)?),
+                ty: Type::Record,
+            }),
+            _ => self.expression(expr),
+        };
+        let (operand, low, high) = (bind(operand)?, bind(low)?, bind(high)?);
         let inside = self.within(&operand, &low, &high, negated, location)?;
         if !symmetric {
             return Ok(inside);
@@ -329,19 +337,16 @@ impl Binder<'_> {
         location: Location,
     ) -> Result<Expression> {
         let (above, below) = if negated { ("<", ">") } else { (">=", "<=") };
-        let lower = self.copy_of(operand)?;
-        let low = self.copy_of(low)?;
+        let lower = self.next_use_of(operand)?;
+        let low = self.next_use_of(low)?;
         let first = self.apply(above, lower, low, location)?;
-        let mut upper = self.copy_of(operand)?;
-        // The first comparison may have determined the type of a parameter.
-        if let (ExpressionKind::Parameter(index), Type::Unknown) = (&upper.kind, &upper.ty)
-            && let Some(Some(ty)) = self.parameters.get(*index)
-        {
-            upper.ty = ty.clone();
-        }
-        let high = self.copy_of(high)?;
+        let upper = self.next_use_of(operand)?;
+        let high = self.next_use_of(high)?;
         let second = self.apply(below, upper, high, location)?;
         let both = vec![first, second];
+        for comparison in &both {
+            self.check_condition(comparison, if negated { "OR" } else { "AND" }, location)?;
+        }
         Ok(boolean(if negated {
             ExpressionKind::Or(both)
         } else {

@@ -38,4 +38,22 @@ impl Binder<'_> {
         expression.ty = wanted;
         Ok(expression)
     }
+
+    /// Copies an operand that PostgreSQL analyses anew for each use. A parameter gets the type
+    /// that an earlier use has determined.
+    pub(super) fn next_use_of(&mut self, operand: &Expression) -> Result<Expression> {
+        let mut copy = self.copy_of(operand)?;
+        let values = match &mut copy.kind {
+            ExpressionKind::Record(fields) => fields.as_mut_slice(),
+            _ => std::slice::from_mut(&mut copy),
+        };
+        for value in values {
+            if let (ExpressionKind::Parameter(index), Type::Unknown) = (&value.kind, &value.ty)
+                && let Some(Some(ty)) = self.parameters.get(*index)
+            {
+                value.ty = ty.clone();
+            }
+        }
+        Ok(copy)
+    }
 }

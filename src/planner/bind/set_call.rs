@@ -5,7 +5,7 @@
 //! first. A key of ORDER BY becomes a hidden column of the select list. In a
 //! grouped query they are evaluated over its groups, except for those in keys
 //! of GROUP BY, which become a FROM item here. As in PostgreSQL, they are not
-//! allowed in CASE and COALESCE.
+//! allowed in conditions, CASE and COALESCE.
 //!
 //! Not handled: such functions in DISTINCT ON and in window definitions.
 
@@ -95,6 +95,22 @@ impl Binder<'_> {
             }
             None => Ok(()),
         }
+    }
+
+    /// Fails if the boolean argument of a construct has a set-returning function.
+    pub(super) fn check_condition(
+        &self,
+        condition: &Expression,
+        construct: &str,
+        location: Location,
+    ) -> Result<()> {
+        let has_calls = self.scopes.last().is_some_and(|it| it.set_call.is_some());
+        if !has_calls || !has_set_call(condition) {
+            return Ok(());
+        }
+        self.check_set_calls([condition].into_iter(), &[])?;
+        let message = format!("argument of {construct} must not return a set");
+        Err(self.error(SqlState::DATATYPE_MISMATCH, location, message))
     }
 
     /// Fails if a side of a row comparison has a set-returning function.

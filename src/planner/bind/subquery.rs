@@ -81,12 +81,13 @@ impl Binder<'_> {
         query: &Query,
         location: Location,
     ) -> Result<Expression> {
+        // The order is PostgreSQL's. It decides the type of a parameter that both sides use.
+        let mut query = self.subquery(query, location)?;
         let operands = match &operand.node {
             Node::Row(items) => self.row_fields(items)?,
             _ => vec![self.expression(operand)?],
         };
         self.check_row_comparison(operands.iter(), location)?;
-        let mut query = self.subquery(query, location)?;
         if operands.len() != query.columns.len() {
             let many = if operands.len() < query.columns.len() {
                 "many"
