@@ -12,7 +12,7 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::routing::get;
 use parking_lot::Mutex;
 
-use super::archive::{KEY, as_admin, directory, founder, is_archived, until};
+use super::archive::{KEY, as_admin, directory, files, founder, is_archived, until};
 use super::{Tool, databases, dumped};
 use crate::cluster::{Sandbox, has_logged, http, send_signal};
 use crate::endpoints::{answer, run};
@@ -180,7 +180,7 @@ async fn an_archive_in_s3_is_written_with_a_role_and_read_with_a_profile() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_to_the_archive_outlasts_the_term_of_its_leader() {
+async fn a_backup_to_the_archive_outlasts_its_leader_and_the_deletion_of_its_copy() {
     let (bucket, endpoint) = start_bucket().await;
     let mut group = Group::start(3).await;
     let fill = "CREATE TABLE big AS SELECT repeat('x', 100000) FROM generate_series(1, 90)";
@@ -196,6 +196,13 @@ async fn a_backup_to_the_archive_outlasts_the_term_of_its_leader() {
     }
     let count = |word| bucket.lock().count(word);
     until("the first piece", async || bucket.lock().refusals > 0).await;
+    // The removal of a replica, and its repair, delete its copies.
+    let stored = group.nodes.iter().flat_map(|it| files(it.data(), ""));
+    let copies = stored.filter(|it| {
+        let ending = it.extension().unwrap_or_default().to_string_lossy();
+        ending.starts_with("copy-") || ending.starts_with("fetched-")
+    });
+    assert!(copies.flat_map(std::fs::remove_file).count() > 0);
     let admin = group.admin(0).await;
     let follower =
         "SELECT min(node) FROM pyql.members WHERE cluster = 'company' AND state = 'follower'";

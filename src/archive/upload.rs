@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use pyql_backup::snapshot::Snapshot;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::OpenFile;
 use pyql_manager::GroupHandle;
 use pyql_manager::archive::ArchiveProgress;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -40,14 +41,15 @@ impl Upload {
     /// Returns when the backup is complete. After the first piece, it goes on if the future is dropped.
     pub(crate) async fn run(self, group: &GroupHandle) -> Result<()> {
         let disk = group.runtime.disk();
-        let length = disk.length(self.snapshot.file.path()).map_err(unreadable)?;
-        self.write_piece(0, length).await;
+        // The copy is deleted if its replica is removed or repaired meanwhile.
+        let copy = disk.open(self.snapshot.file.path()).map_err(unreadable)?;
+        self.write_piece(&copy, 0).await;
         group.prove_leadership().await?;
         let (tell, outcome) = oneshot::channel();
         let (tasks, ended) = (self.archiver.tasks.clone(), group.ended().clone());
         let stop = tasks.token().clone();
         tasks.spawn("backup to the archive", async move {
-            if let Some(finished) = stop.run_until_cancelled(self.finish(length, ended)).await {
+            if let Some(finished) = stop.run_until_cancelled(self.finish(copy, ended)).await {
                 let _ = tell.send(finished);
             }
         });
@@ -56,9 +58,9 @@ impl Upload {
     }
 
     /// Writes the other pieces, and the file that completes them. `ended` tells the end of the term.
-    async fn finish(self, length: u64, ended: CancellationToken) -> Result<()> {
+    async fn finish(self, copy: OpenFile, ended: CancellationToken) -> Result<()> {
         let archive = &self.archiver.archive;
-        let pieces = length.div_ceil(PIECE_BYTES);
+        let pieces = copy.length().div_ceil(PIECE_BYTES);
         for number in 1..pieces {
             let stalled = async {
                 ended.cancelled().await;
@@ -66,7 +68,7 @@ impl Upload {
             };
             tokio::select! {
                 biased;
-                () = self.write_piece(number, length) => {}
+                () = self.write_piece(&copy, number) => {}
                 () = stalled => return Err(Error::unavailable("the backup is left to the next leader")),
             }
         }
@@ -82,15 +84,15 @@ impl Upload {
     }
 
     /// Tries until it succeeds, so that a short failure does not waste a long backup.
-    async fn write_piece(&self, number: u64, length: u64) {
+    async fn write_piece(&self, copy: &OpenFile, number: u64) {
         let (archive, folder) = (&self.archiver.archive, self.generation.folder());
         let (runtime, job) = (archive.runtime(), &self.progress.backups);
         let (id, offset) = (self.id, number * PIECE_BYTES);
-        job.advance(offset, length, runtime.now());
+        job.advance(offset, copy.length(), runtime.now());
         let write = || {
-            let (path, disk) = (self.snapshot.file.path().to_owned(), runtime.disk());
+            let copy = copy.clone();
             let read = move || {
-                disk.read_part(&path, offset, PIECE_BYTES as usize)
+                copy.read_part(offset, PIECE_BYTES as usize)
                     .map_err(unreadable)
             };
             archive.write(&folder, File::Copy { id, number }, read)

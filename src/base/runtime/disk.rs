@@ -2,10 +2,12 @@
 //! documentation says so.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Seek, SeekFrom, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Access to files and directories.
@@ -22,6 +24,28 @@ pub struct DirectoryLock {
 #[derive(Debug)]
 pub struct FileLock {
     _file: File,
+}
+
+/// A file that stays readable if it is removed.
+#[derive(Clone, Debug)]
+pub struct OpenFile {
+    file: Arc<File>,
+    length: u64,
+}
+
+impl OpenFile {
+    /// The length in bytes when it was opened.
+    pub fn length(&self) -> u64 {
+        self.length
+    }
+
+    /// Reads up to `bytes` bytes from an offset; none at the end.
+    pub fn read_part(&self, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
+        let rest = self.length.saturating_sub(offset);
+        let mut part = vec![0; rest.min(bytes as u64) as usize];
+        self.file.read_exact_at(&mut part, offset)?;
+        Ok(part)
+    }
 }
 
 /// The sum of all claims of this process in bytes.
@@ -71,11 +95,14 @@ impl Disk {
 
     /// Reads up to `bytes` bytes of a file from an offset; none at its end.
     pub fn read_part(&self, path: &Path, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
-        let mut file = File::open(path)?;
-        file.seek(SeekFrom::Start(offset))?;
-        let mut part = Vec::with_capacity(bytes);
-        file.take(bytes as u64).read_to_end(&mut part)?;
-        Ok(part)
+        self.open(path)?.read_part(offset, bytes)
+    }
+
+    /// Opens a file that no longer changes, for reading.
+    pub fn open(&self, path: &Path) -> io::Result<OpenFile> {
+        let file = Arc::new(File::open(path)?);
+        let length = file.metadata()?.len();
+        Ok(OpenFile { file, length })
     }
 
     /// Writes bytes at an offset of a file, which the first write creates. Not durable.

@@ -37,7 +37,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rand::RngCore;
 
 pub use access::Unprotected;
-pub use disk::{DirectoryLock, Disk, FileLock, SpaceClaim};
+pub use disk::{DirectoryLock, Disk, FileLock, OpenFile, SpaceClaim};
 pub use instant::Instant;
 pub use offload::{lower_priority, offload};
 pub use pause::idle_pause;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use pyql_base::runtime::Runtime;
 use pyql_sqlite::file::beside;
-use pyql_sqlite::position;
+use pyql_sqlite::{copy, position};
 use pyql_types::id::{ClusterId, Index, ReplicaId};
 
 /// The extension of replica files.
@@ -27,6 +27,7 @@ pub fn path(directory: &Path, cluster: ClusterId, replica: ReplicaId) -> PathBuf
 
 /// Deletes the files of a replica that is closed, so that they stay away after a power loss.
 pub fn remove(runtime: &Runtime, path: &Path) -> std::io::Result<()> {
+    copy::remove_leftovers(path).map_err(std::io::Error::other)?;
     for ending in ["", "-wal", "-shm", ".kept"] {
         runtime.disk().remove(&beside(path, ending))?;
     }
@@ -96,6 +97,18 @@ mod tests {
     use pyql_sqlite::writer::Writer;
 
     use super::*;
+
+    #[tokio::test]
+    async fn copies_are_removed_with_their_replica() {
+        let directory = tempfile::tempdir().unwrap();
+        let [removed, other] = ["x-1.db", "x-10.db"].map(|it| directory.path().join(it));
+        let copies = [&removed, &other].map(|it| copy::copy_path(it, 7));
+        for copy in &copies {
+            std::fs::write(copy, "rows").unwrap();
+        }
+        remove(&Runtime::real(), &removed).unwrap();
+        assert_eq!(copies.map(|it| it.exists()), [false, true]);
+    }
 
     #[test]
     fn most_replicas_decide() {
