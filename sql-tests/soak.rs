@@ -137,7 +137,9 @@ impl Levels {
         let entries = node.metric("pyql_log_entries").await;
         // This leaves out the program's own pages, which are read as they are first needed.
         let memory = node.metric("pyql_memory_resident_bytes").await;
+        let heap = node.metric("pyql_memory_allocated_bytes").await;
         let measured = [
+            ("allocated MiB", 4, heap.expect("it is a metric") >> 20),
             ("memory in MiB", 10, memory.expect("it is a metric") >> 20),
             ("open files", 10, count("fd")),
             ("threads", 8, count("task")),

@@ -1,6 +1,6 @@
 //! The metrics by which an operator sees trouble coming: room, versions and the archive.
 
-use pyql_base::limits::machine_bytes;
+use pyql_base::limits::{machine_bytes, memory};
 use pyql_catalog::group::Version;
 use pyql_dispatch::Dispatch;
 
@@ -29,6 +29,11 @@ pub(super) fn machine(page: &mut MetricsPage, dispatch: &Dispatch) {
             "memory_resident_bytes",
             "The memory of the process, without mapped files",
             resident_bytes(),
+        ),
+        (
+            "memory_allocated_bytes",
+            "The memory that the process has allocated and not freed",
+            Some(memory::of_process() as u64),
         ),
         (
             "memory_limit_bytes",
