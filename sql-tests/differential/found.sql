@@ -72,6 +72,10 @@ PREPARE twice AS SELECT id FROM pairs WHERE $1 NOT BETWEEN n AND $1 ORDER BY id;
 EXECUTE twice(2);
 PREPARE page AS SELECT id FROM pairs WHERE (id, $1) BETWEEN SYMMETRIC ($2, n) AND ('3', $3) ORDER BY id;
 EXECUTE page(2, 1, 5);
+PREPARE week AS SELECT date '2020-01-05' BETWEEN $1 AND $1 + 7, timestamp '2020-01-05' NOT BETWEEN $2 AND $2 + interval '1 day';
+EXECUTE week('2020-01-01', '2020-01-01');
+PREPARE fraction AS SELECT 2.5 BETWEEN $1 AND $1 + 1;
+EXECUTE fraction(2.5);
 PREPARE inner_first AS SELECT $1 + $1 IN (SELECT n FROM pairs WHERE id = $1);
 EXECUTE inner_first(1);
 

@@ -137,11 +137,7 @@ impl Binder<'_> {
                     self.apply_to_values(symbol, left, right, &locations, location)
                 });
                 let each = each.collect::<Result<Vec<_>>>()?;
-                Ok(boolean(if symbol == "=" {
-                    ExpressionKind::And(each)
-                } else {
-                    ExpressionKind::Or(each)
-                }))
+                Ok(all_or_any(symbol == "=", each))
             }
             "<" | "<=" | ">" | ">=" => {
                 let Some((left, right)) = pairs.pop() else {
@@ -243,11 +239,7 @@ impl Binder<'_> {
             let each = pairs
                 .map(|(left, right)| self.distinct_values(left, right, negated, location))
                 .collect::<Result<_>>()?;
-            return Ok(boolean(if negated {
-                ExpressionKind::And(each)
-            } else {
-                ExpressionKind::Or(each)
-            }));
+            return Ok(all_or_any(negated, each));
         }
         let left = self.expression(left)?;
         let right = self.expression(right)?;
@@ -307,51 +299,33 @@ impl Binder<'_> {
     ) -> Result<Expression> {
         let operands = [operand, low, high];
         let are_rows = operands.iter().all(|it| matches!(it.node, Node::Row(_)));
-        let mut bind = |expr: &Expr| match &expr.node {
+        let bind = |binder: &mut Self, expr: &Expr| match &expr.node {
             // Their literals and parameters get their types from the comparisons.
             Node::Row(items) if are_rows => Ok(Expression {
-                kind: ExpressionKind::Record(self.row_fields(items)?),
+                kind: ExpressionKind::Record(binder.row_fields(items)?),
                 ty: Type::Record,
             }),
-            _ => self.expression(expr),
+            _ => binder.expression(expr),
         };
-        let (operand, low, high) = (bind(operand)?, bind(low)?, bind(high)?);
-        let inside = self.within(&operand, &low, &high, negated, location)?;
+        let operand = bind(self, operand)?;
+        let compare = |binder: &mut Self, symbol, bound: &Expression| -> Result<Expression> {
+            let (left, right) = (binder.next_use_of(&operand)?, binder.next_use_of(bound)?);
+            let comparison = binder.apply(symbol, left, right, location)?;
+            binder.check_condition(&comparison, if negated { "OR" } else { "AND" }, location)?;
+            Ok(comparison)
+        };
+        let (above, below) = if negated { ("<", ">") } else { (">=", "<=") };
+        let low = bind(self, low)?;
+        let first = compare(self, above, &low)?;
+        // In `day BETWEEN $1 AND $1 + 7`, the first comparison tells the type of the sum.
+        let high = bind(self, high)?;
+        let inside = all_or_any(!negated, vec![first, compare(self, below, &high)?]);
         if !symmetric {
             return Ok(inside);
         }
-        let mirrored = self.within(&operand, &high, &low, negated, location)?;
-        Ok(boolean(if negated {
-            ExpressionKind::And(vec![inside, mirrored])
-        } else {
-            ExpressionKind::Or(vec![inside, mirrored])
-        }))
-    }
-
-    fn within(
-        &mut self,
-        operand: &Expression,
-        low: &Expression,
-        high: &Expression,
-        negated: bool,
-        location: Location,
-    ) -> Result<Expression> {
-        let (above, below) = if negated { ("<", ">") } else { (">=", "<=") };
-        let lower = self.next_use_of(operand)?;
-        let low = self.next_use_of(low)?;
-        let first = self.apply(above, lower, low, location)?;
-        let upper = self.next_use_of(operand)?;
-        let high = self.next_use_of(high)?;
-        let second = self.apply(below, upper, high, location)?;
-        let both = vec![first, second];
-        for comparison in &both {
-            self.check_condition(comparison, if negated { "OR" } else { "AND" }, location)?;
-        }
-        Ok(boolean(if negated {
-            ExpressionKind::Or(both)
-        } else {
-            ExpressionKind::And(both)
-        }))
+        let mirrored = vec![compare(self, above, &high)?, compare(self, below, &low)?];
+        let mirrored = all_or_any(!negated, mirrored);
+        Ok(all_or_any(negated, vec![inside, mirrored]))
     }
 
     pub(super) fn in_list(
@@ -428,11 +402,7 @@ impl Binder<'_> {
             let right = self.row_fields(values)?;
             each.push(self.compare_rows(symbol, left, right, location)?);
         }
-        Ok(boolean(if negated {
-            ExpressionKind::And(each)
-        } else {
-            ExpressionKind::Or(each)
-        }))
+        Ok(all_or_any(negated, each))
     }
 
     /// Binds IN with values that have no common type, as a chain of
@@ -453,11 +423,7 @@ impl Binder<'_> {
                 self.apply(symbol, value, item, location)
             })
             .collect::<Result<_>>()?;
-        Ok(boolean(if negated {
-            ExpressionKind::And(each)
-        } else {
-            ExpressionKind::Or(each)
-        }))
+        Ok(all_or_any(negated, each))
     }
 
     pub(super) fn like(
@@ -581,4 +547,13 @@ fn prefix_hint(error: Error) -> Error {
         ),
         _ => error,
     }
+}
+
+/// Joins conditions by AND if `all` must hold, and otherwise by OR.
+fn all_or_any(all: bool, conditions: Vec<Expression>) -> Expression {
+    boolean(if all {
+        ExpressionKind::And(conditions)
+    } else {
+        ExpressionKind::Or(conditions)
+    })
 }
