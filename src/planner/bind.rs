@@ -100,6 +100,7 @@ mod standard_body;
 mod storage_parameter;
 
 mod subquery;
+mod subscript;
 mod table;
 mod targets;
 mod temporary;

@@ -15,8 +15,8 @@ use pyql_types::packed::Kind;
 use pyql_types::{Type, Value};
 
 use super::Binder;
-use super::expression::subscripted;
 use super::scope::{Clause, Item, Scope};
+use super::subscript::subscripted;
 use crate::bind::returning::not_generated;
 use crate::memory_table;
 
