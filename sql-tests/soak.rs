@@ -30,6 +30,9 @@ const SESSION_STEPS: u64 = 25;
 /// By how much the peak of the last third may exceed that of the middle one, besides a slack.
 const GROWTH_MAX: f64 = 1.15;
 
+/// With transparent huge pages, resident memory swings by more than the growth that is looked for.
+const SMALL_PAGES: &str = "export MIMALLOC_ALLOW_THP=0";
+
 const TABLES: &str = "
     CREATE TABLE ring (id int PRIMARY KEY, step bigint, body text, doc jsonb);
     CREATE INDEX ON ring (step);
@@ -144,7 +147,8 @@ impl Levels {
             ("open files", 10, count("fd")),
             ("threads", 8, count("task")),
             ("log entries", 2000, entries.expect("it is a metric")),
-            ("disk in KiB", 4096, kib_below(node.data())),
+            // A replica's write-ahead log grows to 32 MiB, and is then cut to 16.
+            ("disk in KiB", 16 << 10, kib_below(node.data())),
         ];
         for (name, slack, value) in measured {
             self.note(format!("node {number}, {name}"), slack, value);
@@ -180,6 +184,11 @@ async fn an_hour_of_load_and_faults_leaves_all_level() {
     );
     flags.retain(|it| !it.starts_with("--archive-log-every"));
     let mut group = Group::start_with(3, &flags).await;
+    for number in 0..2 {
+        assert!(group.nodes[number].terminate());
+        group.nodes[number].restart_after(SMALL_PAGES);
+        group.is_whole().await;
+    }
     let _agent = populate(&mut group, directory.path()).await;
     run(&group.nodes[0].client().await, TABLES).await;
 
