@@ -21,6 +21,18 @@ thread_local! {
     static THREAD_BYTES: Cell<isize> = const { Cell::new(0) };
     /// The part of [`THREAD_BYTES`] that is included in [`PROCESS_BYTES`].
     static REPORTED_BYTES: Cell<isize> = const { Cell::new(0) };
+    /// By how much these may differ: not at all, unless [`LAST_REPORT`] is still to come.
+    static ALLOWANCE: Cell<usize> = const { Cell::new(0) };
+    static LAST_REPORT: LastReport = const { LastReport };
+}
+
+/// Reports when its thread ends. Otherwise the count of the process would drift with each thread.
+struct LastReport;
+
+impl Drop for LastReport {
+    fn drop(&mut self) {
+        report();
+    }
 }
 
 /// An allocator that counts the bytes allocated by the allocator that it wraps.
@@ -69,15 +81,16 @@ fn count_allocated(allocated: *mut u8, size: usize) {
 fn count(change: isize) {
     let bytes = THREAD_BYTES.get() + change;
     THREAD_BYTES.set(bytes);
-    if (bytes - REPORTED_BYTES.get()).unsigned_abs() > UNREPORTED_MAX {
+    if (bytes - REPORTED_BYTES.get()).unsigned_abs() > ALLOWANCE.get() {
         report();
     }
 }
 
-/// Adds the unreported bytes of this thread to the count of the process. Must
-/// be called before a thread ends, or these bytes are never counted.
+/// Adds the unreported bytes of this thread to the count of the process.
 #[cold]
 pub fn report() {
+    // The first access registers the destructor. From its start on, an access fails.
+    ALLOWANCE.set(LAST_REPORT.try_with(|_| UNREPORTED_MAX).unwrap_or(0));
     let bytes = THREAD_BYTES.get();
     let unreported = bytes - REPORTED_BYTES.replace(bytes);
     PROCESS_BYTES.fetch_add(unreported, Ordering::Relaxed);
@@ -119,5 +132,26 @@ mod tests {
             allocator.dealloc(allocated, larger);
         }
         assert_eq!(of_thread(), before);
+    }
+
+    #[test]
+    fn a_thread_reports_when_it_ends() {
+        static UNREPORTED: AtomicIsize = AtomicIsize::new(1);
+        struct Witness;
+        impl Drop for Witness {
+            fn drop(&mut self) {
+                count(7);
+                UNREPORTED.store(of_thread() - REPORTED_BYTES.get(), Ordering::Relaxed);
+            }
+        }
+        thread_local!(static WITNESS: Witness = const { Witness });
+        let thread = std::thread::spawn(|| {
+            // Destructors run in the reverse order of the first uses.
+            WITNESS.with(|_| ());
+            count(100);
+            count(100);
+        });
+        thread.join().expect("it ends");
+        assert_eq!(UNREPORTED.load(Ordering::Relaxed), 0);
     }
 }
