@@ -235,7 +235,11 @@ impl Binder<'_> {
             );
             return Err(self.error(SqlState::DATATYPE_MISMATCH, start(expr), message));
         }
-        self.check_condition(&condition, what, start(expr))?;
+        self.refuse_sets(
+            [&condition],
+            format_args!("argument of {what}"),
+            start(expr),
+        )?;
         let mut condition = self.coerce(condition, &Type::Bool, Strength::Implicit, start(expr))?;
         // As in PostgreSQL, routines are not called for rows that cheaper terms exclude.
         if let (ExpressionKind::And(terms), "WHERE" | "JOIN/ON") = (&mut condition.kind, what)
@@ -377,7 +381,7 @@ impl Binder<'_> {
                 Some(compared) => {
                     let value = self.expression(condition)?;
                     let equal = self.apply("=", compared.clone(), value, condition.location)?;
-                    self.check_condition(&equal, "CASE/WHEN", condition.location)?;
+                    self.refuse_sets([&equal], "argument of CASE/WHEN", condition.location)?;
                     equal
                 }
                 None => self.condition(condition, "CASE/WHEN")?,

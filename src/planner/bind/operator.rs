@@ -122,7 +122,8 @@ impl Binder<'_> {
                 "cannot compare rows of zero length",
             ));
         }
-        self.check_row_comparison(left.iter().chain(&right), location)?;
+        let fields = left.iter().chain(&right);
+        self.refuse_sets(fields, "row comparison operator", location)?;
         let is_ordered = matches!(symbol, "<" | "<=" | ">" | ">=");
         let scope = self.scopes.last();
         let is_stored = scope.is_some_and(|scope| scope.clause.forbids_subqueries().is_some());
@@ -311,7 +312,8 @@ impl Binder<'_> {
         let compare = |binder: &mut Self, symbol, bound: &Expression| -> Result<Expression> {
             let (left, right) = (binder.next_use_of(&operand)?, binder.next_use_of(bound)?);
             let comparison = binder.apply(symbol, left, right, location)?;
-            binder.check_condition(&comparison, if negated { "OR" } else { "AND" }, location)?;
+            let what = if negated { "OR" } else { "AND" };
+            binder.refuse_sets([&comparison], format_args!("argument of {what}"), location)?;
             Ok(comparison)
         };
         let (above, below) = if negated { ("<", ">") } else { (">=", "<=") };

@@ -9,6 +9,8 @@
 //!
 //! Not handled: such functions in DISTINCT ON and in window definitions.
 
+use std::fmt::Display;
+
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::evaluate::walk;
 use pyql_expression::expression::{Expression, ExpressionKind};
@@ -97,39 +99,25 @@ impl Binder<'_> {
         }
     }
 
-    /// Fails if the boolean argument of a construct has a set-returning function.
-    pub(super) fn check_condition(
+    /// Fails if one of the operands has a set-returning function. `subject` names them in the
+    /// message. Stored definitions are spared, since earlier versions accepted them.
+    pub(super) fn refuse_sets<'e>(
         &self,
-        condition: &Expression,
-        construct: &str,
+        operands: impl IntoIterator<Item = &'e Expression>,
+        subject: impl Display,
         location: Location,
     ) -> Result<()> {
-        let has_calls = self.scopes.last().is_some_and(|it| it.set_call.is_some());
-        if !has_calls || !has_set_call(condition) {
+        if self.stored || self.scopes.last().is_none_or(|it| it.set_call.is_none()) {
             return Ok(());
         }
-        self.check_set_calls([condition].into_iter(), &[])?;
-        let message = format!("argument of {construct} must not return a set");
+        let mut operands = operands.into_iter();
+        let Some(first) = operands.find(|it| has_set_call(it)) else {
+            return Ok(());
+        };
+        // PostgreSQL finds the errors within the operands first.
+        self.check_set_calls([first].into_iter().chain(operands), &[])?;
+        let message = format!("{subject} must not return a set");
         Err(self.error(SqlState::DATATYPE_MISMATCH, location, message))
-    }
-
-    /// Fails if a side of a row comparison has a set-returning function.
-    pub(super) fn check_row_comparison<'e>(
-        &self,
-        mut operands: impl Iterator<Item = &'e Expression>,
-        location: Location,
-    ) -> Result<()> {
-        if let Some(first) = operands.find(|it| has_set_call(it)) {
-            // PostgreSQL finds the errors within the operands first.
-            self.check_set_calls([first].into_iter().chain(operands), &[])?;
-            Err(self.error(
-                SqlState::DATATYPE_MISMATCH,
-                location,
-                "row comparison operator must not return a set",
-            ))
-        } else {
-            Ok(())
-        }
     }
 
     /// Moves the set-returning functions in keys of GROUP BY into FROM.

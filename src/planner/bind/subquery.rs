@@ -87,7 +87,7 @@ impl Binder<'_> {
             Node::Row(items) => self.row_fields(items)?,
             _ => vec![self.expression(operand)?],
         };
-        self.check_row_comparison(operands.iter(), location)?;
+        self.refuse_sets(&operands, "row comparison operator", location)?;
         if operands.len() != query.columns.len() {
             let many = if operands.len() < query.columns.len() {
                 "many"
