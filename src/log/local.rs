@@ -128,6 +128,11 @@ impl LocalNode {
         self.file.room().bytes()
     }
 
+    /// The estimated memory of the recent entries that all logs keep there.
+    pub fn tail_bytes(&self) -> usize {
+        self.file.tail_bytes()
+    }
+
     /// Whether this node was started from an older copy of its directory, and is not readmitted
     /// yet.
     pub fn is_rolled_back(&self) -> bool {

@@ -212,6 +212,7 @@ impl Drop for ScopeGuard {
         UNITS.set(self.units);
         let scope = CURRENT.replace(self.outer.take());
         if scope.is_some_and(|scope| matches!(scope.kind, ScopeKind::Long(_))) {
+            // The thread may now be idle for long, and the lags of many such threads add up.
             memory::report();
         }
     }

@@ -36,6 +36,11 @@ pub(super) fn machine(page: &mut MetricsPage, dispatch: &Dispatch) {
             Some(memory::of_process() as u64),
         ),
         (
+            "memory_log_tail_bytes",
+            "The estimated part of the allocated memory that holds recent log entries",
+            Some(dispatch.group.log.node.tail_bytes() as u64),
+        ),
+        (
             "memory_limit_bytes",
             "The memory of its container or machine",
             Some(machine_bytes()),

@@ -260,6 +260,11 @@ impl LogFile {
         }
     }
 
+    /// The estimated memory of the tails of all logs.
+    pub(crate) fn tail_bytes(&self) -> usize {
+        self.0.tail_bytes.load(Ordering::Relaxed)
+    }
+
     pub(super) fn new_tail(&self, last: u64) -> Tail {
         Tail::new(last, self.0.tail_bytes.clone())
     }
