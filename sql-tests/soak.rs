@@ -106,13 +106,26 @@ async fn churn(admin: &Client) {
     run(admin, "CREATE DATABASE passing").await;
 }
 
-fn kib_below(path: &Path) -> u64 {
+fn is_write_ahead_log(file: &Path) -> bool {
+    file.to_string_lossy().ends_with("-wal")
+}
+
+/// The size of the files below a directory that `counts` selects.
+fn kib_below(path: &Path, counts: fn(&Path) -> bool) -> u64 {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     let sizes = entries.map(|entry| match entry.metadata() {
-        Ok(found) if found.is_dir() => kib_below(&entry.path()),
-        found => found.map_or(0, |it| it.len() / 1024),
+        Ok(found) if found.is_dir() => kib_below(&entry.path(), counts),
+        Ok(found) if counts(&entry.path()) => found.len() / 1024,
+        _ => 0,
     });
     sizes.sum()
+}
+
+/// The allocated memory without the recent log entries, which come and go.
+async fn allocated_kib(node: &Sandbox) -> u64 {
+    let bytes = async |name| node.metric(name).await.expect("it is a metric");
+    let all = bytes("pyql_memory_allocated_bytes").await;
+    all.saturating_sub(bytes("pyql_memory_log_tail_bytes").await) >> 10
 }
 
 /// The measurements of one quantity, one for each round.
@@ -140,15 +153,16 @@ impl Levels {
         let entries = node.metric("pyql_log_entries").await;
         // This leaves out the program's own pages, which are read as they are first needed.
         let memory = node.metric("pyql_memory_resident_bytes").await;
-        let heap = node.metric("pyql_memory_allocated_bytes").await;
+        let disk = |counts| kib_below(node.data(), counts);
         let measured = [
-            ("allocated MiB", 4, heap.expect("it is a metric") >> 20),
+            ("allocated KiB", 4096, allocated_kib(node).await),
             ("memory in MiB", 10, memory.expect("it is a metric") >> 20),
             ("open files", 10, count("fd")),
             ("threads", 8, count("task")),
             ("log entries", 2000, entries.expect("it is a metric")),
+            ("disk in KiB", 4096, disk(|it| !is_write_ahead_log(it))),
             // A replica's write-ahead log grows to 32 MiB, and is then cut to 16.
-            ("disk in KiB", 16 << 10, kib_below(node.data())),
+            ("WAL in KiB", 16 << 10, disk(is_write_ahead_log)),
         ];
         for (name, slack, value) in measured {
             self.note(format!("node {number}, {name}"), slack, value);
@@ -170,6 +184,27 @@ impl Levels {
         }
         grown
     }
+}
+
+/// Each data cluster has threads, whose memory must be counted to their end.
+#[tokio::test]
+async fn dropped_data_clusters_leave_no_memory_counted() {
+    const CLUSTERS: u64 = 80;
+    // The count lags behind by some memory for each thread.
+    const NOISE_KIB: u64 = 4096;
+    let node = Sandbox::start();
+    let admin = node.client_as("admin", "abcd1234", "pyql").await;
+    let admin = admin.expect("the admin may connect");
+    let mut levels = Vec::new();
+    for _ in 0..CLUSTERS {
+        churn(&admin).await;
+        levels.push(allocated_kib(&node).await);
+    }
+    // A data cluster is closed in the background, so the lowest values are compared.
+    let lowest = levels.chunks(10).filter_map(|it| it.iter().min().copied());
+    let lowest: Vec<u64> = lowest.collect();
+    println!("allocated KiB: {lowest:?}");
+    assert!(lowest[0].abs_diff(lowest[lowest.len() - 1]) < NOISE_KIB);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -207,7 +242,7 @@ async fn an_hour_of_load_and_faults_leaves_all_level() {
         for (number, node) in group.nodes[..2].iter().enumerate() {
             levels.measure(number, node).await;
         }
-        let archive = kib_below(&directory.path().join("store"));
+        let archive = kib_below(&directory.path().join("store"), |_| true);
         levels.note("archive in KiB".to_owned(), 1024, archive);
         println!("round {round}: {} steps", one + other);
     }
