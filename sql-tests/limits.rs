@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 
 use crate::cluster::Sandbox;
+use crate::endpoints::run;
 
 /// The time limit for all other clients, on a busy machine. Without a limit,
 /// each statement below takes far longer.
@@ -293,6 +294,29 @@ pub(crate) async fn values_are_added_up() -> Vec<String> {
         }
     }
     wrong
+}
+
+/// Each replica would like to cache all that was written, which is more than the node's memory.
+#[tokio::test]
+async fn the_caches_of_many_databases_leave_memory_for_statements() {
+    const BYTES: u64 = 192 << 20;
+    let data = tempfile::tempdir().expect("a directory");
+    let sandbox = Sandbox::with(&data.path().join("data"), &[format!("--memory={BYTES}")]);
+    let admin = async |database| {
+        let client = sandbox.client_as("admin", "abcd1234", database).await;
+        client.expect("the admin may connect")
+    };
+    let fill = "INSERT INTO t SELECT repeat(md5(n::text), 300) FROM generate_series(1, 200) n";
+    for name in ["one", "two", "three"] {
+        run(&admin("pyql").await, &format!("CREATE DATABASE {name}")).await;
+        let client = admin(name).await;
+        run(&client, "CREATE TABLE t (body text)").await;
+        for _ in 0..10 {
+            run(&client, fill).await;
+        }
+    }
+    let allocated = sandbox.metric("pyql_memory_allocated_bytes").await;
+    assert!(allocated.is_some_and(|it| it < BYTES), "{allocated:?}");
 }
 
 /// An endless script ends, and releases its locks, when its user loses access.

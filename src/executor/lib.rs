@@ -9,6 +9,7 @@
 //! It never changes a replica, and knows nothing of the log.
 
 mod aggregates;
+mod cache_budget;
 pub mod collations;
 pub mod connections;
 pub mod dialect;

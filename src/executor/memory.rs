@@ -7,11 +7,14 @@ use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::sync::OnceLock;
 
-use pyql_base::limits::scope;
+use pyql_base::limits::{NodeLimits, scope};
 use rusqlite::ffi::{self, sqlite3_mem_methods};
 
 /// The number of bytes before each allocation, which store its size.
 const HEAD: usize = size_of::<usize>();
+
+/// The page caches may use the memory of the process divided by this number.
+const PAGE_CACHES_PART: usize = 4;
 
 thread_local! {
     static MAY_REFUSE: Cell<bool> = const { Cell::new(true) };
@@ -46,6 +49,11 @@ pub fn install() {
             tracing::warn!(?codes, "SQLite's memory is not counted");
         }
     });
+}
+
+/// Limits what the page caches of this process take together to a part of its memory.
+pub fn limit_page_caches(limits: &NodeLimits) {
+    super::page_cache::BUDGET.set_limit(limits.process_bytes / PAGE_CACHES_PART);
 }
 
 /// Runs a step of a virtual table, in which rusqlite ends the process if an allocation fails.

@@ -1,4 +1,5 @@
-//! Spares SQLite's page cache a pass over all its pages at most commits.
+//! Keeps SQLite's page caches within one budget, and spares them a pass over all their pages at
+//! most commits.
 //!
 //! To sort the pages of a B-tree that it balances, SQLite gives one of them a very high number for
 //! a moment. The cache remembers that as its highest, and the next commit then searches all of it
@@ -10,6 +11,8 @@ use std::ffi::{c_int, c_uint};
 use std::sync::OnceLock;
 
 use rusqlite::ffi::{self, sqlite3_pcache, sqlite3_pcache_methods2, sqlite3_pcache_page};
+
+use crate::cache_budget::{CacheBudget, CacheShare};
 
 /// The offset of the page whose number SQLite borrows, since no file has data in it.
 const LOCK_BYTE: c_uint = 1 << 30;
@@ -24,6 +27,8 @@ unsafe impl Sync for Inner {}
 
 static INNER: OnceLock<Inner> = OnceLock::new();
 
+pub(crate) static BUDGET: CacheBudget = CacheBudget::new(usize::MAX);
+
 /// The cache of one connection to one file, which only one thread uses at a time.
 struct Cache {
     inner: *mut sqlite3_pcache,
@@ -32,6 +37,18 @@ struct Cache {
     is_borrowed: bool,
     /// No other page has a higher number.
     highest_key: c_uint,
+    /// The size of a page with its header.
+    page_bytes: usize,
+    share: CacheShare<'static>,
+}
+
+impl Cache {
+    /// Gives SQLite's cache the size of the share. It frees the unused pages beyond that.
+    fn resize(&mut self) {
+        let pages = c_int::try_from(self.share.bytes() / self.page_bytes).unwrap_or(c_int::MAX);
+        // SAFETY: the inner cache lives as long as this one.
+        unsafe { inner(|it| it.xCachesize)(self.inner, pages) }
+    }
 }
 
 /// Wraps the page cache, and returns SQLite's result code. Must precede the first use of SQLite.
@@ -66,7 +83,7 @@ fn inner<F>(method: impl FnOnce(&sqlite3_pcache_methods2) -> Option<F>) -> F {
 }
 
 // SAFETY of all functions below: SQLite passes only pointers that it got from `create` and has not
-// destroyed. All other arguments go to its own cache unchanged.
+// destroyed. Pages and their numbers go to its own cache unchanged.
 
 unsafe fn own<'a>(cache: *mut sqlite3_pcache) -> &'a mut Cache {
     unsafe { &mut *cache.cast() }
@@ -82,6 +99,8 @@ unsafe extern "C" fn create(page: c_int, extra: c_int, purgeable: c_int) -> *mut
         borrowed_key: LOCK_BYTE / page.unsigned_abs().max(1) + 1,
         is_borrowed: false,
         highest_key: 0,
+        page_bytes: (page + extra).unsigned_abs().max(1) as usize,
+        share: CacheShare::new(&BUDGET, 0),
     });
     Box::into_raw(cache).cast()
 }
@@ -95,6 +114,10 @@ unsafe extern "C" fn fetch(
     // SQLite asks for a number without creating a page before it borrows that.
     if creates != 0 {
         cache.highest_key = cache.highest_key.max(key);
+        let pages = || unsafe { inner(|it| it.xPagecount)(cache.inner) }.unsigned_abs();
+        if cache.share.adjust(|| pages() as usize * cache.page_bytes) {
+            cache.resize();
+        }
     }
     unsafe { inner(|it| it.xFetch)(cache.inner, key, creates) }
 }
@@ -133,7 +156,11 @@ unsafe extern "C" fn unpin(
 }
 
 unsafe extern "C" fn set_size(cache: *mut sqlite3_pcache, pages: c_int) {
-    unsafe { inner(|it| it.xCachesize)(own(cache).inner, pages) }
+    let cache = unsafe { own(cache) };
+    cache
+        .share
+        .want(pages.unsigned_abs() as usize * cache.page_bytes);
+    cache.resize();
 }
 
 unsafe extern "C" fn count(cache: *mut sqlite3_pcache) -> c_int {

@@ -123,6 +123,7 @@ impl Node {
             let parts = Arc::new(parts(config, runtime, logs, &membership, &tasks));
             *parts.metrics.certificate_ends.lock() = tls.ends();
             parts.host.limit_memory(&parts.space.limits);
+            memory::limit_page_caches(&parts.space.limits);
             let own = membership.clone();
             let groups = Groups::start(parts.clone(), &tasks, move |it| {
                 Box::pin(register(it, own.clone()))

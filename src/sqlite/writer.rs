@@ -36,7 +36,7 @@ use super::{StorageError, copy, file, stored_schema, user_file};
 /// typical schema.
 const STATEMENT_CACHE: usize = 512;
 
-/// The page cache of the writer, in KiB.
+/// The largest page cache of the writer, in KiB.
 const CACHE_KIB: i64 = 65_536;
 
 /// The page size of a new file, in bytes. Small pages are better because every
