@@ -11,10 +11,11 @@
 //! sync is faster if the file system does not have to record a new file size.
 //! SQLite does not treat the zeros after the last frame as a frame.
 //!
-//! All other files use the default VFS. The interface between SQLite and a VFS
-//! is described at <https://www.sqlite.org/c3ref/vfs.html>.
+//! Nothing stays buffered without the write lock. Frames of a transaction that was rolled back
+//! would otherwise be written later, over those of another connection.
 //!
-//! Not handled: several writers of one log. SQLite's locks prevent them.
+//! No other file is buffered. The interface between SQLite and a VFS
+//! is described at <https://www.sqlite.org/c3ref/vfs.html>.
 
 use std::ffi::{CStr, c_int};
 use std::sync::OnceLock;
@@ -60,6 +61,8 @@ fn make() -> Result<(), String> {
 /// Buffered bytes, to be written to the file at `start`.
 #[derive(Default)]
 struct WalBuffer {
+    /// A database has this layer only for its locks, and its buffer stays empty.
+    is_database: bool,
     start: sqlite3_int64,
     bytes: Vec<u8>,
     /// The size of the file when it was last measured. After a `stat`, Linux records
@@ -113,11 +116,21 @@ impl WalBuffer {
 }
 
 impl FileLayer for WalBuffer {
+    const WATCHES_WRITE_LOCK: bool = true;
+
     fn open(_path: Option<&CStr>, flags: c_int) -> OpenAction<WalBuffer> {
-        match flags & ffi::SQLITE_OPEN_WAL {
+        match flags & (ffi::SQLITE_OPEN_WAL | ffi::SQLITE_OPEN_MAIN_DB) {
             0 => OpenAction::Plain,
-            _ => OpenAction::Layered(WalBuffer::default()),
+            kind => OpenAction::Layered(WalBuffer {
+                is_database: kind == ffi::SQLITE_OPEN_MAIN_DB,
+                ..WalBuffer::default()
+            }),
         }
+    }
+
+    fn before_write_unlock(&mut self, below: UnderlyingFile<'_>) {
+        // A commit has synced its frames, so an error only loses some that were rolled back.
+        let _ = self.flush(below);
     }
 
     fn close(&mut self, below: UnderlyingFile<'_>) -> Io {
@@ -132,6 +145,9 @@ impl FileLayer for WalBuffer {
     }
 
     fn write(&mut self, below: UnderlyingFile<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
+        if self.is_database {
+            return below.write(bytes, offset);
+        }
         super::work::note();
         if offset == 0 {
             // The log begins again, and another connection may have truncated it.
@@ -155,6 +171,9 @@ impl FileLayer for WalBuffer {
     }
 
     fn sync(&mut self, below: UnderlyingFile<'_>, flags: c_int) -> Io {
+        if self.is_database {
+            return below.sync(flags);
+        }
         let commits = !self.bytes.is_empty();
         self.flush(below)?;
         if flags & SYNC_KIND != ffi::SQLITE_SYNC_FULL {
@@ -233,6 +252,26 @@ mod tests {
         assert_eq!(check, "ok");
         drop(one);
         assert_eq!(count(&other), 10_000);
+    }
+
+    #[test]
+    fn frames_that_were_rolled_back_do_not_overwrite_a_later_commit() {
+        let directory = tempfile::tempdir().expect("temporary directories can be made");
+        let path = directory.path().join("a.db");
+        let one = writer(&path);
+        one.execute_batch(
+            "PRAGMA cache_size = 8; CREATE TABLE t (b); CREATE TABLE kept (b);
+            BEGIN; INSERT INTO t VALUES (randomblob(200000)); ROLLBACK",
+        )
+        .expect("frames are written before the end");
+        let other = Connection::open(&path).expect("the file opens");
+        other
+            .execute_batch("INSERT INTO kept VALUES (7)")
+            .expect("commits");
+        drop(one);
+        let reader = Connection::open(&path).expect("the file opens");
+        let kept = reader.query_row("SELECT b FROM kept", [], |row| row.get(0));
+        assert_eq!(kept, Ok(7));
     }
 
     /// If commits are really synced, the log file is longer than its contents.

@@ -14,12 +14,19 @@ use std::marker::PhantomData;
 
 use rusqlite::ffi::{self, sqlite3_file, sqlite3_int64, sqlite3_io_methods, sqlite3_vfs};
 
+/// The number of the writer's lock in the shared memory: <https://sqlite.org/walformat.html>.
+const WRITE_LOCK: c_int = 0;
+
 /// The result of a file operation. The error is a result code of SQLite.
 pub(crate) type Io<T = ()> = Result<T, c_int>;
 
 /// A layer's state for one open file, and what it does instead of the
 /// underlying file's operations. By default they are passed on unchanged.
 pub(crate) trait FileLayer: Sized + 'static {
+    /// Whether [`FileLayer::before_write_unlock`] is called. Such a layer must open all databases
+    /// as [`OpenAction::Layered`], and must not be the default, so that no other one is above it.
+    const WATCHES_WRITE_LOCK: bool = false;
+
     /// Called before a file is opened. `path` is `None` for a temporary file.
     fn open(path: Option<&CStr>, flags: c_int) -> OpenAction<Self>;
 
@@ -65,6 +72,9 @@ pub(crate) trait FileLayer: Sized + 'static {
     fn before_shm_lock(&mut self, _flags: c_int) -> Io {
         Ok(())
     }
+
+    /// Called for a write-ahead log before its connection lets others write to it.
+    fn before_write_unlock(&mut self, _below: UnderlyingFile<'_>) {}
 }
 
 /// How a layer opens a file.
@@ -186,6 +196,7 @@ fn code(result: Io) -> c_int {
 /// Registers a layer over the current default VFS. Must be called only once for
 /// each name.
 pub(crate) fn register<T: FileLayer>(name: &'static CStr, default: bool) -> Result<(), String> {
+    assert!(!(default && T::WATCHES_WRITE_LOCK), "it must stay on top");
     // SAFETY: SQLite initialises itself in these calls. The default VFS and the
     // leaked copy with its name are never freed.
     unsafe {
@@ -213,6 +224,9 @@ pub(crate) fn register<T: FileLayer>(name: &'static CStr, default: bool) -> Resu
 struct Layered<T> {
     methods: *const sqlite3_io_methods,
     layer: *mut T,
+    /// For a layer that watches the write lock: the open write-ahead log of a database, and the
+    /// reverse. Otherwise null.
+    partner: *mut Layered<T>,
 }
 
 /// The offset of the underlying file, which does not depend on `T`.
@@ -288,6 +302,12 @@ unsafe extern "C" fn open<T: FileLayer>(
         let layered = file.cast::<Layered<T>>();
         (*layered).layer = Box::into_raw(Box::new(layer));
         (*layered).methods = Layered::<T>::METHODS;
+        (*layered).partner = std::ptr::null_mut();
+        if T::WATCHES_WRITE_LOCK && flags & ffi::SQLITE_OPEN_WAL != 0 {
+            let database = ffi::sqlite3_database_file_object(name).cast::<Layered<T>>();
+            (*database).partner = layered;
+            (*layered).partner = database;
+        }
         code
     }
 }
@@ -296,6 +316,9 @@ unsafe extern "C" fn close<T: FileLayer>(file: *mut sqlite3_file) -> c_int {
     // SAFETY: see above. The file is not used after this call.
     unsafe {
         let (layer, below) = parts::<T>(file);
+        if let Some(partner) = (*file.cast::<Layered<T>>()).partner.as_mut() {
+            partner.partner = std::ptr::null_mut();
+        }
         let finished = layer.close(below);
         drop(Box::from_raw(layer));
         let closed = below.close();
@@ -421,8 +444,15 @@ unsafe extern "C" fn shm_lock<T: FileLayer>(
     count: c_int,
     flags: c_int,
 ) -> c_int {
-    // SAFETY: see above.
-    let (layer, below) = unsafe { parts::<T>(file) };
+    // SAFETY: see above. A partner is open, and belongs to the same connection.
+    let (layer, below) = unsafe {
+        let log = (*file.cast::<Layered<T>>()).partner;
+        if !log.is_null() && offset == WRITE_LOCK && flags & ffi::SQLITE_SHM_UNLOCK != 0 {
+            let (layer, below) = parts::<T>(log.cast());
+            layer.before_write_unlock(below);
+        }
+        parts::<T>(file)
+    };
     match layer.before_shm_lock(flags) {
         Ok(()) => call!(below, xShmLock, offset, count, flags),
         Err(code) => code,
