@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The size that a cache may have outside the budget. It covers SQLite's default, which readers use.
+/// The size that a cache may have outside the budget. It covers SQLite's default.
 const OWN_BYTES: usize = 2 << 20;
 
 /// The amount by which a cache grows or shrinks at a time.

@@ -39,7 +39,7 @@ const MAX_CONNECTIONS: usize = 384;
 /// recovered.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The size of a connection's page cache, in KiB.
+/// The largest size of a connection's page cache, in KiB.
 const CACHE_KIB: i64 = 8_192;
 
 /// The position in the log that a snapshot contains.
