@@ -27,7 +27,7 @@ use super::vfs::{self, Buffer, FileLayer, Io, OpenAction, UnderlyingFile};
 /// The name of the VFS for opening a connection.
 pub const NAME: &CStr = c"pyql-gather";
 
-/// The settings that a connection with this VFS needs.
+/// The settings that a connection with this VFS needs. Its `locking_mode` must stay NORMAL.
 pub const PRAGMAS: &str = "PRAGMA synchronous = FULL; PRAGMA checkpoint_fullfsync = ON;";
 
 /// The maximum number of buffered bytes. Larger writes are not buffered.
@@ -79,19 +79,22 @@ impl WalBuffer {
         offset == self.end() && self.bytes.len() + length <= GATHERED_MAX
     }
 
-    /// Writes the buffered bytes. If that fails they are discarded, because the
-    /// error also ends the transaction.
-    fn flush(&mut self, below: UnderlyingFile<'_>) -> Io {
-        let mut written = Ok(());
-        for chunk in self.bytes.chunks(CALL_MAX) {
-            written = below.write(chunk, self.start);
-            if written.is_err() {
-                break;
-            }
-            self.start += chunk.len() as sqlite3_int64;
+    /// Writes the buffered bytes. If that fails they stay buffered.
+    fn flush_or_keep(&mut self, below: UnderlyingFile<'_>) -> Io {
+        let offsets = (self.start..).step_by(CALL_MAX);
+        for (chunk, offset) in self.bytes.chunks(CALL_MAX).zip(offsets) {
+            below.write(chunk, offset)?;
         }
+        self.start = self.end();
         self.bytes.clear();
-        written
+        Ok(())
+    }
+
+    /// Writes the buffered bytes. If that fails they are discarded, so the error must end the
+    /// transaction.
+    fn flush(&mut self, below: UnderlyingFile<'_>) -> Io {
+        self.flush_or_keep(below)
+            .inspect_err(|_| self.bytes.clear())
     }
 
     /// Fills the file with zeros after the bytes that were just written. This
@@ -139,7 +142,8 @@ impl FileLayer for WalBuffer {
 
     fn read(&mut self, below: UnderlyingFile<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
         if offset < self.end() && offset + buffer.length() > self.start {
-            self.flush(below)?;
+            // If a read finds the disk full, SQLite may roll back only the statement.
+            self.flush_or_keep(below)?;
         }
         below.read(buffer, offset)
     }
@@ -196,6 +200,7 @@ mod tests {
     use rusqlite::{Connection, OpenFlags};
 
     use super::*;
+    use crate::faults::{self, FailureMode, Fault, Operation};
 
     fn writer(path: &std::path::Path) -> Connection {
         register().expect("SQLite takes the VFS");
@@ -272,6 +277,34 @@ mod tests {
         let reader = Connection::open(&path).expect("the file opens");
         let kept = reader.query_row("SELECT b FROM kept", [], |row| row.get(0));
         assert_eq!(kept, Ok(7));
+    }
+
+    #[test]
+    fn a_read_that_finds_the_disk_full_loses_no_earlier_statement() {
+        let directory = tempfile::tempdir().expect("temporary directories can be made");
+        let path = directory.path().join("a.db");
+        let one = writer(&path);
+        one.execute_batch(
+            "PRAGMA cache_size = 8; CREATE TABLE t (b); CREATE TABLE sizes (n NOT NULL);
+            BEGIN; WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 100)
+            INSERT INTO t SELECT randomblob(900) FROM n",
+        )
+        .expect("frames are written before the end");
+        let full = faults::arm(Fault {
+            path: path.to_string_lossy().into_owned(),
+            operation: Operation::Write,
+            after: 0,
+            code: ffi::SQLITE_FULL,
+            manner: FailureMode::Lasting,
+        });
+        let read = one.execute_batch("INSERT INTO sizes SELECT length(b) FROM t");
+        read.expect_err("the disk is full");
+        drop(full);
+        one.execute_batch("COMMIT")
+            .expect("the transaction is open");
+        let reader = Connection::open(&path).expect("the file opens");
+        let bytes = reader.query_row("SELECT sum(length(b)) FROM t", [], |row| row.get(0));
+        assert_eq!(bytes, Ok(90_000));
     }
 
     /// If commits are really synced, the log file is longer than its contents.
