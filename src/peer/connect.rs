@@ -1,6 +1,7 @@
 //! Opens connections to other nodes.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use pyql_base::runtime::{Runtime, Scaled};
 use pyql_types::id::NodeId;
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
+use tokio::sync::OwnedMutexGuard;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -19,6 +21,10 @@ use super::trust::{self, KnownNodes, OneServer, TlsVerifier};
 
 /// The maximum time that a handshake waits for an earlier one with the same node.
 const TURN_MAX: Scaled = Scaled::from_millis(300);
+
+/// The time after which an attempt without an answer lets the next one begin. TCP would only try
+/// again after a second, which would delay the end of a partition.
+const SILENT_TURN_MAX: Scaled = Scaled::from_millis(50);
 
 /// The pause after an unexpected node has answered at an address.
 const STRANGER_PAUSE: Duration = Duration::from_millis(500);
@@ -113,27 +119,22 @@ impl Connector {
         tls: &TlsConnector,
     ) -> io::Result<TlsStream<TcpStream>> {
         let runtime = Runtime::current();
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the connection took too long");
-        let stream = runtime
-            .timeout(CONNECT_MAX.get(), TcpStream::connect(address))
-            .await
-            .map_err(late)??;
+        // The turn comes first. A socket for each waiting call would fill the queue of a busy
+        // listener, behind which no handshake ends in time, so that the calls go on waiting.
+        let mut turn = self.take_turn(way).await?;
+        let mut opening = pin!(runtime.timeout(CONNECT_MAX.get(), TcpStream::connect(address)));
+        let stream = match runtime.timeout(SILENT_TURN_MAX.get(), &mut opening).await {
+            Ok(opened) => opened.map_err(late)??,
+            Err(_) => {
+                drop(turn);
+                let stream = opening.await.map_err(late)??;
+                turn = self.take_turn(way).await?;
+                stream
+            }
+        };
         // Messages are written as a whole, so waiting for more data would only
         // delay them.
         stream.set_nodelay(true)?;
-        let turn = match self
-            .turns
-            .as_ref()
-            .map(|it| it.entry(way).or_default().clone())
-        {
-            Some(turn) => Some(
-                runtime
-                    .timeout(TURN_MAX.get(), turn.lock_owned())
-                    .await
-                    .map_err(late)?,
-            ),
-            None => None,
-        };
         let shaking = tls.connect(trust::server_name()?, stream);
         let shaken = runtime
             .timeout(CONNECT_MAX.get(), shaking)
@@ -148,4 +149,18 @@ impl Connector {
         }
         shaken
     }
+
+    /// Waits for the earlier handshakes with a node. `None` if handshakes may overlap.
+    async fn take_turn(&self, way: (NodeId, Route)) -> io::Result<Option<OwnedMutexGuard<()>>> {
+        let Some(turns) = &self.turns else {
+            return Ok(None);
+        };
+        let turn = turns.entry(way).or_default().clone().lock_owned();
+        let taken = Runtime::current().timeout(TURN_MAX.get(), turn).await;
+        taken.map(Some).map_err(late)
+    }
+}
+
+fn late<E>(_elapsed: E) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "the connection took too long")
 }

@@ -87,6 +87,27 @@ async fn nodes_accept_only_those_that_they_know() {
 }
 
 #[tokio::test]
+async fn calls_that_wait_for_a_busy_node_open_no_sockets() {
+    let (_first, server) = open();
+    let (_second, client) = open();
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("it listens");
+    let address = listener.local_addr().expect("it has an address");
+    client.learn(&[KnownNode {
+        id: SERVER,
+        peer: server.own(address.to_string()),
+        since: Index(1),
+    }]);
+    let client = client.with_own_connections();
+    let calls = (0..50).map(|_| client.call(SERVER, Service::Log, vec![1]));
+    let answers = futures::future::join_all(calls).await;
+    assert!(answers.iter().all(Result::is_err));
+    listener.set_nonblocking(true).expect("it is open");
+    let sockets = listener.incoming().map_while(Result::ok).count();
+    // On a slow machine some attempts give up their turns.
+    assert!((1..10).contains(&sockets), "{sockets}");
+}
+
+#[tokio::test]
 async fn sessions_share_a_connection() {
     let (_first, server) = open();
     let (_second, client) = open();
