@@ -50,8 +50,7 @@ pub fn no_transport() -> Transport {
 pub(super) struct Network {
     pub(super) node: Arc<LocalNode>,
     transport: Transport,
-    /// The questions that the next call to each node takes along. A group has one at a time of each
-    /// kind.
+    /// The questions that the next call to each node takes along. That call begins at once.
     questions: Mutex<BTreeMap<NodeId, Vec<QueuedQuestion>>>,
     pub(super) tasks: TaskSet,
 }

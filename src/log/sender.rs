@@ -7,6 +7,7 @@
 //! since the delivery [tells the same](super::commit_notice).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::error::{
@@ -56,6 +57,8 @@ pub(super) struct Sender {
     last_write: Option<LogId>,
     /// Cancels the announcement that is postponed.
     postponed: Option<oneshot::Sender<()>>,
+    /// The number of announcements so far.
+    announcements: Arc<AtomicU64>,
 }
 
 struct InFlightEntries {
@@ -78,12 +81,16 @@ impl RaftNetworkFactory<Group> for Senders {
             sent: None,
             last_write: None,
             postponed: None,
+            announcements: Arc::default(),
         }
     }
 }
 
 impl Sender {
     /// Tells the member what is committed. If that fails, a later heartbeat repeats it.
+    ///
+    /// Only the latest announcement asks for one. A heartbeat goes to all members, so with one for
+    /// each failure the calls would multiply for as long as two members are overloaded.
     fn announce(&mut self, request: AppendEntriesRequest<Group>) {
         let Senders {
             network, election, ..
@@ -95,6 +102,8 @@ impl Sender {
         let is_delivered = write.is_some() && self.has_replica_in_sync();
         let (postponed, cancelled) = is_delivered.then(oneshot::channel).unzip();
         self.postponed = postponed;
+        let announcements = self.announcements.clone();
+        let ordinal = announcements.fetch_add(1, Ordering::Relaxed) + 1;
         self.group.network.spawn(async move {
             if let Some(cancelled) = cancelled
                 && let Ok(Ok(())) = network.node.runtime.timeout(POSTPONED_MAX, cancelled).await
@@ -109,7 +118,9 @@ impl Sender {
                 Some(_) => {}
                 None => {
                     network.node.runtime.sleep(RETRY_PAUSE.get()).await;
-                    election.requests.ask(&election.requests.heartbeat);
+                    if announcements.load(Ordering::Relaxed) == ordinal {
+                        election.requests.ask(&election.requests.heartbeat);
+                    }
                 }
             }
         });

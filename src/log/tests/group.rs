@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use parking_lot::Mutex;
 
 use super::*;
+use crate::message::{Envelope, Request};
 
 /// Three nodes in one simulation, and the network between them.
 struct Group {
@@ -22,6 +23,20 @@ struct Links {
     isolated: BTreeSet<u64>,
     /// The time that a byte needs from one node to another.
     per_byte: Duration,
+    /// If set, the messages without entries time out, and are counted.
+    lost_announcements: Option<usize>,
+}
+
+impl Links {
+    fn loses(&mut self, call: &Call) -> bool {
+        let Some(count) = &mut self.lost_announcements else {
+            return false;
+        };
+        let envelope: Envelope = codec::decode(&call.body).expect("a node has sent it");
+        let is_lost = matches!(envelope.request, Request::Append(_, it) if it.entries.is_empty());
+        *count += usize::from(is_lost);
+        is_lost
+    }
 }
 
 impl Group {
@@ -49,6 +64,12 @@ impl Group {
                 let to = call.target.0;
                 let lost = || std::io::Error::other("not connected");
                 travel().await;
+                if links.lock().loses(&call) {
+                    runtime
+                        .sleep(Duration::from_millis(300 + runtime.random_u64() % 100))
+                        .await;
+                    return Err(lost());
+                }
                 let per_byte = links.lock().per_byte;
                 runtime.sleep(per_byte * call.body.len() as u32).await;
                 let target = {
@@ -204,6 +225,24 @@ fn a_node_that_was_cut_off_does_not_disturb_the_others() {
         group.links.lock().isolated.clear();
         group.runtime.sleep(Duration::from_secs(2)).await;
         assert_eq!((leader.is_leader(), leader.term()), (true, term));
+        drop(leader);
+        group.end().await;
+    });
+}
+
+/// Overloaded followers answer enough polls not to be missing, but other calls time out.
+#[test]
+fn failed_announcements_are_repeated_and_do_not_multiply() {
+    simulate(4, async |group| {
+        let leader = group.leader().await;
+        group.links.lock().lost_announcements = Some(0);
+        let done = leader.propose(write(1)).await.expect("it leads");
+        group.runtime.sleep(Duration::from_secs(5)).await;
+        let lost = group.links.lock().lost_announcements.take();
+        assert!(matches!(lost, Some(10..50)), "{lost:?}");
+        for node in 1..=3 {
+            group.wait_for(node, done.index).await;
+        }
         drop(leader);
         group.end().await;
     });
