@@ -83,7 +83,9 @@ impl tower_service::Service<Uri> for Connector {
     fn call(&mut self, uri: Uri) -> Self::Future {
         let connector = self.clone();
         Box::pin(async move {
-            let stream = connector.connect(node_of(&uri)?, Protocol::Http).await?;
+            let stream = connector
+                .connect(node_of(&uri)?, Protocol::Http, None)
+                .await?;
             Ok(PeerStream(TokioIo::new(stream)))
         })
     }

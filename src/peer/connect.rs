@@ -5,33 +5,23 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dashmap::DashMap;
 use futures::future::select_ok;
 use pyql_base::runtime::{Runtime, Scaled};
+use pyql_catalog::PeerAddress;
 use pyql_types::id::NodeId;
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
-use tokio::sync::OwnedMutexGuard;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::identity::PeerIdentity;
 use super::routes::{Route, Routes};
 use super::trust::{self, KnownNodes, OneServer, TlsVerifier};
-
-/// The maximum time that a handshake waits for an earlier one with the same node.
-const TURN_MAX: Scaled = Scaled::from_millis(300);
+use super::turns::TurnRequest;
 
 /// The time after which an attempt without an answer lets the next one begin. TCP would only try
 /// again after a second, which would delay the end of a partition.
 const SILENT_TURN_MAX: Scaled = Scaled::from_millis(50);
-
-/// The pause after an unexpected node has answered at an address.
-const STRANGER_PAUSE: Duration = Duration::from_millis(500);
-
-/// Serializes the handshakes with each node. The log calls many times per second whether or not it
-/// gets answers, and a handshake for each call would keep a busy node from ever answering.
-type HandshakeLocks = DashMap<(NodeId, Route), Arc<tokio::sync::Mutex<()>>>;
 
 /// The delay before a node's second address is tried beside the first (RFC 8305, section 5).
 const HEAD_START: Scaled = Scaled::from_millis(200);
@@ -70,41 +60,28 @@ pub(super) struct Connector {
     pub(super) identity: PeerIdentity,
     pub(super) known: Arc<KnownNodes>,
     pub(super) routes: Arc<Routes>,
-    /// `None` if handshakes may overlap.
-    pub(super) turns: Option<Arc<HandshakeLocks>>,
 }
 
 impl Connector {
+    /// Opens a connection. Without `turns`, it does not wait for other handshakes.
     pub(super) async fn connect(
         &self,
         node: NodeId,
         protocol: Protocol,
+        turns: Option<&TurnRequest<'_>>,
     ) -> io::Result<TlsStream<TcpStream>> {
-        let Connector {
-            identity,
-            known,
-            routes,
-            ..
-        } = self;
+        let Connector { known, routes, .. } = self;
         let peer = known.read().get(&node).map(|known| known.peer.clone());
         let peer = peer.ok_or_else(|| io::Error::other(format!("node {node} is not known")))?;
-        let configured = ClientConfig::builder_with_provider(trust::provider())
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .map(|builder| {
-                let server = TlsVerifier::new(OneServer(peer.certificate), None);
-                let trusting = builder.dangerous().with_custom_certificate_verifier(server);
-                trusting.with_client_auth_cert(vec![identity.chain()], identity.key())
-            });
-        let mut config = configured.and_then(|it| it).map_err(io::Error::other)?;
-        config.alpn_protocols = vec![protocol.name().to_vec()];
-        let tls = &TlsConnector::from(Arc::new(config));
+        // Reading the key takes time, which calls without a turn should not spend.
+        let tls = &|| self.tls(&peer, protocol);
         let attempts = routes.of(node, &peer.address).into_iter().enumerate();
         let attempts = attempts.map(|(position, (route, address))| {
             Box::pin(async move {
                 if position > 0 {
                     Runtime::current().sleep(HEAD_START.get()).await;
                 }
-                let stream = self.connect_at((node, route), &address, tls).await?;
+                let stream = connect_at((node, route), &address, tls, turns).await?;
                 routes.note_success(node, route);
                 Ok(stream)
             })
@@ -112,55 +89,66 @@ impl Connector {
         select_ok(attempts).await.map(|(stream, _)| stream)
     }
 
-    async fn connect_at(
-        &self,
-        way: (NodeId, Route),
-        address: &str,
-        tls: &TlsConnector,
-    ) -> io::Result<TlsStream<TcpStream>> {
-        let runtime = Runtime::current();
-        // The turn comes first. A socket for each waiting call would fill the queue of a busy
-        // listener, behind which no handshake ends in time, so that the calls go on waiting.
-        let mut turn = self.take_turn(way).await?;
-        let mut opening = pin!(runtime.timeout(CONNECT_MAX.get(), TcpStream::connect(address)));
-        let stream = match runtime.timeout(SILENT_TURN_MAX.get(), &mut opening).await {
-            Ok(opened) => opened.map_err(late)??,
-            Err(_) => {
-                drop(turn);
-                let stream = opening.await.map_err(late)??;
-                turn = self.take_turn(way).await?;
-                stream
-            }
-        };
-        // Messages are written as a whole, so waiting for more data would only
-        // delay them.
-        stream.set_nodelay(true)?;
-        let shaking = tls.connect(trust::server_name()?, stream);
-        let shaken = runtime
-            .timeout(CONNECT_MAX.get(), shaking)
-            .await
-            .map_err(late)?;
-        if turn.is_some()
-            && shaken
-                .as_ref()
-                .is_err_and(|it| it.kind() == io::ErrorKind::InvalidData)
-        {
-            runtime.sleep(STRANGER_PAUSE).await;
-        }
-        shaken
-    }
-
-    /// Waits for the earlier handshakes with a node. `None` if handshakes may overlap.
-    async fn take_turn(&self, way: (NodeId, Route)) -> io::Result<Option<OwnedMutexGuard<()>>> {
-        let Some(turns) = &self.turns else {
-            return Ok(None);
-        };
-        let turn = turns.entry(way).or_default().clone().lock_owned();
-        let taken = Runtime::current().timeout(TURN_MAX.get(), turn).await;
-        taken.map(Some).map_err(late)
+    fn tls(&self, peer: &PeerAddress, protocol: Protocol) -> io::Result<TlsConnector> {
+        let identity = &self.identity;
+        let configured = ClientConfig::builder_with_provider(trust::provider())
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .map(|builder| {
+                let server = TlsVerifier::new(OneServer(peer.certificate.clone()), None);
+                let trusting = builder.dangerous().with_custom_certificate_verifier(server);
+                trusting.with_client_auth_cert(vec![identity.chain()], identity.key())
+            });
+        let mut config = configured.and_then(|it| it).map_err(io::Error::other)?;
+        config.alpn_protocols = vec![protocol.name().to_vec()];
+        Ok(TlsConnector::from(Arc::new(config)))
     }
 }
 
-fn late<E>(_elapsed: E) -> io::Error {
+async fn connect_at(
+    way: (NodeId, Route),
+    address: &str,
+    tls: &(impl Fn() -> io::Result<TlsConnector> + Sync),
+    turns: Option<&TurnRequest<'_>>,
+) -> io::Result<TlsStream<TcpStream>> {
+    let runtime = Runtime::current();
+    let take_turn = || async move {
+        match turns {
+            Some(turns) => turns.take(way).await.map(Some).ok_or_else(late),
+            None => Ok(None),
+        }
+    };
+    // The turn comes first. A socket for each waiting call would fill the queue of a busy
+    // listener, behind which no handshake ends in time, so that the calls go on waiting.
+    let mut turn = take_turn().await?;
+    let mut opening = pin!(runtime.timeout(CONNECT_MAX.get(), TcpStream::connect(address)));
+    let stream = match runtime.timeout(SILENT_TURN_MAX.get(), &mut opening).await {
+        Ok(opened) => opened.map_err(|_| late())??,
+        Err(_) => {
+            drop(turn);
+            let stream = opening.await.map_err(|_| late())??;
+            turn = take_turn().await?;
+            stream
+        }
+    };
+    // Messages are written as a whole, so waiting for more data would only
+    // delay them.
+    stream.set_nodelay(true)?;
+    let shaking = tls()?.connect(trust::server_name()?, stream);
+    let shaken = runtime
+        .timeout(CONNECT_MAX.get(), shaking)
+        .await
+        .map_err(|_| late())?;
+    if let Some(pause) = turns.and_then(TurnRequest::stranger_pause)
+        && shaken
+            .as_ref()
+            .is_err_and(|it| it.kind() == io::ErrorKind::InvalidData)
+    {
+        runtime.sleep(pause).await;
+    }
+    drop(turn);
+    shaken
+}
+
+fn late() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "the connection took too long")
 }

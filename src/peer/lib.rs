@@ -20,6 +20,7 @@ mod roster;
 mod routes;
 mod sessions;
 mod trust;
+mod turns;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -47,6 +48,7 @@ pub use roster::Roster;
 pub use sessions::SessionStream;
 use sessions::Sessions;
 use trust::TlsVerifier;
+use turns::HandshakeLimit;
 
 /// The other nodes of the group, and this node's identity towards them.
 pub struct Peers {
@@ -65,10 +67,13 @@ impl Peers {
             identity: PeerIdentity::open(data, runtime)?,
             known: Arc::default(),
             routes: Arc::default(),
-            turns: None,
         };
         Ok(Arc::new(Peers {
-            calls: ConnectionPool::new(connector.clone(), TaskSet::new(runtime)),
+            calls: ConnectionPool::new(
+                connector.clone(),
+                HandshakeLimit::BURSTS,
+                TaskSet::new(runtime),
+            ),
             client: client(connector.clone()),
             sessions: Sessions::new(connector.clone(), runtime),
             connector,
@@ -139,7 +144,7 @@ impl Peers {
             removed: self.removed.clone(),
             sessions: self.sessions.clone(),
             client: self.client.clone(),
-            calls: self.calls.taking_turns(),
+            calls: self.calls.separate(HandshakeLimit::PERIODIC),
         }
     }
 

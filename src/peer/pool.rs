@@ -10,11 +10,12 @@ use pyql_base::runtime::{Instant, TaskSet};
 use pyql_types::id::NodeId;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::coop::unconstrained;
 use tokio_rustls::client::TlsStream;
 
 use super::connect::{Connector, IDLE_MAX, Protocol};
+use super::turns::{HandshakeLimit, TurnRequest, Turns};
 
 /// The maximum number of unused connections to one node. Each busy group needs one or two.
 const UNUSED_MAX: usize = 512;
@@ -25,6 +26,7 @@ type CallConnection = Box<TlsStream<TcpStream>>;
 #[derive(Clone)]
 pub(super) struct ConnectionPool {
     connector: Connector,
+    turns: Arc<Turns>,
     nodes: Arc<DashMap<NodeId, NodeConnections>>,
     tasks: TaskSet,
 }
@@ -38,21 +40,22 @@ struct NodeConnections {
 }
 
 impl ConnectionPool {
-    pub(super) fn new(connector: Connector, tasks: TaskSet) -> ConnectionPool {
+    pub(super) fn new(
+        connector: Connector,
+        limit: HandshakeLimit,
+        tasks: TaskSet,
+    ) -> ConnectionPool {
         ConnectionPool {
             connector,
+            turns: Arc::new(Turns::new(limit)),
             nodes: Arc::default(),
             tasks,
         }
     }
 
-    /// Returns an empty pool that opens one connection to a node at a time.
-    pub(super) fn taking_turns(&self) -> ConnectionPool {
-        let connector = Connector {
-            turns: Some(Arc::default()),
-            ..self.connector.clone()
-        };
-        ConnectionPool::new(connector, self.tasks.clone())
+    /// Returns an empty pool for the same nodes.
+    pub(super) fn separate(&self, limit: HandshakeLimit) -> ConnectionPool {
+        ConnectionPool::new(self.connector.clone(), limit, self.tasks.clone())
     }
 
     /// Returns an unused connection, or else a new one unless another call ends first.
@@ -67,11 +70,10 @@ impl ConnectionPool {
             connections.waiting.push_back(sender);
             freed
         };
-        let opened = self.open(node);
         tokio::select! {
             biased;
             Ok(connection) = freed => Ok(connection),
-            opened = opened => opened.map_err(io::Error::other)?,
+            opened = self.open(node) => opened,
         }
     }
 
@@ -91,19 +93,26 @@ impl ConnectionPool {
         }
     }
 
-    /// Opens a connection, which serves a later call if its caller no longer waits.
-    fn open(&self, node: NodeId) -> oneshot::Receiver<io::Result<CallConnection>> {
+    /// Opens a connection. If its caller leaves, it waits for no turn; but a handshake that has
+    /// begun is finished, and serves a later call.
+    async fn open(&self, node: NodeId) -> io::Result<CallConnection> {
         // Some nodes are never called again.
         self.nodes.iter_mut().for_each(|mut it| it.close_old());
         let (sender, opened) = oneshot::channel();
+        let (caller, _waiting) = watch::channel(());
         let pool = self.clone();
         self.tasks.spawn("connect", async move {
-            let connected = pool.connector.connect(node, Protocol::Calls).await;
+            let turns = TurnRequest {
+                turns: &pool.turns,
+                caller,
+            };
+            let connecting = pool.connector.connect(node, Protocol::Calls, Some(&turns));
+            let connected = connecting.await;
             if let Err(Ok(unwanted)) = sender.send(connected.map(Box::new)) {
                 pool.put(node, unwanted);
             }
         });
-        opened
+        opened.await.map_err(io::Error::other)?
     }
 }
 

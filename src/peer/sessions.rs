@@ -43,7 +43,7 @@ impl Sessions {
         let connector = self.connector.clone();
         let (answer, answered) = oneshot::channel();
         self.tasks.spawn("sessions", async move {
-            let connection = match connector.connect(node, Protocol::Sessions).await {
+            let connection = match connector.connect(node, Protocol::Sessions, None).await {
                 Ok(connection) => connection,
                 Err(error) => return drop(answer.send(Err(error))),
             };

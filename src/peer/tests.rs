@@ -1,5 +1,7 @@
 //! Two nodes over real connections.
 
+use std::time::Duration;
+
 use pyql_types::id::Index;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -86,25 +88,43 @@ async fn nodes_accept_only_those_that_they_know() {
     drop(serving);
 }
 
-#[tokio::test]
-async fn calls_that_wait_for_a_busy_node_open_no_sockets() {
-    let (_first, server) = open();
-    let (_second, client) = open();
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("it listens");
+/// Counts the sockets that 100 calls open to a node that answers no handshake. When the callers have
+/// left, the node closes each socket, which frees its turn.
+async fn sockets_of_waiting_calls(client: &Peers) -> usize {
+    const WAIT: Duration = Duration::from_millis(100);
+    let (_directory, server) = open();
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("it listens");
     let address = listener.local_addr().expect("it has an address");
     client.learn(&[KnownNode {
         id: SERVER,
         peer: server.own(address.to_string()),
         since: Index(1),
     }]);
-    let client = client.with_own_connections();
-    let calls = (0..50).map(|_| client.call(SERVER, Service::Log, vec![1]));
-    let answers = futures::future::join_all(calls).await;
-    assert!(answers.iter().all(Result::is_err));
-    listener.set_nonblocking(true).expect("it is open");
-    let sockets = listener.incoming().map_while(Result::ok).count();
-    // On a slow machine some attempts give up their turns.
-    assert!((1..10).contains(&sockets), "{sockets}");
+    let calls = (0..100).map(|_| client.call(SERVER, Service::Log, vec![1]));
+    let runtime = Runtime::real();
+    let _ = runtime
+        .timeout(WAIT, futures::future::join_all(calls))
+        .await;
+    let first = runtime.timeout(WAIT * 100, listener.accept());
+    assert!(first.await.is_ok(), "the first call has a turn");
+    let mut sockets = 1;
+    while runtime.timeout(WAIT, listener.accept()).await.is_ok() {
+        sockets += 1;
+    }
+    sockets
+}
+
+#[tokio::test]
+async fn calls_that_wait_for_a_busy_node_open_no_sockets() {
+    let ((_first, shared), (_second, other)) = (open(), open());
+    for (client, limit) in [
+        (&*shared, HandshakeLimit::BURSTS),
+        (&other.with_own_connections(), HandshakeLimit::PERIODIC),
+    ] {
+        let sockets = sockets_of_waiting_calls(client).await;
+        // On a slow machine some attempts give up their turns.
+        assert!(sockets <= 4 * limit.at_once, "{sockets}");
+    }
 }
 
 #[tokio::test]
@@ -155,8 +175,6 @@ async fn a_node_is_reached_where_it_was_seen_while_its_name_leads_elsewhere() {
     client.seen_at(SERVER, address.ip());
     assert!(client.call(SERVER, Service::Log, Vec::new()).await.is_ok());
     // The server has closed that connection, as a node that restarts would.
-    Runtime::real()
-        .sleep(std::time::Duration::from_millis(50))
-        .await;
+    Runtime::real().sleep(Duration::from_millis(50)).await;
     assert!(client.call(SERVER, Service::Log, Vec::new()).await.is_ok());
 }
