@@ -288,6 +288,10 @@ unsafe extern "C" fn open<T: FileLayer>(
         let path = (!name.is_null()).then(|| CStr::from_ptr(name));
         let layer = match T::open(path, flags) {
             OpenAction::Layered(layer) => layer,
+            // Its write-ahead log would take it for a layered file.
+            OpenAction::Plain if T::WATCHES_WRITE_LOCK && flags & ffi::SQLITE_OPEN_MAIN_DB != 0 => {
+                return ffi::SQLITE_MISUSE;
+            }
             OpenAction::Plain => return open_real(real, name, file, flags, out),
             OpenAction::Fail(code) => return code,
         };
