@@ -190,7 +190,7 @@ impl FileLayer for WalBuffer {
     }
 
     fn size(&mut self, below: UnderlyingFile<'_>) -> Io<sqlite3_int64> {
-        self.flush(below)?;
+        self.flush_or_keep(below)?;
         below.size()
     }
 }
