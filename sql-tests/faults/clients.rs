@@ -110,19 +110,15 @@ impl Client {
             (_, true) => Access::Swap(self.load.seen.lock().value, self.load.new_value()),
             (_, false) => Access::Write(self.load.new_value()),
         };
-        let began = self.load.now();
+        let mut call = self.load.begin(asked, |it| &mut it.register);
         let answer = match session {
             Some(session) => session.access(asked).await,
             None => self.access_over_rest(asked).await,
         };
-        let mut seen = self.load.seen.lock();
-        seen.register.push(self.load.call(
-            *answer.as_ref().unwrap_or(&asked),
-            self.load.told(&answer),
-            began,
-        ));
+        call.what = *answer.as_ref().unwrap_or(&asked);
+        call.end(self.load.told(&answer));
         if let Access::Read(value) | Access::Write(value) | Access::Swap(_, value) = answer? {
-            seen.value = value;
+            self.load.seen.lock().value = value;
         }
         Ok(())
     }
@@ -176,7 +172,8 @@ impl Client {
         let name = LEVELS[level].1;
         let writes = self.random.random_ratio(3, 4);
         let access = if writes { "" } else { "READ ONLY" };
-        let mut steps = Vec::new();
+        let mut call = self.load.begin(Vec::new(), move |it| &mut it.lists[level]);
+        let steps = &mut call.what;
         let statements = async {
             column(
                 &session.sql,
@@ -218,26 +215,24 @@ impl Client {
         } else {
             Told::Refused
         };
-        self.load.seen.lock().lists[level].push(self.load.call(steps, told, began));
+        call.end(told);
         ran.and(ended).map(drop)
     }
 
     async fn insert_once(&mut self) -> Result<(), Failure> {
         let value = self.load.new_value();
-        let began = self.load.now();
+        let steps = vec![Step::Append(0, value)];
+        let call = self.load.begin(steps, |it| &mut it.inserts);
         let answer = self.insert(self.node, value, false).await;
-        self.load.seen.lock().inserts.push(self.load.call(
-            vec![Step::Append(0, value)],
-            self.load.told(&answer),
-            began,
-        ));
+        call.end(self.load.told(&answer));
         answer
     }
 
     /// Also repeats a request that is still under way.
     async fn insert_repeatedly(&mut self) -> Result<(), Failure> {
         let value = self.load.new_value();
-        let began = self.load.now();
+        let steps = vec![Step::Append(0, value)];
+        let call = self.load.begin(steps, |it| &mut it.inserts);
         let mut patience = PAUSE_MAX.mul_f64(self.random.random_range(0.01..0.3));
         for node in NODES.into_iter().cycle().skip(self.node) {
             match timeout(patience, self.insert(node, value, true)).await {
@@ -249,11 +244,7 @@ impl Client {
                 Err(_) => patience = (patience * 2).max(PAUSE_MAX * 5),
             }
         }
-        self.load.seen.lock().inserts.push(self.load.call(
-            vec![Step::Append(0, value)],
-            Told::Done,
-            began,
-        ));
+        call.end(Told::Done);
         Ok(())
     }
 

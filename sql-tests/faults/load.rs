@@ -74,6 +74,30 @@ pub(super) struct Seen {
     failures: BTreeMap<String, (usize, String)>,
 }
 
+/// A call that enters its history when it is dropped. So one that hangs is there too, as unknown.
+pub(super) struct OpenCall<T: Clone> {
+    pub(super) what: T,
+    told: Told,
+    began: Duration,
+    load: Arc<Load>,
+    history: Box<HistoryChoice<T>>,
+}
+
+type HistoryChoice<T> = dyn Fn(&mut Seen) -> &mut Vec<Call<T>> + Send;
+
+impl<T: Clone> OpenCall<T> {
+    pub(super) fn end(mut self, told: Told) {
+        self.told = told;
+    }
+}
+
+impl<T: Clone> Drop for OpenCall<T> {
+    fn drop(&mut self) {
+        let call = self.load.call(self.what.clone(), self.told, self.began);
+        (self.history)(&mut self.load.seen.lock()).push(call);
+    }
+}
+
 /// The statements that create the tables.
 pub(super) fn tables() -> String {
     let lists = LEVELS.map(|(_, name)| {
@@ -126,6 +150,21 @@ impl Load {
         match answer {
             Ok(_) => Told::Done,
             Err(failure) => failure.told(),
+        }
+    }
+
+    /// A call that begins now.
+    pub(super) fn begin<T: Clone>(
+        self: &Arc<Self>,
+        what: T,
+        history: impl Fn(&mut Seen) -> &mut Vec<Call<T>> + Send + 'static,
+    ) -> OpenCall<T> {
+        OpenCall {
+            what,
+            told: Told::Unknown,
+            began: self.now(),
+            load: self.clone(),
+            history: Box::new(history),
         }
     }
 
