@@ -10,11 +10,16 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
 
 use super::network::{self, HOSTS, PEER};
 
 /// The time after which TCP sends a lost segment again.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
+
+/// The nice value of the proxy, if this process may set it.
+const NICENESS: i32 = -20;
 
 pub(super) struct Proxy {
     /// Each message waits for a random number of milliseconds up to this.
@@ -34,14 +39,15 @@ impl Proxy {
             resets: 0.into(),
             random,
         });
+        let thread = own_thread();
         for node in 0..HOSTS {
-            let listener = TcpListener::bind("0.0.0.0:0")
-                .await
-                .expect("a port is free");
+            let bound = thread.spawn(TcpListener::bind("0.0.0.0:0")).await;
+            let listener = bound.expect("the thread runs").expect("a port is free");
             network::divert(node, listener.local_addr().expect("it is bound").port());
             let proxy = proxy.clone();
-            tokio::spawn(async move {
-                while let Ok((caller, _)) = listener.accept().await {
+            thread.spawn(async move {
+                loop {
+                    let (caller, _) = listener.accept().await.expect("it listens");
                     tokio::spawn(proxy.clone().pass(caller, node));
                 }
             });
@@ -90,4 +96,22 @@ impl Proxy {
         self.resets.fetch_add(1, SeqCst);
         socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO))
     }
+}
+
+/// Starts a thread that is scheduled before the nodes, and ends with the current runtime.
+///
+/// Every message passes the proxy. If it had to wait for the clients or for a core, a busy machine
+/// would add 100 ms to each, and the fault would never end.
+fn own_thread() -> Handle {
+    let runtime = Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.expect("a runtime can start");
+    let handle = runtime.handle().clone();
+    let (mut running, ended) = oneshot::channel::<()>();
+    tokio::spawn(async move { running.closed().await });
+    std::thread::spawn(move || {
+        // SAFETY: the call has no pointers, and on Linux concerns only this thread.
+        unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS) };
+        runtime.block_on(ended)
+    });
+    handle
 }
