@@ -17,7 +17,7 @@ use pyql_types::id::Boot;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use super::raft::Vote;
+use super::raft::{LogId, Vote};
 use super::store::Store;
 
 /// The time for which a proof of leadership is valid.
@@ -28,14 +28,30 @@ pub(super) const SUPPORT: Scaled = Scaled::from_millis(450);
 
 /// The time for which a candidate starts no election after a member with a longer log has refused
 /// its vote. It allows that member two attempts. Otherwise the candidate would keep the highest
-/// term, vote for itself, and let nobody win.
+/// term, vote for itself, and let nobody win. With a [`PreVote`] this is rare, but nodes of version
+/// 0.3 send none.
 const YIELD_FOR: Scaled = Scaled::from_millis(800);
+
+/// After a member has stored a vote, the election gets this multiple of the time that this took, but
+/// at most [`ELECTING_MAX`]. Up to two more writes follow each other before it has a winner: the
+/// votes of the others, and the result.
+const ELECTING_WRITES: u32 = 3;
+const ELECTING_MAX: Scaled = Scaled::from_secs(3);
 
 /// Identifies a proof of leadership. The numbers of one boot increase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ProofId {
     boot: Boot,
     number: u64,
+}
+
+/// Tells whom a member would vote for once it hears no leader. The default excludes nobody.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct PreVote {
+    /// A candidate's log must reach at least this far.
+    pub(super) last_entry: Option<LogId>,
+    /// Whether an election may still succeed, which a further one would interrupt.
+    pub(super) is_electing: bool,
 }
 
 /// A member's part in the elections of its group.
@@ -67,6 +83,8 @@ struct Promises {
     inherited: Option<Instant>,
     /// The number of votes and campaigns that may be about to change the stored vote.
     voting: u32,
+    /// Until when the last election in which it took part may still succeed.
+    electing_until: Option<Instant>,
     /// When it last granted a vote.
     voted: Option<Instant>,
     /// Until when it leaves the lead to another member, and does not campaign.
@@ -89,7 +107,10 @@ pub(super) struct WatchRequests {
 }
 
 /// Keeps a member from confirming proofs until it is dropped.
-pub(super) struct Voting<'a>(&'a ElectionState);
+pub(super) struct Voting<'a> {
+    election: &'a ElectionState,
+    began: Instant,
+}
 
 impl WatchRequests {
     pub(super) fn ask(&self, request: &AtomicBool) {
@@ -144,7 +165,7 @@ impl ElectionState {
             }
         };
         promises.supported = Some(self.runtime.now());
-        promises.yields_until = None;
+        (promises.yields_until, promises.electing_until) = (None, None);
         Ok(())
     }
 
@@ -163,7 +184,21 @@ impl ElectionState {
         #[cfg(any(test, feature = "testing"))]
         let is_free = is_free || pyql_base::runtime::Rule::Support.is_off();
         promises.voting += u32::from(is_free);
-        is_free.then(|| Voting(self))
+        is_free.then(|| Voting {
+            election: self,
+            began: self.runtime.now(),
+        })
+    }
+
+    pub(super) fn pre_vote(&self) -> PreVote {
+        let last_entry = self.store.last();
+        #[cfg(any(test, feature = "testing"))]
+        let last_entry = last_entry.filter(|_| !pyql_base::runtime::Rule::Yield.is_off());
+        let promises = self.promises.lock();
+        PreVote {
+            last_entry,
+            is_electing: promises.voting > 0 || promises.electing_until > Some(self.runtime.now()),
+        }
     }
 
     /// The time since this member last confirmed a proof.
@@ -244,8 +279,18 @@ impl ElectionState {
     }
 }
 
+impl Voting<'_> {
+    /// Gives the election time to succeed, now that this member has stored its vote.
+    pub(super) fn stored(self) {
+        let now = self.election.runtime.now();
+        let rest = now.since(self.began) * ELECTING_WRITES;
+        let until = &mut self.election.promises.lock().electing_until;
+        *until = (*until).max(Some(now + rest.min(ELECTING_MAX.get())));
+    }
+}
+
 impl Drop for Voting<'_> {
     fn drop(&mut self) {
-        self.0.promises.lock().voting -= 1;
+        self.election.promises.lock().voting -= 1;
     }
 }

@@ -5,6 +5,7 @@
 //! another node, or the call may have been sent before it restarted. The refusal contains the
 //! current boot, with which the sender continues.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use openraft::error::{InstallSnapshotError, RaftError};
@@ -15,7 +16,7 @@ use pyql_types::id::{Boot, Index, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::apply::FencingEntry;
-use super::election::ProofId;
+use super::election::{PreVote, ProofId};
 use super::neighbours::NodeMark;
 use super::raft::{Group, SnapshotMeta, Vote};
 use super::witness::ProgressReport;
@@ -76,6 +77,10 @@ pub(super) struct Reply {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_full_disk: bool,
     pub(super) report: Option<ProgressReport>,
+    /// For each member that was asked [`Question::Pulse`]. It is not a part of the answer, so that
+    /// nodes of version 0.3 can skip it. They send none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) pre_votes: BTreeMap<u64, PreVote>,
 }
 
 #[derive(Serialize, Deserialize)]

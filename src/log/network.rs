@@ -15,8 +15,9 @@ use pyql_types::id::NodeId;
 use tokio::sync::oneshot;
 
 use super::codec;
+use super::election::PreVote;
 use super::local::LocalNode;
-use super::message::{Envelope, Question, Reply, Request, Response, ShortAnswer};
+use super::message::{Envelope, Pulse, Question, Reply, Request, Response, ShortAnswer};
 
 /// The time limit for a short call to be answered.
 const CALL_MAX: Scaled = Scaled::from_secs(3);
@@ -55,7 +56,7 @@ pub(super) struct Network {
     pub(super) tasks: TaskSet,
 }
 
-type QueuedQuestion = ((u64, Question), oneshot::Sender<ShortAnswer>);
+type QueuedQuestion = ((u64, Question), oneshot::Sender<(ShortAnswer, PreVote)>);
 
 /// The pending answer to a request. It fails if there is none. Dropping it does not cancel the call.
 pub(super) type PendingResponse = oneshot::Receiver<Response>;
@@ -76,6 +77,22 @@ impl Network {
         of: MemberId,
         question: Question,
     ) -> Option<ShortAnswer> {
+        Some(self.enqueue(of, question).await?.0)
+    }
+
+    /// Asks a voter whether it hears a leader, and whom it would vote for.
+    pub(super) async fn poll(self: &Arc<Self>, voter: MemberId) -> Option<(Pulse, PreVote)> {
+        match self.enqueue(voter, Question::Pulse).await? {
+            (ShortAnswer::Pulse(pulse), pre_vote) => Some((pulse, pre_vote)),
+            _ => None,
+        }
+    }
+
+    async fn enqueue(
+        self: &Arc<Self>,
+        of: MemberId,
+        question: Question,
+    ) -> Option<(ShortAnswer, PreVote)> {
         if self.node.neighbours.is_missing(of.node) {
             return None;
         }
@@ -95,12 +112,14 @@ impl Network {
 
     async fn send_questions(&self, target: NodeId) {
         let queued = self.questions.lock().remove(&target).unwrap_or_default();
-        let (questions, senders): (Vec<_>, Vec<_>) = queued.into_iter().unzip();
-        let answered = self.call(target, Request::Questions(questions)).await;
-        if let Some(Response::Answers(answers)) = answered {
-            for (sender, answer) in senders.into_iter().zip(answers) {
+        let questions = queued.iter().map(|(question, _)| *question).collect();
+        if let Some(reply) = self.exchange(target, Request::Questions(questions)).await
+            && let Response::Answers(answers) = reply.response
+        {
+            for (((number, _), sender), answer) in queued.into_iter().zip(answers) {
+                let pre_vote = reply.pre_votes.get(&number).copied().unwrap_or_default();
                 // Whoever has asked may have stopped waiting.
-                let _ = answer.map(|answer| sender.send(answer));
+                let _ = answer.map(|answer| sender.send((answer, pre_vote)));
             }
         }
     }
@@ -129,6 +148,10 @@ impl Network {
 
     /// Returns the response of a node; `None` if there is none in time, or the call is refused.
     pub(super) async fn call(&self, target: NodeId, request: Request) -> Option<Response> {
+        Some(self.exchange(target, request).await?.response)
+    }
+
+    async fn exchange(&self, target: NodeId, request: Request) -> Option<Reply> {
         let node = &self.node;
         let body = codec::encode(&Envelope {
             group: node.group(),
@@ -149,6 +172,6 @@ impl Network {
             && !matches!(reply.response, Response::Misdirected);
         node.neighbours
             .note_answer(target, reply.mark, reply.has_full_disk, is_accepted);
-        is_accepted.then_some(reply.response)
+        is_accepted.then_some(reply)
     }
 }

@@ -1,12 +1,13 @@
 //! Answers the [calls](super::message) of other nodes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use openraft::raft::{InstallSnapshotRequest, VoteRequest};
 use pyql_base::runtime::Scaled;
 
-use super::election::ProofId;
+use super::election::{PreVote, ProofId};
 use super::logs::Logs;
 use super::message::{Envelope, Question, Reply, Request, Response, ShortAnswer, SnapshotChunk};
 use super::raft::Vote;
@@ -30,8 +31,10 @@ impl Logs {
             let is_for_this_node = is_member
                 && node.witness.hear(envelope.sender.0, envelope.report)
                 && envelope.boot.is_none_or(|known| known == node.boot);
+            let mut pre_votes = BTreeMap::new();
             let response = if is_for_this_node {
                 node.neighbours.note_call(envelope.sender);
+                pre_votes = self.pre_votes(&envelope.request);
                 self.answer(envelope.request)
                     .await
                     .unwrap_or(Response::Declined)
@@ -43,6 +46,7 @@ impl Logs {
                 response,
                 has_full_disk: node.has_full_disk(node.id()),
                 report: is_member.then(|| node.witness.report_for(envelope.sender.0)),
+                pre_votes,
             };
             codec::encode(&reply).ok()
         })
@@ -74,6 +78,17 @@ impl Logs {
                 Response::Answers(questions.into_iter().map(answer).collect())
             }
         })
+    }
+
+    fn pre_votes(&self, request: &Request) -> BTreeMap<u64, PreVote> {
+        let Request::Questions(questions) = request else {
+            return BTreeMap::new();
+        };
+        questions
+            .iter()
+            .filter(|(_, question)| matches!(question, Question::Pulse))
+            .filter_map(|(number, _)| Some((*number, self.member(*number)?.election.pre_vote())))
+            .collect()
     }
 
     /// Returns an open member. One that is closed is opened for the next call.
@@ -118,12 +133,13 @@ impl Logs {
 
 impl Log {
     async fn vote(&self, request: VoteRequest<u64>, released: Option<ProofId>) -> Option<Response> {
-        let _voting = self.election.begin_voting(released)?;
+        let voting = self.election.begin_voting(released)?;
         let answer = self.raft.vote(request).await;
+        let since_support = self.election.since_support();
         if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
             self.election.note_vote();
+            voting.stored();
         }
-        let since_support = self.election.since_support();
         #[cfg(any(test, feature = "testing"))]
         let since_support = if pyql_base::runtime::Rule::SupportInVotes.is_off() {
             std::time::Duration::from_secs(3600)

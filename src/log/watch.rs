@@ -3,8 +3,9 @@
 //! openraft's own elections and heartbeats are off. A follower trusts its leader as long as that
 //! node answers and keeps its [mark](super::neighbours::NodeMark), so an idle group sends nothing.
 //! Otherwise it asks the voters. It campaigns only if none of them leads, and if a majority hears no
-//! leader either (the pre-vote of Raft, section 9.6 of Ongaro's dissertation). So a node that has
-//! lost its connections does not disturb the others when it returns.
+//! leader either and would vote for it (the pre-vote of Raft, section 9.6 of Ongaro's dissertation).
+//! So a node that has lost its connections does not disturb the others when it returns, and members
+//! that cannot win do not take turns at holding up the one that can.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -17,9 +18,9 @@ use pyql_catalog::placement::MemberId;
 use pyql_types::id::{NodeId, Term};
 
 use super::Log;
-use super::election::{ProofId, SUPPORT};
+use super::election::{PreVote, ProofId, SUPPORT};
 use super::isolation::lacks_majority;
-use super::message::{Pulse, Question, ShortAnswer};
+use super::message::Pulse;
 use super::neighbours::NodeMark;
 
 /// The maximum random delay of a campaign, which makes split votes rare. It is also the minimum
@@ -44,7 +45,7 @@ const CAMPAIGN_LOOK: Duration = Duration::from_millis(200);
 const CATCH_UP_MAX: Scaled = Scaled::from_secs(5);
 
 /// The answers of the other voters. One that does not answer is missing.
-type Poll = BTreeMap<NodeId, Pulse>;
+type Poll = BTreeMap<NodeId, (Pulse, PreVote)>;
 
 struct Watcher {
     log: Log,
@@ -81,7 +82,7 @@ impl Log {
 
     /// Starts an election, unless this member supports a leader beyond the `released` proofs.
     pub(super) async fn campaign(&self, released: Option<ProofId>) {
-        let Some(_voting) = self.election.begin_voting(released) else {
+        let Some(voting) = self.election.begin_voting(released) else {
             return;
         };
         let mut vote = self.machine.store().watch_vote();
@@ -97,6 +98,9 @@ impl Log {
             && !self.is_leader()
             && self.is_voter()
         {}
+        // The change may have been an earlier one. openraft answers this after the campaign's write.
+        drop(self.raft.is_initialized().await);
+        voting.stored();
     }
 
     /// Waits until this member has applied all entries that its leader has applied now. Fails with
@@ -119,8 +123,7 @@ impl Log {
             .members()
             .into_keys()
             .find(|it| Some(it.node) == self.leader())?;
-        let answer = self.network.ask(leader, Question::Pulse).await?;
-        let ShortAnswer::Pulse(Pulse::Leads(position)) = answer else {
+        let (Pulse::Leads(position), _) = self.network.poll(leader).await? else {
             return None;
         };
         self.applied()
@@ -198,8 +201,9 @@ impl Watcher {
             return None;
         }
         let poll = self.poll().await;
-        let leads = |(_, pulse): &(&NodeId, &Pulse)| matches!(pulse, Pulse::Leads(_));
-        let found = poll.iter().find(leads).map(|(node, _)| *node);
+        let found = poll
+            .iter()
+            .find_map(|(node, (pulse, _))| matches!(pulse, Pulse::Leads(_)).then_some(*node));
         self.has_found_leader |= found.is_some();
         let is_known = found.is_some() && found == leadership.leader;
         self.trust(current.filter(|_| is_known));
@@ -244,13 +248,8 @@ impl Watcher {
     async fn poll(&self) -> Poll {
         let log = &self.log;
         let ask = async |voter: MemberId| {
-            let answer = log
-                .runtime
-                .timeout(POLL_MAX.get(), log.network.ask(voter, Question::Pulse));
-            match answer.await {
-                Ok(Some(ShortAnswer::Pulse(pulse))) => Some((voter.node, pulse)),
-                _ => None,
-            }
+            let answer = log.runtime.timeout(POLL_MAX.get(), log.network.poll(voter));
+            Some((voter.node, answer.await.ok()??))
         };
         let mut others = log.voting_members();
         others.retain(|it| it.node != log.node() && !log.node.neighbours.is_quiet(it.node));
@@ -276,19 +275,23 @@ impl Watcher {
         if now < due {
             return due.since(now).min(POLL_MAX.get());
         }
+        let own = log.election.pre_vote();
         let is_able = log.is_voter()
+            && !own.is_electing
             && supported.is_zero()
             && !log.election.yields()
             && (!log.is_retired() || vacancy >= VACANCY_MAX.get())
             && !log.node.witness.is_barred(log.member.number);
         // A leader that has answered without saying that it leads has resigned.
-        let is_in_favour = |pulse: &&Pulse| match pulse {
+        let is_in_favour = |(pulse, other): &(Pulse, PreVote)| match pulse {
+            _ if other.is_electing || other.last_entry > own.last_entry => false,
             Pulse::Leads(_) | Pulse::Supports => false,
             Pulse::Reaches(leader) => *leader == log.node() || poll.contains_key(leader),
             Pulse::HearsNone => true,
         };
-        let in_favour = 1 + poll.values().filter(is_in_favour).count();
-        let pause = if is_able && in_favour > log.voting_members().len() / 2 {
+        let is_against = |it| it != log.node() && !poll.get(&it).is_some_and(is_in_favour);
+        let can_win = lacks_majority(log.node(), &log.voter_sets(), is_against).is_none();
+        let pause = if is_able && can_win {
             log.campaign(None).await;
             SPREAD.get() + random
         } else {
@@ -302,7 +305,10 @@ impl Watcher {
     fn bypassed(&mut self, leader: Option<NodeId>, poll: &Poll) -> Option<String> {
         let log = &self.log;
         let lost = leader.filter(|it| log.node.neighbours.is_missing(*it));
-        let lost = lost.filter(|_| poll.values().any(|it| *it != Pulse::HearsNone));
+        // During an election, it may be a candidate that they support.
+        let hears = |(pulse, it): &(Pulse, PreVote)| *pulse != Pulse::HearsNone && !it.is_electing;
+        let lost = lost.filter(|_| poll.values().any(hears));
+        let lost = lost.filter(|_| !log.election.pre_vote().is_electing);
         let now = log.runtime.now();
         self.bypassed_since = lost.map(|_| self.bypassed_since.unwrap_or(now));
         // Members that were just opened say that they support a leader, because they may have.

@@ -1,9 +1,12 @@
 //! Groups of three nodes in simulations: elections, network failures, restarts,
 //! snapshots.
 
+mod elections;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
+use pyql_base::runtime::scheduler;
 
 use super::*;
 use crate::message::{Envelope, Request};
@@ -23,11 +26,24 @@ struct Links {
     isolated: BTreeSet<u64>,
     /// The time that a byte needs from one node to another.
     per_byte: Duration,
+    /// The further time that calls to a node need.
+    delays: BTreeMap<u64, Duration>,
     /// If set, the messages without entries time out, and are counted.
     lost_announcements: Option<usize>,
+    /// An index from which on entries reach only one node, and that node.
+    only_receiver: Option<(Index, NodeId)>,
 }
 
 impl Links {
+    fn keeps_back(&self, call: &Call) -> bool {
+        let Some((from, _)) = self.only_receiver.filter(|it| it.1 != call.target) else {
+            return false;
+        };
+        let envelope: Envelope = codec::decode(&call.body).expect("a node has sent it");
+        let is_late = |entry: &raft::Entry| entry.log_id.index >= from.0;
+        matches!(envelope.request, Request::Append(_, it) if it.entries.iter().any(is_late))
+    }
+
     fn loses(&mut self, call: &Call) -> bool {
         let Some(count) = &mut self.lost_announcements else {
             return false;
@@ -71,11 +87,15 @@ impl Group {
                     return Err(lost());
                 }
                 let per_byte = links.lock().per_byte;
-                runtime.sleep(per_byte * call.body.len() as u32).await;
+                let delay = links.lock().delays.get(&to).copied().unwrap_or_default();
+                runtime
+                    .sleep(delay + per_byte * call.body.len() as u32)
+                    .await;
                 let target = {
                     let links = links.lock();
                     let isolated = links.isolated.contains(&from) || links.isolated.contains(&to);
-                    links.nodes.get(&to).filter(|_| !isolated).cloned()
+                    let arrives = !isolated && !links.keeps_back(&call);
+                    links.nodes.get(&to).filter(|_| arrives).cloned()
                 };
                 let answer = target.ok_or_else(lost)?.receive(&call.body).await;
                 travel().await;
@@ -174,6 +194,22 @@ fn simulate<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(Group) -> F) {
     runtime.block_on(run).expect("simulations start");
 }
 
+/// Runs a test whose tasks take their turns in a random order. The group is not formed yet.
+fn simulate_scheduled<F>(seed: u64, test: impl FnOnce(Group) -> F + Send + 'static) -> F::Output
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    let run = move || {
+        scheduler::install(seed, Arc::new(|_, _| Box::pin(std::future::pending())));
+        let runtime = Runtime::simulated(seed);
+        let script = test(Group::new(&runtime));
+        let ended = runtime.block_on(async { runtime.spawn("script", script).await });
+        ended.expect("simulations start").expect("the test passes")
+    };
+    // The scheduler belongs to its thread.
+    std::thread::spawn(run).join().expect("the test passes")
+}
+
 #[test]
 fn a_group_survives_the_loss_of_its_leader() {
     simulate(1, async |mut group| {
@@ -242,6 +278,25 @@ fn failed_announcements_are_repeated_and_do_not_multiply() {
         assert!(matches!(lost, Some(10..50)), "{lost:?}");
         for node in 1..=3 {
             group.wait_for(node, done.index).await;
+        }
+        drop(leader);
+        group.end().await;
+    });
+}
+
+/// Each entry is committed while it is on its way to the follower, and no other one follows it.
+#[test]
+fn a_slow_follower_learns_of_the_last_commit() {
+    simulate_scheduled(1, async |mut group| {
+        group.form().await;
+        let leader = group.leader().await;
+        make_cluster(&leader).await.expect("it leads");
+        let slow = leader.node().0 % 3 + 1;
+        for millis in 40..160 {
+            group.links.lock().delays = [(slow, Duration::from_millis(millis))].into();
+            let done = leader.propose(write(millis)).await.expect("it leads");
+            group.wait_for(slow, done.index).await;
+            group.runtime.sleep(Duration::from_millis(200)).await;
         }
         drop(leader);
         group.end().await;

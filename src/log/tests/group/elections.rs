@@ -1,0 +1,146 @@
+//! How long a group is without a leader after it has lost one.
+
+use pyql_base::runtime::scheduler::Pid;
+
+use super::*;
+
+const SEEDS: u64 = 16;
+
+/// The state of a group when its leader is lost.
+#[derive(Clone, Copy, Debug)]
+struct Loss {
+    voters: u64,
+    /// Only one follower receives its last entry. The seed decides which one.
+    work: Work,
+    /// The mean interval at which the disks complete their writes from then on.
+    sync: Duration,
+}
+
+/// What the leader is doing. A change of the voters has two entries, and stops at either.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Work {
+    Write,
+    Promotion,
+}
+
+/// What the clients of the remaining nodes would notice.
+#[derive(Debug)]
+struct Outage {
+    duration: Duration,
+    /// How often a member took itself for cut off.
+    isolations: u64,
+}
+
+impl Loss {
+    fn assert_election_within(self, limit: Duration) {
+        for seed in 0..SEEDS {
+            let outage = simulate_scheduled(seed, move |group| self.run(group, seed));
+            // With a slow disk, a member may learn of the new leader too late to know better.
+            let may_be_cut_off = !self.sync.is_zero();
+            let is_short = outage.duration < limit && (outage.isolations == 0 || may_be_cut_off);
+            assert!(is_short, "{self:?}, seed {seed}: {outage:?}");
+        }
+    }
+
+    async fn run(self, mut group: Group, seed: u64) -> Outage {
+        let runtime = group.runtime.clone();
+        self.lose_leader(&mut group, seed).await;
+        let began = runtime.now();
+        let elected = async {
+            while !group
+                .logs
+                .values()
+                .any(|it| it.is_leader() && it.position().applied.0 >= *it.appended().borrow())
+            {
+                runtime.sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = runtime.timeout(Duration::from_secs(20), elected) => {}
+            () = self.slow_disks(&runtime), if !self.sync.is_zero() => {}
+        }
+        Pid::current().recover();
+        let outage = Outage {
+            duration: runtime.now().since(began),
+            isolations: group
+                .logs
+                .values()
+                .map(|it| it.isolation.borrow().count)
+                .sum(),
+        };
+        group.end().await;
+        outage
+    }
+
+    async fn lose_leader(self, group: &mut Group, seed: u64) {
+        group.form().await;
+        let leader = group.leader().await;
+        for node in 4..=self.voters {
+            group.start(node).await;
+            add_voter(&leader, node).await.expect("it leads");
+        }
+        let count = self.voters + u64::from(self.work == Work::Promotion);
+        let last = MemberId::of_system(NodeId(count));
+        if self.work == Work::Promotion {
+            group.start(count).await;
+            leader.add_learner(last).await.expect("it leads");
+        }
+        make_cluster(&leader).await.expect("it leads");
+        let (runtime, lost) = (group.runtime.clone(), leader.node().0);
+        runtime.sleep(Duration::from_millis(200)).await;
+        leader.prove_leadership().await.expect("it leads");
+        let followers = Vec::from_iter((1..=count).filter(|it| *it != lost));
+        let receiver = NodeId(followers[seed as usize / 2 % followers.len()]);
+        let complete = seed % 2 * u64::from(self.work != Work::Write);
+        let from = Index(leader.position().applied.0 + 1 + complete);
+        group.links.lock().only_receiver = Some((from, receiver));
+        let work = async {
+            match self.work {
+                Work::Write => leader.propose(write(1)).await.map(drop),
+                Work::Promotion => leader.promote(last).await,
+            }
+        };
+        drop(runtime.timeout(Duration::from_millis(30), work).await);
+        group.links.lock().only_receiver = None;
+        group.links.lock().isolated = [lost].into();
+        drop(leader);
+        group.stop(lost).await;
+    }
+
+    /// Never returns.
+    async fn slow_disks(self, runtime: &Runtime) {
+        loop {
+            Pid::current().hold(Some("pyql-log"));
+            let percent = 50 + (runtime.random_u64() % 100) as u32;
+            runtime.sleep(self.sync * percent / 100).await;
+            Pid::current().recover();
+            runtime.sleep(Duration::from_micros(10)).await;
+        }
+    }
+}
+
+fn assert_prompt_election(voters: u64, work: Work) {
+    let sync = Duration::ZERO;
+    Loss { voters, work, sync }.assert_election_within(Duration::from_secs(1));
+}
+
+/// All three votes are needed, so only one member can win. The two others would vote for each other.
+#[test]
+fn members_with_shorter_logs_do_not_hold_up_an_election() {
+    assert_prompt_election(4, Work::Write);
+}
+
+#[test]
+fn an_election_on_slow_disks_is_not_interrupted() {
+    let (work, sync) = (Work::Write, Duration::from_millis(700));
+    for voters in [3, 5] {
+        Loss { voters, work, sync }.assert_election_within(Duration::from_secs(8));
+    }
+}
+
+#[test]
+fn a_leader_may_be_lost_during_a_promotion() {
+    assert_prompt_election(3, Work::Promotion);
+    assert_prompt_election(4, Work::Promotion);
+}
