@@ -18,7 +18,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use openraft::{AnyError, EmptyNode};
+use openraft::{AnyError, EmptyNode, EntryPayload};
 use pyql_base::runtime::Scaled;
 use pyql_catalog::ReplicaLocation;
 use pyql_catalog::placement::MemberId;
@@ -126,6 +126,23 @@ impl Sender {
         });
     }
 
+    /// The index of the latest membership, if it is among the entries, is not committed, and gives
+    /// the member no vote. Its commit does not need the member, and must come first.
+    ///
+    /// If the member alone had it, the others could still need its vote, which it would refuse for
+    /// their shorter logs. Raft has it campaign then (section 4.2.2 of Ongaro's dissertation), but
+    /// openraft does not.
+    fn uncommitted_demotion(&self, request: &AppendEntriesRequest<Group>) -> Option<u64> {
+        let latest = self.group.machine.store().last_membership();
+        let latest = latest.filter(|it| Some(*it) > request.leader_commit)?;
+        let entry = request.entries.iter().find(|it| it.log_id == latest)?;
+        let EntryPayload::Membership(members) = &entry.payload else {
+            return None;
+        };
+        let votes = members.voter_ids().any(|it| it == raft_id(self.target));
+        (!votes).then_some(latest.index)
+    }
+
     fn has_replica_in_sync(&self) -> bool {
         let there = ReplicaLocation::Embedded(self.target.node);
         self.group.machine.with_state(|state| {
@@ -179,6 +196,13 @@ impl RaftNetwork<Group> for Sender {
             self.announce(request);
             return Ok(AppendEntriesResponse::Success);
         };
+        if let Some(index) = self.uncommitted_demotion(&request) {
+            let mut applied = self.group.machine.applied();
+            let committed = async { applied.wait_for(|it| it.0 >= index).await.is_ok() };
+            if network.node.runtime.timeout(ATTEMPT_MAX, committed).await != Ok(true) {
+                return Err(unreachable());
+            }
+        }
         let last = request.entries.last().and_then(command);
         self.last_write = matches!(last.map(Arc::as_ref), Some(Command::Batch(_))).then_some(end);
         if let Some(postponed) = self.postponed.take() {

@@ -47,6 +47,7 @@ struct StoreInner {
     vote: watch::Sender<Option<Vote>>,
     /// The index of the last appended entry, on disk or not.
     appended: watch::Sender<u64>,
+    last_membership: Mutex<Option<LogId>>,
 }
 
 /// The positions of the log.
@@ -98,6 +99,7 @@ impl Store {
             marks: Mutex::new(marks),
             vote: watch::Sender::new(vote),
             appended: watch::Sender::new(last),
+            last_membership: Mutex::default(),
         }));
         store.0.update_removal();
         Ok(store)
@@ -130,6 +132,12 @@ impl Store {
     /// The last entry, purged or not.
     pub(super) fn last(&self) -> Option<LogId> {
         self.0.marks.lock().last
+    }
+
+    /// The last entry with a membership that was appended since the store was opened. It may have
+    /// been removed again.
+    pub(super) fn last_membership(&self) -> Option<LogId> {
+        *self.0.last_membership.lock()
     }
 
     /// The last entry that is known to be committed.

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
 
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
-use openraft::{AnyError, OptionalSend, RaftLogReader, StorageIOError};
+use openraft::{AnyError, EntryPayload, OptionalSend, RaftLogReader, StorageIOError};
 
 use super::Store;
 use super::database::{MetaKey, StoreChange};
@@ -130,8 +130,10 @@ impl RaftLogStorage<Group> for Store {
         let mut changes = Vec::new();
         let mut appended = Vec::new();
         for entry in entries {
-            if let openraft::EntryPayload::Normal(proposal) = &entry.payload {
-                proposal.appended.set();
+            match &entry.payload {
+                EntryPayload::Normal(proposal) => proposal.appended.set(),
+                EntryPayload::Membership(_) => *self.0.last_membership.lock() = Some(entry.log_id),
+                EntryPayload::Blank => {}
             }
             let bytes = encode(&entry).map_err(write_failed)?;
             let index = entry.log_id.index;

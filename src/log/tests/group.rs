@@ -135,6 +135,19 @@ impl Group {
         }
     }
 
+    /// Stops a node, and undoes what it writes at its shutdown.
+    async fn crash(&mut self, node: u64) {
+        let files = std::fs::read_dir(self.directory.path().join(node.to_string()));
+        let paths = files.expect("it has run").flatten().map(|it| it.path());
+        let saved = Vec::from_iter(paths.map(|it| (std::fs::read(&it).expect("it is a file"), it)));
+        self.links.lock().isolated.insert(node);
+        self.stop(node).await;
+        self.links.lock().isolated.remove(&node);
+        for (bytes, path) in saved {
+            std::fs::write(path, bytes).expect("it can be written");
+        }
+    }
+
     async fn form(&mut self) {
         for node in 1..=3 {
             self.start(node).await;

@@ -21,6 +21,7 @@ struct Loss {
 enum Work {
     Write,
     Promotion,
+    Demotion,
 }
 
 /// What the clients of the remaining nodes would notice.
@@ -99,6 +100,7 @@ impl Loss {
             match self.work {
                 Work::Write => leader.propose(write(1)).await.map(drop),
                 Work::Promotion => leader.promote(last).await,
+                Work::Demotion => leader.demote(&[last]).await,
             }
         };
         drop(runtime.timeout(Duration::from_millis(30), work).await);
@@ -143,4 +145,29 @@ fn an_election_on_slow_disks_is_not_interrupted() {
 fn a_leader_may_be_lost_during_a_promotion() {
     assert_prompt_election(3, Work::Promotion);
     assert_prompt_election(4, Work::Promotion);
+}
+
+#[test]
+fn a_leader_may_be_lost_during_a_demotion() {
+    assert_prompt_election(4, Work::Demotion);
+    assert_prompt_election(5, Work::Demotion);
+}
+
+/// It continues its term, but has forgotten that the entry which added the learner is committed.
+#[test]
+fn a_leader_may_crash_after_a_promotion() {
+    simulate_scheduled(1, async |mut group| {
+        group.start(1).await;
+        group.start(2).await;
+        group.logs[&1].form([NodeId(1)]).await.expect("it is new");
+        let leader = group.leader().await;
+        add_voter(&leader, 2).await.expect("it leads");
+        drop(leader);
+        group.crash(1).await;
+        group.start(1).await;
+        make_cluster(&*group.leader().await)
+            .await
+            .expect("it leads");
+        group.end().await;
+    });
 }
