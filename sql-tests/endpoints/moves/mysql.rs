@@ -17,21 +17,22 @@ const TABLES: &str = "
 
 pub(crate) async fn rules_of_mysql() -> Vec<String> {
     let mut moved = Move::new(Kind::Mysql, "rules", TABLES).await;
-    moved
-        .bed
-        .mysql()
-        .run("mysql", "SET GLOBAL binlog_format = MIXED");
-    refused(moved.try_join(FOLLOW).await, "binlog_format");
-    moved
-        .bed
-        .mysql()
-        .run("mysql", "SET GLOBAL binlog_format = ROW");
+    for (name, wrong, right) in [
+        ("binlog_format", "MIXED", "ROW"),
+        ("binlog_row_image", "MINIMAL", "FULL"),
+    ] {
+        let set = |value| format!("SET GLOBAL {name} = '{value}'");
+        moved.bed.mysql().run("mysql", &set(wrong));
+        refused(moved.try_join(FOLLOW).await, name);
+        moved.bed.mysql().run("mysql", &set(right));
+    }
     moved.doctor().expect("nothing is refused");
     moved.join(FOLLOW).await;
     what_the_binlog_leaves_out_is_derived(&moved).await;
     a_collation_does_not_hide_a_cascade(&moved).await;
     a_written_table_without_transactions_is_copied(&moved).await;
     a_statement_in_the_binlog_stops_following(&moved).await;
+    a_part_of_a_row_stops_following(&moved).await;
     a_purged_binlog_means_a_new_import(&mut moved).await;
     an_open_writer_keeps_the_source_open(&moved).await;
     what_the_source_would_alter_is_refused(&moved).await;
@@ -124,6 +125,21 @@ async fn a_statement_in_the_binlog_stops_following(moved: &Move) {
     refused(failure(&client, "CALL pyql.cutover()").await, "55000");
     run(&client, "CALL pyql.reimport()").await;
     assert_eq!(moved.followed("SELECT count(*) FROM tt").await, "2");
+}
+
+async fn a_part_of_a_row_stops_following(moved: &Move) {
+    let client = moved.client().await;
+    let update = "SET binlog_row_image = MINIMAL; UPDATE parent SET small = 5 WHERE id = 10";
+    moved.bed.mysql().run("rules", update);
+    becomes(
+        &client,
+        "SELECT error ~ 'parts of rows' FROM pyql.source",
+        "t",
+    )
+    .await;
+    run(&client, "CALL pyql.reimport()").await;
+    let row = "SELECT small, name FROM parent WHERE id = 10";
+    assert_eq!(moved.followed(row).await, "5 Ann");
 }
 
 async fn a_purged_binlog_means_a_new_import(moved: &mut Move) {

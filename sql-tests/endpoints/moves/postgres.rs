@@ -20,6 +20,7 @@ pub(crate) async fn rules_of_postgres() -> Vec<String> {
     moved.join(FOLLOW).await;
     what_is_not_streamed_arrives(&moved).await;
     a_slot_that_is_ahead_is_not_trusted(&mut moved).await;
+    a_dropped_slot_means_a_new_import(&mut moved).await;
     differences_are_named(&moved).await;
     a_cutover_neither_stalls_nor_cascades(&moved).await;
     others_run_no_code_in_the_source(&moved).await;
@@ -73,6 +74,11 @@ async fn what_is_not_streamed_arrives(moved: &Move) {
         .run("ALTER TABLE t DROP later; ALTER TABLE t ADD later int DEFAULT 7")
         .await;
     assert_eq!(moved.followed("SELECT later FROM t").await, "7");
+    // Only the table's new file shows this.
+    source
+        .run("ALTER TABLE t ALTER n TYPE int USING n + 10")
+        .await;
+    assert_eq!(moved.followed("SELECT n FROM t").await, "11");
 }
 
 async fn a_slot_that_is_ahead_is_not_trusted(moved: &mut Move) {
@@ -102,6 +108,20 @@ async fn a_slot_that_is_ahead_is_not_trusted(moved: &mut Move) {
             .await
             .contains("pyql_source_lag_seconds{")
     );
+}
+
+async fn a_dropped_slot_means_a_new_import(moved: &mut Move) {
+    let mut source = moved.direct().await;
+    moved.agent = None;
+    source.run("INSERT INTO t (n) VALUES (4)").await;
+    let drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots";
+    while source.answer(drop).await.is_err() {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    moved.join(FOLLOW).await;
+    becomes(&moved.client().await, "SELECT count(*) FROM t", "3").await;
+    source.run("DELETE FROM t WHERE n = 4").await;
+    assert_eq!(moved.followed("SELECT count(*) FROM t").await, "2");
 }
 
 async fn differences_are_named(moved: &Move) {
