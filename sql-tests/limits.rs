@@ -260,6 +260,8 @@ pub(crate) async fn values_are_added_up() -> Vec<String> {
         all.collect::<Vec<_>>().join(between)
     };
     let large = "repeat(repeat('x', 1000), 2000 + #)";
+    let number = "repeat('7', 30000)::numeric";
+    let fractions = "array_fill(0.5::float8, '{20000}')";
     let values = each(large, ",");
     let set = each(&format!("c# = {large}"), ",");
     let script =
@@ -287,6 +289,8 @@ pub(crate) async fn values_are_added_up() -> Vec<String> {
         script("", &format!("RAISE '{}', {values}", each("%", " "))),
         script(&each(&format!("v# text := {large};"), ""), "NULL"),
         "SELECT hold()".to_owned(),
+        format!("SELECT cardinality(array_fill({number}, '{{20000}}'))"),
+        format!("SELECT percentile_disc({fractions}) WITHIN GROUP (ORDER BY {number})"),
     ] {
         let found = state(&client, &sql).await;
         if found != "53200" {

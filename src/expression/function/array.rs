@@ -322,7 +322,12 @@ fn fill(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let each = size_of::<Value>() + arguments[0].heap_bytes();
     check_size(count, count.saturating_mul(each))?;
     check_dimensions(&dimensions)?;
-    check_allocation(count.saturating_mul(size_of::<Value>()))?;
+    // The copies of other values share their contents.
+    let copied = match arguments[0] {
+        Value::Numeric(_) => each,
+        _ => size_of::<Value>(),
+    };
+    check_allocation(count.saturating_mul(copied))?;
     if count == 0 || dimensions.is_empty() {
         return Ok(one_dimensional(result_element(call), Vec::new()));
     }

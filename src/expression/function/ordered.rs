@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::scope::check_allocation;
 use pyql_types::compare::is_equal;
 use pyql_types::{Array, Type, Value};
 
@@ -102,7 +103,11 @@ impl Accumulator for Percentile {
         let Value::Array(fractions) = &self.fraction else {
             return self.at(&self.fraction);
         };
-        let values = fractions.values.iter().map(|fraction| self.at(fraction));
+        let values = fractions.values.iter().map(|fraction| {
+            let value = self.at(fraction)?;
+            check_allocation(size_of::<Value>() + value.heap_bytes())?;
+            Ok(value)
+        });
         Ok(Value::Array(Arc::new(Array {
             element: self.element.clone(),
             dimensions: fractions.dimensions.clone(),

@@ -24,6 +24,9 @@ const ELEMENTS: usize = 1 << 14;
 /// Reading the values once takes some milliseconds and is allowed.
 const CALL_MAX: Duration = Duration::from_secs(5);
 
+/// The maximum size of a result, which is many times that of any argument.
+const RESULT_BYTES_MAX: usize = 64 << 20;
+
 /// Returns large values of a type, or an ordinary one if it has none.
 fn large(ty: &Type) -> Vec<Value> {
     let json = format!("[{}1]", "1, ".repeat(ELEMENTS));
@@ -75,19 +78,21 @@ fn types_of(function: FunctionRef, element: &Type) -> Vec<Type> {
     function.arguments.iter().map(one).collect()
 }
 
-fn run(function: FunctionRef, call: &Call<'_>, values: &[Value]) -> Result<()> {
+/// Returns the size of the result in bytes.
+fn run(function: FunctionRef, call: &Call<'_>, values: &[Value]) -> Result<usize> {
     match function.body {
-        FunctionBody::Scalar(body) => body(call, values).map(drop),
+        FunctionBody::Scalar(body) => body(call, values).map(|it| it.heap_bytes()),
         FunctionBody::Rows(_) | FunctionBody::Series(_) => {
-            all_rows(&function, call, values).map_or(Ok(()), |rows| rows.map(drop))
+            let rows = all_rows(&function, call, values).transpose()?;
+            Ok(rows.iter().flatten().flatten().map(Value::heap_bytes).sum())
         }
         FunctionBody::Aggregate(start) | FunctionBody::Ordered(start) => {
             let mut state = start(call);
             state.step(values)?;
             state.step(values)?;
-            state.finish().map(drop)
+            state.finish().map(|it| it.heap_bytes())
         }
-        FunctionBody::Window => Ok(()),
+        FunctionBody::Window => Ok(0),
     }
 }
 
@@ -146,12 +151,12 @@ fn every_function_notices_that_its_statement_has_ended() {
                     "the statement has ended",
                 ));
                 let began = Instant::now();
-                let _ = run(function, &call, &arguments);
+                let size = run(function, &call, &arguments).unwrap_or(0);
                 let took = began.elapsed();
                 drop(entered);
-                if took > CALL_MAX {
+                if took > CALL_MAX || size > RESULT_BYTES_MAX {
                     let bytes: Vec<usize> = arguments.iter().map(Value::heap_bytes).collect();
-                    slow.push(format!("{took:?} {} {bytes:?}", function.sql_id));
+                    slow.push(format!("{took:?} {} {bytes:?} to {size}", function.sql_id));
                 }
             }
             if function
