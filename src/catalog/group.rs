@@ -32,8 +32,10 @@ impl Format {
     /// The first format with the definitions that the changelog lists for it, such
     /// as range types of users and the limits of roles.
     pub const MORE_DEFINITIONS: Format = Format(15);
+    /// The format of release 0.5. Every entry, message or field that 0.4.0 lacks needs it.
+    pub const V0_5: Format = Format(16);
     /// The format of this version.
-    const LATEST: Format = Format::MORE_DEFINITIONS;
+    const LATEST: Format = Format::V0_5;
 
     /// The format of an imaginary next release, with which tests rehearse a rolling upgrade.
     pub const SIMULATED: Format = Format(Format::LATEST.0 + 1);
