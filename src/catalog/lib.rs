@@ -6,6 +6,7 @@
 //!
 //! It is only data: it does no I/O, and never parses the SQL of definitions ([`stored_sql`]).
 
+pub mod account;
 pub mod actor;
 mod apply;
 mod author_lookup;
