@@ -1,6 +1,7 @@
 //! A server for tests: runs the real program on free ports, and kills it on
 //! drop. It is a sandbox, or a node of a group.
 
+use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -20,6 +21,7 @@ const STOP_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) struct Sandbox {
     child: Child,
+    pub(crate) log: ServerLog,
     pub(crate) pg: u16,
     pub(crate) http: u16,
     data: Option<PathBuf>,
@@ -39,7 +41,7 @@ impl Sandbox {
         Sandbox::launch("node", Some(data), extra, ":")
     }
 
-    /// Starts a node after a shell command, which can set variables or redirect the standard error.
+    /// Starts a node after a shell command, which can set variables.
     pub(crate) fn node_after(shell: &str, data: &Path, extra: &[String]) -> Sandbox {
         Sandbox::launch("node", Some(data), extra, shell)
     }
@@ -67,7 +69,7 @@ impl Sandbox {
     }
 
     /// Starts a sandbox on a directory after a shell command, which can set a
-    /// limit or redirect the standard error.
+    /// limit or variables.
     pub(crate) fn after(shell: &str, data: &Path) -> Sandbox {
         Sandbox::launch("sandbox", Some(data), &[], shell)
     }
@@ -83,14 +85,16 @@ impl Sandbox {
         if let Some(data) = data {
             command.arg("--data").arg(data);
         }
+        let log = ServerLog::create();
         let child = command
             .stdout(Stdio::piped())
-            .stderr(log_file())
+            .stderr(log.writer())
             .spawn()
             .expect("pyql starts");
         // It is owned before it is waited for, so that it is killed if that fails.
         let mut sandbox = Sandbox {
             child,
+            log,
             pg: 0,
             http: 0,
             data: data.map(Path::to_owned),
@@ -229,9 +233,54 @@ impl Drop for Sandbox {
     }
 }
 
-/// Creates a file for a server's log messages, named after the running test.
-fn log_file() -> std::fs::File {
-    std::fs::File::create(log_path()).expect("a log can be made")
+/// The log file of a node or an agent, named after the running test.
+///
+/// A server survives the panic of a task, so a test would rarely notice it. Dropping the log
+/// therefore fails the test if the server has logged a panic.
+pub(crate) struct ServerLog {
+    path: PathBuf,
+    file: File,
+}
+
+impl ServerLog {
+    pub(crate) fn create() -> ServerLog {
+        let path = log_path();
+        let file = File::create(&path).expect("a log can be made");
+        ServerLog { path, file }
+    }
+
+    /// Returns a handle for the standard error or standard output of the server.
+    pub(crate) fn writer(&self) -> File {
+        self.file.try_clone().expect("a file can be shared")
+    }
+
+    /// Returns everything that the server has logged so far.
+    pub(crate) fn text(&self) -> String {
+        let bytes = std::fs::read(&self.path).expect("the log can be read");
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+}
+
+impl Drop for ServerLog {
+    fn drop(&mut self) {
+        // A second panic would abort all tests of this process.
+        if std::thread::panicking() {
+            return;
+        }
+        if let Some((_, message)) = self.text().split_once("panicked at ") {
+            let path = self.path.display();
+            panic!("see {path}: a server panicked at {message:.2000}");
+        }
+    }
+}
+
+#[test]
+fn a_logged_panic_fails_the_test() {
+    use std::io::Write;
+
+    let log = ServerLog::create();
+    writeln!(log.writer(), "thread 'worker' panicked at lib.rs:1:1:").unwrap();
+    assert!(std::panic::catch_unwind(|| drop(log)).is_err());
 }
 
 /// The settings of an HTTP client. reqwest needs a provider for TLS, even if it is not

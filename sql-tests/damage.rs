@@ -246,8 +246,7 @@ pub(crate) async fn a_replica_ahead_of_the_log_is_kept(data: &Path) -> Vec<Strin
     copy(&old.join("log"), &log);
     copy(&old.join("replicas"), &data.join("replicas"));
     std::fs::rename(&kept, &ahead).expect("its place is there");
-    let said = data.join("said");
-    let mut sandbox = Sandbox::after(&format!("exec 2>'{}'", said.display()), data);
+    let mut sandbox = Sandbox::on(data);
     let client = sandbox.client().await;
     // Until the node has looked at the replica, it has the state from the old log.
     crate::endpoints::becomes(&client, "SELECT count(*) > 0 FROM pyql.differences", "t").await;
@@ -269,7 +268,7 @@ pub(crate) async fn a_replica_ahead_of_the_log_is_kept(data: &Path) -> Vec<Strin
     if held != 39 {
         wrong.push(format!("{held} rows of 39 are kept"));
     }
-    let said = std::fs::read_to_string(said).expect("it said something");
+    let said = sandbox.log.text();
     if !said.contains("but the log ended at entry") || !said.contains("pyql.differences") {
         wrong.push(format!("it said {said}"));
     }

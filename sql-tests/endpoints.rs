@@ -31,7 +31,7 @@ mod tpch;
 mod typed;
 
 use std::collections::HashMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -341,7 +341,7 @@ impl Testbed {
 /// A running `pyql rest`.
 pub(crate) struct Agent {
     child: Child,
-    log: PathBuf,
+    log: cluster::ServerLog,
 }
 
 impl Agent {
@@ -355,12 +355,11 @@ impl Agent {
     }
 
     fn spawn(configure: impl FnOnce(&mut Command) -> &mut Command) -> Agent {
-        let log = cluster::log_path();
-        let file = std::fs::File::create(&log).expect("a log can be made");
+        let log = cluster::ServerLog::create();
         let mut command = Command::new(crate::program());
         let child = configure(command.args(["rest", "--http", "127.0.0.1:0"]))
-            .stdout(file.try_clone().expect("a file can be shared"))
-            .stderr(file)
+            .stdout(log.writer())
+            .stderr(log.writer())
             .spawn()
             .expect("pyql starts");
         Agent { child, log }
@@ -371,7 +370,7 @@ impl Agent {
         let began = Instant::now();
         loop {
             let ended = !matches!(self.child.try_wait(), Ok(None));
-            let said = said(&self.log);
+            let said = self.log.text();
             if said.contains(expected) {
                 return Ok(());
             }
@@ -393,10 +392,6 @@ impl Drop for Agent {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-fn said(log: &Path) -> String {
-    std::fs::read_to_string(log).unwrap_or_default()
 }
 
 /// Runs statements that must succeed.

@@ -7,19 +7,15 @@ use serde_json::Value as Json;
 
 use crate::cluster::{Sandbox, http};
 
-/// Starts a sandbox that logs JSON to a file in a directory.
+/// Starts a sandbox that logs JSON.
 fn sandbox(directory: &Path, variables: &str) -> Sandbox {
-    let log = directory.join("log");
-    let shell = format!(
-        "export PYQL_LOG_FORMAT=json {variables}; exec 2>'{}'",
-        log.display()
-    );
+    let shell = format!("export PYQL_LOG_FORMAT=json {variables}");
     Sandbox::after(&shell, &directory.join("data"))
 }
 
 /// Returns the only line of the log with this message that has a text.
-fn logged(directory: &Path, message: &str, text: &str) -> Json {
-    let log = std::fs::read_to_string(directory.join("log")).expect("there is a log");
+fn logged(sandbox: &Sandbox, message: &str, text: &str) -> Json {
+    let log = sandbox.log.text();
     assert!(!log.contains("secret"), "{log}");
     let lines = log.lines().filter(|it| it.contains(text));
     let lines = lines.map(|it| serde_json::from_str::<Json>(it).expect("each line is JSON"));
@@ -48,7 +44,7 @@ async fn statements_are_logged_without_their_values() {
     let select = "SELECT pg_backend_pid() /* secret */ WHERE $1 <> 'secret'";
     let row = client.query_one(select, &[&"another secret"]).await;
     let pid: i32 = row.expect("it runs").get(0);
-    let slow = logged(directory, "slow statement", "pg_backend_pid");
+    let slow = logged(&sandbox, "slow statement", "pg_backend_pid");
     assert_eq!(slow["statement"], "SELECT pg_backend_pid() WHERE $1 <> ?");
     assert_eq!((&slow["pid"], &slow["rows"]), (&pid.into(), &1.into()));
     assert_eq!(slow["user"], "demo");
@@ -61,20 +57,20 @@ async fn statements_are_logged_without_their_values() {
     );
     let insert = "INSERT INTO departments VALUES (1001, 'secret')";
     let told = psql(&sandbox, &[insert, "\\errverbose"]);
-    let failed = logged(directory, "statement failed", "INSERT INTO departments");
+    let failed = logged(&sandbox, "statement failed", "INSERT INTO departments");
     assert_eq!(failed["code"], "23505");
     let id = failed["request_id"].as_str().expect("it has an id");
     assert!(told.contains(&format!("request_id={id}")), "{told}");
-    assert_eq!(logged(directory, "slow statement", id)["code"], "23505");
+    assert_eq!(logged(&sandbox, "slow statement", id)["code"], "23505");
     let raise = "DO $$ BEGIN RAISE 'secret' USING ERRCODE = 'XX000'; END $$";
     let function =
         "CREATE FUNCTION f() RETURNS int LANGUAGE sql SET app.key = secret AS 'SELECT 1'";
     psql(&sandbox, &[raise, function]);
     assert_eq!(
-        logged(directory, "statement failed", "DO ?")["code"],
+        logged(&sandbox, "statement failed", "DO ?")["code"],
         "XX000"
     );
-    logged(directory, "slow statement", "SET app.key = ?");
+    logged(&sandbox, "slow statement", "SET app.key = ?");
     let told = psql(&sandbox, &["SET log_min_duration_statement = -1"]);
     assert!(told.contains("permission denied"), "{told}");
 
@@ -84,7 +80,7 @@ async fn statements_are_logged_without_their_values() {
     let id = answer.headers()["x-request-id"]
         .to_str()
         .expect("it is text");
-    let slow = logged(directory, "slow statement", id);
+    let slow = logged(&sandbox, "slow statement", id);
     assert!(
         slow["statement"].to_string().contains("employees"),
         "{slow}"
@@ -96,11 +92,11 @@ async fn statements_are_logged_without_their_values() {
         SET log_min_duration_statement = 20; SELECT pg_sleep(0.05)";
     let admin = admin.expect("the admin can log in");
     admin.batch_execute(statements).await.expect("they run");
-    logged(directory, "slow statement", "\"CREATE ROLE\"");
-    let slow = logged(directory, "slow statement", "pg_sleep");
+    logged(&sandbox, "slow statement", "\"CREATE ROLE\"");
+    let slow = logged(&sandbox, "slow statement", "pg_sleep");
     assert!(slow["duration_ms"].as_f64() >= Some(50.0), "{slow}");
-    let log = std::fs::read_to_string(directory.join("log"));
-    assert!(!log.expect("there is a log").contains("version()"));
+    let log = sandbox.log.text();
+    assert!(!log.contains("version()"));
 }
 
 /// The collector is a server that keeps the bodies of requests.
@@ -121,7 +117,7 @@ async fn spans_reach_a_collector() {
     let directory = crate::directory();
     let variables = format!("OTEL_EXPORTER_OTLP_ENDPOINT=http://{address} OTEL_SERVICE_NAME=shop");
     let mut sandbox = sandbox(directory.path(), &variables);
-    let log = std::fs::read_to_string(directory.path().join("log")).expect("there is a log");
+    let log = sandbox.log.text();
     if log.contains("built without the feature otel") {
         return crate::left_out("traces, because the program was built without the feature otel");
     }

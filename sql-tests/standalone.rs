@@ -9,6 +9,7 @@ use std::time::Duration;
 use reqwest::{Client, Method};
 use serde_json::{Value, json};
 
+use crate::cluster::ServerLog;
 use crate::isolation::postgres::Postgres;
 use crate::mysql::Mysql;
 use crate::rest;
@@ -226,6 +227,7 @@ async fn run(url: &str, directory: &Path, disconnect: impl AsyncFn()) -> Vec<Str
 
 pub(crate) struct Agent {
     child: Child,
+    _log: ServerLog,
     client: Client,
     base: String,
     auth: String,
@@ -233,11 +235,13 @@ pub(crate) struct Agent {
 
 impl Agent {
     pub(crate) fn start(url: &str, data: &Path, extra: &[&str]) -> Agent {
+        let log = ServerLog::create();
         let mut child = Command::new(crate::program())
             .args(["rest", "--db", url, "--http", "127.0.0.1:0", "--data"])
             .arg(data)
             .args(extra)
             .stdout(Stdio::piped())
+            .stderr(log.writer())
             .spawn()
             .expect("pyql starts");
         let out = child.stdout.take().expect("its output is piped");
@@ -251,6 +255,7 @@ impl Agent {
         let client = crate::cluster::http_builder().timeout(ANSWER_LIMIT).build();
         Agent {
             child,
+            _log: log,
             client: client.expect("the client's settings are valid"),
             base: format!("http://{address}"),
             auth: rest::basic("demo", "demo1234"),

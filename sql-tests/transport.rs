@@ -266,10 +266,8 @@ async fn register_as_each(sandbox: &Sandbox) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_audit_log_and_log_statement() {
     let directory = crate::directory();
-    let log = directory.path().join("log");
     let variables = "export PYQL_LOG_FORMAT=json PYQL_LOG_STATEMENT=ddl";
-    let shell = format!("{variables}; exec 2>'{}'", log.display());
-    let sandbox = Sandbox::after(&shell, &directory.path().join("data"));
+    let sandbox = Sandbox::after(variables, &directory.path().join("data"));
     let admin = sandbox.client_as("admin", "abcd1234", "pyql").await;
     let admin = admin.expect("the admin can log in");
     for sql in [
@@ -303,7 +301,7 @@ async fn the_audit_log_and_log_statement() {
     assert!(sandbox.client_as("a\nb", "hunter2", "pyql").await.is_err());
     register_as_each(&sandbox).await;
 
-    let log = std::fs::read_to_string(log).expect("there is a log");
+    let log = sandbox.log.text();
     assert!(
         !log.contains("hunter2") && !log.contains("not logged"),
         "{log}"

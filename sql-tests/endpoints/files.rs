@@ -7,7 +7,7 @@ use rusqlite::Connection;
 use serde_json::{Value, json};
 
 use super::faults::{Load, leaves};
-use super::{Agent, LOOK_EVERY, REACH_MAX, Testbed, answer, check, run, said};
+use super::{Agent, LOOK_EVERY, REACH_MAX, Testbed, answer, check, run};
 use crate::cluster;
 use crate::nodes::PASSWORD;
 use crate::rest;
@@ -122,7 +122,7 @@ pub(super) async fn ask(
 
 /// The address of an agent.
 pub(super) fn address(agent: &Agent) -> String {
-    let said = said(&agent.log);
+    let said = agent.log.text();
     let address = said
         .split_once("http://")
         .and_then(|(_, it)| it.split_once('/'));

@@ -126,7 +126,7 @@ impl Move {
             .bed
             .join_at(&self.url(), self.name, self.name, flags)
             .await?;
-        Ok(super::said(&self.agent.insert(agent).log))
+        Ok(self.agent.insert(agent).log.text())
     }
 
     async fn join(&mut self, flags: &[&str]) -> String {

@@ -1,6 +1,6 @@
 //! A MariaDB leaves its data cluster, and is an ordinary database again.
 
-use super::super::{Engine, Testbed, answer, check, run, said};
+use super::super::{Engine, Testbed, answer, check, run};
 use crate::standalone::{Agent, USER};
 
 const TABLES: &str = r#"
@@ -116,7 +116,7 @@ pub(crate) async fn leave_and_return() -> Result<Vec<String>, String> {
         )
         .await;
         run(&client, &format!("CALL pyql.remove('{endpoint}')")).await;
-        assert!(!said(&agent.log).contains("pyql_range_id"));
+        assert!(!agent.log.text().contains("pyql_range_id"));
         if cluster == "first" {
             agent.says("the tables are ordinary ones").await?;
             for logged in [

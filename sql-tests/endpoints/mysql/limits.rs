@@ -3,7 +3,7 @@
 use tokio_postgres::Client;
 
 use super::super::alone::consists_of;
-use super::super::{Testbed, check, run, said};
+use super::super::{Testbed, check, run};
 
 /// The user may not create triggers, and tables in memory have little room.
 const SETUP: &str = "CREATE USER plain@'127.0.0.1'; GRANT ALL ON tight.* TO plain@'127.0.0.1';
@@ -40,7 +40,7 @@ pub(super) async fn are_hidden(testbed: &Testbed) -> Vec<String> {
     ];
     check(&client, &uses, &mut wrong).await;
     assert_eq!(
-        said(&agent.log).matches("without triggers, only").count(),
+        agent.log.text().matches("without triggers, only").count(),
         1
     );
     wrong
