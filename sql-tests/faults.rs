@@ -127,8 +127,8 @@ fn run(fault: Fault, members: Members, rounds: usize) {
     let name = std::thread::current().name().unwrap_or("faults").to_owned();
     let thread = std::thread::Builder::new().name(name).spawn(move || {
         if let Err(error) = network::enter() {
-            return say(&format!(
-                "LEFT OUT: {fault:?}, because this process may not make namespaces: {error}"
+            return crate::left_out(&format!(
+                "{fault:?}, because this process may not make namespaces: {error}"
             ));
         }
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -153,8 +153,8 @@ async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String
     if fault == Fault::PowerLoss
         && let Err(error) = stage::NODES.into_iter().try_for_each(power::format)
     {
-        say(&format!(
-            "LEFT OUT: {fault:?}, because no ext4 can be mounted: {error}"
+        crate::left_out(&format!(
+            "{fault:?}, because no ext4 can be mounted: {error}"
         ));
         return Vec::new();
     }

@@ -131,8 +131,7 @@ impl Writing {
 
 pub(crate) async fn a_full_disk_stops_only_writes(directory: &Path) {
     let Some(mounted) = Mounted::new(directory) else {
-        eprintln!("skipped: no file system can be mounted here");
-        return;
+        return crate::left_out("a full disk, because no file system can be mounted");
     };
     let data = mounted.0.join("data");
     let mut sandbox = Sandbox::on(&data);

@@ -53,9 +53,12 @@ pub(crate) fn report(wrong: &[String]) {
     );
 }
 
-/// Says that a part of a test has not run. The line is printed although the test passes.
+/// Reports that a part of a test cannot run on this machine. `./test` lists these parts at its end,
+/// and `.ci/run` fails if there are any.
 pub(crate) fn left_out(what: &str) {
-    writeln!(std::io::stderr(), "LEFT OUT: {what}").expect("the output is open");
+    // The test runner would hide `eprintln!`. A single write keeps the line in one piece.
+    let written = std::io::stderr().write_all(format!("LEFT OUT: {what}\n").as_bytes());
+    written.expect("the output is open");
 }
 
 /// The path of the program under test. `PYQL_PROGRAM` selects another than Cargo's debug build.

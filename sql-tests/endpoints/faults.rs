@@ -438,7 +438,7 @@ async fn restored(testbed: &Testbed) -> Vec<String> {
 async fn full(testbed: &Testbed) -> Vec<String> {
     let directory = crate::directory();
     let Some(disk) = Mounted::new(directory.path()) else {
-        println!("LEFT OUT: no file system can be mounted for a full disk");
+        crate::left_out("an external replica's full disk, because no file system can be mounted");
         return Vec::new();
     };
     let server = testbed.database("postgres").await;

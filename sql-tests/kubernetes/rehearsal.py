@@ -218,7 +218,7 @@ class Rehearsal:
 
 def main(program):
     if not shutil.which("docker") or subprocess.run(["docker", "info"], capture_output=True).returncode:
-        return print("*** LEFT OUT: the rehearsal of Kubernetes, since no Docker engine answers ***")
+        return print("LEFT OUT: the rehearsal of Kubernetes, since no Docker engine answers")
     with tempfile.TemporaryDirectory() as directory:
         build_image(program)
         rehearsal = Rehearsal(program, Path(directory))
