@@ -23,6 +23,9 @@ jobs:
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The upgrade tests build the previous release from the history.
+          fetch-depth: 0
       - name: Start a Docker engine
         run: |
           git config --global --add safe.directory "$PWD"
