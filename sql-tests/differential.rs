@@ -4,7 +4,7 @@
 //! Each seed generates one case; the seed also chooses pyql's indexes and methods.
 //! `differential/forms.txt` lists the forms of
 //! expressions, and `differential/known.txt` the intended differences. A case
-//! with a difference is reduced before it is reported.
+//! with a difference is reduced before it is looked up in that list.
 
 mod answer;
 mod expression;
@@ -17,6 +17,7 @@ mod stage;
 mod tree;
 mod write;
 
+use std::io::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -25,9 +26,9 @@ use rand::Rng;
 use crate::wire::Login;
 use answer::{Protocol, Session};
 use expression::Generator;
-use known::{From, Known};
+use known::Known;
 use query::Relation;
-use stage::{Case, Kind, Stage};
+use stage::{Case, Difference, Kind, Stage};
 use tree::Tree;
 use write::{Step, WRITTEN};
 
@@ -107,9 +108,14 @@ pub(crate) async fn run(ours: Address, theirs: Address, range: Range) -> Vec<Str
         workers.spawn(work(ours, theirs, seeds.clone(), next.clone()));
     }
     let mut wrong = Vec::new();
+    let mut reduced = Vec::new();
     for found in workers.join_all().await {
-        wrong.extend(found.unwrap_or_else(|error| vec![(0, error)]));
+        match found {
+            Ok(cases) => reduced.extend(cases),
+            Err(error) => wrong.push((0, error)),
+        }
     }
+    wrong.extend(unexcused(reduced, range.count));
     // Several seeds may be reduced to the same case.
     wrong.sort_by_key(|(_, text)| (text.len(), text.clone()));
     wrong.dedup_by(|a, b| a.1 == b.1);
@@ -123,6 +129,40 @@ pub(crate) async fn run(ours: Address, theirs: Address, range: Range) -> Vec<Str
     wrong
 }
 
+/// A random case with a difference, after it was reduced.
+struct Reduced {
+    seed: u64,
+    text: String,
+    difference: Difference,
+}
+
+/// Describes the cases that no entry of `known.txt` excuses, each with its seed. An entry that
+/// matches more cases than its limit excuses none, since it probably hides another fault.
+fn unexcused(mut reduced: Vec<Reduced>, cases: u64) -> Vec<(u64, String)> {
+    let shown = |case: &Reduced| (case.seed, case.difference.shown(&case.text));
+    let mut wrong = Vec::new();
+    for known in known::read() {
+        let hits = reduced.extract_if(.., |case| known.covers(&case.text, &case.difference));
+        let hits = Vec::from_iter(hits.map(|case| shown(&case)));
+        let limit = known.hits_max(cases);
+        let summary = format!(
+            "known.txt: {} of at most {limit}: {}",
+            hits.len(),
+            known.name
+        );
+        // The test runner would hide `eprintln!` if the test passes.
+        writeln!(std::io::stderr(), "{summary}").expect("the output is open");
+        for (seed, text) in &hits {
+            println!("seed {seed}: {text}");
+        }
+        if hits.len() as u64 > limit {
+            wrong.push((hits[0].0, summary));
+        }
+    }
+    wrong.extend(reduced.iter().map(shown));
+    wrong
+}
+
 /// Compares the hand-written statements: examples from PostgreSQL's
 /// documentation, and statements that once had a difference.
 pub(crate) async fn written(ours: Address, theirs: Address) -> Result<Vec<String>, String> {
@@ -133,9 +173,7 @@ pub(crate) async fn written(ours: Address, theirs: Address) -> Result<Vec<String
     let mut wrong = Vec::new();
     for (section, text) in STATEMENTS.into_iter().flat_map(statements) {
         if let Some(difference) = stage.compare(&text).await?
-            && !known
-                .iter()
-                .any(|known| known.covers(From::Section(section), &difference))
+            && !known.iter().any(|known| known.covers(&text, &difference))
         {
             wrong.push(format!("{section}: {}", difference.shown(&text)));
         }
@@ -166,21 +204,26 @@ fn statements(file: &'static str) -> Vec<(&'static str, String)> {
     found
 }
 
-/// Returns the entries of `known.txt` whose statement no longer has a
-/// difference.
+/// Returns the entries of `known.txt` whose statement no longer has the
+/// difference that they describe.
 async fn stale(stage: &mut Stage, known: &[Known]) -> Result<Vec<String>, String> {
     let mut stale = Vec::new();
     for known in known {
-        if let Some(release) = known.mended_by {
-            // pyql reports an earlier release, so only a mended PostgreSQL answers otherwise.
-            let is_mended =
+        if let Some(release) = &known.fixed_in {
+            // pyql reports an earlier release, so only a fixed PostgreSQL answers otherwise.
+            let is_fixed =
                 format!("select current_setting('server_version_num')::int >= {release}");
-            if stage.compare(&is_mended).await?.is_some() {
+            if stage.compare(&is_fixed).await?.is_some() {
                 continue;
             }
         }
-        if stage.compare(known.statement).await?.is_none() {
-            stale.push(format!("known.txt: {} differs no more", known.name));
+        match stage.compare(&known.statement).await? {
+            None => stale.push(format!("known.txt: {} differs no more", known.name)),
+            Some(difference) if !known.covers(&known.statement, &difference) => {
+                let shown = difference.shown(&known.statement);
+                stale.push(format!("known.txt: {} does not cover {shown}", known.name));
+            }
+            Some(_) => {}
         }
     }
     Ok(stale)
@@ -236,10 +279,9 @@ async fn work(
     theirs: Address,
     seeds: Arc<Vec<u64>>,
     next: Arc<AtomicUsize>,
-) -> Result<Vec<(u64, String)>, String> {
+) -> Result<Vec<Reduced>, String> {
     let read = relations(&theirs, &READ).await?;
     let written = relations(&theirs, &WRITTEN).await?;
-    let known = known::read();
     let mut stage = Stage::open(ours, theirs).await?;
     // These seeds are far apart, and have found their differences without further indexes.
     let kept = kept().count();
@@ -255,14 +297,12 @@ async fn work(
             stage.choose_indexes(seed).await?;
         }
         if let Some(difference) = stage.play(&case).await? {
-            if known
-                .iter()
-                .any(|known| known.covers(From::Seed(&case), &difference))
-            {
-                continue;
-            }
             let (case, difference) = stage.reduce(case, difference).await?;
-            wrong.push((seed, difference.shown(&case.text())));
+            wrong.push(Reduced {
+                seed,
+                text: case.text(),
+                difference,
+            });
         }
     }
 }

@@ -98,6 +98,11 @@ impl Answer {
         self.error.as_ref().map_or("", |(code, _)| code)
     }
 
+    /// Whether the statement has neither returned nor written a row, like `UPDATE 0`.
+    fn has_touched_no_row(&self) -> bool {
+        self.rows.is_empty() && self.tags.iter().all(|tag| tag.ends_with(" 0"))
+    }
+
     /// Describes the difference between two answers in a few words. Returns
     /// `None` if they are equal.
     pub(super) fn difference(&self, theirs: &Answer, ordered: bool) -> Option<String> {
@@ -109,7 +114,7 @@ impl Answer {
             (ours, theirs) if ours.starts_with("22") && theirs.starts_with("22") => return None,
             // PostgreSQL evaluates constant expressions when it plans a query,
             // but here they are only evaluated for a row.
-            ("", theirs) if theirs.starts_with("22") && self.rows.is_empty() => return None,
+            ("", theirs) if theirs.starts_with("22") && self.has_touched_no_row() => return None,
             (ours, theirs) => return Some(format!("error {ours} for {theirs}")),
         }
         let sorted = |answer: &Answer| {
@@ -241,4 +246,27 @@ fn field(body: &[u8], wanted: u8) -> String {
     found.map_or_else(String::new, |field| {
         String::from_utf8_lossy(&field[1..]).into_owned()
     })
+}
+
+#[test]
+fn a_write_that_only_postgresql_refuses_is_a_difference() {
+    let overflow = Answer {
+        error: Some(("22003".to_owned(), "integer out of range".to_owned())),
+        ..Answer::default()
+    };
+    for (tag, differs) in [
+        ("UPDATE 0", false),
+        ("UPDATE 10", true),
+        ("INSERT 0 1", true),
+    ] {
+        let ours = Answer {
+            tags: vec![tag.to_owned()],
+            ..Answer::default()
+        };
+        assert_eq!(
+            ours.difference(&overflow, false).is_some(),
+            differs,
+            "{tag}"
+        );
+    }
 }

@@ -108,11 +108,7 @@ impl<'a> Generator<'a> {
     fn form(&mut self, section: &str, ty: Ty, scope: &Scope<'_>, depth: u32) -> Option<Vec<Tree>> {
         let forms = forms::of(section, ty);
         let form = (!forms.is_empty()).then(|| self.one_of(forms))?;
-        let parts = self.fill(form, scope, depth);
-        Some(match section {
-            "volatile" => vec![Tree::Part(Role::Feature("random operand"), parts)],
-            _ => parts,
-        })
+        Some(self.fill(form, scope, depth))
     }
 
     /// Fills the placeholders of a form with expressions and words.
@@ -170,7 +166,7 @@ impl<'a> Generator<'a> {
                 let columns = columns.filter(|column| column.random.is_none());
                 found.extend(columns.map(|column| {
                     let text = Tree::Text(format!("max({})", column.sql));
-                    Tree::Part(Role::Feature("outer aggregate"), vec![text])
+                    Tree::Part(Role::Fixed, vec![text])
                 }));
             }
             level = own.outer;
@@ -253,7 +249,7 @@ impl<'a> Generator<'a> {
             &FORMS[..9]
         };
         let text = self.one_of(forms).replace('A', &a.sql).replace('B', &b.sql);
-        let part = Tree::Part(Role::Feature("random column"), vec![Tree::Text(text)]);
+        let part = Tree::Part(Role::Fixed, vec![Tree::Text(text)]);
         Some(vec![part])
     }
 

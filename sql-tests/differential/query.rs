@@ -189,7 +189,7 @@ impl Generator<'_> {
             };
             let form = self.one_of(forms);
             let parts = self.fill(form, &scope, 1);
-            outputs[position] = Tree::Part(Role::Feature("set in select list"), parts);
+            outputs[position] = Tree::Part(Role::Fixed, parts);
         }
     }
 

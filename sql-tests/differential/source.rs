@@ -127,7 +127,7 @@ impl Generator<'_> {
         };
         parts.push(Tree::Text(tail));
         Source {
-            sql: Tree::Part(Role::Feature("set in from"), parts),
+            sql: Tree::Part(Role::Fixed, parts),
             columns: vec![Column {
                 sql: column,
                 ty,
@@ -165,7 +165,7 @@ impl Generator<'_> {
         }
         let text = Tree::Text(format!("({sql}) AS {alias}"));
         Source {
-            sql: Tree::Part(Role::Feature("random column"), vec![text]),
+            sql: Tree::Part(Role::Fixed, vec![text]),
             columns,
         }
     }

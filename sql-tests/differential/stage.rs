@@ -44,9 +44,6 @@ pub(super) enum Kind {
 pub(super) struct Difference {
     /// A short description, which must stay the same when the case is reduced.
     pub(super) kind: String,
-    pub(super) statement: String,
-    /// The values of the statement's parameters, as text.
-    pub(super) parameters: Vec<String>,
     pub(super) ours: Answer,
     pub(super) theirs: Answer,
 }
@@ -104,11 +101,6 @@ impl Case {
             protocol: Protocol::Simple,
             steps,
         }
-    }
-
-    pub(super) fn has(&self, feature: &str) -> bool {
-        let mut roles = self.steps.iter().flat_map(|step| step.statement.roles());
-        roles.any(|role| matches!(role, Role::Feature(name) if name == feature))
     }
 
     /// Returns cases that lack one statement, or a part of one.
@@ -255,7 +247,6 @@ impl Stage {
         self.used = case.kind != Kind::Reads;
         let mut failed = [false; 2];
         for step in &case.steps {
-            let (text, parameters) = step.text(case.protocol);
             let (ours, theirs) = tokio::join!(
                 self.ours.run(step, case.protocol),
                 self.theirs.run(step, case.protocol)
@@ -275,23 +266,16 @@ impl Stage {
                 if ours.code() == "lost" {
                     self.ours.reopen().await?;
                 }
-                return Ok(Some(Difference {
-                    kind,
-                    statement: text,
-                    parameters,
-                    ours,
-                    theirs,
-                }));
+                return Ok(Some(Difference { kind, ours, theirs }));
             }
-            // Only PostgreSQL has evaluated an invalid constant, so the tables may differ now.
+            // Only PostgreSQL has evaluated an invalid constant, for a statement without rows.
+            // Its transaction has failed and ours has not, so later answers cannot be compared.
             if case.kind == Kind::Writes && ours.error.is_none() && theirs.error.is_some() {
                 return Ok(None);
             }
         }
         Ok((failed == [false, true]).then(|| Difference {
             kind: "both commit".to_owned(),
-            statement: String::new(),
-            parameters: Vec::new(),
             ours: Answer::default(),
             theirs: Answer::default(),
         }))

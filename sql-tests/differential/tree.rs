@@ -23,9 +23,6 @@ pub(super) enum Role {
     /// An ORDER BY. Can be removed, but the order of the rows is then
     /// undefined.
     Ordering,
-    /// Cannot be replaced. `known.txt` can use the name to identify a
-    /// difference.
-    Feature(&'static str),
 }
 
 impl Tree {
@@ -75,17 +72,6 @@ impl Tree {
         }
     }
 
-    /// Returns the roles of all parts.
-    pub(super) fn roles(&self) -> Vec<Role> {
-        match self {
-            Tree::Text(_) | Tree::Constant(_) => Vec::new(),
-            Tree::Part(role, parts) => {
-                let below = parts.iter().flat_map(Tree::roles);
-                std::iter::once(*role).chain(below).collect()
-            }
-        }
-    }
-
     /// Whether the statement itself has an ORDER BY. Subqueries are ignored.
     pub(super) fn is_ordered(&self) -> bool {
         let Tree::Part(_, parts) = self else {
@@ -125,7 +111,7 @@ impl Tree {
                 cut(Tree::Text(format!("{}::{ty}", forms::constants(ty)[0])));
             }
             Role::Query => parts.iter().for_each(|part| part.hoist(*role, &mut cut)),
-            Role::Fixed | Role::Feature(_) => {}
+            Role::Fixed => {}
         }
         for (position, part) in parts.iter().enumerate() {
             path.push(position);

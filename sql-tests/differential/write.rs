@@ -86,7 +86,7 @@ impl Generator<'_> {
             let text = self.fill(form, &Scope::NONE, 0);
             let text = Tree::Part(Role::Fixed, text).render();
             let text = text.replace("OWN", own).replace("OTHER", other);
-            let statement = Tree::Part(Role::Feature("serializable"), vec![Tree::Text(text)]);
+            let statement = Tree::Part(Role::Fixed, vec![Tree::Text(text)]);
             steps.push(Step { session, statement });
         }
         steps.extend([Step::of(0, "COMMIT"), Step::of(1, "COMMIT")]);
