@@ -18,7 +18,13 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-      - run: .ci/run
+      # A test that cannot run fails CI, and one test needs this published schema.
+      - name: Fetch Pagila
+        run: |
+          git clone --quiet --filter=blob:none --no-checkout https://github.com/devrimgunduz/pagila /tmp/pagila
+          cd /tmp/pagila
+          git checkout "$(git rev-list -1 --first-parent --before=2024-01-23T12:00Z HEAD)" -- pagila-schema.sql
+      - run: PAGILA=/tmp/pagila/pagila-schema.sql .ci/run
 
   dependencies:
     runs-on: ubuntu-latest
