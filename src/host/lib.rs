@@ -71,7 +71,7 @@ pub struct Host {
     /// The memory limits. Until they are set, any number of replicas may be opened.
     limits: OnceLock<Arc<NodeLimits>>,
     has_warned_of_memory: AtomicBool,
-    /// Held while a replica is opened, so that each file is opened only once.
+    /// Held while a replica is opened or deleted, so that each file is opened only once.
     opening: tokio::sync::Mutex<()>,
 }
 
@@ -184,8 +184,11 @@ impl Host {
             if let Some(known) = self.replicas.get(&replica.id) {
                 return Ok(known.clone());
             }
-            // A file that outlived its log would look like lost entries at the next start.
-            if self.logs.get(cluster.id).is_none() {
+            // The caller's state may be out of date after the wait, or be that of a member that has
+            // left this node. The new file would then outlive its log, or be ahead of the empty log
+            // of a later member, and look like lost entries at the next start.
+            let current = self.logs.get(cluster.id).and_then(|log| log.cluster());
+            if !current.is_some_and(|it| it.replicas.contains_key(&replica.id)) {
                 return Err(not_open());
             }
             self.files.lock().insert(replica.id, cluster.id);
@@ -267,18 +270,22 @@ impl Host {
         let is_removed = |id: ReplicaId, state: &Arc<ClusterState>| {
             id.0 < state.next_replica && !state.replicas.contains_key(&id)
         };
-        self.delete(|id, cluster| states.get(&cluster).is_some_and(|it| is_removed(id, it)))
-            .await;
+        let is_gone = |id, cluster| states.get(&cluster).is_some_and(|it| is_removed(id, it));
+        let is_due = self.files.lock().iter().any(|it| is_gone(*it.0, *it.1));
+        if is_due {
+            self.delete(is_gone).await;
+        }
     }
 
     /// Deletes the replicas of a data cluster that has left this node. Returns whether all are gone.
     pub async fn delete_all(&self, cluster: ClusterId) -> bool {
-        let _alone = self.opening.lock().await;
         self.delete(|_, of| of == cluster).await;
         self.files.lock().values().all(|it| *it != cluster)
     }
 
     async fn delete(&self, is_gone: impl Fn(ReplicaId, ClusterId) -> bool) {
+        // A replica that is being opened would create its file again, and nothing would delete that.
+        let _alone = self.opening.lock().await;
         let files = Vec::from_iter(
             self.files
                 .lock()
