@@ -58,6 +58,8 @@ struct LogPositions {
     committed_stored: u64,
     /// openraft has purged all entries up to here.
     purged: Option<LogId>,
+    /// The last entry of the snapshot that is on disk.
+    covered: Option<LogId>,
     /// The last entry, or `purged` if there is none after it.
     last: Option<LogId>,
     /// The index of the first entry that openraft appended after `purged`, if
@@ -268,9 +270,11 @@ impl Store {
         meta: &SnapshotMeta,
         state: Vec<u8>,
     ) -> Result<(), String> {
-        let meta = encode(meta)?;
+        let (covered, meta) = (meta.last_log_id, encode(meta)?);
         self.write(vec![StoreChange::Snapshot { meta, state }])
-            .await
+            .await?;
+        self.0.marks.lock().covered = covered;
+        Ok(())
     }
 
     /// Installs another node's snapshot and the entries above its truncation index, which
@@ -290,6 +294,9 @@ impl Store {
             },
             meta(MetaKey::First, &first)?,
         ];
+        if let Some(last) = snapshot.last_log_id {
+            changes.push(meta(MetaKey::Purged, &last)?);
+        }
         for entry in entries {
             changes.push(StoreChange::Put {
                 index: entry.log_id.index,
@@ -301,6 +308,7 @@ impl Store {
         self.write(changes).await?;
         let mut marks = self.0.marks.lock();
         marks.first = first;
+        marks.covered = snapshot.last_log_id;
         let end = snapshot.last_log_id.map_or(0, |id| id.index + 1);
         marks.end = marks.end.max(end);
         Ok(())
@@ -353,6 +361,7 @@ impl StoreInner {
         let mut marks = self.marks.lock();
         let end = marks
             .purged
+            .min(marks.covered)
             .map_or(0, |purged| marks.first.min(purged.index + 1));
         if end > marks.removed_before && !marks.is_closed {
             let from = std::mem::replace(&mut marks.removed_before, end);
@@ -407,6 +416,7 @@ fn load(connection: &Connection, slot: Slot) -> Result<LogPositions, String> {
         committed,
         committed_stored: committed.map_or(0, |id| id.index),
         purged,
+        covered,
         last,
         begin: stored_first.max(needed),
         first,

@@ -205,6 +205,11 @@ impl RaftLogStorage<Group> for Store {
             let mut marks = self.0.marks.lock();
             marks.purged = marks.purged.max(Some(upto));
             marks.last = marks.last.max(marks.purged);
+            // openraft does not wait for a snapshot that is being installed. After a crash in between,
+            // the log would seem to have lost its snapshot, so the installation stores both at once.
+            if marks.covered < marks.purged {
+                return Ok(());
+            }
             marks.purged
         };
         let change = meta(MetaKey::Purged, &purged).map_err(write_failed)?;

@@ -162,6 +162,25 @@ fn the_file_shrinks_after_a_member_is_deleted() {
     runtime.block_on(test).unwrap();
 }
 
+#[test]
+fn log_opens_after_a_crash_during_the_installation_of_a_snapshot() {
+    use openraft::storage::RaftLogStorage;
+    let directory = tempfile::tempdir().unwrap();
+    let runtime = Runtime::simulated(1);
+    let test = async {
+        let mut store = open(&runtime, directory.path()).await.unwrap();
+        append(&mut store, 0, 9).await;
+        let snapshot_end = openraft::testing::log_id(1, 1, 50);
+        store.purge(snapshot_end).await.unwrap();
+        close(&store).await;
+        drop(store);
+        let store = open(&runtime, directory.path()).await.unwrap();
+        assert_eq!(store.end(), 10);
+        close(&store).await;
+    };
+    runtime.block_on(test).unwrap();
+}
+
 /// Damages a log of 50 entries and returns the result of opening and reading
 /// it.
 fn opening_after(damage: impl FnOnce(&Path)) -> Result<(), String> {
