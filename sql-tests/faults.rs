@@ -195,6 +195,10 @@ async fn under_load(fault: Fault, members: Members, rounds: usize) -> Vec<String
     wrong.extend(
         crate::cluster::has_logged("panicked").then(|| "a process has panicked".to_owned()),
     );
+    wrong.extend(
+        crate::cluster::has_logged("of a database is damaged")
+            .then(|| "a log counts as damaged".to_owned()),
+    );
     wrong
 }
 

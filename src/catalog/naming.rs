@@ -199,6 +199,22 @@ impl Catalog {
         }
     }
 
+    /// Returns a name for commands that are shown to operators: the data cluster's own if that can
+    /// mean no other one for any user, else `owner/name`.
+    pub fn unambiguous_name(&self, cluster: &Cluster) -> String {
+        let is_other = |name: &str, owner| name == cluster.name && owner != cluster.owner;
+        if SYSTEM_NAMES.contains(&cluster.name.as_str())
+            || self
+                .clusters
+                .values()
+                .any(|it| is_other(&it.name, it.owner))
+            || self.names.iter().any(|it| is_other(&it.name, it.owner))
+        {
+            return self.qualified_name(cluster);
+        }
+        cluster.name.clone()
+    }
+
     /// Returns `owner/name`, which means the data cluster for everybody who sees it.
     pub fn qualified_name(&self, cluster: &Cluster) -> String {
         let owner = self.users.get(&cluster.owner);

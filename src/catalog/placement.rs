@@ -93,6 +93,9 @@ pub struct GroupRecord {
     pub report: GroupReport,
     /// Set from a recovery until the only member has reported that it leads.
     pub recovery: Option<PendingRecovery>,
+    /// The assigned and retiring members whose nodes have reported that their logs are damaged.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub damaged: BTreeSet<MemberId>,
 }
 
 /// Permits the only assigned member of a group to continue without a majority.
@@ -279,7 +282,7 @@ impl GroupRecord {
 
     /// Whether the group has yet to change its members or its leader.
     pub fn has_orders(&self) -> bool {
-        self.is_moving() || self.successor.is_some()
+        self.is_moving() || self.successor.is_some() || !self.damaged.is_empty()
     }
 
     /// The closure that the leader has reported, unless the group has work to do.
@@ -294,6 +297,7 @@ impl GroupRecord {
             members: survivor.iter().map(|it| (*it, MemberRole::Voter)).collect(),
         };
         self.retiring.clear();
+        self.damaged.clear();
         (self.successor, self.recovery) = (None, None);
         "it was recovered after the loss of its majority".clone_into(&mut self.reason);
         // The lost nodes may have reported a later entry than the survivor has.

@@ -21,9 +21,12 @@ impl Catalog {
         node.is_some_and(|node| member.number >= node.barred_below)
     }
 
-    /// The usable member of a data cluster on a node, assigned or retiring.
+    /// The usable member of a data cluster on a node, assigned or retiring. If a damaged member is
+    /// being replaced there, this is the new one.
     pub fn member_on(&self, cluster: &Cluster, node: NodeId) -> Option<MemberId> {
-        let mut members = cluster.group.members();
-        members.find(|member| member.node == node && self.is_usable(*member))
+        let members = cluster.group.members();
+        members
+            .filter(|member| member.node == node && self.is_usable(*member))
+            .max()
     }
 }

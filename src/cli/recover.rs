@@ -154,6 +154,9 @@ fn explained(source: RecoverySource) -> &'static str {
         RecoverySource::Elsewhere => {
             "CANNOT BE SERVED: none of its nodes answers. If one exists, start it before the recovery"
         }
+        RecoverySource::Damaged => {
+            "CANNOT BE SERVED: its log on this node is damaged. Drop it, and restore it from a backup"
+        }
         RecoverySource::Majority => "goes on, since most of its voters remain",
         RecoverySource::Minority => {
             "has lost its majority: use pyql recover --cluster once this node runs"

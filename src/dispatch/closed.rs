@@ -76,9 +76,10 @@ pub(super) fn report(
 ) -> Option<ClusterReport> {
     let record = &cluster.group;
     let closure = record.report.closure.as_ref()?;
-    if !record
-        .assignment
-        .has_majority(|it| !neighbours.is_missing(it))
+    if !record.damaged.is_empty()
+        || !record
+            .assignment
+            .has_majority(|it| !neighbours.is_missing(it))
     {
         return None;
     }

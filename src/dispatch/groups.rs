@@ -1,7 +1,8 @@
 //! Opens and closes the members of this node, as the directory assigns them and clients need them.
 //!
 //! A member's data is deleted only for a tombstone. A member that is missing from the directory
-//! without one stays closed, and keeps its files.
+//! without one stays closed, and keeps its files. A member that cannot be opened, or whose log
+//! fails, is taken out of service alone; see `damage`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use tokio::sync::watch;
 
 use super::recovery::continue_alone;
 use super::serving::{Serving, keep_noting_long_work};
-use super::{Dispatch, GroupId, NodeServices, closed};
+use super::{Dispatch, GroupId, NodeServices, closed, damage};
 
 /// The intervals at which a new tombstone is looked at again, and an older one.
 const NEW_RETRY: Duration = Duration::from_millis(50);
@@ -79,6 +80,9 @@ impl Groups {
         });
         groups.spawn("follow the directory", Groups::follow_directory);
         groups.spawn("forget members", Groups::forget_members);
+        groups.spawn("report damage", |it| async move {
+            damage::keep_reporting(it.parts(), &it.system).await
+        });
         groups.spawn("note long work", |it| async move {
             keep_noting_long_work(&it.services).await
         });
@@ -133,7 +137,12 @@ impl Groups {
         drop(followed.wait_for(is_current).await);
         for serving in self.all() {
             if serving.log.voters().into_iter().eq([node.id()]) {
-                drop(serving.begun().await);
+                let cluster = serving.log.cluster_id();
+                tokio::select! {
+                    biased;
+                    _ = serving.begun() => {}
+                    _ = node.damaged.wait_for(|it| Some(it.cluster) == cluster) => {}
+                }
             }
         }
         Ok(())
@@ -161,22 +170,23 @@ impl Groups {
         let mut applied = logs.node.catalog_applied();
         let mut demand = logs.demand.changes();
         let mut closing = self.closing.subscribe();
+        let mut damaged = logs.node.damaged.changes();
         let mut buried_at = BTreeMap::new();
         loop {
             applied.mark_unchanged();
             demand.mark_unchanged();
+            // After a restart, the catalog is at first older than the members.
+            let is_current = logs.system.position().applied >= logs.system.found_end();
             let catalog = logs.node.catalog();
-            let pause = match self.follow(&catalog, &mut buried_at).await {
-                Ok(pause) => pause.map(|it| runtime.sleep(it)),
-                // Later members must not be created before the one that has failed.
-                Err(error) => return logs.node.fail(error),
-            };
+            let pause = self.follow(&catalog, is_current, &mut buried_at).await;
+            let pause = pause.map(|it| runtime.sleep(it));
             self.followed.send_replace(Some(catalog));
             tokio::select! {
                 biased;
                 _ = applied.changed() => {}
                 _ = demand.changed() => {}
                 _ = closing.changed() => {}
+                _ = damaged.changed() => {}
                 Some(()) = OptionFuture::from(pause) => {}
             }
         }
@@ -187,8 +197,10 @@ impl Groups {
     async fn follow(
         self: &Arc<Self>,
         catalog: &Catalog,
+        is_current: bool,
         buried_at: &mut BTreeMap<u64, Instant>,
-    ) -> Result<Option<Duration>> {
+    ) -> Option<Duration> {
+        self.close_damaged().await;
         let runtime = &self.parts().runtime;
         let before = self.followed.borrow().clone();
         let mut pauses = Vec::new();
@@ -198,7 +210,14 @@ impl Groups {
                 Wish::Open(entry) => {
                     let known = before.as_ref().and_then(|it| it.cluster(entry.id));
                     let has_changed = known.is_none_or(|it| !Arc::ptr_eq(it, entry));
-                    self.open(number, entry, has_changed).await?;
+                    let opening = self.open(number, entry, has_changed, is_current);
+                    damage::confine(self.parts(), (entry.id, number), opening).await;
+                    if known.is_some_and(|it| it.group.damaged != entry.group.damaged)
+                        && let Some(serving) = self.serving(Some(entry.id))
+                    {
+                        // The member may have lost its leader or its majority, or have them back.
+                        serving.log.suspect_leader();
+                    }
                     // Nothing signals the end of a demand.
                     pauses.extend(entry.group.closure().map(|_| RETRY));
                 }
@@ -207,7 +226,9 @@ impl Groups {
                     let age = runtime
                         .now()
                         .since(*buried_at.entry(number).or_insert(runtime.now()));
-                    if self.delete(tombstone, catalog, age < RELEASE_MAX).await? {
+                    let deleting = self.delete(tombstone, catalog, age < RELEASE_MAX);
+                    let member = (tombstone.cluster, number);
+                    if damage::confine(self.parts(), member, deleting).await == Some(true) {
                         buried_at.remove(&number);
                     } else {
                         pauses.push(if age < RETRY { NEW_RETRY } else { RETRY });
@@ -220,7 +241,7 @@ impl Groups {
             let _ = unused.iter().find(|it| self.begin_closing(it));
         }
         pauses.extend(unused.first().map(|_| RETRY));
-        Ok(pauses.into_iter().min())
+        pauses.into_iter().min()
     }
 
     /// Begins to close the member and the replicas of a data cluster. Returns `false` if it has been
@@ -264,7 +285,13 @@ impl Groups {
         );
     }
 
-    async fn open(&self, number: u64, entry: &Cluster, has_changed: bool) -> Result<()> {
+    async fn open(
+        &self,
+        number: u64,
+        entry: &Cluster,
+        has_changed: bool,
+        is_current: bool,
+    ) -> Result<()> {
         self.finish_closing(entry.id).await;
         let recovery = entry.group.recovery;
         let must_recover = |log: &Log| recovery.is_some() && has_changed && !log.is_alone();
@@ -280,10 +307,16 @@ impl Groups {
             Some(earlier) => self.close_member(&earlier.log).await,
             None => {}
         }
+        let logs = &self.parts().logs;
+        if logs.node.damaged.has(number) {
+            return Ok(());
+        }
+        if !logs.has(number) && !logs.is_barred(number) {
+            damage::prepare_creation(self.parts(), (entry.id, number), is_current).await?;
+        }
         if let Some(recovery) = recovery {
             continue_alone(self.parts(), (entry.id, number), recovery).await?;
         }
-        let logs = &self.parts().logs;
         if let Some(log) = logs
             .open_member(entry.id, number, &entry.group.founders)
             .await?
@@ -307,7 +340,6 @@ impl Groups {
     ) -> Result<bool> {
         let NodeParts {
             logs,
-            host,
             runtime,
             log_retention,
             ..
@@ -349,10 +381,27 @@ impl Groups {
             .iter()
             .any(|it| it.0 == cluster && it.1 > number);
         let is_replaced = has_heir && !catalog.is_usable(member) || has_later;
-        if !(is_replaced || host.delete_all(cluster).await) || is_kept {
+        if !(is_replaced || damage::discard_replicas(self.parts(), (cluster, number)).await)
+            || is_kept
+        {
             return Ok(false);
         }
         logs.delete_member(number).await.map(|()| true)
+    }
+
+    /// Closes the members whose logs have failed while they were open, and their replicas.
+    async fn close_damaged(&self) {
+        let NodeParts { logs, host, .. } = &**self.parts();
+        for (number, damage) in logs.node.damaged.all() {
+            self.finish_closing(damage.cluster).await;
+            if let Some(log) = logs
+                .get(damage.cluster)
+                .filter(|it| it.member().number == number)
+            {
+                self.close_member(&log).await;
+                host.close_cluster(damage.cluster).await;
+            }
+        }
     }
 
     async fn close_barred(&self, catalog: &Catalog) {

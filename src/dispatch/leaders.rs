@@ -13,7 +13,7 @@ use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Scaled;
 use pyql_catalog::Catalog;
 use pyql_leader::refused::dropped;
-use pyql_log::{DEMAND_FOR, LocalNode, LogPosition};
+use pyql_log::{DEMAND_FOR, DamageSummary, LocalNode, LogPosition};
 use pyql_types::id::{ClusterId, Index, NodeId};
 
 use super::groups::Groups;
@@ -170,6 +170,9 @@ impl LeaderFinder {
             .runtime
             .timeout(LEADER_WAIT.get(), Box::pin(self.search()));
         found.await.unwrap_or_else(|_| {
+            if let Some(damage) = self.damage() {
+                return Err(damage.error());
+            }
             Err(Error::unavailable(match self.group {
                 None => "no leader is known: most of the nodes must run and reach each other",
                 Some(_) => {
@@ -230,6 +233,10 @@ impl LeaderFinder {
             else => std::future::pending().await,
         }
         self.hint.lock().leader.take_if(|it| *it == leader);
+    }
+
+    fn damage(&self) -> Option<DamageSummary> {
+        self.node().damage_summary(self.group?)
     }
 
     fn note_demand(&self) {
@@ -311,6 +318,13 @@ impl LeaderFinder {
             if hinted().is_none() {
                 self.seek().await;
             }
+        }
+        // The member of this node may have opened again, and be about to withdraw its report.
+        if hinted().is_none()
+            && self.member().is_none()
+            && let Some(damage) = self.damage().filter(|it| it.is_stopped)
+        {
+            return Err(damage.error());
         }
         let voters = self.node().with_catalog(|catalog| {
             let group = &catalog.cluster(self.group?)?.group;

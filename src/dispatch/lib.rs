@@ -23,6 +23,7 @@
 #![recursion_limit = "256"]
 
 mod closed;
+mod damage;
 pub mod evaluate;
 mod explain;
 pub mod gather;

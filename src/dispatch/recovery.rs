@@ -43,7 +43,8 @@ impl Dispatch {
         self.system_manager()?;
         let left = self.remaining_members(cluster).await?;
         let latest = left.iter().max_by_key(|it| it.end);
-        let latest = latest.ok_or_else(|| no_source("none of its nodes answers"))?;
+        let latest =
+            latest.ok_or_else(|| no_source("none of its nodes answers with an intact log"))?;
         let is_left = |voter: &&MemberId| left.iter().any(|it| it.member == **voter);
         let mut sets = latest.quorum_sets.iter();
         if !latest.quorum_sets.is_empty()
@@ -82,7 +83,9 @@ impl Dispatch {
         let (catalog, missing) = (self.catalog(), self.group.log.node.neighbours.missing());
         let is_lost = |it: &MemberId| {
             let silence = missing.get(&it.node);
-            !catalog.is_usable(*it) || silence.is_some_and(|it| *it >= LOST_AFTER.get())
+            !catalog.is_usable(*it)
+                || cluster.group.damaged.contains(it)
+                || silence.is_some_and(|it| *it >= LOST_AFTER.get())
         };
         let reports = self.services.gather_members(cluster.id).await;
         let report_of = |member: MemberId| {

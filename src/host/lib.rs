@@ -8,6 +8,7 @@
 //! It keeps no state of a leader, and knows no client.
 
 pub mod delivery;
+mod kept;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -157,14 +158,7 @@ impl Host {
     pub async fn close_cluster(&self, cluster: ClusterId) {
         // After an opening that has begun, none of them is opened any more.
         drop(self.opening.lock().await);
-        let ids = Vec::from_iter(
-            self.files
-                .lock()
-                .iter()
-                .filter(|it| *it.1 == cluster)
-                .map(|it| *it.0),
-        );
-        for id in ids {
+        for id in self.files_of(cluster) {
             if let Some((_, replica)) = self.replicas.remove(&id) {
                 replica.close().await;
             }
@@ -251,8 +245,12 @@ impl Host {
                 .closure()
                 .is_some_and(|it| self.is_complete(it))
         };
+        // It may need an operator, and must not keep clients from the other data clusters.
+        let is_damaged = |it: &Cluster| !self.logs.node.damaged_members(it).is_empty();
         let has_all = self.logs.node.lease.is_valid()
-            && wanted.all(|it| is_closed(it) || self.logs.get(it.id).is_some_and(has_own));
+            && wanted.all(|it| {
+                is_closed(it) || is_damaged(it) || self.logs.get(it.id).is_some_and(has_own)
+            });
         let has_caught_up = has_all || self.runtime.now().since(self.started) >= CATCH_UP_MAX;
         self.has_caught_up
             .fetch_or(has_caught_up, Ordering::Relaxed);

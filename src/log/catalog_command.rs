@@ -173,6 +173,18 @@ pub enum CatalogCommand {
     },
     /// Keeps all members that a node has now from taking part in their groups.
     BarMembers(NodeId),
+    /// A node's report that the log of its member is damaged, or that it has opened it after all.
+    ReportDamage {
+        cluster: ClusterId,
+        member: MemberId,
+        is_damaged: bool,
+    },
+    /// Replaces a damaged member by a new one on the same node. The leader of the data cluster
+    /// sends it, which shows that the other members have a majority.
+    ReplaceMember {
+        cluster: ClusterId,
+        member: MemberId,
+    },
     PauseBalancer(bool),
     /// Keeps all changes that were checked earlier from taking effect later.
     BarChanges,
@@ -192,6 +204,9 @@ impl CatalogCommand {
             CatalogCommand::CreateCluster {
                 locale: Some(_), ..
             } => Format::COLLATIONS,
+            CatalogCommand::ReportDamage { .. } | CatalogCommand::ReplaceMember { .. } => {
+                Format::V0_5
+            }
             CatalogCommand::CreateUser { options, .. } => options.format(),
             CatalogCommand::AlterUser { attributes, .. } => {
                 RoleOptions::default().with(*attributes).format()
@@ -224,6 +239,8 @@ impl CatalogCommand {
                 | C::ReleaseJoined { .. }
                 | C::ForgetMembers { .. }
                 | C::BarMembers(_)
+                | C::ReportDamage { .. }
+                | C::ReplaceMember { .. }
                 | C::BarChanges
                 | C::Nothing
         )

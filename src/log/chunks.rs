@@ -35,7 +35,8 @@ impl ChunkReader for LogChunks {
         let Some(ChunkRef { index, changes }) = self.chunks.get(position) else {
             return Err(format!("there is no chunk {position}"));
         };
-        let entry = self.store.entry_now(index.0)?;
+        let entry = self.store.entry_now(index.0);
+        let entry = entry.inspect_err(|error| self.store.note_unreadable(index.0, error))?;
         match raft::command(&entry).map(Arc::as_ref) {
             Some(Command::Chunk(chunk)) => {
                 chunk::unpack(&chunk.bytes, *changes).map_err(|error| error.to_string())

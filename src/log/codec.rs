@@ -53,6 +53,11 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
 }
 
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    decode_inner(verified_body(bytes)?)
+}
+
+/// Checks the version and the checksum, and returns the bytes that follow them.
+pub(super) fn verified_body(bytes: &[u8]) -> Result<&[u8], CodecError> {
     let version = *bytes.first().ok_or(CodecError::Damaged)?;
     if version != VERSION {
         return Err(CodecError::Version(version));
@@ -63,7 +68,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
     if header[1..] != xxh3_64(body).to_le_bytes() {
         return Err(CodecError::Damaged);
     }
-    decode_inner(body)
+    Ok(body)
 }
 
 /// Encodes a value that becomes part of an encoded value: without version and

@@ -29,6 +29,8 @@ mod catalog_lease;
 mod chunks;
 mod codec;
 mod commit_notice;
+mod damage;
+mod damaged_members;
 mod demand;
 mod disk_space;
 mod election;
@@ -86,6 +88,8 @@ use self::state_machine::StateMachine;
 pub use apply::{FencingEntry, LoggedRecord, ReplicatedState, Signals, preview};
 pub use budget::encoded_size;
 pub use catalog_lease::CatalogLease;
+pub use damage::DamageSummary;
+pub use damaged_members::{Damage, DamagedMembers};
 pub use demand::{DEMAND_FOR, Demand};
 pub use election::PROOF_AGE_MAX;
 pub use isolation::Isolation;
@@ -375,7 +379,10 @@ impl Log {
             Ok(entries) => entries,
             // The truncation index may have passed `from` in the meantime.
             Err(_) if from.0 < store.first() => return Err(compacted(from)),
-            Err(error) => return Err(fatal(error)),
+            Err(error) => {
+                store.note_unreadable(from.0, &error);
+                return Err(fatal(error));
+            }
         };
         let skipped = self.machine.skipped(&entries);
         let delivered = entries.iter().zip(skipped);

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::budget::SchemaSizes;
 use super::catalog_lease::CatalogLease;
+use super::damaged_members::DamagedMembers;
 use super::neighbours::{Neighbours, NodeMark};
 use super::state_machine::StateMachine;
 use super::store::{Identity, LogFile};
@@ -25,6 +26,7 @@ use super::witness::Witness;
 pub struct LocalNode {
     pub neighbours: Neighbours,
     pub lease: CatalogLease,
+    pub damaged: DamagedMembers,
     pub(super) runtime: Runtime,
     pub(super) identity: Identity,
     pub(super) boot: Boot,
@@ -151,15 +153,16 @@ impl LocalNode {
         self.neighbours.signal_change();
     }
 
-    /// Makes the node stop, because a log cannot continue. The first reason counts.
-    pub fn fail(&self, error: Error) {
+    /// Makes the node stop, because the system log or the file of all logs cannot continue. The
+    /// first reason counts.
+    pub(super) fn fail(&self, error: Error) {
         self.condition
             .failure
             .send_modify(|first| *first = first.take().or(Some(error)));
     }
 
-    /// Waits until a log cannot continue and returns the reason. The node must then stop. Never
-    /// returns while all logs work.
+    /// Waits until the system log or the file of all logs cannot continue, and returns the reason.
+    /// The node must then stop.
     pub async fn failed(&self) -> Error {
         let mut failure = self.condition.failure.subscribe();
         loop {

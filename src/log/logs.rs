@@ -15,6 +15,7 @@ use pyql_types::id::{Boot, ClusterId, Index, NodeId};
 use tokio::sync::watch;
 
 use super::catalog_lease::CatalogLease;
+use super::damaged_members::{Damage, DamagedMembers};
 use super::demand::Demand;
 use super::local::LocalNode;
 use super::message::{LogPosition, Pulse, Question, ShortAnswer};
@@ -59,7 +60,7 @@ impl Logs {
 
     /// Opens a node's file and joins the system group. With `single_voter_init`
     /// this node leads that group when the function returns, unless there are other
-    /// voters. Fails with XX001 if a log lacks entries that replicas have applied.
+    /// voters. Fails with XX001 if the whole file is missing or older than the replicas.
     pub fn open(config: LogConfig, runtime: Runtime) -> BoxFuture<'static, Result<Arc<Logs>>> {
         Box::pin(async move {
             let node = open_node(&config, &runtime).await?;
@@ -100,6 +101,11 @@ impl Logs {
         !self.node.file.is_new(number) && !self.has(number)
     }
 
+    /// Whether the member with this number is barred, because this node was rolled back.
+    pub fn is_barred(&self, number: u64) -> bool {
+        self.node.witness.is_barred(number)
+    }
+
     /// The open log of a data cluster.
     pub fn get(&self, cluster: ClusterId) -> Option<Arc<Log>> {
         self.open.borrow().by_cluster.get(&cluster).cloned()
@@ -138,7 +144,7 @@ impl Logs {
     }
 
     /// Opens the log of a member that the directory has assigned to this node, and creates it if
-    /// it is new. Returns `None` if the member was deleted or is barred.
+    /// it is new. Returns `None` if the member was deleted, or is barred or damaged.
     ///
     /// Members must be opened and deleted one at a time, and new ones in the order of their numbers.
     pub fn open_member<'a>(
@@ -155,7 +161,10 @@ impl Logs {
             };
             let stored = StoredMember { cluster, number };
             let is_new = file.is_new(number);
-            if self.node.witness.is_barred(number) || !is_new && !file.members().contains(&stored) {
+            if self.node.damaged.has(number)
+                || self.node.witness.is_barred(number)
+                || !is_new && !file.members().contains(&stored)
+            {
                 return Ok(None);
             }
             if is_new {
@@ -164,6 +173,7 @@ impl Logs {
                 file.create(stored, first.as_ref()).await.map_err(fatal)?;
             }
             let store = Store::open(file, number).await.map_err(fatal)?;
+            store.check_vote().map_err(fatal)?;
             let machine = StateMachine::load(runtime, &store).await.map_err(fatal)?;
             #[cfg(any(test, feature = "testing"))]
             if pyql_base::runtime::Rule::EntrySuffices.is_off() {
@@ -198,13 +208,19 @@ impl Logs {
                 self.node.clusters.write().remove(&cluster);
             }
             log.shutdown().await;
+            if self.node.damaged.has(number) {
+                // Its followers would trust it as long as this node answers.
+                self.node.note_resignation();
+            }
         }
     }
 
     /// Deletes the log of a member for which the directory has a tombstone.
     pub async fn delete_member(&self, number: u64) -> Result<()> {
         self.close_member(number).await;
-        self.node.file.delete(number).await.map_err(fatal)
+        self.node.file.delete(number).await.map_err(fatal)?;
+        self.node.damaged.remove(number);
+        Ok(())
     }
 
     /// Asks the members of a data cluster which of them leads. Those that do not lead then check
@@ -271,13 +287,7 @@ async fn open_node(config: &LogConfig, runtime: &Runtime) -> Result<Arc<LocalNod
     let (file, identity) = LogFile::open(runtime, directory, identity)
         .await
         .map_err(unreadable)?;
-    let ends = file.ends().await.map_err(unreadable)?;
-    for (cluster, applied) in &config.at_least {
-        let end = ends.get(cluster).copied().unwrap_or(0);
-        if *applied > Index(0) && end <= applied.0 {
-            return Err(lost_entries(directory, *applied, Some(end)));
-        }
-    }
+    let damaged = compare_with_replicas(&file, config).await?;
     let boot = Boot(runtime.random_u64());
     let witness = Witness::load(&file, boot).await.map_err(fatal)?;
     let store = Store::open(&file, 0).await.map_err(unreadable)?;
@@ -293,10 +303,41 @@ async fn open_node(config: &LogConfig, runtime: &Runtime) -> Result<Arc<LocalNod
         closed_support: runtime.now().into(),
         file,
         witness,
+        damaged,
         clusters: Default::default(),
         schema_sizes: Default::default(),
         condition: Default::default(),
     }))
+}
+
+/// Returns the members whose logs end before an entry that their replicas have applied. Fails if
+/// the reason is that the whole file went back, since the system log has then lost votes too.
+async fn compare_with_replicas(file: &LogFile, config: &LogConfig) -> Result<DamagedMembers> {
+    let unreadable = |error: String| unreadable(&config.directory, &error);
+    let ends = file.ends().await.map_err(unreadable)?;
+    let damaged = DamagedMembers::default();
+    for (&cluster, &applied) in &config.at_least {
+        let end = ends.get(&cluster).copied().unwrap_or(0);
+        if applied == Index(0) || applied.0 < end {
+            continue;
+        }
+        if file.generation().await.map_err(unreadable)? < config.generation {
+            return Err(lost_entries(&config.directory, applied, Some(end)));
+        }
+        let Some(newest) = file.members().into_iter().rfind(|it| it.cluster == cluster) else {
+            tracing::warn!(%cluster, "the file of a replica belongs to no log, and is not used");
+            continue;
+        };
+        let damage = Damage {
+            cluster,
+            reason: format!(
+                "the log ends before entry {end}, but its replica has applied entry {applied}"
+            ),
+            lost_entry: Some(applied),
+        };
+        damaged.add(newest.number, damage);
+    }
+    Ok(damaged)
 }
 
 /// The error if the log has fewer entries than the replicas have applied. The

@@ -122,18 +122,22 @@ impl Log {
                         break;
                     }
                 }
-            };
-            if log
-                .tasks
-                .token()
-                .run_until_cancelled(following)
-                .await
-                .is_some()
-            {
                 let reason = log.raft.metrics().borrow().running_state.clone().err();
                 let reason = reason.map_or("it has ended".to_owned(), |it| it.to_string());
-                let error = fatal(format!("the log has failed: {reason}"));
-                log.node.fail(error);
+                format!("the log has failed: {reason}")
+            };
+            let failure = tokio::select! {
+                biased;
+                () = log.tasks.token().cancelled() => None,
+                reason = following => Some(reason),
+                reason = log.unreadable_entry() => Some(reason),
+            };
+            match (failure, log.cluster_id) {
+                (Some(reason), Some(cluster)) => {
+                    log.node.fail_member(cluster, log.member.number, &reason)
+                }
+                (Some(reason), None) => log.node.fail(fatal(reason)),
+                (None, _) => {}
             }
             leaders.send_replace(Leadership::default());
         });

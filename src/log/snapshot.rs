@@ -93,7 +93,12 @@ pub(super) async fn current(machine: &StateMachine) -> Result<Option<Snapshot<Gr
         next = some.last().map_or(end, |entry| entry.log_id.index + 1);
         entries.extend(some);
     }
-    let encode = move || encode_snapshot(meta, state, first, entries);
+    let encode = move || {
+        // Otherwise the receiver would fail, and its intact member would count as damaged.
+        codec::verified_body(&state)
+            .map_err(|error| format!("the snapshot cannot be read: {error}"))?;
+        encode_snapshot(meta, state, first, entries)
+    };
     machine.runtime().blocking(encode).await.map(Some)
 }
 

@@ -23,8 +23,10 @@ pub struct LogConfig {
     pub directory: PathBuf,
     pub node: NodeId,
     /// For each data cluster, the last index that its replicas have applied. If its log ends before
-    /// that, entries were lost and the file is not opened.
+    /// that, its member is damaged.
     pub at_least: BTreeMap<ClusterId, Index>,
+    /// The last known result of [`Logs::advance_generation`](crate::Logs::advance_generation), or 0.
+    pub generation: u64,
     /// Forms a new group with this node as its only voter, unless there is one.
     pub single_voter_init: bool,
     /// The id of the group to join; `None` if it is stored in the directory or
@@ -41,6 +43,7 @@ impl LogConfig {
             directory: directory.to_owned(),
             node: NodeId(1),
             at_least: BTreeMap::new(),
+            generation: 0,
             single_voter_init: true,
             group: None,
             transport: super::no_transport(),

@@ -331,7 +331,7 @@ impl Watcher {
                 "node {own} is not in quorum: it was started from an older copy of its directory"
             ))
         } else {
-            reason
+            log.stopped_by_damage().or(reason)
         };
         log.isolation.send_if_modified(|isolation| {
             match (&isolation.reason, &reason) {

@@ -30,6 +30,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The time for which one round waits for a learner to catch up.
 const CATCH_UP_MAX: Scaled = Scaled::from_secs(2);
 
+/// The pause after a replacement of damaged members. It doubles each time, since a bad disk may
+/// damage every new member too.
+const REPLACE_PAUSE_MIN: Duration = Duration::from_secs(1);
+const REPLACE_PAUSE_MAX: Duration = Duration::from_secs(300);
+
 /// A size is reported again when it has changed by this part of it, and by this many bytes.
 const REPORTED_PART: u64 = 16;
 const REPORTED_BYTES_MIN: u64 = 64 << 10;
@@ -85,7 +90,52 @@ impl Membership {
                 }
             }
         };
-        futures::join!(changing, reporting);
+        futures::join!(changing, reporting, self.replace_damaged());
+    }
+
+    /// Has the directory replace the damaged members by new ones. Never returns.
+    async fn replace_damaged(&self) {
+        let mut changes = self.group.directory_changes();
+        let mut pause = REPLACE_PAUSE_MIN;
+        loop {
+            let damaged = self.replaceable_members();
+            if damaged.is_empty() {
+                // The group has the sender.
+                let _ = changes.changed().await;
+                continue;
+            }
+            // Without a majority a member must keep its id, in case its files are put back.
+            if self.group.log.prove_leadership().await.is_err() {
+                self.group.runtime.sleep(REPLACE_PAUSE_MIN).await;
+                continue;
+            }
+            for member in damaged {
+                let cluster = self.cluster.id;
+                let command = CatalogCommand::ReplaceMember { cluster, member };
+                let replaced = CatalogAdmin::new(&self.group).change(command).await;
+                let (database, node) = (self.group.log.database(), member.node);
+                match replaced {
+                    Ok(()) => tracing::warn!(database, %node, "a damaged member is rebuilt"),
+                    Err(error) => {
+                        tracing::warn!(database, %node, %error, "a damaged member is not rebuilt yet")
+                    }
+                }
+            }
+            self.group.runtime.sleep(pause).await;
+            pause = REPLACE_PAUSE_MAX.min(pause * 2);
+        }
+    }
+
+    /// The assigned members that are damaged. If this leader is listed, its node is about to withdraw
+    /// that report.
+    fn replaceable_members(&self) -> Vec<MemberId> {
+        let Ok(entry) = self.cluster.entry() else {
+            return Vec::new();
+        };
+        let assigned = entry.group.assignment.members.keys().copied();
+        assigned
+            .filter(|it| entry.group.damaged.contains(it) && it.node != self.group.node)
+            .collect()
     }
 
     /// Takes the next steps. Returns whether none is left.

@@ -24,6 +24,8 @@ pub enum RecoverySource {
     Joined,
     /// Nothing is known to have the entries that were deleted from the log.
     Nothing,
+    /// The log of the only member that remains cannot be read.
+    Damaged,
     /// No node that remains has a member of it.
     Elsewhere,
     /// Most of its voters remain, so it needs no recovery.

@@ -71,6 +71,10 @@ impl NodeManager {
         if roles.get(&id) != Some(&MemberRole::Voter) {
             return Ok(());
         }
+        let damage = self.group.log.node.damage_summary(cluster.id);
+        if let Some(damage) = damage.filter(|it| it.is_stopped) {
+            return Err(needed(id, &damage.text).hint(damage.way_out));
+        }
         let answers = |node: NodeId| !self.group.log.node.neighbours.is_missing(node);
         let voters = || {
             roles

@@ -12,6 +12,7 @@ mod client_limits;
 mod config;
 mod directory;
 pub mod endpoint_pods;
+mod generation;
 mod group;
 mod group_file;
 mod kubernetes;
@@ -150,8 +151,7 @@ impl Node {
             if let Some((listener, _)) = peer_listener {
                 node.serve_peers(listener, &rest, &sessions)?;
             }
-            node.keep_known();
-            node.prune_metrics();
+            node.start_upkeep();
             if let Err(error) = node.begin_alone(&membership).await {
                 node.stop().await;
                 return Err(error);
@@ -208,6 +208,17 @@ impl Node {
         }
     }
 
+    /// Starts the background tasks that belong to no group.
+    fn start_upkeep(&self) {
+        self.keep_known();
+        self.prune_metrics();
+        let (parts, data) = (self.parts.clone(), self.membership.data.clone());
+        self.tasks.spawn("advance the generation", async move {
+            let advancing = generation::keep_advancing(&parts.runtime, &parts.logs, data);
+            parts.stopped.run_until_cancelled(advancing).await;
+        });
+    }
+
     fn keep_known(&self) {
         if self.membership.peers.is_some() {
             let groups = self.groups.clone();
@@ -259,7 +270,7 @@ impl Node {
         dispatch.ok_or_else(|| Error::unavailable("another node leads"))
     }
 
-    /// Waits until a log has failed, and returns the error. The node can then
+    /// Waits until the system log or its file has failed, and returns the error. The node can then
     /// neither write nor read, and has to be stopped. So has a pod that was removed: at its next
     /// start it joins afresh.
     pub async fn failed(&self) -> Error {
@@ -403,6 +414,7 @@ async fn log_config(
         directory: config.data.join("log"),
         node: membership.node,
         at_least: at_least.await,
+        generation: generation::last_known(runtime, &config.data),
         single_voter_init: membership.founds,
         group: membership.group,
         transport: membership.transport(Service::Log),

@@ -93,8 +93,12 @@ impl Survivor<'_> {
                 .member_on(cluster, survivor)
                 .filter(|it| self.logs.has(it.number));
             let log = match member {
-                Some(member) => Some(self.logs.load(member.number).await?),
+                Some(member) => Some(self.logs.load(member.number).await),
                 None => None,
+            };
+            let Ok(log) = log.transpose() else {
+                clusters.push((cluster.name.clone(), RecoverySource::Damaged));
+                continue;
             };
             // A new member may have received nothing yet.
             let Some(log) = log.filter(|it| !it.voters().is_empty()) else {
@@ -127,15 +131,13 @@ impl Survivor<'_> {
             groups.push((command.into(), system));
             self.write(&catalog, groups).await?;
         }
-        let others = catalog
-            .nodes
-            .values()
-            .filter(|it| it.id != survivor && !kept.contains(&it.id));
+        let mut others = catalog.nodes.clone();
+        others.retain(|id, _| *id != survivor && !kept.contains(id));
         Ok(Recovery {
             survivor,
             epoch,
             end: (state.term, state.applied),
-            removed: others.map(|it| (it.id, it.address.clone())).collect(),
+            removed: others.into_values().map(|it| (it.id, it.address)).collect(),
             kept,
             clusters,
         })

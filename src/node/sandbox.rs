@@ -51,7 +51,14 @@ pub fn prepare(dispatch: &Arc<Dispatch>) -> BoxFuture<'_, Result<()>> {
             admin.create_cluster(CLUSTER, demo.id, None, None).await?;
         }
         let cluster = resolve_name(&dispatch.catalog(), CLUSTER, &demo)?;
-        let dispatch = dispatch.services.first_term(cluster).await?;
+        let logs = &dispatch.group.parts.logs;
+        // It may have been hibernating when the sandbox stopped.
+        logs.demand.note(cluster);
+        let dispatch = tokio::select! {
+            first = dispatch.services.first_term(cluster) => first?,
+            // The other databases are served without this one.
+            _ = logs.node.damaged.wait_for(|it| it.cluster == cluster) => return Ok(()),
+        };
         let mut session = Session::open(dispatch, demo, CLUSTER, &[])?;
         // This is one transaction: if the sandbox is killed here, it has no sample
         // data and creates them at the next start. If a user has dropped the

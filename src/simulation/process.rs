@@ -124,7 +124,12 @@ impl Process {
         self.node
             .get_or_init(|| Groups::start(parts, &self.tasks, |_| Box::pin(async { Ok(()) })));
         self.tasks.spawn("watch the log", async move {
-            panic!("{}", logs.node.failed().await)
+            // No fault of the simulation damages a log.
+            tokio::select! {
+                biased;
+                error = logs.node.failed() => panic!("{error}"),
+                damage = logs.node.damaged.wait_for(|_| true) => panic!("{}", damage.reason),
+            }
         });
     }
 }

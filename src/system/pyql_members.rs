@@ -44,6 +44,7 @@ fn row(
 ) -> Row {
     let role = cluster.group.assignment.members.get(&member).copied();
     let state = match (told, role) {
+        _ if cluster.group.damaged.contains(&member) => "damaged",
         (None, _) => "unknown",
         (Some(_), None) => "leaving",
         _ if !view.catalog.is_usable(member) => "leaving",

@@ -11,6 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use pyql_vfs::{gather, wal_index};
+use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, OpenFlags, OptionalExtension, params};
 
 use crate::codec;
@@ -81,6 +82,8 @@ pub(super) enum StoreChange {
         key: MetaKey,
         bytes: Vec<u8>,
     },
+    /// Stores [`MetaKey::LastMember`] of the whole file, whatever the slot of the job is.
+    LastMember(Vec<u8>),
     /// Removes the entries from this index on.
     Truncate {
         since: u64,
@@ -110,6 +113,10 @@ pub(super) enum MetaKey {
     Member,
     /// The highest number of a member that this node has ever created.
     LastMember,
+    /// See [`Logs::advance_generation`](crate::Logs::advance_generation).
+    Generation,
+    /// An entry that the member is known to have lost. It must never take part again.
+    LostEntry,
 }
 
 impl MetaKey {
@@ -124,6 +131,8 @@ impl MetaKey {
             MetaKey::Progress => "progress",
             MetaKey::Member => "member",
             MetaKey::LastMember => "last member",
+            MetaKey::Generation => "generation",
+            MetaKey::LostEntry => "lost entry",
         }
     }
 }
@@ -278,6 +287,9 @@ fn apply_change(
         StoreChange::Meta { key, bytes } => connection
             .prepare_cached("INSERT OR REPLACE INTO meta VALUES (?1, ?2, ?3)")?
             .execute(params![slot.0, key.name(), bytes])?,
+        StoreChange::LastMember(bytes) => connection
+            .prepare_cached("INSERT OR REPLACE INTO meta VALUES (?1, ?2, ?3)")?
+            .execute(params![Slot::SYSTEM.0, MetaKey::LastMember.name(), bytes])?,
         StoreChange::Truncate { since } => connection
             .prepare_cached("DELETE FROM entries WHERE idx BETWEEN ?1 AND ?2")?
             .execute([slot.key(*since), slot.key(INDEX_MAX)])?,
@@ -319,8 +331,16 @@ pub(super) fn slots(connection: &Connection) -> rusqlite::Result<BTreeSet<Slot>>
     let mut slots = described.collect::<rusqlite::Result<BTreeSet<Slot>>>()?;
     let mut first_after = connection.prepare("SELECT min(idx) FROM entries WHERE idx > ?1")?;
     let mut after = -1;
-    while let Some(key) = first_after.query_row([after], |row| row.get::<_, Option<i64>>(0))? {
-        let slot = Slot((key >> INDEX_BITS) as u32);
+    while after < i64::MAX {
+        let slot = match first_after.query_row([after], |row| row.get::<_, Option<i64>>(0)) {
+            Ok(Some(key)) if key > after => Slot((key >> INDEX_BITS) as u32),
+            Ok(None) => break,
+            // A page is damaged, which reading the next slot will report.
+            _ => match Slot(((after + 1) >> INDEX_BITS) as u32) {
+                next if slots.last().is_some_and(|last| next <= *last) => next,
+                _ => break,
+            },
+        };
         slots.insert(slot);
         after = slot.key(INDEX_MAX);
     }
@@ -423,6 +443,33 @@ pub(super) fn snapshot(
         .prepare_cached("SELECT meta, state FROM snapshot WHERE slot = ?1")?
         .query_row([slot.0], |row| Ok((row.get(0)?, row.get(1)?)))
         .optional()
+}
+
+/// Copies the rows of a slot as they are into a new file. A table with a damaged page is copied up
+/// to that page.
+pub(super) fn export(connection: &Connection, slot: Slot, target: &Path) -> rusqlite::Result<()> {
+    let mut target = Connection::open(target)?;
+    create(&target)?;
+    let target = target.transaction()?;
+    let own = [i64::from(slot.0); 2];
+    for (table, key, range) in [
+        ("meta", "slot", own),
+        ("snapshot", "slot", own),
+        ("entries", "idx", [slot.key(0), slot.key(INDEX_MAX)]),
+    ] {
+        let mut select = connection.prepare(&format!(
+            "SELECT * FROM {table} WHERE {key} BETWEEN ?1 AND ?2"
+        ))?;
+        let mut insert = target.prepare(&format!(
+            "INSERT OR IGNORE INTO {table} VALUES (?1, ?2, ?3)"
+        ))?;
+        let mut rows = select.query(range)?;
+        while let Ok(Some(row)) = rows.next() {
+            let value = |column: usize| row.get_ref(column).map(ToSqlOutput::Borrowed);
+            insert.execute([value(0)?, value(1)?, value(2)?])?;
+        }
+    }
+    target.commit()
 }
 
 /// The number of pages of the file that hold nothing and can be released.

@@ -1,7 +1,7 @@
 //! The file with the logs of all groups of a node. It has one writer, so groups that write at the
 //! same time share an fsync.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,10 +22,13 @@ use super::tail::Tail;
 use super::writer::{self, JobCompletion, WriteJob, WriterState};
 use crate::codec;
 use crate::disk_space::DiskSpace;
-use crate::raft::Entry;
+use crate::raft::{Entry, Vote};
 
 /// The name of the database in the log's directory.
 pub(super) const FILE: &str = "log.db";
+
+/// The disk space that a copy of a damaged log must leave free.
+const EXPORT_RESERVE_BYTES: u64 = 256 << 20;
 
 /// Whether a directory contains a log; an empty file does not count. The
 /// database is not opened for this, since that would delete the files beside
@@ -43,7 +46,7 @@ pub(crate) struct Identity {
 
 /// The number of transactions that are durable in a file. It never decreases, even after a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct LogProgress(u64);
+pub(crate) struct LogProgress(pub(crate) u64);
 
 /// A member of a data cluster's group whose log is in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +60,7 @@ pub(crate) struct StoredMember {
 pub(crate) struct LogFile(Arc<FileInner>);
 
 struct FileInner {
+    path: PathBuf,
     runtime: Runtime,
     writer: Worker<WriteJob>,
     state: Arc<WriterState>,
@@ -79,6 +83,7 @@ struct Inventory {
     progress: u64,
     /// The entries that are left of deleted members.
     removals: BTreeMap<Slot, Range<u64>>,
+    damaged_slots: BTreeSet<Slot>,
 }
 
 struct OpenedDatabase {
@@ -107,10 +112,13 @@ impl LogFile {
             removals: Mutex::new(opened.inventory.removals),
             progress: opened.inventory.progress.into(),
             writes_since: Mutex::default(),
+            damaged_slots: Mutex::new(opened.inventory.damaged_slots),
+            broken: Default::default(),
             room: DiskSpace::new(runtime.disk(), directory.to_owned(), files),
         });
         let (path, connection) = (opened.path, opened.connection);
         let file = LogFile(Arc::new(FileInner {
+            path: path.clone(),
             writer: writer::start(runtime, path, connection, state.clone(), opened.lock)?,
             runtime: runtime.clone(),
             state,
@@ -123,6 +131,49 @@ impl LogFile {
 
     pub(crate) fn progress(&self) -> LogProgress {
         LogProgress(self.0.state.progress.load(Ordering::Acquire))
+    }
+
+    /// Whether a write has failed in a way that ends all logs of the file.
+    pub(crate) fn is_broken(&self) -> bool {
+        self.0.state.broken.get().is_some()
+    }
+
+    /// Whether a part of the file was unreadable, so that it may have members that are not listed.
+    pub(crate) fn has_damaged_slots(&self) -> bool {
+        !self.0.state.damaged_slots.lock().is_empty()
+    }
+
+    /// See [`Logs::advance_generation`](crate::Logs::advance_generation).
+    pub(crate) async fn generation(&self) -> Result<u64, String> {
+        let read = |it: &Connection| database::meta(it, Slot::SYSTEM, MetaKey::Generation);
+        Ok(self.read_checked(read).await?.unwrap_or(0))
+    }
+
+    pub(crate) async fn save_generation(&self, generation: u64) -> Result<(), String> {
+        let change = meta(MetaKey::Generation, &generation)?;
+        self.write(Slot::SYSTEM, vec![change]).await
+    }
+
+    /// Records that a member has lost an entry, so that its log never opens again.
+    pub(crate) async fn save_lost_entry(&self, number: u64, index: u64) -> Result<(), String> {
+        let change = meta(MetaKey::LostEntry, &index)?;
+        self.write(self.slot_of(number)?, vec![change]).await
+    }
+
+    /// Copies the log of a closed member into a file of its own, if the disk has room for that.
+    pub(crate) async fn export(&self, number: u64, target: PathBuf) -> Result<(), String> {
+        let (slot, file) = (self.slot_of(number)?, self.clone());
+        let copy = move || {
+            // The other logs must not wait for the common reader meanwhile.
+            let connection = database::connect_existing(&file.0.path)?;
+            let needed = database::size(&connection, slot, 0, u64::MAX).unwrap_or(0);
+            let space = file.room().bytes();
+            if space.is_some_and(|[free, _]| free < needed + EXPORT_RESERVE_BYTES) {
+                return Err("the disk is too full".to_owned());
+            }
+            database::export(&connection, slot, &target).map_err(|error| error.to_string())
+        };
+        self.0.runtime.blocking(copy).await
     }
 
     /// For how long the running transaction has been waiting for the disk.
@@ -165,14 +216,14 @@ impl LogFile {
     }
 
     /// For each data cluster, the index after the last entry that any of its members has stored, in
-    /// its log or in its snapshot.
+    /// its log or in its snapshot. It is `u64::MAX` if that cannot be read: opening the member
+    /// then reports the damage.
     pub(crate) async fn ends(&self) -> Result<BTreeMap<ClusterId, u64>, String> {
         let members = self.0.members.lock().by_number.clone();
         let read = move |it: &Connection| {
             let mut ends = BTreeMap::new();
             for (slot, cluster) in members.into_values() {
-                let first = database::meta(it, slot, MetaKey::First)?.unwrap_or(0);
-                let end = database::range(it, slot)?.map_or(first, |(_, last)| last + 1);
+                let end = end_of(it, slot).unwrap_or(u64::MAX);
                 let highest = ends.entry(cluster).or_default();
                 *highest = end.max(*highest);
             }
@@ -200,7 +251,18 @@ impl LogFile {
     ) -> Result<(), String> {
         assert!(self.is_new(member.number), "a member is created once");
         let slot = self.free_slot().ok_or("the log has too many groups")?;
-        let mut changes = vec![meta(MetaKey::Member, &member)?];
+        // A damaged page may have hidden the entries of a deleted member from the inventory.
+        if self.has_damaged_slots()
+            && self.read_checked(move |it| database::range(it, slot)).await != Ok(None)
+        {
+            self.0.state.damaged_slots.lock().insert(slot);
+            return Err(
+                "the log cannot be created, because its file has a damaged page".to_owned(),
+            );
+        }
+        // With the number in a second place, the member is not created again if its row is lost.
+        let last = StoreChange::LastMember(encode(&member.number)?);
+        let mut changes = vec![meta(MetaKey::Member, &member)?, last];
         if let Some(entry) = first {
             let bytes = encode(entry)?;
             changes.push(StoreChange::Put { index: 0, bytes });
@@ -224,13 +286,16 @@ impl LogFile {
         let Ok(slot) = self.slot_of(number) else {
             return Ok(());
         };
-        self.write(slot, vec![StoreChange::Forget]).await?;
-        let stored = self
-            .read_checked(move |it| database::range(it, slot))
-            .await?;
+        let stored = match self.write(slot, vec![StoreChange::Forget]).await {
+            Ok(()) => self.read_checked(move |it| database::range(it, slot)).await,
+            Err(error) => Err(error),
+        };
         self.0.state.removals.lock().remove(&slot);
-        if let Some((first, last)) = stored {
-            self.remove_entries(slot, first..last + 1);
+        match stored {
+            Ok(Some((first, last))) => self.remove_entries(slot, first..last + 1),
+            Ok(None) => {}
+            Err(error) if self.is_broken() => return Err(error),
+            Err(_) => drop(self.0.state.damaged_slots.lock().insert(slot)),
         }
         self.0.members.lock().by_number.remove(&number);
         Ok(())
@@ -240,6 +305,7 @@ impl LogFile {
         let members = self.0.members.lock();
         let mut used = Vec::from_iter(members.by_number.values().map(|(slot, _)| *slot));
         used.extend(self.0.state.removals.lock().keys());
+        used.extend(self.0.state.damaged_slots.lock().iter());
         used.sort_unstable();
         (1..=Slot::LAST.0)
             .map(Slot)
@@ -348,10 +414,15 @@ fn open(
     let stored: Option<Identity> = database::meta(&connection, Slot::SYSTEM, MetaKey::Identity)?;
     let identity = identity(stored)?;
     let inventory = take_inventory(&connection)?;
-    if stored.is_none() {
-        let change = meta(MetaKey::Identity, &identity)?;
+    // Version 0.4 stored the last number only when it deleted a member.
+    let last = database::meta(&connection, Slot::SYSTEM, MetaKey::LastMember)?.unwrap_or(0);
+    if stored.is_none() || inventory.members.last > last {
+        let changes = [
+            meta(MetaKey::Identity, &identity)?,
+            meta(MetaKey::LastMember, &inventory.members.last)?,
+        ];
         let transaction = FileChanges {
-            changes: std::iter::once((Slot::SYSTEM, &change)),
+            changes: changes.iter().map(|it| (Slot::SYSTEM, it)),
             removed: None,
             released_pages: 0,
             progress: inventory.progress,
@@ -379,23 +450,47 @@ fn take_inventory(connection: &Connection) -> Result<Inventory, String> {
     };
     found.members.last = number(MetaKey::LastMember)?;
     for slot in database::slots(connection).map_err(unreadable)? {
-        let stored = database::range(connection, slot)?;
-        if let Some((_, last)) = stored {
-            let progress = database::progress_at(connection, slot, last).map_err(unreadable)?;
-            found.progress = found.progress.max(progress);
-        }
-        match (database::meta(connection, slot, MetaKey::Member)?, stored) {
-            (Some(StoredMember { cluster, number }), _) => {
-                found.members.by_number.insert(number, (slot, cluster));
-                found.members.last = found.members.last.max(number);
-            }
-            (None, Some((first, last))) if slot != Slot::SYSTEM => {
-                found.removals.insert(slot, first..last + 1);
-            }
-            (None, _) => {}
+        match found.add(connection, slot) {
+            Ok(()) => {}
+            Err(error) if slot == Slot::SYSTEM => return Err(error),
+            // The damage is reported when the directory asks for the member.
+            Err(_) => drop(found.damaged_slots.insert(slot)),
         }
     }
     Ok(found)
+}
+
+impl Inventory {
+    /// Adds as much of a slot as can be read.
+    fn add(&mut self, connection: &Connection, slot: Slot) -> Result<(), String> {
+        let member = database::meta(connection, slot, MetaKey::Member);
+        if let Ok(Some(StoredMember { cluster, number })) = member {
+            self.members.by_number.insert(number, (slot, cluster));
+            self.members.last = self.members.last.max(number);
+        }
+        let stored = database::range(connection, slot)?;
+        if let Some((_, last)) = stored {
+            let progress = database::progress_at(connection, slot, last);
+            let progress = progress.map_err(|error| format!("the log cannot be read: {error}"))?;
+            self.progress = self.progress.max(progress);
+        }
+        if member?.is_some() || slot == Slot::SYSTEM {
+            return Ok(());
+        }
+        // A member that is deleted loses all its values at once.
+        if database::meta::<Vote>(connection, slot, MetaKey::Vote)?.is_some() {
+            return Err("the log has lost its member".to_owned());
+        }
+        self.removals
+            .extend(stored.map(|(first, last)| (slot, first..last + 1)));
+        Ok(())
+    }
+}
+
+/// The index after the last entry of a slot. A received snapshot may be ahead of all its entries.
+fn end_of(connection: &Connection, slot: Slot) -> Result<u64, String> {
+    let first: u64 = database::meta(connection, slot, MetaKey::First)?.unwrap_or(0);
+    Ok(database::range(connection, slot)?.map_or(first, |(_, last)| first.max(last + 1)))
 }
 
 fn closed() -> String {

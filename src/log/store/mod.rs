@@ -48,6 +48,8 @@ struct StoreInner {
     /// The index of the last appended entry, on disk or not.
     appended: watch::Sender<u64>,
     last_membership: Mutex<Option<LogId>>,
+    /// The last failure to read an applied entry, other than those that openraft has met.
+    unreadable: watch::Sender<String>,
 }
 
 /// The positions of the log.
@@ -102,6 +104,7 @@ impl Store {
             vote: watch::Sender::new(vote),
             appended: watch::Sender::new(last),
             last_membership: Mutex::default(),
+            unreadable: watch::Sender::default(),
         }));
         store.0.update_removal();
         Ok(store)
@@ -114,6 +117,27 @@ impl Store {
 
     pub(super) fn watch_vote(&self) -> watch::Receiver<Option<Vote>> {
         self.0.vote.subscribe()
+    }
+
+    /// Fails if the vote is older than the last entry. A member stores the vote of a leader before
+    /// that leader's entries, so it has lost a vote then, and could vote twice in a term.
+    pub(super) fn check_vote(&self) -> Result<(), String> {
+        let voted = self.vote().map_or(0, |it| it.leader_id.term);
+        if self.last().is_some_and(|it| it.leader_id.term > voted) {
+            return Err("the log has lost its vote".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Reports that reading from an entry has failed, unless that entry need not exist.
+    pub(super) fn note_unreadable(&self, index: u64, error: &str) {
+        if index >= self.first() && self.committed().is_some_and(|it| index <= it.index) {
+            self.0.unreadable.send_replace(error.to_owned());
+        }
+    }
+
+    pub(super) fn watch_unreadable(&self) -> watch::Receiver<String> {
+        self.0.unreadable.subscribe()
     }
 
     /// Frees the memory of the entries that are on disk.
@@ -372,6 +396,9 @@ impl StoreInner {
 
 /// Reads the positions and checks that the entries they refer to exist.
 fn load(connection: &Connection, slot: Slot) -> Result<LogPositions, String> {
+    if let Some(index) = database::meta::<u64>(connection, slot, MetaKey::LostEntry)? {
+        return Err(format!("the log has lost entry {index}"));
+    }
     let purged: Option<LogId> = database::meta(connection, slot, MetaKey::Purged)?;
     let committed: Option<LogId> = database::meta(connection, slot, MetaKey::Committed)?;
     let first: u64 = database::meta(connection, slot, MetaKey::First)?.unwrap_or(0);

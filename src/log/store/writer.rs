@@ -1,11 +1,11 @@
 //! The thread that writes the logs of all groups. It writes all queued jobs in one transaction
 //! with one fsync, and in small steps deletes unneeded entries and shrinks the file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::storage::LogFlushed;
@@ -104,6 +104,11 @@ pub(super) struct WriterState {
     /// When the running transaction began.
     pub(super) writes_since: Mutex<Option<Instant>>,
     pub(super) room: DiskSpace,
+    /// The slots that may have damaged rows or pages, and are not given to new members.
+    pub(super) damaged_slots: Mutex<BTreeSet<Slot>>,
+    /// The first failure of the whole file. After it nothing more is written: the operating
+    /// system may have dropped pages, and a later fsync could succeed without them.
+    pub(super) broken: OnceLock<String>,
 }
 
 pub(super) fn start(
@@ -121,7 +126,6 @@ pub(super) fn start(
         state,
         checkpointer,
         since_checkpoint: 0,
-        broken: None,
         _lock: lock,
     };
     let started = runtime.worker("pyql-log", move |jobs| writer.run(jobs));
@@ -137,10 +141,6 @@ struct LogWriter {
     since_checkpoint: u64,
     /// The free pages that are to be released once all deletions are done, while no job waits.
     surplus_pages: u64,
-    /// The first failure. After it nothing more is written: the operating
-    /// system may have dropped pages, and a later fsync could succeed without
-    /// them.
-    broken: Option<String>,
     /// Keeps other processes from opening the log before the last write is
     /// done.
     _lock: DirectoryLock,
@@ -151,16 +151,43 @@ impl LogWriter {
         let removal = self.next_removal();
         if !jobs.is_empty() || removal.is_some() || self.next_release() > 0 {
             *self.state.writes_since.lock() = Some(self.runtime.now());
-            let result = self.write(&jobs, removal);
+            let result = self.write(&jobs, removal.clone());
             *self.state.writes_since.lock() = None;
-            for job in jobs {
-                job.done.notify(&result);
+            if result.is_err() && self.state.broken.get().is_none() {
+                self.write_separately(jobs, removal);
+            } else {
+                jobs.into_iter().for_each(|job| job.done.notify(&result));
             }
         }
-        if self.broken.is_none() && (self.next_removal().is_some() || self.next_release() > 0) {
+        if self.state.broken.get().is_none()
+            && (self.next_removal().is_some() || self.next_release() > 0)
+        {
             Next::JobOrTimeout(REMOVE_PAUSE)
         } else {
             Next::Job
+        }
+    }
+
+    /// Repeats the parts of a transaction that has met a damaged page, so that only the log with
+    /// that page fails.
+    fn write_separately(&mut self, jobs: Vec<WriteJob>, removal: Option<(Slot, Range<u64>)>) {
+        self.surplus_pages = 0;
+        for job in jobs {
+            let result = self.write(std::slice::from_ref(&job), None);
+            match &result {
+                Ok(()) => {}
+                Err(error) if job.slot == Slot::SYSTEM => {
+                    drop(self.state.broken.set(error.clone()))
+                }
+                Err(_) => drop(self.state.damaged_slots.lock().insert(job.slot)),
+            }
+            job.done.notify(&result);
+        }
+        if let Some((slot, entries)) = removal
+            && self.write(&[], Some((slot, entries))).is_err()
+        {
+            self.state.damaged_slots.lock().insert(slot);
+            self.state.removals.lock().remove(&slot);
         }
     }
 
@@ -200,23 +227,23 @@ impl LogWriter {
         jobs: &[WriteJob],
         removed: Option<(Slot, Range<u64>)>,
     ) -> Result<(), String> {
-        if let Some(broken) = &self.broken {
+        if let Some(broken) = self.state.broken.get() {
             return Err(broken.clone());
         }
         let changes = jobs
             .iter()
             .flat_map(|job| job.changes.iter().map(|it| (job.slot, it)));
         // Otherwise two nodes would for ever store that the other one has stored something.
-        let is_of_others = |it: &_| {
+        let is_bookkeeping = |it: &_| {
             matches!(
                 it,
                 StoreChange::Meta {
-                    key: MetaKey::Witness,
+                    key: MetaKey::Witness | MetaKey::Generation,
                     ..
                 }
             )
         };
-        let advances = changes.clone().any(|(_, change)| !is_of_others(change));
+        let advances = changes.clone().any(|(_, change)| !is_bookkeeping(change));
         let released_pages = if jobs.is_empty() && removed.is_none() {
             self.next_release()
         } else {
@@ -239,7 +266,10 @@ impl LogWriter {
         if let Err(error) = written {
             let message = format!("the log cannot be written: {error}");
             tracing::error!("{message}");
-            self.broken = Some(message.clone());
+            // SQLite notices a damaged page before it commits, so no sync has failed then.
+            if error.sqlite_error_code() != Some(rusqlite::ErrorCode::DatabaseCorrupt) {
+                self.state.broken.get_or_init(|| message.clone());
+            }
             return Err(message);
         }
         self.state
@@ -275,7 +305,7 @@ fn size(change: &StoreChange) -> u64 {
     match change {
         StoreChange::Put { bytes, .. } | StoreChange::Meta { bytes, .. } => bytes.len() as u64,
         StoreChange::Snapshot { meta, state } => (meta.len() + state.len()) as u64,
-        StoreChange::Truncate { .. } | StoreChange::Forget => 0,
+        StoreChange::Truncate { .. } | StoreChange::Forget | StoreChange::LastMember(_) => 0,
     }
 }
 

@@ -112,6 +112,7 @@ impl Group {
             directory: self.directory.path().join(node.to_string()),
             node: NodeId(node),
             at_least: BTreeMap::new(),
+            generation: 0,
             single_voter_init: false,
             group: Some(uuid::Uuid::from_u128(7)),
             transport: self.transport(node),

@@ -55,6 +55,14 @@ impl CatalogMachine {
             CatalogCommand::BarMembers(node) => {
                 self.node_mut(*node)?.barred_below = self.catalog.last_member + 1;
             }
+            CatalogCommand::ReportDamage {
+                cluster,
+                member,
+                is_damaged,
+            } => self.report_damage(*cluster, *member, *is_damaged)?,
+            CatalogCommand::ReplaceMember { cluster, member } => {
+                self.replace_member(version, *cluster, *member)?;
+            }
             CatalogCommand::PauseBalancer(is_paused) => {
                 Arc::make_mut(&mut self.catalog).is_balancer_paused = *is_paused;
             }
@@ -193,6 +201,34 @@ impl CatalogMachine {
         Ok(())
     }
 
+    fn report_damage(&mut self, id: ClusterId, member: MemberId, is_damaged: bool) -> Result<()> {
+        // The member may have been replaced or removed since its node sent this.
+        if self.catalog.member_on(self.cluster(id)?, member.node) == Some(member) {
+            let damaged = &mut self.group_mut(id)?.damaged;
+            damaged.remove(&member);
+            damaged.extend(is_damaged.then_some(member));
+        }
+        Ok(())
+    }
+
+    fn replace_member(&mut self, version: Index, id: ClusterId, old: MemberId) -> Result<()> {
+        let node = old.node;
+        self.check_stays(node)?;
+        let group = &self.cluster(id)?.group;
+        let role = group.assignment.members.get(&old).copied();
+        let role = role.filter(|_| group.damaged.contains(&old) && group.recovery.is_none());
+        let role = role.ok_or_else(|| refused(format!("node {node} has no member to replace")))?;
+        let new = self.new_member(node);
+        let group = self.group_mut(id)?;
+        group.assignment.members.remove(&old);
+        group.assignment.members.insert(new, role);
+        group.assignment.version = version;
+        group.retiring.insert(old);
+        group.successor.take_if(|it| *it == node);
+        group.reason = format!("its log on node {node} was damaged");
+        Ok(())
+    }
+
     fn move_leader(&mut self, cluster: ClusterId, to: Option<NodeId>) -> Result<()> {
         let group = self.group_mut(cluster)?;
         let is_voter = |node| matches!(group.assignment.on(node), Some((_, MemberRole::Voter)));
@@ -216,6 +252,7 @@ impl CatalogMachine {
         };
         if !group.is_moving() {
             group.recovery = None;
+            group.damaged.retain(|it| !group.retiring.contains(it));
             for member in std::mem::take(&mut group.retiring) {
                 self.bury(cluster, member, None);
             }
