@@ -1,5 +1,6 @@
 //! Checks whether this node is part of a majority of the system group, and ready for clients.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use pyql_base::runtime::{Runtime, Scaled};
@@ -57,10 +58,31 @@ impl Quorum {
                 && !catalog.is_leaving(group.node)
                 && !group.parts.shutdown.is_cancelled()
                 && serves_data(&group.parts)
+                && !is_empty_second_cluster(&group.parts)
                 && !catalog.users.is_empty(),
             checked,
         }
     }
+}
+
+impl NodeParts {
+    /// The address of a node of another cluster that expects one of its members in this node's place.
+    pub fn foreign_caller(&self) -> Option<IpAddr> {
+        self.peers
+            .as_ref()?
+            .foreign_calls
+            .recent_caller(self.runtime.now())
+    }
+}
+
+/// Whether this node seems to have founded a second cluster that is not in use yet. Anybody could
+/// imitate the calls that show it, so a cluster with a database or with another node stays ready.
+fn is_empty_second_cluster(parts: &NodeParts) -> bool {
+    parts.foreign_caller().is_some()
+        && parts
+            .logs
+            .node
+            .with_catalog(|it| it.nodes.len() == 1 && it.clusters.is_empty())
 }
 
 /// Whether a node that works alone has a data cluster with a replica that can serve it, or has none.

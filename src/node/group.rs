@@ -27,6 +27,7 @@ use tokio::net::TcpListener;
 use super::config::{Bootstrap, GroupConfig, NodeConfig, refused_certificate};
 use super::group_file::{FORMER, GroupFile, SHORTENED, forget_certificate};
 use super::pod::Pod;
+use super::second_cluster;
 
 /// The file with the node's name, for operators and other programs.
 const NAME_FILE: &str = "node";
@@ -46,6 +47,8 @@ pub(super) struct GroupMembership {
     pub(super) node: NodeId,
     /// Whether this node has founded the group.
     pub(super) founds: bool,
+    /// See [`second_cluster::is_possible`].
+    pub(super) may_be_second_cluster: bool,
     pub(super) group: Option<uuid::Uuid>,
     pub(super) record: NodeRecord,
     pub(super) peers: Option<Arc<Peers>>,
@@ -61,29 +64,20 @@ impl GroupMembership {
         config: &NodeConfig,
         runtime: &Runtime,
         (listener, http): (&TcpListener, SocketAddr),
-        peer: Option<SocketAddr>,
+        peer: Option<(&TcpListener, SocketAddr)>,
     ) -> Result<GroupMembership> {
         let mut membership = GroupMembership {
             node: FOUNDER,
             founds: true,
+            may_be_second_cluster: false,
             group: None,
-            record: NodeRecord {
-                name: runtime.random_uuid().to_string(),
-                address: http.to_string(),
-                peer: None,
-                replicas: config.replicas,
-                memory: NodeLimits::new(config.memory_bytes, &config.data).process_bytes as u64,
-                version: Version::current(),
-                zone: config.zone.clone(),
-                labels: config.labels.clone(),
-                timeout_scale: config.timeout_scale,
-            },
+            record: own_record(config, runtime, http),
             peers: None,
             pod: None,
             data: config.data.clone(),
             stored_name: Mutex::default(),
         };
-        let Some((group, peer)) = config.group.as_ref().zip(peer) else {
+        let Some((group, (peer_listener, peer))) = config.group.as_ref().zip(peer) else {
             return Ok(membership);
         };
         if let Bootstrap::Pod { .. } = group.joining {
@@ -102,6 +96,9 @@ impl GroupMembership {
         membership.record.address = advertised(group, http)?;
         let here = peers.own(advertised(group, peer)?);
         membership.record.peer = Some(here);
+        if is_new && second_cluster::is_possible(group) {
+            second_cluster::check(peer_listener, &peers, runtime).await?;
+        }
         if is_new
             && let Some(Admission {
                 id, group, nodes, ..
@@ -123,6 +120,7 @@ impl GroupMembership {
             peers.learn(&group_file.nodes);
             peers.refuse(group_file.removed);
         }
+        membership.may_be_second_cluster = membership.founds && second_cluster::is_possible(group);
         membership.peers = Some(peers);
         Ok(membership)
     }
@@ -205,6 +203,21 @@ impl GroupMembership {
             let peers = peers.clone();
             Box::pin(async move { peers.call(call.target, service, call.body).await })
         })
+    }
+}
+
+/// Describes this node as one that works alone.
+fn own_record(config: &NodeConfig, runtime: &Runtime, http: SocketAddr) -> NodeRecord {
+    NodeRecord {
+        name: runtime.random_uuid().to_string(),
+        address: http.to_string(),
+        peer: None,
+        replicas: config.replicas,
+        memory: NodeLimits::new(config.memory_bytes, &config.data).process_bytes as u64,
+        version: Version::current(),
+        zone: config.zone.clone(),
+        labels: config.labels.clone(),
+        timeout_scale: config.timeout_scale,
     }
 }
 

@@ -21,6 +21,7 @@ mod pod;
 pub mod recover;
 mod roster;
 pub mod sandbox;
+mod second_cluster;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -112,7 +113,7 @@ impl Node {
                 None => None,
             };
             let tls = Arc::new(ListenerTls::load(&config.tls).map_err(refused_certificate)?);
-            let peer = peer_listener.as_ref().map(|(_, address)| *address);
+            let peer = peer_listener.as_ref().map(|(it, address)| (it, *address));
             let membership = Arc::new(
                 GroupMembership::find(config, runtime, (&http_listener, http), peer).await?,
             );
@@ -178,6 +179,7 @@ impl Node {
             pg: pg.clone(),
             statements: Threads::current(),
             indirect_routes: Default::default(),
+            may_be_second_cluster: self.membership.may_be_second_cluster,
         });
         let acceptor = peers.acceptor().map_err(refused_certificate)?;
         let served = peer::serve(listener, acceptor, server);

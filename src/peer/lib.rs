@@ -11,6 +11,7 @@
 mod calls;
 mod client;
 mod connect;
+mod foreign;
 mod identity;
 pub mod joining;
 pub mod keys;
@@ -41,6 +42,7 @@ pub use client::{Answer, Body, body};
 use client::{Client, client};
 use connect::Connector;
 pub use connect::Protocol;
+pub use foreign::{ForeignCalls, SECOND_CLUSTER_ADVICE};
 pub use identity::CERTIFICATE_FILE;
 use identity::PeerIdentity;
 use pool::ConnectionPool;
@@ -52,6 +54,7 @@ use turns::HandshakeLimit;
 
 /// The other nodes of the group, and this node's identity towards them.
 pub struct Peers {
+    pub foreign_calls: Arc<ForeignCalls>,
     connector: Connector,
     removed: watch::Sender<BTreeSet<NodeId>>,
     calls: ConnectionPool,
@@ -78,6 +81,7 @@ impl Peers {
             sessions: Sessions::new(connector.clone(), runtime),
             connector,
             removed: watch::Sender::default(),
+            foreign_calls: Arc::default(),
         }))
     }
 
@@ -142,6 +146,7 @@ impl Peers {
         Peers {
             connector: self.connector.clone(),
             removed: self.removed.clone(),
+            foreign_calls: self.foreign_calls.clone(),
             sessions: self.sessions.clone(),
             client: self.client.clone(),
             calls: self.calls.separate(HandshakeLimit::PERIODIC),

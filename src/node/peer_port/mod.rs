@@ -32,12 +32,14 @@ use pyql_manager::NodeManager;
 use pyql_manager::admission::NodeRecord;
 use pyql_manager::indirect_route::IndirectRoutes;
 use pyql_peer::multiplex::{Multiplexer, Side};
-use pyql_peer::{CallRefusal, IncomingCalls, Protocol, Service};
+use pyql_peer::{CallRefusal, IncomingCalls, Protocol, SECOND_CLUSTER_ADVICE, Service};
 use pyql_types::id::NodeId;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+
+use crate::second_cluster::expects_another_node;
 
 /// The maximum number of connections from other nodes without a session.
 const CONNECTIONS_MAX: usize = 1024;
@@ -56,6 +58,8 @@ pub(crate) struct PeerServer {
     /// The threads for the requests and sessions of clients.
     pub statements: Threads,
     pub indirect_routes: IndirectRoutes,
+    /// Whether this node has founded its cluster at an address that another cluster may know.
+    pub may_be_second_cluster: bool,
 }
 
 /// Serves the other nodes until this one stops.
@@ -81,7 +85,7 @@ impl PeerServer {
     ) {
         let stream = match tokio::time::timeout(HANDSHAKE_MAX.get(), tls.accept(stream)).await {
             Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => return tracing::debug!(%peer, %error, "a node was refused"),
+            Ok(Err(error)) => return self.note_failed_handshake(peer, &error),
             Err(_) => return,
         };
         let certificate = stream
@@ -116,6 +120,23 @@ impl PeerServer {
             }
         };
         let _ = self.statements.spawn("relayed sessions", serving).await;
+    }
+
+    /// Raises the alert if the caller is of a cluster that was down or cut off when this one began.
+    fn note_failed_handshake(&self, peer: SocketAddr, error: &std::io::Error) {
+        tracing::debug!(%peer, %error, "a node was refused");
+        let (parts, caller) = (self.groups.parts(), peer.ip().to_canonical());
+        if self.may_be_second_cluster
+            && expects_another_node(error)
+            && let Some(peers) = &parts.peers
+            && peers.foreign_calls.note(caller, parts.runtime.now())
+        {
+            tracing::error!(
+                %caller,
+                "this node may have founded a second cluster: a node expects a member of another \
+                 cluster at this address. {SECOND_CLUSTER_ADVICE}"
+            );
+        }
     }
 
     /// Serves the sessions of a connection until all have ended.
