@@ -35,6 +35,30 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a data cluster whose other voters it does not reach."
           description: "Start the missing nodes. pyql.members shows the data cluster as unknown."
+      - alert: PyqlMemberDamaged
+        expr: pyql_damaged_members > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has a database whose log is damaged and has not been rebuilt."
+          description: "pyql doctor names the database and the way out."
+      - alert: PyqlDamagedFilesKept
+        expr: pyql_damaged_directories > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged files, and keeps them."
+          description: "Check its disk. pyql doctor names the directory to delete afterwards."
+      - alert: PyqlSecondCluster
+        expr: pyql_second_cluster > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} may have founded a second cluster after the loss of its disk."
+          description: "Start it on an empty data directory with --join instead of --init."
       - alert: PyqlNodeNotReady
         expr: pyql_ready == 0 and pyql_in_quorum == 1
         for: 15m

@@ -145,6 +145,36 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: 'ALERTS{alertname="PyqlClusterWithoutQuorum", alertstate="firing", severity="critical", instance="a"}', value: 1}
+  - name: PyqlMemberDamaged
+    interval: 1m
+    input_series:
+      - {series: 'pyql_damaged_members{instance="a"}', values: 1x30}
+      - {series: 'pyql_damaged_members{instance="b"}', values: 0x30}
+    promql_expr_test:
+      - expr: ALERTS{alertname="PyqlMemberDamaged", alertstate="firing"}
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PyqlMemberDamaged", alertstate="firing", severity="critical", instance="a"}', value: 1}
+  - name: PyqlDamagedFilesKept
+    interval: 1m
+    input_series:
+      - {series: 'pyql_damaged_directories{instance="a"}', values: 1x30}
+      - {series: 'pyql_damaged_directories{instance="b"}', values: 0x30}
+    promql_expr_test:
+      - expr: ALERTS{alertname="PyqlDamagedFilesKept", alertstate="firing"}
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PyqlDamagedFilesKept", alertstate="firing", severity="warning", instance="a"}', value: 1}
+  - name: PyqlSecondCluster
+    interval: 1m
+    input_series:
+      - {series: 'pyql_second_cluster{instance="a"}', values: 1x30}
+      - {series: 'pyql_second_cluster{instance="b"}', values: 0x30}
+    promql_expr_test:
+      - expr: ALERTS{alertname="PyqlSecondCluster", alertstate="firing"}
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PyqlSecondCluster", alertstate="firing", severity="critical", instance="a"}', value: 1}
   - name: PyqlNodeNotReady
     interval: 1m
     input_series:

@@ -83,7 +83,7 @@ pub(super) struct FollowerReads {
 pub struct ClusterReport {
     /// The index of the leader's fencing entry, since a former leader may answer too.
     pub(super) fencing_index: Index,
-    pub(super) summary: ClusterSummary,
+    pub summary: ClusterSummary,
     pub(super) counts: DatabaseCounts,
     pub prepared_transactions: usize,
     /// `None` for a session in another data cluster, which does not see them.

@@ -7,7 +7,7 @@ use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::routing::get;
-use futures::future::{join, join_all};
+use futures::future::{join_all, join3};
 use http_body_util::{BodyExt, Limited};
 use pyql_base::error::Error;
 use pyql_base::runtime::Scaled;
@@ -23,6 +23,7 @@ use serde_json::json;
 use super::Http;
 use super::error::{Failure, ok};
 use super::request::{AdminOrNode, AdminWithoutQuorum};
+use super::tolerance::Tolerance;
 use super::vitals::{Vitals, vitals};
 
 /// The path of a [`Checkup`], and that of the [`Vitals`] of the node that is asked.
@@ -49,6 +50,8 @@ pub struct Checkup {
     pub nodes: Vec<ExaminedNode>,
     /// The agents of the joined databases.
     pub agents: Vec<ExaminedAgent>,
+    #[serde(default)]
+    pub tolerance: Tolerance,
     /// Some of the data clusters that have fewer voters than their placement asks for, although
     /// there are further nodes.
     pub shortfalls: Vec<Shortfall>,
@@ -124,11 +127,12 @@ pub(super) async fn collect(http: &Http, headers: &HeaderMap) -> Checkup {
             }
         }
     }
-    let (nodes, agents) = join(nodes, join_all(agents)).await;
+    let (nodes, agents, gathered) = join3(nodes, join_all(agents), dispatch.gather()).await;
     Checkup {
         time: dispatch.runtime().unix_micros(),
         nodes,
         agents,
+        tolerance: Tolerance::of(&dispatch.group.log.node, &gathered, &states),
         shortfalls: shortfalls(&catalog),
         is_balancer_paused: catalog.is_balancer_paused,
     }

@@ -56,6 +56,7 @@ mod status;
 pub mod stream;
 mod system;
 mod target;
+pub mod tolerance;
 pub mod unread;
 mod users;
 mod views;

@@ -30,6 +30,7 @@ pub(super) async fn render(http: Http) -> String {
     node(&mut page, dispatch, &quorum);
     replicas(&mut page, dispatch);
     lag(&mut page, dispatch);
+    damage(&mut page, dispatch);
     activity(&mut page, dispatch);
     resources::machine(&mut page, dispatch);
     resources::sizes(&mut page, dispatch);
@@ -238,6 +239,28 @@ fn replicas(page: &mut MetricsPage, dispatch: &Dispatch) {
     page.counters("replica_reads", help, reads);
 }
 
+fn damage(page: &mut MetricsPage, dispatch: &Dispatch) {
+    let parts = &dispatch.group.parts;
+    let help = "Members on this node that are out of service because their logs are damaged";
+    page.gauge(
+        "damaged_members",
+        help,
+        super::vitals::damaged(dispatch).count(),
+    );
+    let help = "Directories in which this node keeps the files of damaged members";
+    page.gauge(
+        "damaged_directories",
+        help,
+        parts.host.kept_directories().len(),
+    );
+    let help = "Whether another cluster expects one of its nodes at this address";
+    page.gauge(
+        "second_cluster",
+        help,
+        u32::from(parts.foreign_caller().is_some()),
+    );
+}
+
 fn lag(page: &mut MetricsPage, dispatch: &Dispatch) {
     let NodeParts { logs, .. } = &*dispatch.group.parts;
     let nodes = logs.system.followers().into_iter();
@@ -375,6 +398,13 @@ fn members(page: &mut MetricsPage, logs: &Logs, led: usize) {
         let assignment = &cluster.group.assignment;
         match logs.get(cluster.id) {
             Some(log) => log.isolation().borrow().check().is_err(),
+            None if logs
+                .node
+                .damage_summary(cluster.id)
+                .is_some_and(|it| it.is_stopped) =>
+            {
+                true
+            }
             None => !assignment.has_majority(|it| !logs.node.neighbours.is_missing(it)),
         }
     });

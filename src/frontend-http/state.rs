@@ -50,6 +50,8 @@ pub(crate) struct Health {
     pub(crate) at: Instant,
     /// The number of findings that need attention, and these.
     pub(crate) attention: usize,
+    /// The number of nodes that may fail without stopping any database.
+    pub(crate) tolerated_losses: usize,
     pub(crate) findings: serde_json::Value,
     pub(crate) nodes: serde_json::Value,
 }

@@ -1,10 +1,16 @@
 //! What a node reports about itself: its room, its certificate and its part of the archive.
 
+use std::net::IpAddr;
+
 use pyql_base::limits::machine_bytes;
 use pyql_dispatch::Dispatch;
+use pyql_log::DamageSummary;
 use serde::{Deserialize, Serialize};
 
 use super::Http;
+
+/// The maximum number of damaged members, and of directories with their files, that a node reports.
+const DAMAGED_MAX: usize = 20;
 
 /// A node's report on its own state. Times are in microseconds since 1970.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -18,6 +24,15 @@ pub struct Vitals {
     /// Whether the node was started from an older copy of its directory, and therefore may not
     /// vote.
     pub is_rolled_back: bool,
+    /// The data clusters whose members on this node are damaged.
+    #[serde(default)]
+    pub damaged: Vec<DamageSummary>,
+    /// The name of the database and the path for each directory with files of a damaged member.
+    #[serde(default)]
+    pub kept_files: Vec<(String, String)>,
+    /// A node of another cluster that expects one of its members at this node's address.
+    #[serde(default)]
+    pub foreign_caller: Option<IpAddr>,
     /// When the certificate for clients expires; `None` if it was generated.
     pub certificate_ends: Option<i64>,
     /// The resident bytes of the process, and the most that it may have.
@@ -83,10 +98,35 @@ pub(super) async fn vitals(http: &Http) -> Vitals {
         ready: quorum.ready,
         disk: dispatch.group.log.node.disk_bytes(),
         is_rolled_back: dispatch.group.log.node.is_rolled_back(),
+        damaged: damaged(dispatch).take(DAMAGED_MAX).collect(),
+        kept_files: kept_files(dispatch),
+        foreign_caller: dispatch.group.parts.foreign_caller(),
         refuses_writes: dispatch.group.log.node.check_disk_space().is_err(),
         certificate_ends: *dispatch.metrics().certificate_ends.lock(),
         time: dispatch.runtime().unix_micros(),
     }
+}
+
+/// Describes the existing data clusters whose members on this node are damaged.
+pub(super) fn damaged(dispatch: &Dispatch) -> impl Iterator<Item = DamageSummary> {
+    let node = &dispatch.group.log.node;
+    node.damaged
+        .all()
+        .into_values()
+        .filter_map(|it| node.damage_summary(it.cluster))
+}
+
+fn kept_files(dispatch: &Dispatch) -> Vec<(String, String)> {
+    let catalog = dispatch.catalog();
+    let kept = dispatch.group.parts.host.kept_directories().into_iter();
+    let described = kept.take(DAMAGED_MAX).map(|(id, path)| {
+        let name = catalog.cluster(id).map(|it| it.name.clone());
+        (
+            name.unwrap_or_else(|| id.to_string()),
+            path.display().to_string(),
+        )
+    });
+    described.collect()
 }
 
 /// The memory of this process that the kernel cannot take back; `None` except on Linux.

@@ -21,7 +21,7 @@ const HEALTH_AGE: Duration = Duration::from_secs(3);
 
 pub(super) async fn answer(http: Http, caller: RestCaller) -> Result<Response, Failure> {
     let health = recent(&http, &caller).await?;
-    let mut body = json!({"attention": health.attention});
+    let mut body = json!({"attention": health.attention, "tolerated": health.tolerated_losses});
     if is_admin(&caller.user) {
         body["findings"] = health.findings.clone();
         body["nodes"] = health.nodes.clone();
@@ -66,6 +66,7 @@ async fn examine(http: &Http, caller: &RestCaller) -> Result<Health, Failure> {
     Ok(Health {
         at: Instant::now(),
         attention: findings.len(),
+        tolerated_losses: doctor::tolerated_losses(&checkup),
         findings: json!(findings),
         nodes: json!(checkup.nodes),
     })

@@ -8,6 +8,7 @@ use crate::vitals::Vitals;
 use pyql_catalog::group::Version;
 
 use super::findings::{Finding, or_ok};
+use super::tolerance::tolerated_losses;
 
 /// One second in microseconds, the unit of all times here.
 const SECOND: i64 = 1_000_000;
@@ -61,7 +62,7 @@ pub(super) fn nodes(checkup: &Checkup) -> Vec<Finding> {
         ));
     }
     findings.extend(checkup.nodes.iter().filter_map(|it| node(it, has_leader)));
-    let tolerated = all.saturating_sub(needed);
+    let tolerated = tolerated_losses(checkup);
     let count = checkup.nodes.len();
     let fine = format!("{count} of {count} ready; the group survives the loss of {tolerated}");
     or_ok(findings, fine)
@@ -291,6 +292,7 @@ mod tests {
             time: 0,
             nodes,
             agents: Vec::new(),
+            tolerance: Default::default(),
         }
     }
 

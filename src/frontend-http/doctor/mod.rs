@@ -1,13 +1,16 @@
 //! The checks of a running group. `pyql doctor` and the console both use them, so they agree.
 
 mod archive;
+mod damage;
 mod findings;
 mod machines;
 mod replicas;
+mod tolerance;
 
 pub use findings::{Finding, Severity, report};
 pub use machines::has_leader;
 pub use replicas::StatusReport;
+pub use tolerance::tolerated_losses;
 
 use super::checkup::Checkup;
 
@@ -19,6 +22,9 @@ pub type Check = (&'static str, Vec<Finding>);
 pub fn of_machines(checkup: &Checkup, own_clock: Option<[i64; 2]>) -> Vec<Check> {
     let mut checks = vec![
         ("nodes", machines::nodes(checkup)),
+        ("tolerance", tolerance::tolerance(checkup)),
+        ("cluster", damage::second_cluster(checkup)),
+        ("damage", damage::damage(checkup)),
         ("clocks", machines::clocks(checkup, own_clock)),
         ("disks", machines::disks(checkup)),
         ("memory", machines::memory(checkup)),

@@ -40,7 +40,10 @@ function figures() {
   const rest = inSync < replicas.length ? `${replicas.length - inSync} to be repaired` : "None is behind";
   const lagging = lag > 0 ? `Up to ${count(lag, "entry", "entries")} behind` : rest;
   const spare = reached - needed;
-  const margin = spare < 0 ? `${needed} needed` : spare === 0 ? "None to spare" : `${spare} to spare`;
+  // A database may have fewer voters than the system group.
+  const weakest = Math.min(spare, live.health?.tolerated ?? spare);
+  const scope = weakest < spare ? " in the weakest database" : "";
+  const margin = spare < 0 ? `${needed} needed` : `${weakest || "None"} to spare${scope}`;
   return h(
     "dl.figures",
     figure("Voters in reach", `${reached} of ${voters}`, margin, spare < 0 ? "bad" : reached < voters && "warn"),

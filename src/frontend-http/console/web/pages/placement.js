@@ -11,7 +11,7 @@ export function whereabouts(cluster) {
   const { id, leader, nodes } = cluster;
   if (!nodes) return null;
   const members = live.status.members.filter((it) => it.cluster_id === id);
-  const moving = members.filter((it) => ["joining", "leaving"].includes(it.state));
+  const moving = members.filter((it) => ["joining", "leaving", "damaged"].includes(it.state));
   const isClosed = members.some((it) => it.state === "closed");
   const withoutLeader = isClosed ? "It is closed until its next client." : "No leader answers.";
   const parts = [
