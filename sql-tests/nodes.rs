@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 pub(crate) mod answers;
 mod changes;
+mod damaged_logs;
 pub(crate) mod encodings;
 pub(crate) mod failover;
 mod fences;
@@ -14,9 +15,11 @@ pub(crate) mod reads;
 mod recovery;
 pub(crate) mod repeats;
 mod rest_reads;
+mod second_cluster;
 mod shards;
 pub(crate) mod signals;
 mod statistics;
+mod tolerance;
 pub(crate) mod transactions;
 mod upgrades;
 

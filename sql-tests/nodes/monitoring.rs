@@ -62,7 +62,7 @@ async fn get(node: &Sandbox, path: &str, user: &str) -> Json {
         .expect("it is JSON")
 }
 
-async fn metric_becomes(node: &Sandbox, name: &str, is_right: impl Fn(u64) -> bool) {
+pub(super) async fn metric_becomes(node: &Sandbox, name: &str, is_right: impl Fn(u64) -> bool) {
     let began = Instant::now();
     while !node.metric(name).await.is_some_and(&is_right) {
         assert!(
