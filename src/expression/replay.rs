@@ -177,6 +177,12 @@ impl Replay {
         Ok(value)
     }
 
+    /// Whether each routine runs before anything after its call is evaluated. A later round must then
+    /// read the settings as they were at that point.
+    pub fn keeps_order(&self) -> bool {
+        self.0.lock().collecting == Collecting::Nothing
+    }
+
     /// Whether values may be wrong because a result is missing.
     pub fn is_guessing(&self) -> bool {
         self.0.lock().is_guessing()

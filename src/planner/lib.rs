@@ -6,6 +6,7 @@
 
 mod barrier;
 pub mod bind;
+pub mod changed_settings;
 pub mod constraints;
 pub mod cursor;
 pub mod entry_table;

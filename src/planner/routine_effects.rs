@@ -27,6 +27,10 @@ pub(crate) struct RoutineEffects {
     pub changes: bool,
     /// Whether the routine has EXECUTE or cursors, whose effects cannot be seen in its text.
     pub is_opaque: bool,
+    /// Whether the routine has SET, RESET or `set_config`.
+    pub changes_settings: bool,
+    /// Whether the routine calls `current_setting`.
+    pub reads_settings: bool,
 }
 
 impl RoutineEffects {
@@ -126,12 +130,15 @@ impl RoutineEffects {
     fn add_built_in(&mut self, uses: &Uses) {
         self.needs_session |= uses.has_clauses || uses.has_changes || self.is_opaque;
         self.changes |= uses.has_changes;
+        self.changes_settings |= uses.has_set;
         for function in uses.calls.iter().flat_map(|it| registry::named(it)) {
             self.needs_session |= !function.is_scalar()
                 || function.has_effects
                 || function.is_outward
                 || function.needs_session()
                 || function.is(Intrinsic::Sleep);
+            self.changes_settings |= function.is(Intrinsic::SetConfig);
+            self.reads_settings |= function.is(Intrinsic::CurrentSetting);
             self.is_volatile |= function.volatility == Volatility::Volatile;
             self.changes |= function.changes_state || function.is(Intrinsic::Sleep);
         }

@@ -15,6 +15,7 @@ use pyql_expression::replay::{Collecting, Replay};
 use pyql_expression::visit;
 use pyql_leader::refused::Refused;
 use pyql_leader::transaction::SnapshotCloser;
+use pyql_planner::changed_settings::with_volatile_reads;
 use pyql_planner::constraints::Rules;
 use pyql_types::id::Index;
 use pyql_types::{Row, Value};
@@ -104,7 +105,14 @@ impl Evaluator<'_> {
             request.level = ReadLevel::Evaluate(held.index);
             request.snapshot = Some(held);
         }
-        let (context, replay) = self.replaying(collecting(&request.query));
+        let collecting = match with_volatile_reads(&request.query, &self.context.schema) {
+            Some(query) => {
+                request.query = Arc::new(query);
+                Collecting::Nothing
+            }
+            None => collecting(&request.query),
+        };
+        let (context, replay) = self.replaying(collecting);
         request.context = Arc::new(context);
         loop {
             replay.rewind((0, 0));
@@ -120,7 +128,14 @@ impl Evaluator<'_> {
         self.only_reads = true;
         let undo_point = self.transaction.undo_point();
         let mark = self.caller.as_ref().map(|it| it.mark());
-        let expressions = query
+        // A single expression is the usual case in scripts, and is not worth the search.
+        let has_several = query.without_clauses().is_some_and(|all| all.len() > 1);
+        let ordered = has_several
+            .then(|| with_volatile_reads(&query, &self.context.schema))
+            .flatten();
+        let expressions = ordered
+            .as_ref()
+            .unwrap_or(&query)
             .without_clauses()
             .filter(|all| all.iter().all(is_evaluable));
         let rows = match expressions {

@@ -310,7 +310,8 @@ fn invoke(function: &Function, values: &[Value], call: &Call<'_>) -> Result<Valu
             let run = || nested::checked(body(call, values)?, call.result_type);
             match &call.context.calling.replay {
                 Some(replay)
-                    if function.volatility == Volatility::Volatile && !function.calls_routine() =>
+                    if function.volatility == Volatility::Volatile && !function.calls_routine()
+                        || function.is(Intrinsic::CurrentSetting) && replay.keeps_order() =>
                 {
                     replay.repeated(&function.sql_id, values, function.changes_state, run)
                 }

@@ -45,9 +45,12 @@ pub enum Intrinsic {
     PopulateRecord,
 
     SetConfig,
+    CurrentSetting,
     /// Only the session can run it, since it must not block a thread of an engine.
     Sleep,
     NextValue,
+    /// `currval` or `lastval`.
+    CurrentValue,
     NewUuid,
 
     /// The current timestamp, with or without time zone.

@@ -26,12 +26,12 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar!("currval", fn(Call, raw<regclass>) -> int8, |call, oid| {
         let sequence = allowed(call, oid, Privileges::USAGE | Privileges::SELECT)?;
         counters(call)?.current(sequence)
-    }).volatile(),
+    }).volatile().intrinsic(Intrinsic::CurrentValue),
     scalar!("lastval", fn(Call) -> int8, |call| {
         let last = Value::Int(counters(call)?.last_used()?.0.into());
         let sequence = allowed(call, &last, Privileges::USAGE | Privileges::SELECT)?;
         counters(call)?.current(sequence)
-    }).volatile(),
+    }).volatile().intrinsic(Intrinsic::CurrentValue),
     scalar!("setval", fn(Call, raw<regclass>, int8) -> int8, |call, oid, number| {
         set(call, oid, number, true)
     }).changes_state(),

@@ -45,7 +45,11 @@ const SESSION: &[Definition] = &[
         let schemas = path.into_iter().map(schema);
         Ok(one_dimensional(Type::Name, schemas.collect()))
     }).stable(),
-    scalar!("current_setting", fn(Call, text, optional<raw<bool>>) -> text, setting).stable(),
+    scalar!("current_setting", fn(Call, text, optional<raw<bool>>) -> text, setting)
+        .stable().intrinsic(Intrinsic::CurrentSetting),
+    // Replaces `current_setting` in a query whose routines may change settings.
+    scalar!("pyql_latest_setting", fn(Call, text, optional<raw<bool>>) -> text, setting)
+        .volatile().intrinsic(Intrinsic::CurrentSetting).unlisted(),
     // The session waits, so that no thread of an engine is blocked.
     scalar!("pg_sleep", fn(raw<float8>) -> void, sleep).volatile().intrinsic(Intrinsic::Sleep),
     scalar!("pg_sleep_for", fn(raw<interval>) -> void, sleep)

@@ -12,6 +12,8 @@ pub struct Uses {
     pub has_clauses: bool,
     /// Whether a statement may write, lock or define something.
     pub has_changes: bool,
+    /// Whether a statement is SET or RESET.
+    pub has_set: bool,
     /// The names before a parenthesis, among which are those of functions.
     pub calls: BTreeSet<String>,
     /// All other names, among which are those of views.
@@ -61,6 +63,7 @@ impl Uses {
                 None => !matches!(word, "select" | "with" | "values" | "table"),
                 _ => matches!(word, "insert" | "update" | "delete" | "share" | "into"),
             };
+            self.has_set |= before.is_none() && matches!(word, "set" | "reset");
             let next = tokens.get(at + 1).map(|it| &it.token);
             let all = if matches!(next, Some(Token::Punctuation("("))) {
                 &mut self.calls
