@@ -11,7 +11,8 @@ use super::evaluation::{columns_of_others, of_select, plain};
 
 /// What a LATERAL subquery uses of the FROM items before it.
 pub struct Lateral {
-    /// The referenced columns. A key is a row of values for these.
+    /// The referenced columns, and what else tells their rows apart. A key is a row of values for
+    /// these.
     columns: Vec<Expression>,
     before: Vec<From>,
     /// The parts of WHERE that need only these items.
@@ -25,7 +26,12 @@ impl Lateral {
         let mut parts = Vec::new();
         visit::expressions(query, &mut |it| parts.push(it.clone()));
         let columns = columns_of_others(&before, &parts).into_iter();
-        let columns: Vec<_> = columns.map(|it| it.0).collect();
+        let mut columns: Vec<_> = columns.map(|it| it.0).collect();
+        if visit::is_volatile_query(query) {
+            // The subquery must run for each row, even if two rows have the same values.
+            before.iter().for_each(|it| add_row_keys(it, &mut columns));
+        }
+        columns.extend(exact_form(&columns));
         let relations = visit::relations_of(&before);
         let is_early = |condition: &&Expression| {
             let mut is_known = !visit::is_volatile(condition);
@@ -96,6 +102,51 @@ impl Lateral {
             ..of_select(plain(output_columns, vec![from], all_of(matches.collect())))
         })
     }
+}
+
+/// Adds the primary key of each table of which a column is listed.
+fn add_row_keys(item: &From, columns: &mut Vec<Expression>) {
+    match item {
+        From::Join { left, right, .. } => {
+            add_row_keys(left, columns);
+            add_row_keys(right, columns);
+        }
+        From::Table {
+            relation, table, ..
+        } if !columns_of_others(std::slice::from_ref(item), columns).is_empty() => {
+            for position in table.key_positions() {
+                let column =
+                    Expression::column(*relation, position, table.columns[position].ty.clone());
+                if !columns.contains(&column) {
+                    columns.push(column);
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// A text that tells equal values apart, such as 1 month and 30 days, or 1.0 and 1.00. `None` if all
+/// columns have types whose equal values are identical.
+fn exact_form(columns: &[Expression]) -> Option<Expression> {
+    use Type as T;
+    let has_one_form = |ty: &Type| {
+        ty.is_integer()
+            || ty.is_enum()
+            || matches!(ty, T::Bool | T::Text | T::Varchar(_) | T::Uuid | T::Bytea)
+            || matches!(ty, T::Date | T::Timestamp(_) | T::Timestamptz(_))
+    };
+    let fields = Vec::from_iter(columns.iter().filter(|it| !has_one_form(&it.ty)).cloned());
+    (!fields.is_empty()).then(|| Expression {
+        kind: ExpressionKind::Cast {
+            operand: Box::new(Expression {
+                kind: ExpressionKind::Record(fields),
+                ty: Type::Record,
+            }),
+            explicit: true,
+        },
+        ty: Type::Text,
+    })
 }
 
 /// Whether a query or one inside it locks rows.
