@@ -88,7 +88,7 @@ pub fn is_independent(item: &From) -> bool {
 }
 
 /// The items in FROM that are no joins.
-pub(crate) fn leaves<'s>(from: impl IntoIterator<Item = &'s From>) -> Vec<&'s From> {
+pub fn leaves<'s>(from: impl IntoIterator<Item = &'s From>) -> Vec<&'s From> {
     let of_item = |item: &'s From| match item {
         From::Join { left, right, .. } => leaves([&**left, right]),
         _ => vec![item],

@@ -42,7 +42,7 @@ pub fn mentioned(expression: &Expression) -> BTreeSet<RelationId> {
 }
 
 /// Whether a query uses a column of an outer one.
-pub(crate) fn is_correlated(query: &Query) -> bool {
+pub fn is_correlated(query: &Query) -> bool {
     let own = visit::relations_within(query);
     visit::any_within(
         query,

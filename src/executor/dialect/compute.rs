@@ -2,12 +2,14 @@
 //! whole to the planner's evaluator.
 
 use pyql_base::error::{Error, Result};
+use pyql_expression::evaluate::is_immutable;
 use pyql_expression::evaluate::walk::each_child;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::visit::is_volatile_call;
 use pyql_types::Type;
 
 use super::arithmetic::Arithmetic;
+use super::volatility::has_volatile_subquery;
 use super::{ARGUMENTS, BoundParameter, ComputedExpression, Renderer, walk};
 
 /// The maximum number of arguments of one call, which is below SQLite's own
@@ -21,10 +23,14 @@ impl Renderer<'_> {
         if self.lazy == 0 && walk::is_fixed(expression) {
             return Ok(self.bind(BoundParameter::Computed(expression.clone())));
         }
+        let postponing = self.postponing_argument(expression)?;
         let mut leaves = Leaves::default();
         let mut expression = expression.clone();
         self.over_leaves(&mut expression, &mut leaves)?;
-        let volatile = walk::any(&expression, &is_volatile_call);
+        leaves.sql.extend(postponing);
+        // SQLite calls a deterministic function with constant arguments only once.
+        let volatile = walk::any(&expression, &is_volatile_call)
+            || self.changes_settings && !is_immutable(&expression);
         let name = if volatile {
             "pyql_compute_volatile"
         } else {
@@ -48,14 +54,18 @@ impl Renderer<'_> {
     ) -> Result<()> {
         let is_column = matches!(expression.kind, ExpressionKind::Column { .. });
         if is_column || walk::needs_engine(expression) {
-            let sql = self.expression(expression)?;
-            *expression = leaves.add(sql, &expression.ty)?;
-            return Ok(());
+            return self.replace_by_leaf(expression, leaves);
         }
         if expression.is_set_call() {
             return Err(Error::unsupported("a set-returning function at this place"));
         }
         self.children_over_leaves(expression, leaves)
+    }
+
+    fn replace_by_leaf(&mut self, expression: &mut Expression, leaves: &mut Leaves) -> Result<()> {
+        let sql = self.expression(expression)?;
+        *expression = leaves.add(sql, &expression.ty)?;
+        Ok(())
     }
 
     pub(super) fn children_over_leaves(
@@ -66,11 +76,33 @@ impl Renderer<'_> {
         let mut outcome = Ok(());
         each_child(expression, &mut |child| {
             if outcome.is_ok() {
-                outcome = self.over_leaves(child, leaves);
+                outcome = if self.is_volatile && may_skip_subquery(child) {
+                    self.replace_by_leaf(child, leaves)
+                } else {
+                    self.over_leaves(child, leaves)
+                };
             }
         });
         outcome
     }
+}
+
+/// Whether an expression decides if a volatile subquery in it runs. SQLite must then evaluate the
+/// expression, because it computes all arguments of a call in advance.
+fn may_skip_subquery(expression: &Expression) -> bool {
+    use ExpressionKind as K;
+    let has_own_operand = matches!(
+        expression.kind,
+        K::Case {
+            operand: Some(_),
+            ..
+        }
+    );
+    matches!(
+        expression.kind,
+        K::Case { .. } | K::Coalesce(_) | K::And(_) | K::Or(_)
+    ) && has_volatile_subquery(expression)
+        && (has_own_operand || !walk::any(expression, &|it| it.kind == K::CaseOperand))
 }
 
 /// Renders a call of one of our SQL functions. Its first argument is an index

@@ -14,6 +14,7 @@ use pyql_optimizer::native::{
 };
 use pyql_types::{Type, Value};
 
+use super::volatility::has_volatile_subquery;
 use super::{BoundParameter, ColumnNaming, FunctionSource, Renderer, alias, quoted, walk};
 use crate::values::collation;
 
@@ -113,10 +114,17 @@ impl Renderer<'_> {
         items: &[Expression],
         word: &str,
     ) -> Result<String> {
-        if visit::is_volatile(expression) || items.iter().skip(1).any(may_fail) {
+        if self.is_volatile && items.iter().skip(1).any(has_volatile_subquery) {
+            // `pyql_compute` would get the results of all subqueries as arguments. SQLite goes from left
+            // to right and skips what it does not need, if each operand contains a subquery.
+            self.joined(items, word, &|this, item| {
+                let sql = this.lazily(|it| it.expression(item))?;
+                Ok(format!("(CASE WHEN 0 THEN (SELECT 0) ELSE {sql} END)"))
+            })
+        } else if visit::is_volatile(expression) || items.iter().skip(1).any(may_fail) {
             self.computed(expression)
         } else {
-            self.joined(items, word, Self::expression)
+            self.joined(items, word, &Self::expression)
         }
     }
 
@@ -193,28 +201,13 @@ impl Renderer<'_> {
         Ok(format!("{}.{name}", alias(relation)))
     }
 
-    /// The condition of WHERE or ON. Its AND is always rendered natively, so that
-    /// SQLite can use an index for each term. SQLite evaluates the operands of
-    /// a condition only until its result is decided.
-    pub(super) fn condition(&mut self, condition: &Expression) -> Result<String> {
-        use ExpressionKind as K;
-        match &condition.kind {
-            _ if self.lazy == 0 && walk::is_fixed(condition) => self.expression(condition),
-            K::And(items) => self.joined(items, "AND", Self::condition),
-            K::Or(items) if !visit::is_volatile(condition) => {
-                self.joined(items, "OR", Self::condition)
-            }
-            _ => self.expression(condition),
-        }
-    }
-
     /// Renders AND and OR as a balanced tree, because SQLite limits the depth
     /// of expressions.
-    fn joined(
+    pub(super) fn joined<T>(
         &mut self,
-        items: &[Expression],
+        items: &[T],
         word: &str,
-        render: fn(&mut Self, &Expression) -> Result<String>,
+        render: &dyn Fn(&mut Self, &T) -> Result<String>,
     ) -> Result<String> {
         match items {
             [] => Ok(i64::from(word == "AND").to_string()),
@@ -497,7 +490,7 @@ fn is_native_equality(function: FunctionRef, left: &Type, right: &Type) -> bool 
 
 /// Whether the evaluation for some row may end with an error. Subqueries are
 /// not examined.
-fn may_fail(expression: &Expression) -> bool {
+pub(super) fn may_fail(expression: &Expression) -> bool {
     !walk::is_fixed(expression)
         && walk::any(expression, &|part| match &part.kind {
             ExpressionKind::Call {

@@ -9,11 +9,13 @@ use pyql_catalog::schema::Table;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{From, Query, RelationId};
 use pyql_expression::visit;
+use pyql_optimizer::join::relation_of;
 use pyql_optimizer::plan::TablePart;
 use pyql_parser::keywords::JoinKind;
 use pyql_types::Type;
 
 use super::compute::{Leaves, call};
+use super::placement::needs_own_loops;
 use super::{
     AggregateCall, AggregateKind, ColumnNaming, FunctionSource, Renderer, Schedule, alias, quoted,
     stored_name, walk,
@@ -35,7 +37,13 @@ impl Renderer<'_> {
         let mut sql = String::new();
         for item in items {
             let first = sql.is_empty();
-            sql.push_str(if first { " FROM " } else { ", " });
+            let in_list = relation_of(item).is_some_and(|it| self.side_by_side.contains_key(&it));
+            sql.push_str(match (first, in_list && self.is_volatile) {
+                (true, _) => " FROM ",
+                // A function of the select list runs for each row, so it must be the innermost loop.
+                (false, true) => " CROSS JOIN ",
+                (false, false) => ", ",
+            });
             let rendered = self.item(item, &mut beside)?;
             // In SQLite, a comma has the same precedence as JOIN.
             if !first && needs_left_side(item) {
@@ -96,15 +104,16 @@ impl Renderer<'_> {
                 columns,
                 ..
             } => {
-                let packed = self.side_by_side.remove(relation);
+                let packed = self.side_by_side.get(relation).cloned();
                 let in_list = packed.is_some();
                 let calls = packed.unwrap_or_else(|| {
                     let all = std::iter::once(call).chain(more);
                     all.cloned().collect()
                 });
-                // Volatile functions are evaluated once, not again for each row
+                // A volatile function in FROM is evaluated once, not again for each row
                 // of the other items.
-                let once = calls.iter().any(visit::is_volatile)
+                let once = !in_list
+                    && calls.iter().any(visit::is_volatile)
                     && walk::named_relations(item).is_disjoint(beside);
                 let width = columns.len().max(calls.len());
                 let mut rows = self.function_rows(calls, *ordinality, in_list, columns.len())?;
@@ -137,7 +146,9 @@ impl Renderer<'_> {
         let query = &*self.with_inner_groups(query);
         let query = &*self.layered(query);
         let sql = self.query(query)?;
-        if !walk::has_volatile_columns(query) {
+        if !(self.is_volatile
+            && (walk::columns_call(query, visit::is_volatile_call) || needs_own_loops(query)))
+        {
             return Ok(format!("({sql})"));
         }
         let fence = match (&query.limit, &query.offset) {
@@ -154,7 +165,7 @@ impl Renderer<'_> {
 
     /// Renders a subquery as an optimization fence. SQLite never flattens a subquery with OFFSET,
     /// and never skips unused columns of a CTE.
-    fn fenced(&mut self, sql: &str, materialized: &str, width: usize) -> String {
+    pub(super) fn fenced(&mut self, sql: &str, materialized: &str, width: usize) -> String {
         self.made += 1;
         let name = format!("f{}", self.made);
         let columns = names(width.max(1));
@@ -169,6 +180,7 @@ impl Renderer<'_> {
         on: Option<&Expression>,
         beside: &mut BTreeSet<RelationId>,
     ) -> Result<String> {
+        let sides = [left, right];
         let left = self.item(left, beside)?;
         let rendered = self.item(right, beside)?;
         let right = match right {
@@ -184,7 +196,7 @@ impl Renderer<'_> {
             JoinKind::Full => "FULL JOIN",
         };
         let on = match on {
-            Some(on) => format!(" ON {}", self.condition(on)?),
+            Some(on) => format!(" ON {}", self.condition_over(on, &sides)?),
             None if matches!(kind, JoinKind::Cross | JoinKind::Inner) => String::new(),
             None => " ON 1".to_owned(),
         };

@@ -9,6 +9,8 @@
 //!   BY. SQLite would evaluate it again wherever the query refers to it.
 //! - A volatile column is selected with ORDER BY. PostgreSQL evaluates it after
 //!   sorting, so that `nextval` numbers the rows in their order.
+//! - A volatile column is selected with OFFSET. PostgreSQL evaluates it for the skipped rows too.
+//! - FROM or WHERE has a volatile call; see [`super::placement`].
 //! - A set-returning function is selected with DISTINCT ON and ORDER BY, and none is among their
 //!   keys. PostgreSQL calls it for the rows that DISTINCT ON keeps.
 
@@ -23,6 +25,8 @@ use pyql_optimizer::native::comparison;
 use pyql_planner::evaluation::{of_select, plain};
 use pyql_types::{Type, Value};
 
+use super::loops::no_offset;
+use super::volatility::is_observable;
 use super::{Renderer, walk};
 
 /// The clauses that the inner SELECT evaluates. The outer one evaluates the rest.
@@ -47,9 +51,15 @@ impl Renderer<'_> {
     }
 
     fn split(&mut self, query: &Query) -> Option<Query> {
+        if self.is_volatile && skips_calls(query) {
+            return Some(self.before_offset(query));
+        }
         let Body::Select(select) = &query.body else {
             return None;
         };
+        if let Some(placed) = self.place_calls(query, select) {
+            return Some(placed);
+        }
         if expands_after_distinct(select, query) {
             return Some(self.after_distinct(query, select));
         }
@@ -87,6 +97,25 @@ impl Renderer<'_> {
             let whole = parts_above(select, query).cloned().collect();
             self.split_at(query, select, InnerClauses::Windows, whole)
         })
+    }
+
+    /// Moves everything except LIMIT and OFFSET into a subquery.
+    fn before_offset(&mut self, query: &Query) -> Query {
+        self.made += 1;
+        let relation = self.last_made();
+        let mut below = query.clone();
+        let (with, limit) = (std::mem::take(&mut below.with), below.limit.take());
+        let offset = below.offset.replace(no_offset());
+        let columns = query.columns.iter().enumerate();
+        let columns = columns.map(|(at, it)| Expression::column(relation, at, it.ty.clone()));
+        let upper = plain(columns.collect(), vec![subquery(relation, below)], None);
+        Query {
+            with,
+            limit,
+            offset,
+            columns: query.columns.clone(),
+            ..of_select(upper)
+        }
     }
 
     /// Moves the groups and their aggregates into a subquery, whose relation is returned too.
@@ -191,12 +220,16 @@ impl Renderer<'_> {
                 };
             }
         }
-        below.limit.clone_from(&query.limit);
-        // SQLite keeps the row order of a subquery that has an OFFSET.
-        let none = Expression::constant(Value::Int(0), Type::Int8);
-        below.offset = Some(query.offset.clone().unwrap_or(none));
+        let (mut limit, mut offset) = (query.limit.clone(), query.offset.clone());
+        // LIMIT counts the rows that set-returning functions return. Otherwise it shortens the sort.
+        if !projection.iter().any(has_set_call) {
+            (below.limit, below.offset) = (limit.take(), offset.take());
+        }
+        below.offset.get_or_insert_with(no_offset);
         let upper = plain(projection, vec![subquery(lower.relation, below)], None);
         Query {
+            limit,
+            offset,
             with: query.with.clone(),
             columns: query.columns.clone(),
             ..of_select(upper)
@@ -363,6 +396,12 @@ fn sort_keys<'a>(select: &'a Select, query: &'a Query) -> impl Iterator<Item = &
     sorted.chain(distinct_keys(select))
 }
 
+/// Whether OFFSET may skip rows whose columns have side effects.
+fn skips_calls(query: &Query) -> bool {
+    let is_zero = |it: &Expression| it.kind == ExpressionKind::Constant(Value::Int(0));
+    query.offset.as_ref().is_some_and(|it| !is_zero(it)) && walk::columns_call(query, is_observable)
+}
+
 fn expands_after_distinct(select: &Select, query: &Query) -> bool {
     matches!(select.distinct, Distinct::On(_))
         && !query.order_by.is_empty()
@@ -387,13 +426,21 @@ fn waits_for_order(select: &Select, query: &Query) -> Vec<bool> {
         return Vec::new();
     }
     let keys = distinct_keys(select);
+    // Set-returning functions run side by side, so either all of them wait or none.
+    let sets_wait = select
+        .projection
+        .iter()
+        .any(|it| has_set_call(it) && is_volatile_after_grouping(it))
+        && !sort_keys(select, query).any(has_set_call);
     let columns = select.projection.iter().take(query.columns.len());
     let waits = |(position, column): (usize, &Expression)| {
         let is_sorted = |key: &pyql_expression::query::SortKey| key.by == SortBy::Column(position);
-        is_volatile_after_grouping(column)
-            && !walk::any(column, &Expression::is_set_call)
-            && !keys.contains(column)
-            && !query.order_by.iter().any(is_sorted)
+        let is_late = if has_set_call(column) {
+            sets_wait
+        } else {
+            is_volatile_after_grouping(column)
+        };
+        is_late && !keys.contains(column) && !query.order_by.iter().any(is_sorted)
     };
     columns.enumerate().map(waits).collect()
 }

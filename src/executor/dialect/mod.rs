@@ -20,6 +20,7 @@
 mod aggregate;
 mod arithmetic;
 mod compute;
+mod conditions;
 mod endless;
 mod exists;
 mod expression;
@@ -27,13 +28,16 @@ pub(crate) mod from;
 mod hashed;
 mod joins;
 mod layers;
+mod loops;
 mod months;
 mod parallel;
+mod placement;
 mod planned;
 mod recursion;
 mod select;
 mod set;
 mod subquery;
+mod volatility;
 mod walk;
 mod window;
 mod written;
@@ -289,6 +293,8 @@ fn render_as(
     overlaid: &Overlaid,
     form: RenderOptions<'_>,
 ) -> Result<(Rendered, HashedColumns)> {
+    let is_volatile = visit::is_volatile_query(query);
+    let changes_settings = is_volatile && any_within(query, &mut changes_setting);
     let mut renderer = Renderer {
         out: Rendered::default(),
         overlaid,
@@ -307,7 +313,11 @@ fn render_as(
         hashed_columns: form.hashed_columns,
         made: 0,
         // Settings must not be read before the query has changed them.
-        lazy: any_within(query, &mut changes_setting).into(),
+        lazy: changes_settings.into(),
+        changes_settings,
+        is_volatile,
+        postpones: conditions::depends_on_order(query),
+        filtered_once: BTreeSet::new(),
         common_uses: walk::common_uses(query),
         common_columns: HashMap::new(),
         endless: endless::Endless::default(),
@@ -363,6 +373,14 @@ struct Renderer<'a> {
     /// The number of enclosing branches that may not be evaluated. Nothing in
     /// them may be computed in advance.
     lazy: usize,
+    /// Whether the query calls `set_config`, after which stable functions may return other values.
+    changes_settings: bool,
+    /// Whether the query calls any volatile function.
+    is_volatile: bool,
+    /// Whether computed terms are [postponed](conditions).
+    postpones: bool,
+    /// The joined tables whose volatile terms remember their result for each row.
+    filtered_once: BTreeSet<RelationId>,
     /// How often the query refers to each CTE.
     common_uses: HashMap<CommonTableId, usize>,
     /// The columns of the CTEs rendered so far.

@@ -6,11 +6,14 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, CommonTable, Distinct, From, Query, Select, SortBy, SortKey};
 use pyql_expression::visit;
 use pyql_optimizer::reads_first;
+use pyql_optimizer::terms::all_of;
 use pyql_parser::keywords::{JoinKind, SetOperator};
 use pyql_types::{Type, Value};
 
+use super::conditions::by_cost;
 use super::expression::UNPADDED;
 use super::from::names;
+use super::loops::no_offset;
 use super::recursion::is_correlated;
 use super::{ColumnNaming, Renderer, Schedule, joins, walk};
 use crate::layout::storage_type;
@@ -90,8 +93,9 @@ impl Renderer<'_> {
             });
             let volatile = visit::is_volatile_query(&common.query);
             self.endless.note(common);
+            let is_lazy = volatile && self.is_ended_by_limit(common, outer);
             let materialized = match common.materialized {
-                _ if self.is_on_demand(common, outer) => "NOT MATERIALIZED ",
+                _ if is_lazy || self.is_on_demand(common, outer) => "NOT MATERIALIZED ",
                 // It must be evaluated only once, however often it is used.
                 _ if volatile => "MATERIALIZED ",
                 Some(true) => "MATERIALIZED ",
@@ -116,7 +120,10 @@ impl Renderer<'_> {
                 if common.recursive && walk::names_common(&common.query, common.id) {
                     return it.recursive(common);
                 }
-                let query = it.with_inner_groups(&common.query);
+                let mut query = it.with_inner_groups(&common.query);
+                if is_lazy {
+                    query.to_mut().offset.get_or_insert_with(no_offset);
+                }
                 it.query(&query)
             })?;
             let id = common.id.0;
@@ -127,6 +134,15 @@ impl Renderer<'_> {
             sql.push(' ');
         }
         Ok(sql)
+    }
+
+    /// Whether the only reader of a CTE is `outer`, and has a LIMIT. PostgreSQL then computes only the
+    /// rows that are read.
+    fn is_ended_by_limit(&self, table: &CommonTable, outer: &Query) -> bool {
+        outer.limit.is_some()
+            && self.common_uses.get(&table.id) == Some(&1)
+            && matches!(&outer.body, Body::Select(select)
+                if matches!(select.from[..], [From::Common { common, .. }] if common == table.id))
     }
 
     /// Renders a recursive CTE. SQLite requires that its two parts are
@@ -233,6 +249,7 @@ impl Renderer<'_> {
         if let Some((plan, loops)) = self.plan_of(select) {
             return self.planned_join(plan, &loops);
         }
+        let select = &*self.with_one_condition(select);
         let select = &*self.with_stored_items(select);
         if let [item] = &select.from[..]
             && let Some(join) = self.hashed_full_join(item)?
@@ -249,8 +266,9 @@ impl Renderer<'_> {
     }
 
     fn filter(&mut self, select: &Select) -> Result<String> {
+        let from = Vec::from_iter(&select.from);
         Ok(match &select.filter {
-            Some(filter) => format!(" WHERE {}", self.condition(filter)?),
+            Some(filter) => format!(" WHERE {}", self.condition_over(filter, &from)?),
             None => String::new(),
         })
     }
@@ -273,7 +291,8 @@ impl Renderer<'_> {
             sql = format!(" GROUP BY {}", keys.join(", "));
         }
         if let Some(having) = &select.having {
-            sql.push_str(&format!(" HAVING {}", self.expression(having)?));
+            let having = all_of(by_cost(having).into_iter().cloned());
+            sql.push_str(&format!(" HAVING {}", self.expression(&having)?));
         }
         Ok(sql)
     }

@@ -26,7 +26,18 @@ impl Renderer<'_> {
     pub(super) fn subquery(&mut self, expression: &Expression) -> Result<String> {
         let schedule =
             visit::subquery(expression).map_or(Schedule::Later, |it| self.schedule_of(it));
-        self.at(schedule, |it| it.subquery_here(expression))
+        let sql = self.at(schedule, |it| it.subquery_here(expression))?;
+        let has_operands = matches!(expression.kind, ExpressionKind::AnyQuery { .. });
+        if !has_operands && visit::subquery(expression).is_some_and(|it| self.must_run_once(it)) {
+            return Ok(self.fenced(&format!("SELECT {sql}"), "MATERIALIZED ", 1));
+        }
+        Ok(sql)
+    }
+
+    /// Whether a subquery must become a materialized CTE. SQLite copies an expression into each part of
+    /// a union, as for partitions or written rows, and only a CTE is shared by the copies.
+    fn must_run_once(&self, query: &Query) -> bool {
+        self.is_volatile && visit::is_volatile_query(query) && !visit::depends_on_outside(query)
     }
 
     fn subquery_here(&mut self, expression: &Expression) -> Result<String> {
@@ -105,6 +116,15 @@ impl Renderer<'_> {
         else {
             return Ok(sql);
         };
+        self.remembered_by(columns, &sql)
+    }
+
+    /// Renders an expression that is evaluated once for equal values of these columns.
+    pub(super) fn remembered_by(
+        &mut self,
+        columns: impl IntoIterator<Item = (RelationId, usize)>,
+        sql: &str,
+    ) -> Result<String> {
         self.made += 1;
         let mut key = self.made.to_string();
         for (relation, position) in columns {
@@ -153,7 +173,11 @@ impl Renderer<'_> {
             [one] => one.clone(),
             many => format!("({})", many.join(", ")),
         };
-        let inner = self.inner_query(query)?;
+        let mut inner = self.inner_query(query)?;
+        if self.must_run_once(query) {
+            let rows = self.fenced(&inner, "MATERIALIZED ", query.columns.len());
+            inner = format!("SELECT * FROM {rows}");
+        }
         // SQLite copies `(a, b) IN (query)` to use an index, and compiles both. If
         // they nest, this doubles the work with each level. It does not copy the
         // operand of a unary plus.

@@ -7,7 +7,7 @@ use pyql_catalog::schema::Table;
 use pyql_expression::evaluate::walk::children;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, CommonTableId, Distinct, From, Query, RelationId, SortBy};
-use pyql_expression::visit::{is_volatile, is_volatile_call};
+use pyql_expression::visit::{is_volatile_call, part_within};
 use pyql_types::id::TableId;
 
 /// Whether the condition is true for this expression or any expression in it.
@@ -73,13 +73,14 @@ fn table_of(item: &From, wanted: RelationId) -> Option<&Table> {
     }
 }
 
-/// Whether the select list of a query calls a volatile function.
-pub(super) fn has_volatile_columns(query: &Query) -> bool {
+/// Whether the select list of a query has such a call.
+pub(super) fn columns_call(query: &Query, is_call: fn(&Expression) -> bool) -> bool {
+    let has_call = |column| part_within(column, &mut |it| is_call(it));
     match &query.body {
-        Body::Select(select) => select.projection.iter().any(is_volatile),
-        Body::Values(rows) => rows.iter().flatten().any(is_volatile),
+        Body::Select(select) => select.projection.iter().any(has_call),
+        Body::Values(rows) => rows.iter().flatten().any(has_call),
         Body::SetOperation { left, right, .. } => {
-            has_volatile_columns(left) || has_volatile_columns(right)
+            columns_call(left, is_call) || columns_call(right, is_call)
         }
     }
 }

@@ -1,0 +1,75 @@
+//! Classifies the volatile calls of a query by whether an application can tell how often they run.
+
+use std::collections::BTreeSet;
+
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::Intrinsic;
+use pyql_expression::query::{From, RelationId};
+use pyql_expression::replay::Repetition;
+use pyql_expression::visit;
+use pyql_optimizer::terms::{is_correlated, mentioned};
+
+use super::walk;
+
+/// Whether a call may return another value each time. The clock stands still within a query.
+fn may_vary(part: &Expression) -> bool {
+    visit::is_volatile_call(part)
+        && !matches!(&part.kind, ExpressionKind::Call { function, .. } if function.is(Intrinsic::Now))
+}
+
+/// Whether the number of runs of a call can be observed. Volatile functions that only read are left
+/// out, so that `id = currval('s')` or `id = find_user('ann')` can search an index.
+pub(super) fn is_observable(part: &Expression) -> bool {
+    let ExpressionKind::Call { function, .. } = &part.kind else {
+        return false;
+    };
+    may_vary(part)
+        && !function.is(Intrinsic::CurrentValue)
+        && !function.is(Intrinsic::CurrentSetting)
+        && function.repetition() != Some(Repetition::Harmless)
+}
+
+/// Whether each evaluation of an expression makes such a call. An uncorrelated subquery does not
+/// count, because it runs only once.
+fn calls_each_time(expression: &Expression, mut is_call: fn(&Expression) -> bool) -> bool {
+    visit::any(expression, &mut |part| {
+        is_call(part)
+            || visit::subquery(part)
+                .is_some_and(|it| visit::any_within(it, &mut is_call) && is_correlated(it))
+    })
+}
+
+/// Whether a term must be evaluated for each row, and never as the key of an index search.
+pub(super) fn is_row_filter(term: &Expression) -> bool {
+    calls_each_time(term, is_observable)
+}
+
+/// Whether a term is volatile and uses none of the relations of its FROM, like `random() < 0.1`.
+/// PostgreSQL evaluates such a term for each row of the whole join.
+pub(super) fn is_join_filter(term: &Expression, own: &BTreeSet<RelationId>) -> bool {
+    calls_each_time(term, may_vary) && mentioned(term).is_disjoint(own)
+}
+
+/// Whether a function or subquery in FROM uses one of the relations `beside` it, and makes an
+/// observable call.
+pub(super) fn is_observable_lateral(item: &From, beside: &BTreeSet<RelationId>) -> bool {
+    matches!(item, From::Function { .. } | From::Subquery { .. })
+        && item_calls(item, is_observable)
+        && !walk::named_relations(item).is_disjoint(beside)
+}
+
+/// Whether a FROM item has such a call at any depth.
+pub(super) fn item_calls(item: &From, mut is_call: fn(&Expression) -> bool) -> bool {
+    let mut found = false;
+    visit::from_expressions(item, &mut |part| {
+        found = found || visit::part_within(part, &mut is_call);
+    });
+    found
+}
+
+/// Whether an expression has a subquery with a volatile call.
+pub(super) fn has_volatile_subquery(expression: &Expression) -> bool {
+    walk::any(expression, &|part| {
+        visit::subquery(part).is_some_and(|it| visit::any_within(it, &mut may_vary))
+    })
+}
