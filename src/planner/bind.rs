@@ -88,7 +88,7 @@ mod returning;
 mod routine;
 mod routine_body;
 mod routine_call;
-mod row_by_row;
+pub(crate) mod row_by_row;
 mod row_security;
 mod sample;
 mod scope;

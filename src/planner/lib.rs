@@ -11,6 +11,7 @@ pub mod constraints;
 pub mod cursor;
 pub mod entry_table;
 pub mod evaluation;
+pub mod fetch_calls;
 pub mod interpreter;
 pub mod locking_subquery;
 pub mod memory_table;

@@ -8,6 +8,7 @@
 //! its fetched rows fit into [`rows::RECENT_BYTES_MAX`], and after that only
 //! forward. In PostgreSQL this depends on the query's plan.
 
+pub(crate) mod pending;
 mod rows;
 
 use std::collections::HashMap;
@@ -34,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::environment::Environment;
 use crate::reply::{Reply, Tag, done};
+use pending::{DeferredCalls, Pending, PendingRows};
 use rows::{CursorMemory, CursorRows, RowRetention};
 
 /// The maximum number of open cursors in a session.
@@ -69,6 +71,7 @@ struct Cursor {
     /// The DECLARE statement, or the query if a script has opened it.
     source: String,
     rows: CursorRows,
+    pending: Pending,
     /// The authors of the stored code that opened the cursor. It contains only rows that they may
     /// see.
     authors: Authors,
@@ -138,7 +141,8 @@ impl Cursors {
         declared: CursorOptions<'_>,
         plan: Arc<Plan>,
         keys: Vec<LockedKey>,
-        rows: RowStream,
+        mut rows: RowStream,
+        deferred: Option<DeferredCalls>,
     ) -> Result<()> {
         let keep = match declared.scroll {
             Some(true) => RowRetention::All,
@@ -148,7 +152,18 @@ impl Cursors {
             None if locks_rows(&plan) => RowRetention::Nothing,
             None => RowRetention::Recent,
         };
+        let pending = deferred.map_or(Pending::Nothing, |deferred| {
+            let input = std::mem::replace(&mut rows, RowStream::Ready(Vec::new()));
+            let width = deferred.calls.input.columns.len();
+            Pending::Rows(Box::new(PendingRows {
+                deferred,
+                input: CursorRows::new(input, width, RowRetention::Nothing, self.budget.clone()),
+                cursor: self.opened,
+                missing: 0,
+            }))
+        });
         let mut cursor = Cursor {
+            pending,
             rows: CursorRows::new(rows, plan.columns.len(), keep, self.budget.clone()),
             authors: env.identity.authors().clone(),
             keys,
@@ -171,7 +186,56 @@ impl Cursors {
         Ok(())
     }
 
-    /// Runs FETCH, or with `move_only` MOVE.
+    /// Takes the pending rows of a cursor, so that the caller can make the calls that a FETCH needs.
+    /// The cursor cannot be used until [`Cursors::return_pending`].
+    pub(crate) fn take_pending(
+        &mut self,
+        env: &Environment,
+        name: &str,
+        count: FetchCount,
+    ) -> Result<Option<Box<PendingRows>>> {
+        let cursor = self.open.get_mut(name).ok_or_else(|| no_cursor(name))?;
+        if matches!(cursor.pending, Pending::Nothing) {
+            return Ok(None);
+        }
+        cursor.check_authors(env)?;
+        let Pending::Rows(mut pending) = std::mem::replace(&mut cursor.pending, Pending::Taken)
+        else {
+            let message = format!("portal \"{name}\" cannot be run");
+            return Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                message,
+            ));
+        };
+        pending.missing = cursor.rows.missing_for(count);
+        Ok(Some(pending))
+    }
+
+    /// Gives a cursor rows whose calls have run.
+    pub(crate) fn add_rows(
+        &mut self,
+        name: &str,
+        pending: &PendingRows,
+        rows: Vec<Row>,
+    ) -> Result<()> {
+        self.owner_of(name, pending)?.rows.append(rows)
+    }
+
+    pub(crate) fn return_pending(&mut self, name: &str, pending: Box<PendingRows>) -> Result<()> {
+        let cursor = self.owner_of(name, &pending)?;
+        cursor.pending = Pending::Rows(pending);
+        Ok(())
+    }
+
+    fn owner_of(&mut self, name: &str, pending: &PendingRows) -> Result<&mut Cursor> {
+        let cursor = self
+            .open
+            .get_mut(name)
+            .filter(|it| it.number == pending.cursor);
+        cursor.ok_or_else(|| no_cursor(name))
+    }
+
+    /// Runs FETCH, or with `move_only` MOVE, over the rows that are not pending.
     pub(crate) async fn fetch(
         &mut self,
         env: &Environment,

@@ -88,6 +88,11 @@ impl SessionIdentity {
         &self.authors
     }
 
+    /// Whether the session acts as the owner of an object, as in a SECURITY DEFINER routine.
+    pub(crate) fn acts_as_owner(&self) -> bool {
+        self.definer.is_some()
+    }
+
     pub(crate) fn client(&self) -> ClientInfo {
         self.client
     }

@@ -17,7 +17,7 @@ use pyql_types::Value;
 /// Takes volatile expressions out of a select list. Returns them with their
 /// positions. They refer to the columns of the result as `results`; the query
 /// returns NULL in their place, and further columns that they need.
-pub(super) fn take_volatile(query: &mut Query, results: RelationId) -> Vec<(usize, Expression)> {
+pub(crate) fn take_volatile(query: &mut Query, results: RelationId) -> Vec<(usize, Expression)> {
     let Body::Select(select) = &mut query.body else {
         return Vec::new();
     };

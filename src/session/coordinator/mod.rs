@@ -5,6 +5,7 @@
 
 mod carrying;
 mod copy;
+mod cursors;
 mod execute;
 mod large_object_store;
 mod large_objects;

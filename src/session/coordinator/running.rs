@@ -74,6 +74,11 @@ impl Session {
             match ran {
                 Ok(reply) => return Ok(reply),
                 Err(Refused::Error(error)) => return Err(error),
+                Err(Refused::Replan) if plan.text.is_empty() && is_schema_free(&plan) => {
+                    self.env.dispatch.runtime().sleep(REPLAN_DELAY).await;
+                    Arc::make_mut(&mut plan).schema_version = self.env.schema()?.planning_version();
+                    continue;
+                }
                 Err(Refused::Replan) if plan.text.is_empty() => {
                     let message = "the schema changed; repeat the request";
                     return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message));
@@ -271,6 +276,14 @@ impl Session {
             cursors: self.cursors.views(),
         }
     }
+}
+
+/// Whether a plan is valid for every schema and role, like that for the calls of a FETCH.
+fn is_schema_free(plan: &Plan) -> bool {
+    matches!(plan.statement, Statement::Query(_))
+        && plan.tables.is_empty()
+        && !plan.system
+        && plan.actor.is_none()
 }
 
 /// Checks that a plan may run in the open block and on the chosen replica, if there are any. Opens

@@ -207,8 +207,8 @@ impl ScriptHost for InSession<'_> {
         only_moves: bool,
     ) -> BoxFuture<'a, Result<StatementRows>> {
         Box::pin(async move {
+            let reply = self.0.fetch(cursor, count, only_moves).await?;
             let Session { env, cursors, .. } = &mut *self.0;
-            let reply = cursors.fetch(env, cursor, count, only_moves).await?;
             Ok(StatementRows {
                 ty: cursors.plan_of(cursor).and_then(|plan| rows_type(plan)),
                 ..found_in(reply, 1, env.control.limits()).await?

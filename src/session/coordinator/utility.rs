@@ -8,9 +8,10 @@ use pyql_endpoint::RowStream;
 use pyql_expression::evaluate::{NoScope, Total};
 use pyql_parser::admin::AdminStatement;
 use pyql_parser::command::SessionStatement;
+use pyql_planner::Plan;
 use pyql_planner::bind::{self, Binding};
 use pyql_planner::statement::Statement;
-use pyql_planner::{Plan, cursor};
+
 use pyql_types::{Type, Value};
 
 use super::Session;
@@ -112,7 +113,7 @@ impl Session {
                 name,
                 count,
                 move_only,
-            } => self.cursors.fetch(env, name, *count, *move_only).await,
+            } => self.fetch(name, *count, *move_only).await,
             S::Close(Some(name)) => self.cursors.close(name).map(|()| done("CLOSE CURSOR")),
             S::Close(None) => {
                 self.cursors.close_all();
@@ -221,26 +222,6 @@ impl Session {
         };
         self.open_cursor(declared, plan, parameters).await?;
         Ok(done("DECLARE CURSOR"))
-    }
-
-    /// Opens a cursor. The name must not be in use.
-    pub(super) async fn open_cursor(
-        &mut self,
-        declared: CursorOptions<'_>,
-        plan: Arc<Plan>,
-        parameters: Arc<[Value]>,
-    ) -> Result<()> {
-        self.cursors.check_new(&declared, &plan)?;
-        let (extended, keys) = match cursor::with_keys(&plan).filter(|_| self.env.block.is_open()) {
-            Some((extended, keys)) => (Arc::new(extended), keys),
-            None => (plan.clone(), Vec::new()),
-        };
-        let Reply::Rows { rows, .. } = self.run(&extended, parameters).await? else {
-            return Err(Error::internal("a query gave no rows"));
-        };
-        self.cursors
-            .add(&self.env, declared, plan, keys, rows)
-            .await
     }
 
     /// Runs a statement about users or data clusters.

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{Limits, Reservation};
 use pyql_endpoint::RowStream;
+use pyql_parser::command::FetchCount;
 use pyql_types::{Row, Value};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -190,6 +191,35 @@ impl CursorRows {
         Ok((taken, None))
     }
 
+    /// How many rows a move may need after those that were read so far.
+    pub(super) fn missing_for(&self, count: FetchCount) -> u64 {
+        let last = match count {
+            FetchCount::Rows(by) | FetchCount::Relative(by) => {
+                self.position.saturating_add_signed(by)
+            }
+            // A negative number counts from the end.
+            FetchCount::Absolute(number) => u64::try_from(number).unwrap_or(u64::MAX),
+        };
+        last.saturating_sub(self.dropped + self.buffered.len() as u64)
+    }
+
+    /// Returns up to `count` further rows, or fewer if they are large.
+    pub(super) async fn take_batch(
+        &mut self,
+        count: u64,
+        token: &CancellationToken,
+    ) -> Result<Vec<Row>> {
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        while (taken.len() as u64) < count
+            && bytes < RECENT_BYTES_MAX
+            && let Some(row) = self.next(token).await?
+        {
+            bytes += row_bytes(&row);
+            taken.push(row);
+        }
+        Ok(taken)
+    }
+
     /// Reads all remaining rows into memory without changing the position.
     pub(super) async fn take_in(&mut self, token: &CancellationToken) -> Result<()> {
         if self.keep == RowRetention::Recent {
@@ -305,6 +335,11 @@ impl CursorRows {
                 }
             },
         };
+        self.append(batch)
+    }
+
+    /// Adds rows after those in memory.
+    pub(super) fn append(&mut self, batch: Vec<Row>) -> Result<()> {
         let bytes = batch.iter().map(|row| row_bytes(row)).sum::<usize>();
         self.buffered.extend(batch);
         let accounted = self.account(self.bytes + bytes);
