@@ -7,6 +7,7 @@
 //! with a difference is reduced before it is looked up in that list.
 
 mod answer;
+pub(crate) mod calls;
 mod expression;
 mod forms;
 mod indexes;

@@ -265,6 +265,14 @@ async fn written_statements_as_on_postgresql() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn function_calls_as_on_postgresql() {
+    let sandbox = Sandbox::start();
+    let postgres = Postgres::start();
+    let wrong = differential::calls::run(sandbox.address(), postgres.address()).await;
+    report(&wrong.unwrap_or_else(|error| vec![error]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_statements_as_on_postgresql() {
     let sandbox = Sandbox::start();
     let postgres = Postgres::start();
