@@ -304,12 +304,18 @@ pub enum AddedBy {
     Entries,
     Partitions,
     Dialect,
+    /// The binder, for volatile set-returning functions in GROUP BY, which run for each row of FROM.
+    GroupKeys,
 }
 
 impl RelationId {
     /// The id of an added relation, which neither the binder nor another step uses.
     pub const fn added(by: AddedBy, number: u32) -> RelationId {
         RelationId(((by as u32) << 28) + number)
+    }
+
+    pub const fn is_added_by(self, by: AddedBy) -> bool {
+        self.0 >> 28 == by as u32
     }
 }
 

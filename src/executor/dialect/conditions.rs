@@ -23,7 +23,7 @@ use pyql_parser::keywords::JoinKind;
 use pyql_types::{Type, Value};
 
 use super::expression::may_fail;
-use super::volatility::{is_join_filter, is_row_filter};
+use super::volatility::{is_join_filter, is_observable, is_row_filter, item_calls};
 use super::{Renderer, walk};
 
 /// PostgreSQL's default cost of a function in SQL or PL/pgSQL. A built-in function costs 1.
@@ -112,6 +112,26 @@ impl Renderer<'_> {
             unreached += &format!(" WHEN 0 THEN (SELECT {})", self.column(relation, position)?);
         }
         Ok(format!("(CASE WHEN {sql} THEN 1{unreached} END)"))
+    }
+
+    /// Adds a true term to a WHERE clause for each volatile item. With DISTINCT, SQLite leaves out a
+    /// LEFT JOIN whose columns are not mentioned.
+    pub(super) fn keep_volatile_items(
+        &mut self,
+        select: &Select,
+        filter: &mut String,
+    ) -> Result<()> {
+        let items = leaves(&select.from)
+            .into_iter()
+            .filter(|it| item_calls(it, is_observable));
+        for relation in items.filter_map(relation_of) {
+            let word = if filter.is_empty() { "WHERE" } else { "AND" };
+            *filter += &format!(
+                " {word} CASE WHEN 0 THEN {} ELSE 1 END",
+                self.column(relation, 0)?
+            );
+        }
+        Ok(())
     }
 
     /// An additional argument for `pyql_compute` that postpones any term which contains the call.

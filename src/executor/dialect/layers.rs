@@ -57,6 +57,9 @@ impl Renderer<'_> {
         let Body::Select(select) = &query.body else {
             return None;
         };
+        if let Some(split) = self.with_listed_keys(query, select) {
+            return Some(split);
+        }
         if let Some(placed) = self.place_calls(query, select) {
             return Some(placed);
         }
@@ -97,6 +100,39 @@ impl Renderer<'_> {
             let whole = parts_above(select, query).cloned().collect();
             self.split_at(query, select, InnerClauses::Windows, whole)
         })
+    }
+
+    /// Moves the volatile set-returning functions of GROUP BY into the select list of a subquery. The
+    /// binder has put them in FROM, where they would run only once.
+    fn with_listed_keys(&mut self, query: &Query, select: &Select) -> Option<Query> {
+        let From::Function {
+            relation: keys,
+            call,
+            more,
+            ..
+        } = select.from.last()?
+        else {
+            return None;
+        };
+        if !keys.is_added_by(AddedBy::GroupKeys) {
+            return None;
+        }
+        let calls = Vec::from_iter(std::iter::once(call).chain(more));
+        let mut split = self.split_at(query, select, InnerClauses::Source, Vec::new());
+        if let Body::Select(upper) = &mut split.body
+            && let [From::Subquery { query, .. }] = &mut upper.from[..]
+            && let Body::Select(below) = &mut query.body
+        {
+            below.from.pop();
+            for target in &mut below.projection {
+                if let ExpressionKind::Column { relation, column } = target.kind
+                    && relation == *keys
+                {
+                    *target = calls[column].clone();
+                }
+            }
+        }
+        Some(split)
     }
 
     /// Moves everything except LIMIT and OFFSET into a subquery.

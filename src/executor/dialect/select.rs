@@ -188,7 +188,10 @@ impl Renderer<'_> {
     ) -> Result<String> {
         let recursion = self.counted_recursion.take();
         let select = &*self.without_set_calls(select)?;
-        let (from, filter) = self.source_rows(select)?;
+        let (from, mut filter) = self.source_rows(select)?;
+        if distinct && self.is_volatile {
+            self.keep_volatile_items(select, &mut filter)?;
+        }
         let mut columns = Vec::new();
         for (position, column) in select
             .projection

@@ -104,7 +104,11 @@ impl Renderer<'_> {
             } else {
                 keys.join(", ")
             };
-            let arm = self.operand(query)?;
+            let mut arm = self.operand(query)?;
+            if self.is_volatile {
+                // SQLite would otherwise evaluate the columns again for PARTITION BY.
+                arm.push_str(" LIMIT -1 OFFSET 0");
+            }
             Ok(format!(
                 "SELECT {keys}, row_number() OVER (PARTITION BY {keys}) AS n FROM ({arm})"
             ))

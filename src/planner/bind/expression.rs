@@ -240,16 +240,7 @@ impl Binder<'_> {
             format_args!("argument of {what}"),
             start(expr),
         )?;
-        let mut condition = self.coerce(condition, &Type::Bool, Strength::Implicit, start(expr))?;
-        // As in PostgreSQL, routines are not called for rows that cheaper terms exclude.
-        if let (ExpressionKind::And(terms), "WHERE" | "JOIN/ON") = (&mut condition.kind, what)
-            && !self.binding.schema.routines.is_empty()
-        {
-            terms.sort_by_cached_key(|it| {
-                pyql_expression::visit::part_within(it, &mut |it| it.called_routine().is_some())
-            });
-        }
-        Ok(condition)
+        self.coerce(condition, &Type::Bool, Strength::Implicit, start(expr))
     }
 
     fn conditions(&mut self, operands: &[Expr], what: &str) -> Result<Vec<Expression>> {

@@ -13,7 +13,7 @@ use std::fmt::Display;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::evaluate::walk;
-use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::expression::{AddedBy, Expression, ExpressionKind};
 use pyql_expression::query::{
     Distinct, From, OutputColumn, RelationId, Select as BoundSelect, SortBy, SortKey,
 };
@@ -130,7 +130,14 @@ impl Binder<'_> {
         if !grouping.keys.iter().any(has_set_call) {
             return Ok(());
         }
-        let relation = self.relation();
+        let mut relation = self.relation();
+        if grouping
+            .keys
+            .iter()
+            .any(|it| has_set_call(it) && visit::is_volatile(it))
+        {
+            relation = RelationId::added(AddedBy::GroupKeys, relation.0);
+        }
         self.note_relation(relation);
         let mut calls = Vec::new();
         for at in 0..grouping.keys.len() {
