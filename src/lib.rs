@@ -148,6 +148,8 @@
 //!   whoever leads.
 //! - **idempotency record**: the request id and the results that the log stores with a
 //!   transaction, so that a resent request is answered and not applied again.
+//! - **impaired**: a node with a *weakness*: a slower disk or fewer working links than another node,
+//!   or no catalog lease. It transfers its leaderships, and is then on *probation*.
 //! - **import**: the copying of a source's definitions and rows into its data cluster.
 //! - **in sync**: the state of a replica that may answer reads, and for which writes wait. Any
 //!   other is *out of sync*, and is repaired.

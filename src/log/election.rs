@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use pyql_base::runtime::{Instant, Runtime, Scaled};
 use pyql_types::id::Boot;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::raft::{LogId, Vote};
 use super::store::Store;
@@ -67,6 +67,8 @@ pub(super) struct ElectionState {
     pub(super) is_resigned: AtomicBool,
     /// Whether this member knows a leader that has said that it leads.
     pub(super) follows: AtomicBool,
+    /// The vote of the latest leader that has called this member while its disk was slow.
+    pub(super) announced: watch::Sender<Option<Vote>>,
     /// What the task that watches the group is to do next.
     pub(super) requests: WatchRequests,
 }
@@ -137,6 +139,7 @@ impl ElectionState {
             last_proof: AtomicU64::new(0),
             is_resigned: AtomicBool::new(false),
             follows: AtomicBool::new(false),
+            announced: watch::Sender::default(),
             requests: WatchRequests::default(),
         }
     }

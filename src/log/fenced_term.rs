@@ -15,6 +15,7 @@ use pyql_types::id::{Index, NodeId, Term};
 
 use super::Log;
 use super::command::Command;
+use super::health::is_slower;
 use super::leadership::FencedTerm;
 use super::message::{Question, ShortAnswer};
 use super::raft::raft_id;
@@ -106,11 +107,23 @@ impl Log {
 
     /// Fails with 57P03 while this member wants another one to lead, or is cut off.
     pub(super) fn check_willing(&self) -> Result<()> {
-        let is_stuck = self.node.condition.is_stuck.load(Ordering::Relaxed);
-        if self.election.is_resigned.load(Ordering::SeqCst) || is_stuck && self.is_dispensable() {
+        if self.election.is_resigned.load(Ordering::SeqCst) || self.is_stuck() {
             return Err(Error::unavailable("another node is about to lead"));
         }
         self.isolation.borrow().check()
+    }
+
+    /// Whether this node's disk hangs, while a majority of the voters can write without it.
+    ///
+    /// Such a leader has usually transferred its leadership by now. But the disk may also block the
+    /// threads that would do so, and voters of version 0.4 do not report their health.
+    pub fn is_stuck(&self) -> bool {
+        let node = &self.node;
+        let can_write = |voter: NodeId| {
+            let latency = node.with_health(voter, |it| it.disk_latency);
+            voter != node.id() && is_slower(node.file.write_time(), latency.unwrap_or_default())
+        };
+        node.condition.is_stuck.load(Ordering::Relaxed) && self.has_majority(can_write)
     }
 
     /// Ends the fenced term after a failed proposal, which may precede the news of another leader.

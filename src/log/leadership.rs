@@ -7,7 +7,7 @@ use openraft::{EmptyNode, ServerState};
 use pyql_base::runtime::Instant;
 use pyql_types::id::{Index, NodeId, Term};
 
-use super::raft::member_of;
+use super::raft::{Vote, member_of};
 
 /// The leader as this node knows it, which may be outdated. See
 /// [`super::Log::prove_leadership`].
@@ -19,7 +19,18 @@ pub struct Leadership {
     pub leads: bool,
 }
 
-pub(super) fn read_leadership(metrics: &RaftServerMetrics<u64, EmptyNode>) -> Leadership {
+/// The leader according to openraft, unless a later leader has `announced` itself.
+pub(super) fn read_leadership(
+    metrics: &RaftServerMetrics<u64, EmptyNode>,
+    announced: Option<Vote>,
+) -> Leadership {
+    if let Some(later) = announced.filter(|it| *it > metrics.vote) {
+        return Leadership {
+            term: Term(later.leader_id.term),
+            leader: Some(member_of(later.leader_id.node_id).node),
+            leads: false,
+        };
+    }
     Leadership {
         term: Term(metrics.vote.leader_id.term),
         leader: metrics.current_leader.map(|id| member_of(id).node),

@@ -1,21 +1,21 @@
 //! The periodic work of a node for all its groups: polls the other nodes, and watches its own disk
 //! and memory.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use pyql_base::runtime::Scaled;
 use pyql_types::id::NodeId;
 
 use super::disk_space::CHECK_INTERVAL;
+use super::health::{HANGING_DISK, NodeHealth};
 use super::logs::Logs;
-use super::message::Request;
 use super::neighbours::ROUND;
 use super::state_machine::StateMachine;
 
-/// A node whose log has waited for its disk for this time lets others lead.
-const STUCK_MAX: Scaled = Scaled::from_secs(5);
+/// The shortest pause between two probes of the disk.
+const PROBE_EVERY: Duration = Duration::from_millis(200);
 
 /// The interval at which the progress of other nodes is stored, if it has changed.
 const SAVE_EVERY: Duration = Duration::from_millis(200);
@@ -42,6 +42,7 @@ impl Logs {
             logs.demand.forget_ended();
         });
         self.keep_witness();
+        self.keep_probing_disk();
     }
 
     fn repeat(
@@ -71,24 +72,97 @@ impl Logs {
             .neighbours
             .note_removed(catalog.removed.iter().map(|it| it.id));
         self.node.neighbours.begin_round(&others);
+        self.compare_health(&others);
         for node in others {
-            // The time limit of calls limits their number.
-            drop(self.network.send(node, Request::Questions(Vec::new())));
+            self.network.poll_node(node);
         }
+    }
+
+    fn compare_health(&self, polled: &[NodeId]) {
+        let node = &self.node;
+        let mut links = node.neighbours.linked();
+        links.insert(node.id());
+        let own = NodeHealth {
+            links,
+            disk_latency: node.disk_latency(),
+            has_lease: node.lease.is_valid(),
+            declines: self.system.is_retired() || node.has_full_disk(node.id()),
+            ..NodeHealth::default()
+        };
+        let mut others = node.neighbours.health();
+        // Nodes learn of a new or removed node at different times, which is no fault of a link.
+        for other in others.values_mut() {
+            other
+                .links
+                .retain(|it| *it == node.id() || polled.contains(it));
+        }
+        let before = node.weakness_of(node.id());
+        node.condition.health.lock().advance(own, others);
+        match node.weakness_of(node.id()) {
+            now if now == before => return,
+            Some(weakness) => tracing::warn!("this node is impaired: {weakness}"),
+            None => tracing::warn!("this node is no longer impaired"),
+        }
+        // Whether a stuck leader resigns also depends on the disks of the others.
+        if node.condition.is_stuck.load(Ordering::Relaxed) {
+            node.note_resignation();
+        }
+        // This wakes the leaders of idle groups.
+        node.neighbours.signal_change();
+    }
+
+    /// Whether another node reaches more leaders than this node, and so serves more clients.
+    pub fn misses_leaders(&self) -> bool {
+        let health = &self.node.condition.health;
+        if !health.lock().lacks_links() {
+            return false;
+        }
+        let catalog = self.node.catalog();
+        let groups = catalog.clusters.values().map(|it| &it.group);
+        // A hibernating data cluster has no leader, and moves to a better node when it wakes up.
+        let open = groups.filter(|it| it.closure().is_none());
+        let leaders = open.filter_map(|it| it.report.leader);
+        let leaders = BTreeSet::from_iter(leaders.chain(self.system.leader()));
+        health.lock().misses_leaders(&leaders)
     }
 
     fn check_disk(&self) {
         self.node.file.room().check_disk();
-        let is_stuck = self.node.file.write_time() >= STUCK_MAX.get();
-        if self
+        let is_stuck = self.node.file.write_time() >= HANGING_DISK.get();
+        let was_stuck = self
             .node
             .condition
             .is_stuck
-            .swap(is_stuck, Ordering::Relaxed)
-            != is_stuck
-        {
+            .swap(is_stuck, Ordering::Relaxed);
+        if is_stuck != was_stuck {
             self.node.note_resignation();
         }
+        if is_stuck && self.node.weakness_of(self.node.id()).is_some() {
+            self.node.condition.health.lock().begin_probation();
+        }
+    }
+
+    /// Starts the task that measures the disk while this node or another node is slow.
+    fn keep_probing_disk(&self) {
+        let node = self.node.clone();
+        self.network.spawn(async move {
+            let (runtime, probe) = (&node.runtime, &node.condition.disk_probe);
+            loop {
+                runtime.tick(PROBE_EVERY).await;
+                let others = node.neighbours.health().into_values();
+                let others = Vec::from_iter(others.map(|it| it.disk_latency));
+                let is_due = probe
+                    .lock()
+                    .is_due(runtime.now(), node.file.write_time(), &others);
+                // On a full disk, probes would use up the log's reserve.
+                if is_due && !node.has_full_disk(node.id()) {
+                    probe.lock().begin(runtime.now());
+                    // A log that cannot be written reports that itself.
+                    drop(node.file.probe().await);
+                    probe.lock().end(runtime.now());
+                }
+            }
+        });
     }
 
     fn trim_records(&self) {

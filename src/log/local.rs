@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use pyql_base::error::{Error, Result};
@@ -17,7 +18,9 @@ use tokio_util::sync::CancellationToken;
 use super::budget::SchemaSizes;
 use super::catalog_lease::CatalogLease;
 use super::damaged_members::DamagedMembers;
-use super::neighbours::{Neighbours, NodeMark};
+use super::health::{HealthComparison, NodeHealth, Weakness, is_slower};
+use super::neighbours::{HealthReport, Neighbours, NodeMark};
+use super::probes::DiskProbe;
 use super::state_machine::StateMachine;
 use super::store::{Identity, LogFile};
 use super::witness::Witness;
@@ -52,6 +55,8 @@ pub(super) struct Condition {
     pub(super) is_retired_from_system: AtomicBool,
     /// Whether the log has waited for its disk for so long that another node should lead.
     pub(super) is_stuck: AtomicBool,
+    pub(super) health: Mutex<HealthComparison>,
+    pub(super) disk_probe: Mutex<DiskProbe>,
     removed: CancellationToken,
     /// The first failure of a log.
     pub(super) failure: watch::Sender<Option<Error>>,
@@ -195,6 +200,54 @@ impl LocalNode {
         } else {
             self.neighbours.has_full_disk(node)
         }
+    }
+
+    /// Why a node is a worse leader than some other node, if it is. It may be this node.
+    pub fn weakness_of(&self, node: NodeId) -> Option<Weakness> {
+        self.with_health(node, |it| it.weakness)?
+    }
+
+    /// Whether a node should get no more leaderships: it has a weakness, or has recently given up
+    /// a leadership because of a weakness.
+    pub fn is_impaired(&self, node: NodeId) -> bool {
+        self.with_health(node, |it| it.weakness.is_some() || it.is_on_probation) == Some(true)
+    }
+
+    /// The nodes whose disks have been slow for a while, and are much slower than this node's disk.
+    pub fn slower_nodes(&self) -> Vec<NodeId> {
+        let health = self.condition.health.lock();
+        let slower = health.others.iter().filter(|(_, it)| {
+            it.weakness == Some(Weakness::SlowDisk)
+                && is_slower(it.disk_latency, health.own.disk_latency)
+        });
+        slower.map(|(id, _)| *id).collect()
+    }
+
+    /// Reads the health of a node; `None` if that node is quiet or does not report it.
+    pub(super) fn with_health<T>(
+        &self,
+        node: NodeId,
+        read: impl FnOnce(&NodeHealth) -> T,
+    ) -> Option<T> {
+        let health = self.condition.health.lock();
+        if node == self.id() {
+            Some(read(&health.own))
+        } else {
+            health.others.get(&node).map(read)
+        }
+    }
+
+    pub(super) fn health_report(&self, caller: NodeId) -> HealthReport {
+        let misses_caller = self.neighbours.loses_calls(caller);
+        let node = self.condition.health.lock().own.clone();
+        HealthReport {
+            node,
+            misses_caller,
+        }
+    }
+
+    pub(super) fn disk_latency(&self) -> Duration {
+        self.condition.disk_probe.lock().latency(self.runtime.now())
     }
 
     pub(super) fn mark(&self) -> NodeMark {

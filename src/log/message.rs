@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::apply::FencingEntry;
 use super::election::{PreVote, ProofId};
-use super::neighbours::NodeMark;
+use super::neighbours::{HealthReport, NodeMark};
 use super::raft::{Group, SnapshotMeta, Vote};
 use super::witness::ProgressReport;
 
@@ -30,6 +30,9 @@ pub(super) struct Envelope {
     pub(super) boot: Option<Boot>,
     pub(super) request: Request,
     pub(super) report: Option<ProgressReport>,
+    /// Makes a poll large, to [probe the link](super::probes). The receiver ignores it.
+    #[serde(default, with = "serde_bytes", skip_serializing_if = "Vec::is_empty")]
+    pub(super) padding: Vec<u8>,
 }
 
 /// Members are named by their numbers.
@@ -81,6 +84,9 @@ pub(super) struct Reply {
     /// nodes of version 0.3 can skip it. They send none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) pre_votes: BTreeMap<u64, PreVote>,
+    /// Only in the answer to a poll of the node. Nodes of version 0.4 skip it, and send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) health: Option<HealthReport>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -13,6 +13,9 @@ use pyql_types::id::{Boot, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::health::NodeHealth;
+use super::probes::LinkProbe;
+
 /// The interval at which each node polls the others.
 pub(super) const ROUND: Scaled = Scaled::from_millis(100);
 
@@ -28,6 +31,14 @@ const MISSING_ROUNDS: u32 = 7;
 pub(super) struct NodeMark {
     pub(super) boot: Boot,
     pub(super) resignations: u64,
+}
+
+/// What a node tells the node that polls it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct HealthReport {
+    pub(super) node: NodeHealth,
+    /// Whether its own calls to the polling node fail, so that the link works in one direction only.
+    pub(super) misses_caller: bool,
 }
 
 /// The other nodes.
@@ -50,6 +61,14 @@ struct Neighbour {
     /// Whether the last call to it has failed.
     is_unreachable: bool,
     has_full_disk: bool,
+    probe: LinkProbe,
+    health: Option<HealthReport>,
+}
+
+impl Neighbour {
+    fn loses_calls(&self) -> bool {
+        self.silent_rounds >= MISSING_ROUNDS || self.probe.is_broken()
+    }
 }
 
 impl Neighbours {
@@ -115,6 +134,38 @@ impl Neighbours {
         self.read(node, |it| it.called)
     }
 
+    /// Whether all calls to a node fail, or the large ones.
+    pub(super) fn loses_calls(&self, node: NodeId) -> bool {
+        self.read(node, Neighbour::loses_calls)
+    }
+
+    /// The nodes to which the link works in both directions.
+    pub(super) fn linked(&self) -> BTreeSet<NodeId> {
+        let nodes = self.nodes.lock();
+        let linked = nodes.iter().filter(|(_, it)| {
+            let is_one_way = it.health.as_ref().is_some_and(|it| it.misses_caller);
+            it.mark.is_some() && !it.loses_calls() && !is_one_way
+        });
+        linked.map(|(id, _)| *id).collect()
+    }
+
+    /// The last reports of the nodes that are not quiet.
+    pub(super) fn health(&self) -> BTreeMap<NodeId, NodeHealth> {
+        let nodes = self.nodes.lock();
+        let answering = nodes.iter().filter(|it| it.1.silent_rounds < QUIET_ROUNDS);
+        answering
+            .filter_map(|(id, it)| Some((*id, it.health.as_ref()?.node.clone())))
+            .collect()
+    }
+
+    pub(super) fn note_health(&self, node: NodeId, report: Option<HealthReport>) {
+        self.nodes.lock().entry(node).or_default().health = report;
+    }
+
+    pub(super) fn with_probe<T>(&self, node: NodeId, act: impl FnOnce(&mut LinkProbe) -> T) -> T {
+        act(&mut self.nodes.lock().entry(node).or_default().probe)
+    }
+
     fn read<T: Default>(&self, node: NodeId, read: impl FnOnce(&Neighbour) -> T) -> T {
         match self.nodes.lock().get(&node) {
             Some(known) => read(known),
@@ -137,7 +188,9 @@ impl Neighbours {
         nodes.retain(|id, _| polled.contains(id));
         let mut has_changed = false;
         for id in polled {
-            let rounds = &mut nodes.entry(*id).or_default().silent_rounds;
+            let node = nodes.entry(*id).or_default();
+            node.probe.begin_round();
+            let rounds = &mut node.silent_rounds;
             *rounds = rounds.saturating_add(1);
             has_changed |= [QUIET_ROUNDS, MISSING_ROUNDS].contains(rounds);
         }
@@ -168,6 +221,9 @@ impl Neighbours {
         node.answered = Some(Instant::current());
         node.has_full_disk = is_full;
         if is_accepted {
+            if node.silent_rounds >= MISSING_ROUNDS {
+                node.probe.note_return();
+            }
             has_changed |= std::mem::take(&mut node.silent_rounds) >= QUIET_ROUNDS;
         }
         drop(nodes);

@@ -22,6 +22,10 @@ use super::message::{Envelope, Pulse, Question, Reply, Request, Response, ShortA
 /// The time limit for a short call to be answered.
 const CALL_MAX: Scaled = Scaled::from_secs(3);
 
+/// A link probe fails if its answer takes longer than this, plus the time for its bytes. A leader
+/// could not renew the leases of replicas over such a link.
+const PROBE_MAX: Scaled = Scaled::from_millis(200);
+
 /// The transfer rate (1 Mbit/s) from which the additional time limit for large calls is computed.
 const BYTES_PER_MILLISECOND_MIN: u64 = 125;
 
@@ -113,7 +117,9 @@ impl Network {
     async fn send_questions(&self, target: NodeId) {
         let queued = self.questions.lock().remove(&target).unwrap_or_default();
         let questions = queued.iter().map(|(question, _)| *question).collect();
-        if let Some(reply) = self.exchange(target, Request::Questions(questions)).await
+        if let Some(reply) = self
+            .exchange(target, Request::Questions(questions), 0)
+            .await
             && let Response::Answers(answers) = reply.response
         {
             for (((number, _), sender), answer) in queued.into_iter().zip(answers) {
@@ -148,10 +154,33 @@ impl Network {
 
     /// Returns the response of a node; `None` if there is none in time, or the call is refused.
     pub(super) async fn call(&self, target: NodeId, request: Request) -> Option<Response> {
-        Some(self.exchange(target, request).await?.response)
+        Some(self.exchange(target, request, 0).await?.response)
     }
 
-    async fn exchange(&self, target: NodeId, request: Request) -> Option<Reply> {
+    /// Asks a node in the background whether it is alive and healthy, and probes the link if that
+    /// is due. The timeout of calls limits their number.
+    pub(super) fn poll_node(self: &Arc<Self>, target: NodeId) {
+        let network = self.clone();
+        self.spawn(async move {
+            let LocalNode {
+                neighbours,
+                runtime,
+                ..
+            } = &*network.node;
+            let padding = neighbours.with_probe(target, |it| it.due_padding());
+            let bytes = padding.unwrap_or(0);
+            let deadline = runtime.now() + PROBE_MAX.get() + transfer_time(bytes);
+            let poll = Request::Questions(Vec::new());
+            if let Some(reply) = network.exchange(target, poll, bytes).await {
+                neighbours.note_health(target, reply.health);
+                if padding.is_some() && runtime.now() <= deadline {
+                    neighbours.with_probe(target, |it| it.note_success(bytes));
+                }
+            }
+        });
+    }
+
+    async fn exchange(&self, target: NodeId, request: Request, padding: usize) -> Option<Reply> {
         let node = &self.node;
         let body = codec::encode(&Envelope {
             group: node.group(),
@@ -160,13 +189,20 @@ impl Network {
             boot: node.neighbours.boot(target),
             request,
             report: Some(node.witness.report_for(target.0)),
+            padding: vec![0; padding],
         });
         let body = body.ok()?;
-        let limit =
-            CALL_MAX.get() + Duration::from_millis(body.len() as u64 / BYTES_PER_MILLISECOND_MIN);
+        let bytes = body.len();
+        let limit = CALL_MAX.get() + transfer_time(bytes);
         let answer = (self.transport)(Call { target, body });
-        let answer = node.runtime.timeout(limit, answer).await.ok()?;
-        let answer = answer.inspect_err(|error| node.neighbours.note_failure(target, error));
+        let answer = node.runtime.timeout(limit, answer).await;
+        if padding == 0 && !matches!(answer, Ok(Ok(_))) {
+            node.neighbours
+                .with_probe(target, |it| it.note_lost_call(bytes));
+        }
+        let answer = answer
+            .ok()?
+            .inspect_err(|error| node.neighbours.note_failure(target, error));
         let reply: Reply = codec::decode(&answer.ok()?).ok()?;
         let is_accepted = node.witness.hear(target.0, reply.report)
             && !matches!(reply.response, Response::Misdirected);
@@ -174,4 +210,8 @@ impl Network {
             .note_answer(target, reply.mark, reply.has_full_disk, is_accepted);
         is_accepted.then_some(reply)
     }
+}
+
+fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_millis(bytes as u64 / BYTES_PER_MILLISECOND_MIN)
 }

@@ -47,7 +47,7 @@ impl Log {
         // openraft publishes its members and its leader before it takes its first request.
         raft.is_initialized().await.map_err(fatal)?;
         let (leaders, leadership) =
-            watch::channel(read_leadership(&raft.server_metrics().borrow()));
+            watch::channel(read_leadership(&raft.server_metrics().borrow(), None));
         let log = Arc::new(Log {
             runtime: node.runtime.clone(),
             tasks: TaskSet::new(&node.runtime),
@@ -108,18 +108,24 @@ impl Log {
         let log = self.clone();
         self.tasks.spawn("log-leadership", async move {
             let mut metrics = log.raft.server_metrics();
+            let mut announced = log.election.announced.subscribe();
             let following = async {
                 loop {
-                    let now = read_leadership(&metrics.borrow_and_update());
+                    let now = read_leadership(
+                        &metrics.borrow_and_update(),
+                        *announced.borrow_and_update(),
+                    );
                     let before = *leaders.borrow();
                     leaders.send_if_modified(|known| std::mem::replace(known, now) != now);
                     if before.leads && !now.leads && log.check_willing().is_ok() {
                         log.node.note_resignation();
                     }
                     log.election.requests.wake.notify_one();
-                    // These close when openraft ends.
-                    if metrics.changed().await.is_err() {
-                        break;
+                    tokio::select! {
+                        biased;
+                        // These close when openraft ends.
+                        changed = metrics.changed() => if changed.is_err() { break },
+                        Ok(()) = announced.changed() => {}
                     }
                 }
                 let reason = log.raft.metrics().borrow().running_state.clone().err();

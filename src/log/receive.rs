@@ -8,6 +8,7 @@ use openraft::raft::{InstallSnapshotRequest, VoteRequest};
 use pyql_base::runtime::Scaled;
 
 use super::election::{PreVote, ProofId};
+use super::health::SLOW_DISK;
 use super::logs::Logs;
 use super::message::{Envelope, Question, Reply, Request, Response, ShortAnswer, SnapshotChunk};
 use super::raft::Vote;
@@ -31,6 +32,7 @@ impl Logs {
             let is_for_this_node = is_member
                 && node.witness.hear(envelope.sender.0, envelope.report)
                 && envelope.boot.is_none_or(|known| known == node.boot);
+            let is_poll = matches!(&envelope.request, Request::Questions(it) if it.is_empty());
             let mut pre_votes = BTreeMap::new();
             let response = if is_for_this_node {
                 node.neighbours.note_call(envelope.sender);
@@ -47,6 +49,7 @@ impl Logs {
                 has_full_disk: node.has_full_disk(node.id()),
                 report: is_member.then(|| node.witness.report_for(envelope.sender.0)),
                 pre_votes,
+                health: (is_for_this_node && is_poll).then(|| node.health_report(envelope.sender)),
             };
             codec::encode(&reply).ok()
         })
@@ -110,6 +113,7 @@ impl Logs {
     async fn addressed(&self, number: u64, vote: Vote) -> Option<Arc<Log>> {
         let log = self.awaited(number).await;
         log.filter(|it| !it.is_of_earlier_epoch(vote))
+            .inspect(|it| it.note_leader(vote))
     }
 
     async fn awaited(&self, number: u64) -> Option<Arc<Log>> {
@@ -132,6 +136,23 @@ impl Logs {
 }
 
 impl Log {
+    /// Publishes a new leader at once if the disk is slow. openraft does so only after it has stored
+    /// the leader's vote, and until then this node's clients would wait for the former leader.
+    fn note_leader(&self, vote: Vote) {
+        if vote.committed
+            && self.machine.store().vote() != Some(vote)
+            && self.node.disk_latency() >= SLOW_DISK.get()
+        {
+            self.election.announced.send_if_modified(|known| {
+                let is_later = known.is_none_or(|it| vote > it);
+                if is_later {
+                    *known = Some(vote);
+                }
+                is_later
+            });
+        }
+    }
+
     async fn vote(&self, request: VoteRequest<u64>, released: Option<ProofId>) -> Option<Response> {
         let voting = self.election.begin_voting(released)?;
         let answer = self.raft.vote(request).await;
@@ -170,6 +191,7 @@ impl Log {
             Question::OldestWork => return Some(ShortAnswer::OldestWork(*self.oldest_work.lock())),
             Question::Confirm(vote, _) if self.is_of_earlier_epoch(vote) => return None,
             Question::Confirm(vote, proof) => {
+                self.note_leader(vote);
                 let confirmed = self.election.confirm(vote, proof);
                 return Some(confirmed.map_or_else(ShortAnswer::Refused, |()| ShortAnswer::Done));
             }

@@ -8,6 +8,7 @@ use pyql_types::id::NodeId;
 
 use super::Log;
 use super::election::PROOF_AGE_MAX;
+use super::health::{GroupKind, Weakness};
 use super::message::Question;
 
 /// The time for the chosen voter to take over. After that, any voter may campaign.
@@ -76,9 +77,59 @@ impl Log {
             let is_other = Some(member.node) != preferred;
             let is_full = self.node.has_full_disk(member.node);
             let behind = follower.behind.unwrap_or(u64::MAX);
-            (is_full, is_other, behind, self.runtime.random_u64())
+            let is_impaired = self.node.is_impaired(member.node);
+            (
+                is_full,
+                is_other,
+                is_impaired,
+                behind,
+                self.runtime.random_u64(),
+            )
         });
         best.map(|(member, _)| member)
+    }
+
+    /// The voters whose nodes have been healthier than this node for a while, and which could lead
+    /// better. The best comes first, and each has the reason.
+    pub fn healthier_voters(&self) -> Vec<(NodeId, Weakness)> {
+        if self.node.weakness_of(self.node()).is_none() {
+            return Vec::new();
+        }
+        let mut voters = Vec::from_iter(self.voters());
+        // The groups of this node spread over equally good voters.
+        voters.sort_by_cached_key(|_| self.runtime.random_u64());
+        let health = self.node.condition.health.lock();
+        health.better_voters(self.node(), &voters, self.kind())
+    }
+
+    /// Records that this node gives up the leadership because of a weakness, so that the balancer
+    /// does not return it.
+    pub fn note_stepping_down(&self, successor: NodeId, weakness: Weakness) {
+        let database = self.database();
+        tracing::warn!(database, %successor, "this node transfers its leadership: {weakness}");
+        self.node.condition.health.lock().begin_probation();
+    }
+
+    /// Whether another node would transfer the leadership back to this node.
+    pub fn is_healthier_than(&self, node: NodeId) -> bool {
+        self.node
+            .condition
+            .health
+            .lock()
+            .is_worse(node, self.kind())
+    }
+
+    /// Whether the health of a node allows it to serve any client as the leader, however slowly.
+    pub fn can_be_led_by(&self, node: NodeId) -> bool {
+        let voters = self.voters();
+        self.node
+            .with_health(node, |it| it.can_serve(&voters, self.kind()))
+            != Some(false)
+    }
+
+    fn kind(&self) -> GroupKind {
+        self.cluster_id
+            .map_or(GroupKind::System, |_| GroupKind::Data)
     }
 
     /// Whether the other voters that answer are a majority.

@@ -267,8 +267,10 @@ impl Watcher {
         let now = log.runtime.now();
         let random = log.runtime.random_u64() % SPREAD.get().as_micros() as u64;
         let random = Duration::from_micros(random);
-        // A node that would refuse writes lets the others go first.
-        let delay = random + SUPPORT.get() * u32::from(log.node.has_full_disk(log.node()));
+        // A node that would refuse writes, or give up the leadership again, lets the others go first.
+        let is_unfit =
+            log.node.has_full_disk(log.node()) || log.node.weakness_of(log.node()).is_some();
+        let delay = random + SUPPORT.get() * u32::from(is_unfit);
         let supported = SUPPORT.get().saturating_sub(log.election.silence());
         let vacancy = now.since(*self.vacant_since.get_or_insert(now));
         let due = *self.campaign_at.get_or_insert(now + supported + delay);

@@ -117,6 +117,8 @@ pub(super) enum MetaKey {
     Generation,
     /// An entry that the member is known to have lost. It must never take part again.
     LostEntry,
+    /// A value that is only written to measure the disk.
+    Probe,
 }
 
 impl MetaKey {
@@ -133,6 +135,7 @@ impl MetaKey {
             MetaKey::LastMember => "last member",
             MetaKey::Generation => "generation",
             MetaKey::LostEntry => "lost entry",
+            MetaKey::Probe => "probe",
         }
     }
 }

@@ -182,6 +182,13 @@ impl LogFile {
         since.map_or(Duration::ZERO, |it| self.0.runtime.now().since(it))
     }
 
+    /// Makes a small write, and waits until it is on disk.
+    pub(crate) async fn probe(&self) -> Result<(), String> {
+        // SQLite would skip the sync if the value were the same as before.
+        let change = meta(MetaKey::Probe, &self.0.runtime.random_u64())?;
+        self.write(Slot::SYSTEM, vec![change]).await
+    }
+
     /// The free space on the file's disk.
     pub(crate) fn room(&self) -> &DiskSpace {
         &self.0.state.room
@@ -350,6 +357,11 @@ impl LogFile {
     }
 
     pub(super) fn send(&self, job: WriteJob) -> Result<(), String> {
+        self.0
+            .state
+            .writes_since
+            .lock()
+            .get_or_insert_with(|| self.0.runtime.now());
         self.0.writer.send(job).map_err(|_| closed())
     }
 

@@ -101,7 +101,7 @@ pub(super) struct WriterState {
     pub(super) removals: Mutex<BTreeMap<Slot, Range<u64>>>,
     /// The durable [progress](super::LogProgress) of the file.
     pub(super) progress: AtomicU64,
-    /// When the running transaction began.
+    /// When the running transaction began, or else when the next job was queued.
     pub(super) writes_since: Mutex<Option<Instant>>,
     pub(super) room: DiskSpace,
     /// The slots that may have damaged rows or pages, and are not given to new members.
@@ -238,7 +238,7 @@ impl LogWriter {
             matches!(
                 it,
                 StoreChange::Meta {
-                    key: MetaKey::Witness | MetaKey::Generation,
+                    key: MetaKey::Witness | MetaKey::Generation | MetaKey::Probe,
                     ..
                 }
             )

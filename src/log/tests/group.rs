@@ -2,6 +2,7 @@
 //! snapshots.
 
 mod elections;
+mod probes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +29,8 @@ struct Links {
     per_byte: Duration,
     /// The further time that calls to a node need.
     delays: BTreeMap<u64, Duration>,
+    /// A node whose calls are lost if they have more than this many bytes.
+    size_limit: Option<(u64, usize)>,
     /// If set, the messages without entries time out, and are counted.
     lost_announcements: Option<usize>,
     /// An index from which on entries reach only one node, and that node.
@@ -94,7 +97,10 @@ impl Group {
                 let target = {
                     let links = links.lock();
                     let isolated = links.isolated.contains(&from) || links.isolated.contains(&to);
-                    let arrives = !isolated && !links.keeps_back(&call);
+                    let is_too_large = links
+                        .size_limit
+                        .is_some_and(|it| it.0 == from && call.body.len() > it.1);
+                    let arrives = !isolated && !is_too_large && !links.keeps_back(&call);
                     links.nodes.get(&to).filter(|_| arrives).cloned()
                 };
                 let answer = target.ok_or_else(lost)?.receive(&call.body).await;

@@ -1,0 +1,145 @@
+//! The choice of a better leader, for generated faults of small clusters.
+
+use super::*;
+
+type Nodes = BTreeMap<NodeId, NodeHealth>;
+
+const VOTERS: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
+
+/// Nodes with these disk latencies, and with all links except those that are `cut`.
+fn nodes(latencies_ms: &[u64], cut: &[(u64, u64)]) -> Nodes {
+    let ids = || 0..latencies_ms.len() as u64;
+    let health = |id: u64| NodeHealth {
+        links: ids()
+            .filter(|it| !cut.contains(&(id, *it)) && !cut.contains(&(*it, id)))
+            .map(NodeId)
+            .collect(),
+        disk_latency: Duration::from_millis(latencies_ms[id as usize]),
+        has_lease: true,
+        ..NodeHealth::default()
+    };
+    ids().map(|id| (NodeId(id), health(id))).collect()
+}
+
+fn advance(comparison: &mut HealthComparison, nodes: &Nodes, id: NodeId, rounds: u32) {
+    let mut others = nodes.clone();
+    let own = others.remove(&id).unwrap();
+    for _ in 0..rounds {
+        comparison.advance(own.clone(), others.clone());
+    }
+}
+
+fn view_of(nodes: &Nodes, id: NodeId) -> HealthComparison {
+    let mut comparison = HealthComparison::default();
+    advance(&mut comparison, nodes, id, PATIENCE);
+    comparison
+}
+
+/// The node at which the transfers end that begin at node 0. Panics if a node leads twice.
+fn final_leader(nodes: &Nodes, kind: GroupKind) -> NodeId {
+    let mut leader = NodeId(0);
+    for _ in VOTERS {
+        match view_of(nodes, leader).better_voters(leader, &VOTERS, kind)[..] {
+            [] => return leader,
+            [(next, _), ..] => leader = next,
+        }
+    }
+    panic!("the leadership moves in a circle: {nodes:?}");
+}
+
+/// Every subset of the links between four nodes.
+fn all_cuts() -> impl Iterator<Item = Vec<(u64, u64)>> {
+    const LINKS: [(u64, u64); 6] = [(0, 1), (0, 2), (0, 3), (1, 2), (1, 3), (2, 3)];
+    (0..64_usize).map(|bits| {
+        Vec::from_iter(
+            (0..6_usize)
+                .filter(|it| (bits >> it) & 1 == 1)
+                .map(|it| LINKS[it]),
+        )
+    })
+}
+
+#[test]
+fn leadership_never_moves_in_a_circle() {
+    for cut in all_cuts() {
+        for choice in 0..64_usize {
+            let latency = |shift: usize| [1, 400, 700, 1900][(choice >> shift) & 3];
+            let nodes = nodes(&[latency(0), latency(2), latency(4), 1], &cut);
+            final_leader(&nodes, GroupKind::Data);
+        }
+    }
+}
+
+#[test]
+fn after_any_single_cut_the_leader_reaches_every_node() {
+    for cut in all_cuts().filter(|it| it.len() == 1) {
+        let nodes = nodes(&[1; 4], &cut);
+        assert_eq!(nodes[&final_leader(&nodes, GroupKind::Data)].links.len(), 4);
+    }
+}
+
+#[test]
+fn a_slow_leader_is_replaced_only_if_a_majority_is_much_faster() {
+    let moves = |it: [u64; 3]| final_leader(&nodes(&it, &[]), GroupKind::Data) != NodeId(0);
+    assert!(moves([3000, 1, 1]) && moves([3000, 600, 600]));
+    for latencies in [[400, 1, 1], [3000; 3], [1800, 900, 900], [3000, 1, 3000]] {
+        assert!(!moves(latencies), "{latencies:?}");
+    }
+}
+
+#[test]
+fn a_catalog_lease_counts_only_for_data_clusters() {
+    let mut nodes = nodes(&[1; 3], &[]);
+    nodes.get_mut(&NodeId(0)).unwrap().has_lease = false;
+    assert_eq!(final_leader(&nodes, GroupKind::Data), NodeId(1));
+    assert_eq!(final_leader(&nodes, GroupKind::System), NodeId(0));
+}
+
+#[test]
+fn repeated_short_stalls_are_no_weakness() {
+    let mut comparison = HealthComparison::default();
+    for latency in [2000, 1].repeat(10) {
+        advance(
+            &mut comparison,
+            &nodes(&[latency, 1, 1], &[]),
+            NodeId(0),
+            20,
+        );
+        assert_eq!(comparison.own.weakness, None);
+    }
+}
+
+#[test]
+fn probation_runs_from_the_end_of_the_fault() {
+    let mut comparison = HealthComparison::default();
+    comparison.begin_probation();
+    for (latency, rounds, remains) in [
+        (3000, PROBATION, true),
+        (1, PROBATION - 1, true),
+        (1, 1, false),
+    ] {
+        advance(
+            &mut comparison,
+            &nodes(&[latency, 1, 1], &[]),
+            NodeId(0),
+            rounds,
+        );
+        assert_eq!(comparison.own.is_on_probation, remains);
+    }
+}
+
+#[test]
+fn exactly_the_nodes_that_reach_most_leaders_stay_ready() {
+    let leaders = BTreeSet::from([NodeId(0), NodeId(1)]);
+    let reached = |it: &NodeHealth| it.links.intersection(&leaders).count();
+    for cut in all_cuts() {
+        let nodes = nodes(&[1; 4], &cut);
+        let most = nodes.values().map(reached).max().unwrap();
+        for (id, node) in &nodes {
+            assert_eq!(
+                view_of(&nodes, *id).misses_leaders(&leaders),
+                reached(node) < most
+            );
+        }
+    }
+}
