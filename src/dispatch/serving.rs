@@ -1,12 +1,13 @@
 //! The role of this node in one group, and the terms in which it leads.
 
+use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Scaled;
-use pyql_log::{Leadership, Log};
+use pyql_log::{Leadership, Log, Weakness};
 use pyql_manager::patience::{FINISH_MAX, is_long_work};
 use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::{ClusterId, NodeId};
@@ -17,6 +18,9 @@ use super::{Dispatch, NodeServices};
 
 /// The pause before a newly elected node tries again to start its term.
 const RETRY: Duration = Duration::from_millis(500);
+
+/// The interval at which a node that is still starting its term looks for a healthier voter.
+const SLOW_START_LOOK: Scaled = Scaled::from_secs(1);
 
 /// The interval at which a leader that resigns checks whether its sessions have left.
 const FINISH_LOOK: Duration = Duration::from_millis(10);
@@ -221,6 +225,30 @@ impl Serving {
         }
     }
 
+    /// Transfers the leadership if a slow disk or broken links hold up the start of a term. Once the
+    /// term has started, its manager does that.
+    async fn watch_slow_start(&self) -> Infallible {
+        let log = &self.log;
+        loop {
+            self.services
+                .parts
+                .runtime
+                .sleep(SLOW_START_LOOK.get())
+                .await;
+            if log.is_leader()
+                && let Some(&(successor, weakness)) = log.healthier_voters().first()
+                && (weakness == Weakness::SlowDisk || !log.can_be_led_by(log.node()))
+            {
+                log.note_stepping_down(successor, weakness);
+                log.hand_over(Some(successor)).await;
+            }
+            // The start only fails when the disk responds, and clients need not wait for that.
+            if !log.is_leader() {
+                self.set(following(log.leadership()));
+            }
+        }
+    }
+
     async fn begin<F: Future<Output = Result<()>>>(
         &self,
         prepare: &impl Fn(Arc<Dispatch>) -> F,
@@ -233,7 +261,11 @@ impl Serving {
             }
             prepared.map(|()| dispatch)
         };
-        let begun = begun.await;
+        let begun = tokio::select! {
+            biased;
+            begun = begun => begun,
+            never = self.watch_slow_start() => match never {},
+        };
         // A restarted node may believe for a moment that it still leads.
         let leads = self.log.is_leader() && self.log.check_leading().is_ok();
         let leads = leads && !self.closing.is_cancelled();

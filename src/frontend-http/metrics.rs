@@ -170,6 +170,11 @@ fn node(page: &mut MetricsPage, dispatch: &Dispatch, quorum: &Quorum) {
             .sum::<u64>(),
     );
     page.gauge(
+        "impaired",
+        "Whether its disk or its links are worse than those of another node",
+        u32::from(log.node.weakness_of(log.node()).is_some()),
+    );
+    page.gauge(
         "disk_full",
         "Whether its disk is too full for writes",
         u32::from(log.node.check_disk_space().is_err()),

@@ -47,7 +47,13 @@ impl CatalogAdmin {
             to,
         })
         .await?;
-        Ok(self.balancer_note())
+        let delay = to.and_then(|node| {
+            let weakness = self.group.log.node.weakness_of(node)?;
+            Some(format!(
+                "the transfer may wait until node {node} has recovered: {weakness}"
+            ))
+        });
+        Ok(delay.or_else(|| self.balancer_note()))
     }
 
     /// Replaces the member on one node by one on another. Fails with 55000 if the first has none,

@@ -37,6 +37,7 @@ impl Quorum {
         } else {
             log.follows_leader()
         };
+        let serves_clients = in_quorum && !is_worse_for_clients(&group.parts);
         let catalog = group.catalog();
         let name = |id: &NodeId| catalog.nodes.get(id).map(|node| node.name.clone());
         let voters: Vec<String> = log.voters().iter().filter_map(name).collect();
@@ -53,7 +54,7 @@ impl Quorum {
             missing,
             in_quorum,
             // Before the first administrator exists, nobody can log in.
-            ready: in_quorum
+            ready: serves_clients
                 && is_started
                 && !catalog.is_leaving(group.node)
                 && !group.parts.shutdown.is_cancelled()
@@ -85,8 +86,15 @@ fn is_empty_second_cluster(parts: &NodeParts) -> bool {
             .with_catalog(|it| it.nodes.len() == 1 && it.clusters.is_empty())
 }
 
+/// Whether this node would fail requests that another node can serve.
+fn is_worse_for_clients(parts: &NodeParts) -> bool {
+    let (logs, node) = (&parts.logs, &parts.logs.node);
+    let lacks_lease = !node.lease.is_valid() && node.weakness_of(node.id()).is_some();
+    lacks_lease || logs.system.is_stuck() || logs.misses_leaders()
+}
+
 /// Whether a node that works alone has a data cluster with a replica that can serve it, or has none.
-/// In a group, no data cluster makes a node unready.
+/// In a group, a data cluster that fails on every node makes no node unready.
 fn serves_data(parts: &NodeParts) -> bool {
     let led = parts.all_led();
     parts.peers.is_some()

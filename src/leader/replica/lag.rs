@@ -113,7 +113,16 @@ impl Replicas {
     /// Whether the replica lags, and the others can do without it.
     pub(super) fn lags(&self, member: &Member) -> bool {
         let lags = member.status.lock().lag.lags(self.runtime.now());
-        lags && self.majority_duration(member).is_some()
+        (lags || self.has_slow_log(member)) && self.majority_duration(member).is_some()
+    }
+
+    /// Whether the replica is on another node whose disk is slow. It applies an entry only after that
+    /// node has stored it, so it would delay writes again each time it returned.
+    fn has_slow_log(&self, member: &Member) -> bool {
+        self.log.node.slower_nodes().into_iter().any(|node| {
+            let replica = self.replica(member.id);
+            replica.is_some_and(|it| it.location == ReplicaLocation::Embedded(node))
+        })
     }
 
     /// The time for which a replica may be silent. One whose node still answers polls probably

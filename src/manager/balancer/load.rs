@@ -19,6 +19,8 @@ pub(crate) enum Health {
     Lost,
     /// It does not answer, or its disk is full. It keeps what it has, and gets nothing.
     Down,
+    /// It has or recently had a slow disk or broken links. It gets only what no other node can take.
+    Impaired,
     /// It gets members that are missing.
     Answers,
     /// It has answered for a while, and also takes load off others.
@@ -116,7 +118,7 @@ impl<'a> Loads<'a> {
 
     /// The nodes that may get a member by these rules.
     pub(super) fn open_nodes(&self, placement: &Placement) -> impl Iterator<Item = NodeId> {
-        let is_open = |it: &&Node| placement.admits(it) && self.health(it.id) >= Health::Answers;
+        let is_open = |it: &&Node| placement.admits(it) && self.health(it.id) > Health::Down;
         self.catalog.nodes.values().filter(is_open).map(|it| it.id)
     }
 
@@ -142,6 +144,7 @@ impl<'a> Loads<'a> {
             (
                 !self.keeps_rows(*it),
                 crowd,
+                self.health(*it) == Health::Impaired,
                 !roles.contains_key(it),
                 self.bytes(*it),
             )
@@ -157,7 +160,7 @@ impl<'a> Loads<'a> {
     ) -> Option<NodeId> {
         nodes_with(roles, role).min_by_key(|it| {
             let leads = cluster.group.expected_leader() == Some(*it);
-            let is_up = self.health(*it) >= Health::Answers;
+            let is_up = self.health(*it) > Health::Down;
             (
                 is_up,
                 self.keeps_rows(*it),

@@ -83,6 +83,7 @@ pub(crate) fn health(group: &GroupHandle) -> BTreeMap<NodeId, Health> {
         Some(silence) if *silence >= group.parts.replace_after => Health::Lost,
         _ if id != group.node && !node.neighbours.answers(id) => Health::Down,
         _ if node.has_full_disk(id) => Health::Down,
+        _ if node.is_impaired(id) => Health::Impaired,
         _ => Health::Answers,
     };
     group

@@ -43,7 +43,7 @@ pub(super) fn next_moves(
     // Those with the fewest voters that answer are in the greatest danger.
     clusters.sort_by_cached_key(|it| {
         let roles = it.group.assignment.roles();
-        let answering = nodes_with(&roles, Voter).filter(|it| loads.health(*it) >= Health::Answers);
+        let answering = nodes_with(&roles, Voter).filter(|it| loads.health(*it) > Health::Down);
         (answering.count(), it.created_at)
     });
     let mut owners = Vec::from_iter(
@@ -103,6 +103,7 @@ pub(crate) fn founders(
         let rank = |it: &NodeId| {
             (
                 !loads.keeps_rows(*it),
+                loads.health(*it) == Health::Impaired,
                 loads.leaders(*it),
                 loads.bytes(*it),
                 Some(*it) != near,

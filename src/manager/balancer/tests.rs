@@ -237,3 +237,11 @@ fn an_order_for_the_node_that_leads_is_withdrawn() {
         [order(None)]
     );
 }
+
+#[test]
+fn an_impaired_node_votes_in_a_new_database_but_does_not_lead_it() {
+    let mut world = World::new(&[""; 3], 0);
+    world.health.insert(NodeId(1), Health::Impaired);
+    let nodes = founders(&world.catalog, &world.health, None, Some(NodeId(1)));
+    assert_eq!(Vec::from_iter(nodes.iter().map(|it| it.0.0)), [2, 3, 1]);
+}
