@@ -16,6 +16,7 @@ mod proxy;
 mod register;
 mod rest_reads;
 mod shards;
+mod slow_disk;
 mod stage;
 
 use std::cell::Cell;
@@ -83,6 +84,9 @@ faults! {
     partition: Partition,
     one_way: OneWay,
     ring: Ring,
+    cut_link: CutLink,
+    large_packets: LargePackets,
+    slow_leader: SlowLeader,
     bad_links: BadLinks,
     clock_jumps: ClockJumps,
     full_disk: FullDisk,
@@ -90,6 +94,11 @@ faults! {
     power_loss: PowerLoss,
     hidden_endpoint: HiddenEndpoint,
     rolling_restart: RollingRestart,
+}
+
+#[test]
+fn all_nodes_serve_while_the_link_between_two_leaders_is_cut() {
+    run(Fault::CutLink, Members::Stay, 1);
 }
 
 #[test]

@@ -12,9 +12,10 @@ use tokio::time::sleep;
 
 use super::connection::{CLOSED, DATABASE, ask, column, connect, require, until};
 use super::load::{Load, numbers};
-use super::network::{calls, cut, from, to};
+use super::network::{LARGE, calls, cut, from, to};
 use super::power;
 use super::proxy::Proxy;
+use super::slow_disk;
 use super::stage::{self, ENDPOINT, GUEST, NODES, Stage};
 
 /// The time after which every node has noticed a fault and all leases have ended.
@@ -31,6 +32,9 @@ pub(super) enum Fault {
     Partition,
     OneWay,
     Ring,
+    CutLink,
+    LargePackets,
+    SlowLeader,
     BadLinks,
     ClockJumps,
     FullDisk,
@@ -103,7 +107,15 @@ impl<'a> Nemesis<'a> {
         if fault == Fault::Upgrade {
             stage.release.set(stage::Release::Previous);
         }
+        if fault == Fault::SlowLeader {
+            slow_disk::install();
+        }
         stage.found().await?;
+        if fault == Fault::CutLink {
+            // The first node keeps leading the system group.
+            ask(0, DATABASE, "CALL pyql.move_leader(2)").await?;
+            stage::leader_among(&[1]).await?;
+        }
         if stage.is_sharded {
             super::shards::found(stage).await?;
         }
@@ -184,6 +196,9 @@ impl<'a> Nemesis<'a> {
                 self.endure(&links.map(|(one, other)| from(one) + &to(other)), &[last])
                     .await
             }
+            (Fault::CutLink, _) => self.cut_link(variant, leader).await,
+            (Fault::LargePackets, _) => self.lose_large_packets(variant, leader).await,
+            (Fault::SlowLeader, _) => self.slow_down(variant, leader).await,
             (Fault::BadLinks, _) => self.spoil_links(variant).await,
             (Fault::ClockJumps, _) => self.jump(leader, if variant == 1 { 1 } else { -1 }).await,
             (Fault::FullDisk, 2) => self.fill_most([next, last]).await,
@@ -260,6 +275,58 @@ impl<'a> Nemesis<'a> {
             return Ok(());
         }
         self.are_served_by(serving).await
+    }
+
+    /// Cuts a leader off from the node that has founded the system group, or lets calls to it fail.
+    async fn cut_link(&self, variant: usize, leader: usize) -> Result<(), String> {
+        let other = usize::from(leader == 0);
+        let (packets, serving) = match variant {
+            0 => (
+                vec![from(leader) + &to(other), from(other) + &to(leader)],
+                &NODES[..],
+            ),
+            1 => (vec![from(other) + &to(leader) + &calls()], &NODES[..]),
+            _ => (vec![to(leader) + &calls()], &others(leader)[..]),
+        };
+        cut(&packets);
+        // Catalog leases outlast the leases of replicas.
+        sleep(NOTICED * 3).await;
+        self.are_served_by(serving).await
+    }
+
+    async fn lose_large_packets(&self, variant: usize, leader: usize) -> Result<(), String> {
+        let [next, _] = others(leader);
+        let links = [from(leader), to(leader), from(leader) + &to(next)];
+        cut(&[links[variant].clone() + LARGE]);
+        self.is_replaced(leader).await?;
+        let create = format!(
+            "DROP TABLE IF EXISTS wide; CREATE TABLE wide AS SELECT '{}' AS v",
+            "x".repeat(50_000)
+        );
+        until("a large row is written", async || {
+            ask(next, DATABASE, &create).await
+        })
+        .await
+        .map(drop)
+    }
+
+    async fn slow_down(&self, variant: usize, leader: usize) -> Result<(), String> {
+        slow_disk::set_delay(leader, Duration::from_secs([3, 3600, 1][variant]));
+        let replaced = self.is_replaced(leader).await;
+        slow_disk::set_delay(leader, Duration::ZERO);
+        replaced
+    }
+
+    /// Waits until a node that still runs leads nothing, and the other nodes serve.
+    async fn is_replaced(&self, node: usize) -> Result<(), String> {
+        until("the impaired node leads nothing", async || {
+            let metrics = stage::get(node, "/metrics").await?;
+            let mut lacking = vec!["pyql_impaired 1", "pyql_leader 0", "pyql_clusters_led 0"];
+            lacking.retain(|it| !metrics.lines().any(|line| line == *it));
+            require(lacking.is_empty(), lacking)
+        })
+        .await?;
+        self.are_served_by(&others(node)).await
     }
 
     /// One long pause, and then pauses of the leader that end before, in or after an election.

@@ -60,6 +60,9 @@ pub(super) fn calls() -> String {
     format!("tcp dport {PEER} ")
 }
 
+/// Selects the packets that a link with a wrong MTU would lose.
+pub(super) const LARGE: &str = "meta length > 1400 ";
+
 /// Drops exactly the selected packets from now on.
 pub(super) fn cut(selections: &[String]) {
     let rules: Vec<_> = selections

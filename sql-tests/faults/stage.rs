@@ -157,6 +157,7 @@ impl Stage {
 
     fn spawn(&self, host: usize, flags: &str) {
         let mut command = network::on(host);
+        super::slow_disk::preload(&mut command, host);
         let clock = disk(host).join("clock");
         if clock.exists() {
             command

@@ -1,6 +1,6 @@
 //! A deterministic simulation of a group of nodes, described in `docs/simulation.md`.
 //!
-//! [`random`] and [`rules`] are the tests. They act on a [`world::World`] of processes and a
+//! [`random`], [`rules`] and [`impaired`] are the tests. They act on a [`world::World`] of processes and a
 //! network, in which clients write a history that is checked at the end.
 
 #![cfg(test)]
@@ -9,6 +9,7 @@
 
 mod client;
 mod history;
+mod impaired;
 mod network;
 mod process;
 mod random;

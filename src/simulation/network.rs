@@ -13,6 +13,9 @@ use tokio::sync::oneshot;
 use super::process::AGENT;
 use super::world::World;
 
+/// The size above which messages are lost on a link with a wrong MTU.
+pub(super) const MTU_BYTES: usize = 1400;
+
 /// A call or an answer between two machines.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Message {
@@ -23,6 +26,7 @@ pub(super) struct Message {
     /// Whether it is a call about the catalog: for a lease, or a change.
     pub(super) is_catalog: bool,
     pub(super) is_answer: bool,
+    pub(super) bytes: usize,
 }
 
 impl Message {
@@ -38,6 +42,8 @@ pub(super) struct Network {
     pub(super) cuts: Vec<Box<dyn Fn(Message) -> bool + Send>>,
     /// The time that every message takes at least.
     pub(super) latency: Duration,
+    /// A machine whose messages take longer by this time.
+    pub(super) distant: Option<(u64, Duration)>,
     pub(super) lost_percent: u64,
     pub(super) delayed_percent: u64,
     pub(super) repeated_percent: u64,
@@ -76,6 +82,7 @@ fn call(
         is_log,
         is_catalog,
         is_answer: false,
+        bytes: bytes.len(),
     };
     if world.chance(world.network.lock().repeated_percent) {
         let again = exchange(world.clone(), message, bytes.clone());
@@ -118,6 +125,7 @@ async fn exchange(world: Arc<World>, call: Message, bytes: Vec<u8>) -> Option<Ve
             from: call.to,
             to: call.from,
             is_answer: true,
+            bytes: answer.len(),
             ..call
         },
     )
@@ -140,7 +148,12 @@ async fn travel(world: &World, message: Message) -> Option<()> {
     } else {
         2000
     };
-    let latency = world.network.lock().latency;
+    let distant = world
+        .network
+        .lock()
+        .distant
+        .filter(|it| message.touches(it.0));
+    let latency = world.network.lock().latency + distant.map_or(Duration::ZERO, |it| it.1);
     world
         .runtime
         .sleep(latency + Duration::from_micros(500 + world.below(most_micros)))

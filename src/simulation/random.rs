@@ -10,7 +10,7 @@ use pyql_log::command::CatalogCommand;
 use tokio_util::sync::CancellationToken;
 
 use super::client::{KEYS, WriteMethod};
-use super::network::Network;
+use super::network::{MTU_BYTES, Network};
 use super::world::{HEAL_MAX, HEIR, USER, World};
 use super::{Verdict, chosen_seeds, simulate};
 
@@ -47,6 +47,7 @@ enum Fault {
     LoseAnswers,
     LoseReplicaAnswers,
     LoseLog,
+    LoseLargeMessages,
     BadNetwork,
     FailReplica,
     FailAllReplicas,
@@ -80,6 +81,7 @@ fn choose(world: &World, compacts: bool) -> Fault {
         LoseAnswers,
         LoseReplicaAnswers,
         LoseLog,
+        LoseLargeMessages,
         BadNetwork,
         BadNetwork,
         FailReplica,
@@ -126,6 +128,7 @@ async fn inject(world: &Arc<World>, shard: &Arc<World>, fault: Fault, at: u64) {
             world.cut(move |it| it.touches(at) && it.is_answer && !it.is_log)
         }
         Fault::LoseLog => world.cut(move |it| it.touches(at) && it.is_log),
+        Fault::LoseLargeMessages => world.cut(move |it| it.touches(at) && it.bytes > MTU_BYTES),
         Fault::BadNetwork => {
             let mut network = world.network.lock();
             network.lost_percent = world.below(15);
@@ -274,7 +277,15 @@ async fn faults_under_load(world: Arc<World>) -> Verdict {
         world.sleep(world.below(400)).await;
         let shard = world.any(&[&world, &world, &other, &revoked]);
         let targets = [world.machines(), shard.leaders(), shard.leaders()].concat();
-        inject(&world, shard, choose(&world, compacts), world.any(&targets)).await;
+        let fault = choose(&world, compacts);
+        inject(&world, shard, fault, world.any(&targets)).await;
+        if matches!(
+            fault,
+            Fault::Unlink(_) | Fault::LoseLargeMessages | Fault::Hang("pyql-log")
+        ) {
+            // The next fault then strikes at about the time of a leadership transfer.
+            world.sleep(world.below(4000)).await;
+        }
         world.sleep(world.below(world.any(&[200, 800, 2000]))).await;
         match world.below(6) {
             0..3 => world.calm().await,

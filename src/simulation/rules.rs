@@ -51,7 +51,7 @@ where
     panic!("no seed shows {flaw:?} without {rule:?}");
 }
 
-fn require(holds: bool, flaw: &str) -> Verdict {
+pub(super) fn require(holds: bool, flaw: &str) -> Verdict {
     holds.then_some(()).ok_or_else(|| flaw.to_owned())
 }
 

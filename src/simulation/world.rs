@@ -96,7 +96,7 @@ impl World {
     }
 
     /// Has the data cluster opened, as clients of all nodes would.
-    fn note_demand(&self) {
+    pub(super) fn note_demand(&self) {
         for process in self.processes.lock().values() {
             if let Some(groups) = process.node.get() {
                 groups.parts().logs.demand.note(self.cluster);
