@@ -203,7 +203,7 @@ pub(super) fn after_rows(schema: &Schema) -> Vec<SchemaChange> {
     let texts = schema
         .comments
         .iter()
-        .map(|(on, it)| (*on, Remark::Text(Some(it.clone()))));
+        .map(|(on, it)| (*on, Remark::Text(Some(it.to_string()))));
     let properties = schema
         .properties
         .iter()

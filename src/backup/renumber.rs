@@ -100,7 +100,7 @@ impl Renumbering {
             partitioning: map(&old.partitioning, table, |it| {
                 Arc::new(self.partitioning(it))
             }),
-            comments: map(&old.comments, target, String::clone),
+            comments: map(&old.comments, target, Arc::clone),
             properties: map(&old.properties, target, |it| self.properties(it)),
             privileges: map(
                 &old.privileges,

@@ -186,7 +186,7 @@ impl Schema {
 
     fn put_remark(&mut self, on: CommentTarget, remark: &Remark) {
         match remark {
-            Remark::Text(Some(text)) => self.comments.insert(on, text.clone()),
+            Remark::Text(Some(text)) => self.comments.insert(on, text.as_str().into()),
             Remark::Text(None) => self.comments.remove(&on),
             Remark::Properties(it) if *it == Properties::default() => {
                 self.properties.remove(&on);

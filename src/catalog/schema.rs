@@ -54,8 +54,8 @@ pub struct Schema {
     /// The tables after DISABLE TRIGGER ALL. Foreign keys from and to them are deferred.
     pub disabled_triggers: BTreeSet<TableId>,
     pub types: BTreeMap<ObjectId, Arc<UserType>>,
-    /// The texts of COMMENT ON.
-    pub comments: SharedMap<CommentTarget, String>,
+    /// The texts of COMMENT ON. They are shared, because each schema with temporary objects has them all.
+    pub comments: SharedMap<CommentTarget, Arc<str>>,
     /// The properties of the objects that have other than the default ones.
     pub properties: SharedMap<CommentTarget, Properties>,
     /// The imports that version 0.3.0 has left unfinished, by the uuid of their database.

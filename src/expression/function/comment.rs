@@ -48,7 +48,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
 
 fn comment(call: &Call<'_>, on: CommentTarget) -> Value {
     let found = call.context.schema.comments.get(&on);
-    found.map_or(Value::Null, |text| Value::text(text.as_str()))
+    found.map_or(Value::Null, |text| Value::text(text.clone()))
 }
 
 fn described(call: &Call<'_>, oid: &Value, catalog: &str) -> Result<Value> {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
+use pyql_base::limits::spend;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::properties::Properties;
 use pyql_catalog::schema::{CommentTarget, Namespace, Schema, Table};
@@ -53,7 +54,7 @@ pub(super) struct DdlPlanner<'a> {
     /// The properties that the statement may have changed.
     pub(super) properties: BTreeMap<CommentTarget, Properties>,
     /// The comments that new objects copy from their sources, as with LIKE.
-    pub(super) comments: Vec<(CommentTarget, String)>,
+    pub(super) comments: Vec<(CommentTarget, Arc<str>)>,
     pub(super) next_object: u32,
     pub(super) next_temporary: u32,
     pub(super) on_commit: Option<(TableId, OnCommit)>,
@@ -214,6 +215,8 @@ impl<'a> DdlPlanner<'a> {
 
     /// Adds a change and applies it to the working copy.
     pub(super) fn change(&mut self, mut change: SchemaChange) -> Result<()> {
+        // One statement can make many large changes, such as one for each partition.
+        spend(1)?;
         self.add_collators(&mut change)?;
         Arc::make_mut(&mut self.schema).apply_one(&change)?;
         self.check_persistence(&change)?;

@@ -159,7 +159,7 @@ impl DdlPlanner<'_> {
             .schema
             .comments
             .get(&CommentTarget::of_namespace(old))
-            .cloned();
+            .map(ToString::to_string);
         self.change(SchemaChange::Comment {
             on: CommentTarget::of_namespace(new),
             remark: Remark::Text(text),

@@ -48,7 +48,7 @@ impl DdlPlanner<'_> {
             self.copy_comment(*on, *on);
         }
         for (on, text) in std::mem::take(&mut self.comments) {
-            let remark = Remark::Text(Some(text));
+            let remark = Remark::Text(Some(text.to_string()));
             self.change(SchemaChange::Comment { on, remark })?;
         }
         for (on, new) in std::mem::take(&mut self.properties) {

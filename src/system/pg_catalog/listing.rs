@@ -1,5 +1,7 @@
 //! PostgreSQL's views over its catalogs: pg_tables, pg_indexes, pg_sequences.
 
+use std::sync::Arc;
+
 use pyql_catalog::schema::{CommentTarget, Namespace};
 use pyql_expression::function::{definitions, names};
 use pyql_types::{Row, Value};
@@ -45,7 +47,7 @@ pub(super) fn tables(view: &CatalogView) -> SparseRows {
 /// The comments on objects of the data cluster.
 pub(crate) fn descriptions(view: &CatalogView) -> SparseRows {
     const COLUMNS: &[&str] = &["objoid", "classoid", "objsubid", "description"];
-    let row = |(on, text): (&CommentTarget, &String)| {
+    let row = |(on, text): (&CommentTarget, &Arc<str>)| {
         let (object, class, column) = match on {
             CommentTarget::Relation(id) => (id.0, CLASS, 0),
             CommentTarget::Column(table, column) => (table.0, CLASS, column.0),
@@ -59,7 +61,7 @@ pub(crate) fn descriptions(view: &CatalogView) -> SparseRows {
             oid(object),
             oid(class),
             Value::Int(column.into()),
-            Value::text(text.as_str()),
+            Value::text(text.clone()),
         ])
     };
     let mut rows: Vec<Row> = view.schema.comments.iter().filter_map(row).collect();
@@ -86,9 +88,9 @@ pub(crate) fn descriptions(view: &CatalogView) -> SparseRows {
 /// The comment on the data cluster itself.
 pub(crate) fn shared_descriptions(view: &CatalogView) -> SparseRows {
     let text = view.schema.comments.get(&CommentTarget::Database);
-    let row = |text: &String| {
+    let row = |text: &Arc<str>| {
         let database = oid(view.cluster.id.oid());
-        vec![database, oid(DATABASE), Value::text(text.as_str())]
+        vec![database, oid(DATABASE), Value::text(text.clone())]
     };
     let rows = text.map(row).into_iter().collect();
     SparseRows::new(&["objoid", "classoid", "description"], rows)
