@@ -2,7 +2,7 @@
 
 use std::ffi::{c_int, c_long};
 
-use pyql_base::limits::memory::Counting;
+use pyql_base::limits::memory::{Counting, set_purge};
 
 /// Values are often created on one thread and dropped on another, for which the
 /// C library's allocator is slow. The allocator also counts what it hands out,
@@ -19,10 +19,12 @@ const PURGE_DELAY_MILLIS: c_long = 100;
 
 unsafe extern "C" {
     fn mi_option_set_default(option: c_int, value: c_long);
+    safe fn mi_collect(force: bool);
 }
 
 fn main() -> std::process::ExitCode {
     // SAFETY: no other thread runs yet that could read the option.
     unsafe { mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MILLIS) };
+    set_purge(|| mi_collect(true));
     pyql::run()
 }

@@ -87,7 +87,7 @@ impl Job {
             user: user.id,
             request,
             dispatch: dispatch.clone(),
-            limits: Arc::new(limits.of_user(&user.name)),
+            limits: Arc::new(limits.of_user(dispatch.catalog().quota_user(user))),
             cancel,
             calls: sender,
             progress: Mutex::new((progress, Arc::default())),

@@ -48,7 +48,7 @@ use parking_lot::Mutex;
 use pyql_auth::account::is_admin;
 use pyql_auth::audit::{AuditEntry, AuditOutcome};
 use pyql_base::error::{Error, Result};
-use pyql_catalog::User;
+use pyql_catalog::{Catalog, User};
 use pyql_dispatch::Dispatch;
 use pyql_types::id::UserId;
 use uuid::Uuid;
@@ -104,7 +104,7 @@ impl Backups {
             return Err(Error::unavailable("an earlier job with this id is ending"));
         }
         let mut entry = audit_entry(user, client, &request);
-        if let Err(error) = make_room(&jobs, user) {
+        if let Err(error) = make_room(&jobs, &dispatch.catalog(), user) {
             entry.end_with(Some(&error));
             return Err(error);
         }
@@ -159,12 +159,16 @@ fn audit_entry(user: &User, client: Option<SocketAddr>, request: &JobRequest) ->
     entry
 }
 
-fn make_room(jobs: &Jobs, user: &User) -> Result<()> {
-    let own = || jobs.values().filter(|it| it.user == user.id);
-    if own().count() < USER_JOBS_MAX && (jobs.len() < JOBS_MAX || is_admin(user)) {
+fn make_room(jobs: &Jobs, catalog: &Catalog, user: &User) -> Result<()> {
+    let account = catalog.account_of(user.id);
+    let of_account = jobs
+        .values()
+        .filter(|it| catalog.account_of(it.user) == account);
+    if of_account.count() < USER_JOBS_MAX && (jobs.len() < JOBS_MAX || is_admin(user)) {
         return Ok(());
     }
-    let oldest = own().max_by_key(|it| it.silence());
+    let own = jobs.values().filter(|it| it.user == user.id);
+    let oldest = own.max_by_key(|it| it.silence());
     if let Some(job) = oldest.filter(|it| it.silence() > YIELDS_AFTER) {
         job.cancel.cancel();
     }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pyql_base::limits::QuotaUser;
 use pyql_types::id::UserId;
 
 use super::{Catalog, User, UserKind};
@@ -26,5 +27,13 @@ impl Catalog {
     /// See [`account_of`].
     pub fn account_of(&self, user: UserId) -> UserId {
         account_of(&self.users, user)
+    }
+
+    /// The user as whom a role takes connections, memory, threads and temporary space of a node.
+    pub fn quota_user(&self, user: &User) -> QuotaUser {
+        QuotaUser {
+            key: self.account_of(user.id).to_string().into(),
+            is_admin: user.kind == UserKind::Admin,
+        }
     }
 }

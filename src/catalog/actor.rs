@@ -32,7 +32,7 @@ pub struct Actor {
     /// The user of the role; `None` for the system itself and for an actor without privileges.
     pub user: Option<Arc<User>>,
     pub name: Arc<str>,
-    /// The user who has logged in, to whom the use of the node's resources is charged.
+    /// The user who has logged in.
     pub login: Arc<str>,
     /// The setting `row_security`. If it is off, a statement fails instead of having rows filtered
     /// out.

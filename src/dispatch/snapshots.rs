@@ -32,9 +32,11 @@ impl<'a> WantedSnapshot<'a> {
         level: ReadLevel,
         schema: SchemaVersion,
     ) -> WantedSnapshot<'a> {
+        let node = &transaction.cluster.log.node;
+        let account = |user| node.with_catalog(|catalog| catalog.account_of(user));
         WantedSnapshot {
             cluster: &transaction.cluster,
-            user: transaction.user,
+            user: transaction.user.map(account),
             level,
             schema,
             query: None,

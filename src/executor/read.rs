@@ -248,7 +248,7 @@ impl Reader {
             gathered: Vec::new(),
             ended: false,
         };
-        let user = &request.context.actor.login;
+        let user = request.context.limits.user_key();
         let unwanted = stream.unwanted();
         let job = Box::new(move |turn: &Arc<ComputePermit>| stream.run(&source, turn));
         slow.run(user, unwanted, job)

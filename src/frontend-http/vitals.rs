@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use pyql_base::limits::machine_bytes;
+use pyql_base::limits::{machine_bytes, resident_bytes};
 use pyql_dispatch::Dispatch;
 use pyql_log::DamageSummary;
 use serde::{Deserialize, Serialize};
@@ -127,12 +127,4 @@ fn kept_files(dispatch: &Dispatch) -> Vec<(String, String)> {
         )
     });
     described.collect()
-}
-
-/// The memory of this process that the kernel cannot take back; `None` except on Linux.
-pub(super) fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|it| it.strip_prefix("RssAnon:"))?;
-    let kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
-    Some(kib << 10)
 }

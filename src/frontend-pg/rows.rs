@@ -38,7 +38,7 @@ impl Connection {
         // Once a follower has sent rows, it can no longer leave the request to the leader.
         let is_last = self.is_last_of_query != Some(false) && limit.is_none();
         let may_flush = self.attempt.is_none_or(|it| it.is_last && is_last);
-        let user = self.session.user();
+        let user = self.session.control().user_key();
         let mut encoder = Encoder {
             names,
             columns: &plan.columns,
@@ -57,9 +57,7 @@ impl Connection {
                 // Results that arrive as a whole are small.
                 let bytes = source.more.as_ref().map_or(0, |_| row_bytes(&row));
                 self.wire.check_room(bytes)?;
-                offload_if_large(&user.name, bytes, || {
-                    encoder.put_row(&mut self.wire.out, &row)
-                })??;
+                offload_if_large(user, bytes, || encoder.put_row(&mut self.wire.out, &row))??;
                 drop(row);
                 rows += 1;
                 if self.wire.out.len() >= FLUSH_SIZE {

@@ -74,7 +74,8 @@ impl JoinManager {
         let join_turns = &self.group.parts.join_turns;
         join_turns.retain(|_, turns| Arc::strong_count(turns) > 1);
         let all = || Arc::new(Semaphore::new(JOINS_PER_USER_MAX));
-        let turns = join_turns.entry(user).or_insert_with(all).clone();
+        let account = self.group.catalog().account_of(user);
+        let turns = join_turns.entry(account).or_insert_with(all).clone();
         turns.try_acquire_owned().map_err(|_| {
             Error::unavailable(format!(
                 "a user can run {JOINS_PER_USER_MAX} joins at a time"

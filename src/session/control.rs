@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::{Limits, NodeLimits, Reservation};
+use pyql_base::limits::{Limits, NodeLimits, QuotaUser, Reservation};
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_endpoint::RowStream;
 use pyql_leader::cluster::DataCluster;
@@ -45,13 +45,13 @@ struct CancelState {
 }
 
 impl SessionControl {
-    pub(crate) fn new(runtime: Runtime, node: Arc<NodeLimits>, user: &str) -> SessionControl {
+    pub(crate) fn new(runtime: Runtime, node: Arc<NodeLimits>, user: QuotaUser) -> SessionControl {
         let cancel = Arc::<CancelState>::default();
         let watched = cancel.clone();
         let limits = Limits::new(node, move || watched.is_unwanted()).of_user(user);
         SessionControl {
             cancel,
-            limits: Arc::new(limits),
+            limits: Arc::new(limits.of_current_client()),
             runtime,
             copy_deadline: None,
         }
@@ -100,6 +100,11 @@ impl SessionControl {
 
     pub(crate) fn limits(&self) -> &Arc<Limits> {
         &self.limits
+    }
+
+    /// See [`Limits::user_key`].
+    pub fn user_key(&self) -> &Arc<str> {
+        self.limits.user_key()
     }
 
     /// Reserves memory that the session keeps between statements.

@@ -66,8 +66,13 @@ impl Environment {
         variables: SessionVariables,
     ) -> Environment {
         let runtime = dispatch.runtime().clone();
-        let control = SessionControl::new(runtime, dispatch.limits().clone(), &user.name);
-        let roles = Roles::of(&dispatch.catalog(), cluster.id, user.id);
+        let catalog = dispatch.catalog();
+        let control = SessionControl::new(
+            runtime,
+            dispatch.limits().clone(),
+            catalog.quota_user(&user),
+        );
+        let roles = Roles::of(&catalog, cluster.id, user.id);
         let observer = SessionMonitor {
             dispatch: dispatch.clone(),
             cluster: cluster.clone(),

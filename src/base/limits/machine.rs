@@ -13,6 +13,14 @@ pub fn memory() -> u64 {
     known.into_iter().flatten().min().unwrap_or(MEMORY_UNKNOWN)
 }
 
+/// The memory of this process that the kernel cannot take back; `None` except on Linux.
+pub fn resident_bytes() -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let line = status.lines().find_map(|it| it.strip_prefix("RssAnon:"))?;
+    let kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
+    Some(kib << 10)
+}
+
 /// Free bytes on the file system of a directory.
 pub(crate) fn free_disk(directory: &Path) -> Option<u64> {
     use std::os::unix::ffi::OsStrExt;

@@ -6,7 +6,12 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicIsize, Ordering};
+use std::thread::{self, Thread};
+use std::time::Duration;
+
+use super::attribution;
 
 /// The number of bytes by which a thread's count may differ from what it has
 /// added to the count of the process.
@@ -15,7 +20,21 @@ const UNREPORTED_MAX: usize = 256 << 10;
 /// The sum of the bytes that all threads have reported.
 static PROCESS_BYTES: AtomicIsize = AtomicIsize::new(0);
 
+/// The value of [`PROCESS_BYTES`] above which [`WAITING`] is woken.
+static WAKE_ABOVE: AtomicIsize = AtomicIsize::new(isize::MAX);
+static WAITING: OnceLock<Thread> = OnceLock::new();
+
+static PURGE: OnceLock<fn()> = OnceLock::new();
+
+/// A statement checks its limits whenever it has allocated this much, however little work it has
+/// counted meanwhile.
+pub(super) const CHECK_EVERY_BYTES: isize = 16 << 20;
+
 thread_local! {
+    /// The units of work that are left until the thread checks the limits of its statement.
+    pub(super) static UNITS: Cell<usize> = const { Cell::new(usize::MAX) };
+    /// The value of [`THREAD_BYTES`] above which that check is due at once.
+    pub(super) static CHECK_ABOVE: Cell<isize> = const { Cell::new(isize::MAX) };
     /// Bytes allocated minus bytes freed by this thread. Negative for a thread
     /// that frees memory that other threads have allocated.
     static THREAD_BYTES: Cell<isize> = const { Cell::new(0) };
@@ -56,15 +75,20 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Counting<A> {
     }
 
     unsafe fn dealloc(&self, allocated: *mut u8, layout: Layout) {
+        attribution::freeing(allocated as usize, layout.size());
         // SAFETY: see above.
         unsafe { self.0.dealloc(allocated, layout) };
         count(-(layout.size() as isize));
     }
 
     unsafe fn realloc(&self, allocated: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        attribution::freeing(allocated as usize, layout.size());
         // SAFETY: see above.
         let moved = unsafe { self.0.realloc(allocated, layout, size) };
-        if !moved.is_null() {
+        if moved.is_null() {
+            attribution::allocated(allocated as usize, layout.size());
+        } else {
+            attribution::allocated(moved as usize, size);
             count(size as isize - layout.size() as isize);
         }
         moved
@@ -73,6 +97,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Counting<A> {
 
 fn count_allocated(allocated: *mut u8, size: usize) {
     if !allocated.is_null() {
+        attribution::allocated(allocated as usize, size);
         count(size as isize);
     }
 }
@@ -93,7 +118,39 @@ pub fn report() {
     ALLOWANCE.set(LAST_REPORT.try_with(|_| UNREPORTED_MAX).unwrap_or(0));
     let bytes = THREAD_BYTES.get();
     let unreported = bytes - REPORTED_BYTES.replace(bytes);
-    PROCESS_BYTES.fetch_add(unreported, Ordering::Relaxed);
+    let process = PROCESS_BYTES.fetch_add(unreported, Ordering::Relaxed) + unreported;
+    if bytes > CHECK_ABOVE.get() {
+        CHECK_ABOVE.set(bytes + CHECK_EVERY_BYTES);
+        // Zero would mean that the work has already failed.
+        UNITS.set(UNITS.get().min(1));
+    }
+    if process > WAKE_ABOVE.load(Ordering::Relaxed)
+        && let Some(waiting) = WAITING.get()
+    {
+        waiting.unpark();
+    }
+}
+
+/// Blocks until the process has allocated more than `bytes`, at most for `timeout`. May return
+/// early. Only one thread of a process can use this.
+pub(super) fn wait_until_above(bytes: usize, timeout: Duration) {
+    WAITING.get_or_init(thread::current);
+    WAKE_ABOVE.store(bytes as isize, Ordering::Relaxed);
+    if of_process() <= bytes {
+        thread::park_timeout(timeout);
+    }
+    WAKE_ABOVE.store(isize::MAX, Ordering::Relaxed);
+}
+
+/// Sets the function that makes the allocator return its free memory to the system.
+pub fn set_purge(purge: fn()) {
+    PURGE.get_or_init(|| purge);
+}
+
+pub(super) fn purge() {
+    if let Some(purge) = PURGE.get() {
+        purge();
+    }
 }
 
 /// Bytes that this thread has allocated minus those that it has freed.

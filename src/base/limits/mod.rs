@@ -8,17 +8,21 @@
 //! allows, or when the whole process holds too much.
 //!
 //! The allocator counts the memory ([`memory`]), so nothing has to be
-//! estimated.
+//! estimated. The [`watchdog`] stops clients whose memory none of these limits counts.
 //!
 //! Not handled: a single call of a library function, such as a search in a text
 //! of a gigabyte, is not interrupted.
 
+mod attribution;
 pub(crate) mod machine;
 pub mod memory;
 pub mod network;
+mod pool;
 mod reservation;
 pub mod scope;
 mod sort;
+mod victims;
+pub mod watchdog;
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -30,7 +34,9 @@ use parking_lot::Mutex;
 use crate::error::{Error, Result, SqlState};
 use crate::runtime::{Instant, offload};
 
-pub use machine::memory as machine_bytes;
+pub use attribution::ClientId;
+pub use machine::{memory as machine_bytes, resident_bytes};
+pub use pool::{FairPool, PoolPermit, PoolRefusal, QuotaUser};
 pub use reservation::Reservation;
 pub use scope::{StopCondition, append, check_allocation, check_value, push, spend};
 pub use sort::sorted;
@@ -71,13 +77,21 @@ pub fn offload_if_large<T: Send>(
     if bytes < LARGE_BYTES {
         Ok(work())
     } else {
-        offload(&Arc::from(user), work).map_err(not_started)
+        offload_charged(&Arc::from(user), work)
     }
 }
 
-fn not_started(error: std::io::Error) -> Error {
-    let message = format!("the calculation cannot be started: {error}");
-    Error::new(SqlState::INSUFFICIENT_RESOURCES, message)
+/// Runs `work` on a dedicated thread, whose allocations are charged to the current client.
+fn offload_charged<T: Send>(user: &Arc<str>, work: impl FnOnce() -> T + Send) -> Result<T> {
+    let client = ClientId::current();
+    let charged = || {
+        let _charging = client.enter();
+        work()
+    };
+    offload(user, charged).map_err(|error| {
+        let message = format!("the calculation cannot be started: {error}");
+        Error::new(SqlState::INSUFFICIENT_RESOURCES, message)
+    })
 }
 
 /// The limits that all sessions of a node share.
@@ -93,9 +107,8 @@ pub struct NodeLimits {
     pub slow_statement: Option<std::time::Duration>,
     /// The initial value of `log_statement` in a new session.
     pub log_statement: String,
-    /// The maximum size of the temporary files of all sessions, in bytes.
-    temporary_bytes: u64,
-    temporary_used: AtomicU64,
+    /// The bytes for the temporary files of all sessions.
+    temporary: Arc<FairPool>,
     reserved: Mutex<ReservedByAll>,
 }
 
@@ -114,8 +127,7 @@ impl NodeLimits {
             session_temporary_bytes: free / TEMPORARY_PART / MIB as u64 * MIB as u64,
             slow_statement: None,
             log_statement: "none".to_owned(),
-            temporary_bytes: free / TEMPORARY_PART * 2,
-            temporary_used: AtomicU64::new(0),
+            temporary: FairPool::new(free / TEMPORARY_PART * 2, 0),
             reserved: Mutex::default(),
         }
     }
@@ -152,8 +164,10 @@ struct ReservedBySession {
 /// The limits for the statements of one session.
 pub struct Limits {
     node: Option<Arc<NodeLimits>>,
-    /// The user whose share of the threads for long work is used.
-    user: Arc<str>,
+    /// The user whose shares of threads, memory and temporary files are used.
+    user: QuotaUser,
+    /// The client to which other threads charge the memory of their work for the session.
+    client: ClientId,
     is_cancelled: Box<dyn Fn() -> bool + Send + Sync>,
     /// The time at which the running statement is cancelled.
     deadline: Mutex<Option<Instant>>,
@@ -179,7 +193,8 @@ impl Default for Limits {
     fn default() -> Limits {
         Limits {
             node: None,
-            user: Arc::from(""),
+            user: QuotaUser::default(),
+            client: ClientId::NONE,
             is_cancelled: Box::new(|| false),
             deadline: Mutex::new(None),
             statement_bytes: AtomicUsize::new(usize::MAX),
@@ -213,11 +228,19 @@ impl Limits {
     }
 
     /// Returns these limits, with their work and memory charged to `user`.
-    pub fn of_user(self, user: &str) -> Limits {
-        Limits {
-            user: Arc::from(user),
-            ..self
-        }
+    pub fn of_user(self, user: QuotaUser) -> Limits {
+        Limits { user, ..self }
+    }
+
+    /// Returns these limits for a session of the client for which this thread is working.
+    pub fn of_current_client(self) -> Limits {
+        let client = ClientId::current();
+        Limits { client, ..self }
+    }
+
+    /// The key under which the user's shares of the node's resources are counted.
+    pub fn user_key(&self) -> &Arc<str> {
+        &self.user.key
     }
 
     /// The limits for computing the unique keys of a row. They do not depend on
@@ -227,7 +250,7 @@ impl Limits {
         match &self.node {
             Some(node) => Limits {
                 checks_max: KEY_CHECKS_MAX,
-                ..Limits::new(node.clone(), || false).of_user(&self.user)
+                ..Limits::new(node.clone(), || false).of_user(self.user.clone())
             },
             None => Limits::default(),
         }
@@ -323,37 +346,22 @@ impl Limits {
     }
 
     /// Adds bytes to the size of the session's temporary files. Fails with
-    /// 53400 and changes nothing if that exceeds a limit.
+    /// 53400 and changes nothing if that exceeds `temp_file_limit`.
     fn grow_temporary(&self, bytes: u64) -> Result<()> {
         let used = self.temporary_used.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let limit = self.temporary_bytes.load(Ordering::Relaxed);
-        let all = self.node.as_ref().map_or(0, |node| {
-            node.temporary_used.fetch_add(bytes, Ordering::Relaxed) + bytes
-        });
-        let all_limit = self
-            .node
-            .as_ref()
-            .map_or(u64::MAX, |node| node.temporary_bytes);
-        if used <= limit && all <= all_limit {
+        if used <= limit {
             return Ok(());
         }
         self.shrink_temporary(bytes);
-        let state = SqlState::CONFIGURATION_LIMIT_EXCEEDED;
-        Err(if used > limit {
-            let limit = limit / KIB;
-            let message = format!("temporary file size exceeds temp_file_limit ({limit}kB)");
-            Error::new(state, message)
-        } else {
-            Error::new(state, "temporary files of all sessions take too much room")
-        })
+        let limit = limit / KIB;
+        let message = format!("temporary file size exceeds temp_file_limit ({limit}kB)");
+        Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message))
     }
 
     /// Subtracts bytes from the size of the session's temporary files.
     fn shrink_temporary(&self, bytes: u64) {
         self.temporary_used.fetch_sub(bytes, Ordering::Relaxed);
-        if let Some(node) = &self.node {
-            node.temporary_used.fetch_sub(bytes, Ordering::Relaxed);
-        }
     }
 }
 
@@ -362,14 +370,18 @@ impl Limits {
 pub struct TemporaryFile {
     limits: Arc<Limits>,
     bytes: u64,
+    /// The part of the space that all sessions of the node share.
+    space: Option<PoolPermit>,
 }
 
 impl TemporaryFile {
     /// Registers an empty file.
     pub fn new(limits: &Arc<Limits>) -> TemporaryFile {
+        let node = limits.node.as_ref();
         TemporaryFile {
             limits: limits.clone(),
             bytes: 0,
+            space: node.map(|node| node.temporary.empty_permit(&limits.user)),
         }
     }
 
@@ -380,6 +392,10 @@ impl TemporaryFile {
             self.limits.grow_temporary(bytes - self.bytes)?
         } else {
             self.limits.shrink_temporary(self.bytes - bytes)
+        }
+        if let Some(Err(refusal)) = self.space.as_mut().map(|space| space.resize(bytes)) {
+            self.limits.shrink_temporary(bytes - self.bytes);
+            return Err(no_temporary_space(refusal));
         }
         self.bytes = bytes;
         Ok(())
@@ -394,6 +410,17 @@ impl Drop for TemporaryFile {
     fn drop(&mut self) {
         self.limits.shrink_temporary(self.bytes);
     }
+}
+
+fn no_temporary_space(refusal: PoolRefusal) -> Error {
+    let message = match refusal {
+        PoolRefusal::ReservedForOthers => "temporary files of this user take too much room",
+        PoolRefusal::Full | PoolRefusal::ReservedForAdmins => {
+            "temporary files of all sessions take too much room"
+        }
+    };
+    Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message)
+        .hint("Drop temporary tables, or run fewer large sorts and transactions at once.")
 }
 
 fn out_of_memory(detail: String, hint: &str) -> Error {

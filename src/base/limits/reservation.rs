@@ -52,7 +52,7 @@ impl Reservation {
         let counted = session.counted;
         let bytes_now = session.bytes;
         session.counted = bytes_now;
-        let fits = node.count_reserved(&self.limits.user, counted, bytes_now);
+        let fits = node.count_reserved(&self.limits.user.key, counted, bytes_now);
         if fits || bytes <= before {
             Ok(())
         } else {
@@ -99,8 +99,13 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+    use crate::limits::QuotaUser;
 
     fn session(node: &Arc<NodeLimits>, user: &str) -> Arc<Limits> {
+        let user = QuotaUser {
+            key: user.into(),
+            is_admin: false,
+        };
         Arc::new(Limits::new(node.clone(), || false).of_user(user))
     }
 

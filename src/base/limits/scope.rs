@@ -10,9 +10,11 @@ use std::cell::{Cell, RefCell};
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use super::{LARGE_BYTES, Limits, memory, not_started};
+use super::attribution::Charging;
+use super::memory::{CHECK_ABOVE, CHECK_EVERY_BYTES, UNITS};
+use super::{LARGE_BYTES, Limits, memory, offload_charged, watchdog};
 use crate::error::{Error, Result, SqlState};
-use crate::runtime::{Instant, offload};
+use crate::runtime::Instant;
 
 /// The number of units between two checks of cancel requests, time and memory.
 /// A unit is a byte or a step that a function processes, which takes some
@@ -38,8 +40,6 @@ const ALLOCATION_UNITS: usize = 64;
 
 thread_local! {
     static COUNTS_ALLOCATIONS: Cell<bool> = const { Cell::new(false) };
-    /// The units that are left until the next check.
-    static UNITS: Cell<usize> = const { Cell::new(usize::MAX) };
     /// The size of the rows that were created since the last call of
     /// [`hand_over_rows`], in bytes.
     static ROW_BYTES: Cell<isize> = const { Cell::new(0) };
@@ -96,7 +96,12 @@ impl LongWorkLimits {
                 "canceling statement due to statement timeout",
             ));
         }
-        self.check_memory(held, more)
+        self.check_memory(held, more)?;
+        // Limits without a node are those of applying the log, which must not depend on memory.
+        if self.limits.node.is_some() {
+            watchdog::check()?;
+        }
+        Ok(())
     }
 
     fn check_memory(&self, held: usize, more: usize) -> Result<()> {
@@ -114,7 +119,13 @@ impl Limits {
             stop,
             checks: Cell::new(0),
         };
-        enter_scope(ScopeKind::Long(allowance), UNITS_PER_CHECK)
+        let mut guard = enter_scope(ScopeKind::Long(allowance), UNITS_PER_CHECK);
+        if self.checks_max < usize::MAX {
+            // The number of checks measures this work, and must be the same on all replicas.
+            CHECK_ABOVE.set(isize::MAX);
+        }
+        guard._charging = self.client.enter();
+        guard
     }
 
     /// Runs work for a statement: on this thread if it is short, otherwise
@@ -157,7 +168,7 @@ impl Limits {
                 None => done,
             }
         };
-        offload(&self.user, long).map_err(not_started)?
+        offload_charged(&self.user.key, long)?
     }
 }
 
@@ -165,6 +176,8 @@ impl Limits {
 pub struct ScopeGuard {
     outer: Option<WorkScope>,
     units: usize,
+    check_above: isize,
+    _charging: Option<Charging>,
     /// Makes the guard `!Send`.
     thread: PhantomData<*const ()>,
 }
@@ -187,6 +200,8 @@ fn enter_scope(kind: ScopeKind, units: usize) -> ScopeGuard {
         ended: None,
     };
     ScopeGuard {
+        check_above: CHECK_ABOVE.replace(scope.bytes_before + CHECK_EVERY_BYTES),
+        _charging: None,
         outer: CURRENT.replace(Some(scope)),
         units: UNITS.replace(units),
         thread: PhantomData,
@@ -210,6 +225,7 @@ impl ScopeGuard {
 impl Drop for ScopeGuard {
     fn drop(&mut self) {
         UNITS.set(self.units);
+        CHECK_ABOVE.set(self.check_above);
         let scope = CURRENT.replace(self.outer.take());
         if scope.is_some_and(|scope| matches!(scope.kind, ScopeKind::Long(_))) {
             // The thread may now be idle for long, and the lags of many such threads add up.

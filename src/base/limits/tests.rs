@@ -119,3 +119,29 @@ fn temporary_files_of_a_session_have_a_limit() {
     drop(second);
     first.resize(1000).expect("the other file is gone");
 }
+
+#[test]
+fn one_user_cannot_take_all_temporary_space() {
+    let node = Arc::new(NodeLimits {
+        temporary: FairPool::new(1000, 0),
+        ..NodeLimits::new(None, Path::new("/"))
+    });
+    let file = |user: &str, bytes| {
+        let user = QuotaUser {
+            key: user.into(),
+            is_admin: false,
+        };
+        let session = Arc::new(Limits::shared(&node).of_user(user));
+        let mut file = TemporaryFile::new(&session);
+        file.resize(bytes).map(|()| file)
+    };
+    let of_ann: Vec<_> = std::iter::from_fn(|| file("ann", 100).ok()).collect();
+    assert_eq!(of_ann.len(), 8);
+    assert_eq!(
+        state(file("ann", 1)),
+        Some(SqlState::CONFIGURATION_LIMIT_EXCEEDED)
+    );
+    assert_eq!(state(file("bob", 160)), None);
+    drop(of_ann);
+    assert_eq!(state(file("bob", 800)), None);
+}

@@ -40,6 +40,28 @@ pub fn append<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>) -> Result<(
     written.map_err(serde::de::Error::custom)
 }
 
+/// The length that [`encode`] would return, computed without allocating it.
+pub fn encoded_len<T: Serialize + ?Sized>(value: &T) -> Result<usize, MsgpackError> {
+    let mut counter = ByteCounter(0);
+    let written = value.serialize(&mut rmp_serde::Serializer::new(&mut counter).with_struct_map());
+    written
+        .map(|()| counter.0)
+        .map_err(serde::de::Error::custom)
+}
+
+struct ByteCounter(usize);
+
+impl std::io::Write for ByteCounter {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0 += bytes.len();
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
 /// Decodes the value at the beginning of `bytes`.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, MsgpackError> {
     T::deserialize(&mut Decoder::new(bytes, DEPTH_MAX, &|| true))

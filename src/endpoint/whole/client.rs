@@ -148,7 +148,7 @@ impl WholeReads {
         Ok(QueryRequest {
             format: Format::own(),
             account: QueryAccount {
-                user: xxh3_64(read.context.actor.login.as_bytes()),
+                user: xxh3_64(read.context.limits.user_key().as_bytes()),
                 writes: matches!(read.level, ReadLevel::Evaluate(_)) && read.snapshot.is_none(),
             },
             incarnation: read.incarnation,

@@ -108,7 +108,7 @@ impl QueryResults {
                 }
                 let io = session.env().io_for(&[]);
                 let texts: Vec<_> =
-                    offload_if_large(&session.user().name, row_bytes(&row), || {
+                    offload_if_large(session.control().user_key(), row_bytes(&row), || {
                         let values = row.iter().zip(columns);
                         values
                             .map(|(value, it)| shown(value, &it.ty, io, names.as_deref()))

@@ -1,11 +1,11 @@
 //! The metrics by which an operator sees trouble coming: room, versions and the archive.
 
-use pyql_base::limits::{machine_bytes, memory};
+use pyql_base::limits::{machine_bytes, memory, resident_bytes};
 use pyql_catalog::group::Version;
 use pyql_dispatch::Dispatch;
 
 use super::page::{Labels, MetricsPage, label};
-use crate::vitals::{ArchiveVitals, resident_bytes};
+use crate::vitals::ArchiveVitals;
 
 /// Adds a gauge without labels, which has no value if that is not known.
 fn optional(page: &mut MetricsPage, name: &str, help: &str, value: Option<f64>) {

@@ -120,7 +120,7 @@ impl Connection {
     /// Passes rows to the session once there are enough of them, or all rows at
     /// the end.
     async fn take_batches(&mut self, input: &mut CopyParser, all: bool) -> Result<(), Stop> {
-        let user = self.session.user().clone();
+        let user = self.session.control().user_key().clone();
         while input.is_due() || all {
             let settings = Arc::clone(self.session.settings());
             let io = Io {
@@ -132,7 +132,7 @@ impl Connection {
                     .control()
                     .read_copied(|| input.rows(BATCH_ROWS, io))?
             } else {
-                offload_if_large(&user.name, input.waiting(), || input.rows(BATCH_ROWS, io))??
+                offload_if_large(&user, input.waiting(), || input.rows(BATCH_ROWS, io))??
             };
             if rows.is_empty() {
                 return Ok(());
@@ -168,7 +168,7 @@ impl Connection {
         if output.has_header_line() {
             try_message(&mut self.wire.out, b'd', |out| output.put_header_line(out))?;
         }
-        let user = self.session.user().clone();
+        let user = self.session.control().user_key().clone();
         let mut source = RowSource::from(rows);
         let mut count = 0;
         loop {
@@ -176,7 +176,7 @@ impl Connection {
                 let bytes = row_bytes(&row);
                 self.wire.check_room(bytes)?;
                 let out = &mut self.wire.out;
-                offload_if_large(&user.name, bytes, || {
+                offload_if_large(&user, bytes, || {
                     try_message(out, b'd', |out| output.put_row(out, &row))
                 })??;
                 count += 1;

@@ -7,7 +7,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_parser::command::TransactionStatement;
+use pyql_base::limits::watchdog;
+use pyql_parser::command::{SessionStatement, TransactionStatement};
 use pyql_planner::Plan;
 use pyql_planner::statement::Statement;
 use pyql_types::Value;
@@ -177,6 +178,9 @@ impl Session {
         parameters: Arc<[Value]>,
     ) -> Result<Reply> {
         self.env.identity.check_leaves_nothing(&plan.statement)?;
+        if !releases_memory(&plan.statement) {
+            watchdog::check()?;
+        }
         match &plan.statement {
             Statement::Transaction(statement) => Box::pin(self.transaction(statement)).await,
             Statement::Session(statement) if statement.has_statements() => {
@@ -233,6 +237,16 @@ fn ends_block(statement: &Statement) -> bool {
             T::Commit { .. } | T::Rollback { .. } | T::RollbackTo(_) | T::Prepare(_)
         ) | Statement::Empty
     )
+}
+
+/// Whether a statement may run although its session holds too much memory.
+fn releases_memory(statement: &Statement) -> bool {
+    use SessionStatement as S;
+    ends_block(statement)
+        || matches!(
+            statement,
+            Statement::Session(S::Discard(_) | S::Deallocate(_) | S::Close(_))
+        )
 }
 
 /// Logs the sequence values that a statement used, before the client sees
