@@ -19,6 +19,7 @@ use std::slice;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{Reservation, watchdog};
 use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
@@ -27,6 +28,7 @@ use pyql_expression::evaluate::{RowScope, evaluate};
 use pyql_leader::conversion::{SchemaChangeEffects, TableConversion, sort_by_key};
 use pyql_leader::deferral::{DeferredCheck, ForeignCheck, ForeignKeySide};
 use pyql_leader::refused::Refused;
+use pyql_leader::temporary::change_bytes;
 use pyql_planner::constraints::Rules;
 use pyql_planner::statement::ColumnFill;
 use pyql_types::id::{ColumnId, TableId};
@@ -49,6 +51,8 @@ impl Evaluator<'_> {
         fills: &[ColumnFill],
     ) -> Result<(), Refused> {
         let before = self.schema.clone();
+        // One statement can consist of thousands of changes.
+        watchdog::check()?;
         self.refuse_pending(change)?;
         if let Some(table) = change.table() {
             self.transaction.check_unguarded(table)?;
@@ -97,6 +101,9 @@ impl Evaluator<'_> {
 
     /// Applies a change that will be logged. Returns the schema that the session then sees.
     async fn take_stored_change(&mut self, change: &SchemaChange) -> Result<Arc<Schema>, Refused> {
+        let mut memory = Reservation::new(&self.context.limits);
+        // The transaction keeps both the change and the changed schema.
+        memory.resize(2 * change_bytes(change)?)?;
         let before = self.schema.stored().clone();
         let (after, conversion) = self.draft_after(&before, change)?;
         let conversion = conversion.map(Arc::new);
@@ -122,6 +129,7 @@ impl Evaluator<'_> {
         let transaction = &mut *self.transaction;
         transaction.base.get_or_insert_with(|| before.clone());
         transaction.begin_step(Some(change), &effects).await?;
+        transaction.change_memory.push(memory);
         transaction.schema = Some(after.clone());
         Ok(transaction.with_temporary(after))
     }

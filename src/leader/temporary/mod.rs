@@ -14,8 +14,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use pyql_base::error::Result;
+use pyql_base::error::{Error, Result};
 use pyql_base::limits::Limits;
+use pyql_base::msgpack::encoded_len;
 use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
@@ -34,7 +35,7 @@ use snapshot::{Snapshot, SnapshotTables, missing};
 use store::{CountedMemory, Store};
 pub use table::TemporaryTable;
 
-/// The approximate memory that the definition of a relation or column takes.
+/// The approximate memory that the definition of a relation or column takes without its texts.
 const DEFINITION_BYTES: usize = 512;
 
 pub struct Temporary {
@@ -55,6 +56,8 @@ pub struct Temporary {
 pub struct TemporaryObjects {
     /// The definitions of the temporary objects; `None` until the first is created.
     schema: Option<Arc<Schema>>,
+    /// About the encoded size of `schema`, which includes every kind of text in it.
+    encoded_bytes: usize,
     memory: Option<Arc<CountedMemory>>,
     tables: SnapshotTables,
 }
@@ -167,11 +170,16 @@ impl Temporary {
             .unwrap_or_default()
             .apply(std::slice::from_ref(change))?;
         let columns: usize = schema.tables.values().map(|it| it.columns.len()).sum();
-        let queries: usize = schema.views.values().map(|it| it.query.size()).sum();
-        let bodies: usize = schema.routines.values().map(|it| it.body_size()).sum();
         let others = schema.types.len() + schema.routines.len() + schema.all_triggers().count();
-        let bytes =
-            (schema.relations().count() + others + columns) * DEFINITION_BYTES + queries + bodies;
+        let fixed = (schema.relations().count() + others + columns) * DEFINITION_BYTES;
+        objects.encoded_bytes += change_bytes(change)?;
+        // Measuring takes time in proportion to the schema, so the sum of the changes stands in for
+        // it while texts are the smaller part.
+        if objects.encoded_bytes > fixed {
+            let measured = encoded_len(&schema);
+            objects.encoded_bytes = measured.map_err(|error| Error::internal(error.to_string()))?;
+        }
+        let bytes = objects.encoded_bytes.max(fixed);
         let earlier = objects
             .memory
             .replace(Arc::new(CountedMemory::new(&self.store, bytes)));
@@ -244,6 +252,11 @@ impl Temporary {
             self.store.count();
         }
     }
+}
+
+/// The encoded size of a schema change, which approximates the memory that it adds to a schema.
+pub fn change_bytes(change: &SchemaChange) -> Result<usize> {
+    encoded_len(change).map_err(|error| Error::internal(error.to_string()))
 }
 
 impl TemporaryObjects {

@@ -55,6 +55,8 @@ pub struct OpenTransaction {
     /// The schema changes of the transaction, and the schema before them.
     pub changes: Vec<SchemaChange>,
     pub base: Option<Arc<Schema>>,
+    /// The memory of each of the `changes`, which no quota counts before the commit.
+    pub change_memory: Vec<Reservation>,
     /// The conversions of rows that the transaction's schema changes need, in order.
     pub conversions: Vec<Arc<TableConversion>>,
     /// The work that replicas do in advance for the schema changes.
@@ -247,6 +249,7 @@ impl OpenTransaction {
             read_only,
             schema: None,
             changes: Vec::new(),
+            change_memory: Vec::new(),
             base: None,
             conversions: Vec::new(),
             builds: Vec::new(),
@@ -541,6 +544,7 @@ impl OpenTransaction {
             .undo_to(undo_point.write_set, undo_point.steps);
         self.deferred.truncate(undo_point.deferred);
         self.changes.truncate(undo_point.changes);
+        self.change_memory.truncate(undo_point.changes);
         self.conversions.truncate(undo_point.conversions);
         self.builds.truncate(undo_point.builds);
         self.growth = undo_point.growth;
