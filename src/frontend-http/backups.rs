@@ -11,12 +11,13 @@ use pyql_backup::format::DAMAGED;
 use pyql_backup::job::JobCall;
 use pyql_backup::message::{JobRequest, NO_JOB};
 use pyql_base::error::Error;
+use pyql_base::limits::watchdog;
 use pyql_base::msgpack;
 use serde_json::json;
 use uuid::Uuid;
 
 use super::Http;
-use super::body::Body;
+use super::body::{BinaryBody, Body};
 use super::error::{Failure, ok};
 use super::request::{Admin, RestCaller};
 use super::unread::NoBody;
@@ -80,7 +81,7 @@ async fn write_part(
     http: Http,
     caller: RestCaller,
     Path(id): Path<Uuid>,
-    body: Body,
+    body: BinaryBody,
 ) -> RouteResult {
     let job = http.node.backups.find(&caller.user, id).map_err(failure)?;
     job.call(JobCall::Write(body.0)).await.map_err(failure)?;
@@ -100,9 +101,9 @@ async fn directory(http: Http, _: Admin) -> Response {
 }
 
 /// Restores a part of a catalog, which the body has as MessagePack. Returns the notes.
-async fn restore_catalog(http: Http, Admin(user): Admin, body: Body) -> RouteResult {
-    // The length of the body is limited, and with it the memory.
-    let restore: CatalogRestore = msgpack::decode_untrusted(&body.0, &|| true)
+async fn restore_catalog(http: Http, Admin(user): Admin, body: BinaryBody) -> RouteResult {
+    let has_memory = || watchdog::check().is_ok();
+    let restore: CatalogRestore = msgpack::decode_untrusted(&body.0, &has_memory)
         .map_err(|_| Failure::error(StatusCode::BAD_REQUEST, "expected a part of a catalog"))?;
     let admin = http.admin(&user)?;
     let notes = Box::pin(restore.run(&http.dispatch, &admin)).await;

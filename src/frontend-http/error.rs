@@ -142,12 +142,6 @@ pub fn as_json(response: Response) -> Response {
     response
 }
 
-/// The response when the maximum number of concurrent requests is reached.
-pub fn too_many_requests() -> Response {
-    let text = "too many requests at the same time";
-    Failure::error(StatusCode::SERVICE_UNAVAILABLE, text).into_response()
-}
-
 /// The response to a request without TLS under `--require-tls`.
 pub fn needs_tls() -> Response {
     let text = "this server accepts only connections with TLS: use https";

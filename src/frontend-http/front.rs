@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
@@ -20,15 +20,15 @@ use pyql_manager::Quorum;
 use pyql_peer as peer;
 use pyql_peer::keys::Key;
 use pyql_types::id::NodeId;
-use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::admission::Admission;
 use super::cors::AllowedOrigins;
 use super::error::Failure;
 use super::job_nodes::{self, FOUND, job_of};
-use super::local_reads::{Declined, LocalReads};
+use super::local_reads::{self, Declined, LocalReads};
 use super::quorum::quorum_json;
 use super::relay::{self, ATTEMPT, Addressee, RelayAttempt, RelayedBody};
 use super::router::router;
@@ -36,14 +36,15 @@ use super::server::{RequestHandler, route};
 use super::state::NodeState;
 use super::{Http, metrics, request_id, system, target};
 
+/// A body of this length is received before its sender is known.
+const SHORT_BODY_BYTES: u64 = 16 << 10;
+
 /// The REST API of a node, whichever groups it leads.
 pub struct Front {
     leaders: Arc<Leaders>,
     node: Arc<NodeState>,
     routes: Router,
     origins: AllowedOrigins,
-    /// Limits the memory for request bodies that are kept for a retry while the leader answers.
-    room: Semaphore,
 }
 
 impl Front {
@@ -53,7 +54,6 @@ impl Front {
             node: NodeState::new(logins),
             routes: router(),
             origins,
-            room: Semaphore::new(relay::SHARED_BYTES),
         })
     }
 
@@ -156,7 +156,14 @@ impl Front {
 
     /// Receives the body, and then finds the node for the request.
     async fn answer_received(&self, parts: Parts, body: Incoming) -> Result<Response> {
-        let body = relay::receive(body, &self.room).await?;
+        if body
+            .size_hint()
+            .upper()
+            .is_none_or(|length| length > SHORT_BODY_BYTES)
+        {
+            self.admit_if_known(&parts)?;
+        }
+        let body = relay::receive(body, Admission::of(&parts.extensions)?).await?;
         let node = &self.parts().logs.node;
         let (catalog, bytes) = (node.catalog(), body.buffered().map(|it| &it[..]));
         let cluster = target::cluster(&catalog, &parts, bytes);
@@ -174,6 +181,19 @@ impl Front {
         }
     }
 
+    /// Counts a request as its user's if this node can verify the credentials without the leader.
+    /// Otherwise the request keeps the limits of unauthenticated requests on this node.
+    fn admit_if_known(&self, parts: &Parts) -> Result<()> {
+        if Admission::of(&parts.extensions)?.user_key().is_some() {
+            return Ok(());
+        }
+        let catalog = self.parts().logs.node.catalog();
+        match local_reads::authenticate(&self.node, &catalog, parts) {
+            Ok(caller) => Admission::admit(&parts.extensions, catalog.quota_user(&caller.user)),
+            Err(_) => Ok(()),
+        }
+    }
+
     async fn answer_at(&self, node: NodeId, parts: Parts, body: peer::Body) -> Result<Response> {
         if node == self.parts().logs.node.id() {
             return Ok(self
@@ -187,7 +207,7 @@ impl Front {
         &self,
         finder: &LeaderFinder,
         parts: Parts,
-        body: RelayedBody<'_>,
+        body: RelayedBody,
     ) -> Result<Response> {
         let mut unverified = None;
         if let (Some(cluster), Some(bytes)) = (finder.group, body.buffered())
@@ -204,6 +224,7 @@ impl Front {
                 Err(Declined::Other) => {}
             }
         }
+        self.admit_if_known(&parts)?;
         let answer = Box::pin(relay::pass_on(self.parts(), finder, parts, body)).await?;
         if let Some((reads, login)) = unverified.filter(|_| answer.status().is_success()) {
             reads.learn(login).await;
@@ -246,10 +267,6 @@ impl RequestHandler for Front {
         };
         sharing.add_to(&mut response);
         response
-    }
-
-    fn is_probe(&self, path: &str) -> bool {
-        system::is_probe(path)
     }
 
     fn is_open(&self, path: &str) -> bool {

@@ -18,6 +18,7 @@
 #![recursion_limit = "256"]
 
 mod access;
+pub mod admission;
 pub mod audit;
 mod backups;
 pub mod body;
@@ -34,6 +35,7 @@ mod front;
 mod history;
 mod job_nodes;
 mod join;
+mod json_size;
 mod local_reads;
 mod metrics;
 mod occupied;
@@ -79,14 +81,14 @@ pub fn serve(
     listener: TcpListener,
     front: Arc<Front>,
     tls: Arc<ListenerTls>,
-    connections: usize,
+    limits: Arc<admission::HttpLimits>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let shutdown = front.shutdown().clone();
         let sampling = shutdown
             .clone()
             .run_until_cancelled_owned(front.clone().record_history());
-        let serving = server::serve(listener, front, tls, connections, shutdown);
+        let serving = server::serve(listener, front, tls, limits, shutdown);
         futures::join!(sampling, serving);
     })
 }

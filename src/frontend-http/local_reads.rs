@@ -20,12 +20,14 @@ use pyql_auth::token::Purpose;
 use pyql_catalog::{Catalog, User};
 use pyql_types::id::ClusterId;
 
+use super::admission::Admission;
 use super::console::QUERY;
 use super::credentials::credentials;
 use super::place::Place;
 use super::request::may_log_in;
 use super::request::{RestCaller, check_ticket, check_token};
 use super::server::route;
+use super::state::NodeState;
 use super::{Http, audit};
 
 /// Answers the reads of this node's clients while another node leads.
@@ -62,7 +64,10 @@ impl LocalReads<'_> {
         if !followed.is_some_and(|it| it.replicas.has_current_catalog()) {
             return Err(Declined::Other);
         }
-        let mut caller = self.authenticate(&dispatch.catalog(), parts)?;
+        let catalog = dispatch.catalog();
+        let mut caller = authenticate(&self.http.node, &catalog, parts)?;
+        let admitted = Admission::admit(&parts.extensions, catalog.quota_user(&caller.user));
+        admitted.map_err(|_| Declined::Other)?;
         caller.place = Place::Follower(cluster);
         let mut request = Request::from_parts(parts.clone(), Body::from(body.clone()));
         request.extensions_mut().insert(caller);
@@ -76,39 +81,6 @@ impl LocalReads<'_> {
         let answered = &dispatch.metrics().follower_reads;
         answered.fetch_add(1, Ordering::Relaxed);
         Ok(response)
-    }
-
-    /// Returns the caller if its credentials are valid. Derives no key, and logs nothing.
-    fn authenticate(&self, catalog: &Catalog, parts: &Parts) -> Result<RestCaller, Declined> {
-        if parts.uri.path() == QUERY {
-            let user = check_ticket(catalog, &parts.headers).map_err(|_| Declined::Other)?;
-            return Ok(RestCaller::new(user.id, user, parts));
-        }
-        match credentials(&parts.headers).map_err(|_| Declined::Other)? {
-            Credentials::Token(text) => match check_token(catalog, &text) {
-                Ok((user, id, Purpose::Use)) => Ok(RestCaller::new(id, user, parts)),
-                _ => Err(Declined::Other),
-            },
-            Credentials::Password { user, password } => {
-                let user = catalog.user_named(&user).filter(|it| may_log_in(it));
-                let user = user.ok_or(Declined::Other)?.clone();
-                let client = audit::client(&parts.extensions);
-                let is_known = self.http.node.passwords.is_verified(&user, &password);
-                if self
-                    .http
-                    .node
-                    .logins
-                    .may_skip_leader(client, &user.name, is_known)
-                {
-                    return Ok(RestCaller::new(user.id, user, parts));
-                }
-                Err(Declined::Password(Login {
-                    user,
-                    password,
-                    client,
-                }))
-            }
-        }
     }
 
     /// Remembers a password that the leader has accepted. It is verified here once more, because
@@ -129,6 +101,38 @@ impl LocalReads<'_> {
             .is_ok()
         {
             self.http.node.logins.note_accepted(client, &user.name);
+        }
+    }
+}
+
+/// Returns the caller if its credentials are valid. Derives no key, and logs nothing.
+pub(super) fn authenticate(
+    node: &NodeState,
+    catalog: &Catalog,
+    parts: &Parts,
+) -> Result<RestCaller, Declined> {
+    if parts.uri.path() == QUERY {
+        let user = check_ticket(catalog, &parts.headers).map_err(|_| Declined::Other)?;
+        return Ok(RestCaller::new(user.id, user, parts));
+    }
+    match credentials(&parts.headers).map_err(|_| Declined::Other)? {
+        Credentials::Token(text) => match check_token(catalog, &text) {
+            Ok((user, id, Purpose::Use)) => Ok(RestCaller::new(id, user, parts)),
+            _ => Err(Declined::Other),
+        },
+        Credentials::Password { user, password } => {
+            let user = catalog.user_named(&user).filter(|it| may_log_in(it));
+            let user = user.ok_or(Declined::Other)?.clone();
+            let client = audit::client(&parts.extensions);
+            let is_known = node.passwords.is_verified(&user, &password);
+            if node.logins.may_skip_leader(client, &user.name, is_known) {
+                return Ok(RestCaller::new(user.id, user, parts));
+            }
+            Err(Declined::Password(Login {
+                user,
+                password,
+                client,
+            }))
         }
     }
 }

@@ -10,19 +10,20 @@ use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
-use http_body_util::{BodyExt, BodyStream, StreamBody};
+use http_body_util::{BodyExt, BodyStream, Full, StreamBody};
 use hyper::Request;
 use hyper::body::{Frame, Incoming};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Scaled;
 use pyql_dispatch::leaders::LeaderFinder;
 use pyql_dispatch::{GroupId, NodeParts};
+use pyql_frontend::lost_leaders::{LeaderProcess, LostLeaders, NOT_RUN_AGAIN};
 use pyql_peer as peer;
 use pyql_session::ClientInfo;
 use pyql_types::id::{Index, NodeId};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::admission::{Admission, BodyMemory};
 use super::body::MAX_BODY_BYTES;
 
 /// The header with an [`RelayAttempt`], which only nodes may send.
@@ -46,12 +47,6 @@ const OF_CONNECTION: [HeaderName; 4] = [
     TRANSFER_ENCODING,
     HeaderName::from_static("keep-alive"),
 ];
-
-/// The number of bytes of each body that are always kept for a retry.
-const OWN_BYTES: usize = 64 << 10;
-
-/// The bytes beyond [`OWN_BYTES`] that all bodies together may keep for a retry.
-pub(super) const SHARED_BYTES: usize = 64 << 20;
 
 /// The time limit for a client to send its body.
 const BODY_MAX: Duration = Duration::from_secs(30);
@@ -179,12 +174,12 @@ pub(super) async fn pass_on(
     node: &NodeParts,
     finder: &LeaderFinder,
     mut parts: Parts,
-    body: RelayedBody<'_>,
+    body: RelayedBody,
 ) -> Result<Response> {
     address(&mut parts, Addressee::LeaderOf(finder.group));
     let leader = finder.find_node().await?;
-    let (body, _share) = match body {
-        RelayedBody::Buffered(body, share) => (body, share),
+    let body = match body {
+        RelayedBody::Buffered(body) => body,
         RelayedBody::TooLong(body) => {
             let sent = send(
                 node,
@@ -215,39 +210,45 @@ pub(super) async fn pass_on(
         {
             Err(lost())
         }
-        Err(_) if attempt.lost.is_some() => Err(lost()),
+        Err(error) if attempt.lost.is_some() && error.state() != SqlState::OUTCOME_UNKNOWN => {
+            Err(lost())
+        }
         answer => answer,
     }
 }
 
 /// The body of a request.
-pub(super) enum RelayedBody<'a> {
-    /// The whole body, with the permit for its memory.
-    Buffered(Bytes, SemaphorePermit<'a>),
+pub(super) enum RelayedBody {
+    Buffered(Bytes),
     /// A body that is too long to keep, which is forwarded as it arrives.
     TooLong(peer::Body),
 }
 
-impl RelayedBody<'_> {
+impl RelayedBody {
     pub(super) fn buffered(&self) -> Option<&Bytes> {
         match self {
-            RelayedBody::Buffered(bytes, _) => Some(bytes),
+            RelayedBody::Buffered(bytes) => Some(bytes),
             RelayedBody::TooLong(_) => None,
         }
     }
 
     pub(super) fn into_body(self) -> peer::Body {
         match self {
-            RelayedBody::Buffered(bytes, _) => peer::body(bytes.into()),
+            RelayedBody::Buffered(bytes) => whole_body(bytes),
             RelayedBody::TooLong(body) => body,
         }
     }
 }
 
-/// Receives a body, and buffers it if there is enough memory. `room` has a permit for each of the
-/// [`SHARED_BYTES`].
-pub(super) async fn receive(body: Incoming, room: &Semaphore) -> Result<RelayedBody<'_>> {
-    let received = tokio::time::timeout(BODY_MAX, buffer(body, room)).await;
+fn whole_body(bytes: Bytes) -> peer::Body {
+    peer::Body::new(Full::new(bytes).map_err(|never| match never {}))
+}
+
+/// Receives a body, and buffers it if its sender's share of the memory allows.
+pub(super) async fn receive(body: Incoming, admission: &Admission) -> Result<RelayedBody> {
+    let mut memory = admission.body_memory();
+    let received = tokio::time::timeout(BODY_MAX, buffer(body, &mut memory)).await;
+    admission.keep(memory);
     received.ok().flatten().ok_or_else(|| {
         let message = "the body of the request is incomplete";
         Error::new(SqlState::PROTOCOL_VIOLATION, message)
@@ -255,31 +256,26 @@ pub(super) async fn receive(body: Incoming, room: &Semaphore) -> Result<RelayedB
 }
 
 /// Returns `None` if the connection fails.
-async fn buffer(mut body: Incoming, room: &Semaphore) -> Option<RelayedBody<'_>> {
+async fn buffer(mut body: Incoming, memory: &mut BodyMemory) -> Option<RelayedBody> {
     let mut bytes = BytesMut::new();
-    let mut share = room.try_acquire_many(0).ok()?;
     while let Some(frame) = body.frame().await {
         bytes.extend_from_slice(frame.ok()?.data_ref().map_or(&[], |it| it));
-        let lacking = bytes.len().saturating_sub(OWN_BYTES + share.num_permits());
-        match room.try_acquire_many(lacking as u32) {
-            Ok(more) if bytes.len() <= MAX_BODY_BYTES => share.merge(more),
-            _ => {
-                let begun = stream::iter([Ok(Frame::data(bytes.freeze()))]);
-                let all = StreamBody::new(begun.chain(BodyStream::new(body)));
-                return Some(RelayedBody::TooLong(peer::Body::new(
-                    all.map_err(Into::into),
-                )));
-            }
+        if bytes.len() > MAX_BODY_BYTES || !memory.resize(bytes.len()) {
+            let begun = stream::iter([Ok(Frame::data(bytes.freeze()))]);
+            let all = StreamBody::new(begun.chain(BodyStream::new(body)));
+            return Some(RelayedBody::TooLong(peer::Body::new(
+                all.map_err(Into::into),
+            )));
         }
     }
-    Some(RelayedBody::Buffered(bytes.freeze(), share))
+    Some(RelayedBody::Buffered(bytes.freeze()))
 }
 
 async fn send_until_answered(
     node: &NodeParts,
     finder: &LeaderFinder,
     parts: &Parts,
-    body: &[u8],
+    body: &Bytes,
     attempt: &mut RelayAttempt,
 ) -> Result<Response> {
     let runtime = &node.runtime;
@@ -293,6 +289,7 @@ async fn send_until_answered(
             | ["", "auth", _, "register"]
     );
     let mut deadline = None;
+    let mut lost_leaders = LostLeaders::default();
     while deadline.is_none_or(|it| runtime.now() < it) {
         let leader = finder.find_node().await?;
         let fencing_entry = finder.position().fencing_entry;
@@ -303,7 +300,7 @@ async fn send_until_answered(
         let is_settled =
             |lost| fencing_entry.is_some_and(|newest| newest.index > lost && newest.node == leader);
         if attempt.lost.is_none_or(is_settled) {
-            let mut request = Request::from_parts(parts.clone(), peer::body(body.to_vec()));
+            let mut request = Request::from_parts(parts.clone(), whole_body(body.clone()));
             let text = serde_json::to_string(attempt)
                 .ok()
                 .and_then(|it| it.parse().ok());
@@ -311,14 +308,19 @@ async fn send_until_answered(
                 ATTEMPT,
                 text.ok_or_else(|| Error::internal("an attempt cannot be encoded"))?,
             );
+            let process = LeaderProcess::current(node, leader);
             match send(node, leader, request, finder.replaced(leader)).await {
                 Ok(answer) => return Ok(answer),
                 Err(AttemptFailure::Refused(told)) => {
                     attempt.fencing_index = attempt.fencing_index.max(told)
                 }
-                Err(AttemptFailure::Lost) if only_reads => {}
-                Err(AttemptFailure::Lost) if is_recorded => {
-                    attempt.lost = Some(attempt.fencing_index)
+                Err(AttemptFailure::Lost) if only_reads || is_recorded => {
+                    attempt.lost = (!only_reads).then_some(attempt.fencing_index);
+                    lost_leaders.add(node, process).await;
+                    if lost_leaders.is_too_many() {
+                        let error = if only_reads { unreachable() } else { lost() };
+                        return Err(error.detail(NOT_RUN_AGAIN));
+                    }
                 }
                 Err(AttemptFailure::Lost) => return Err(lost()),
             }

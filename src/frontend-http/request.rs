@@ -22,6 +22,7 @@ use pyql_types::idempotency::Relayed;
 use serde_json::json;
 use uuid::Uuid;
 
+use super::admission::Admission;
 use super::credentials::{credentials, wrong_password};
 use super::error::Failure;
 use super::place::{Place, declined};
@@ -289,6 +290,8 @@ async fn authenticate(http: &Http, parts: &Parts) -> Result<(RestCaller, Purpose
         }
     };
     audit::note_user(&user.name);
+    let admitted = Admission::admit(&parts.extensions, http.dispatch.catalog().quota_user(&user));
+    admitted.map_err(|error| Failure::request(&error))?;
     Ok((RestCaller::new(id, user, parts), purpose))
 }
 

@@ -157,7 +157,7 @@ async fn delete_word(
     Path((cluster, table, word)): NamesAndWord,
 ) -> Result<Response, Failure> {
     let change = (WriteKind::DeleteKey(&word), Route::Word);
-    let body = Body(Vec::new());
+    let body = Body::default();
     write(&http, &caller, &cluster, &table, change, &body).await
 }
 

@@ -1,4 +1,4 @@
-//! An HTTP server: serves connections, limits the number of concurrent requests,
+//! An HTTP server: serves connections, gives each request its [`Admission`],
 //! and adds to every response what all routes have in common.
 
 use std::convert::Infallible;
@@ -25,21 +25,18 @@ use pyql_peer::keys::expects_key;
 use pyql_session::ClientInfo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::occupied::GuardedBody;
+use super::admission::{Admission, HttpLimits};
 use super::stall::Stalling;
 use super::{audit, error, request_id, unread};
 
-/// The number of connections beyond the maximum number of concurrent requests.
-/// They allow new connections, especially those of monitoring probes; see
-/// [`GuardedBody`].
-const SPARE_CONNECTIONS: usize = 32;
+/// The size of the buffer of a connection, which the head of a request must fit into.
+const BUFFER_BYTES_MAX: usize = 128 << 10;
 /// The time limit for receiving the head of a request, and for idle
 /// connections.
 const HEADER_LIMIT: Duration = Duration::from_secs(60);
@@ -66,15 +63,9 @@ impl OverTls {
 pub trait RequestHandler: Send + Sync + 'static {
     fn answer(&self, request: hyper::Request<Incoming>) -> impl Future<Output = Response> + Send;
 
-    /// Whether monitoring systems use this path. Such requests take almost no
-    /// time and need no login, and are answered even if there are too many others.
-    fn is_probe(&self, path: &str) -> bool;
-
     /// Whether this path is answered without TLS although that is required. Probes are, since
     /// they carry no secret and often cannot verify a certificate.
-    fn is_open(&self, path: &str) -> bool {
-        self.is_probe(path)
-    }
+    fn is_open(&self, path: &str) -> bool;
 
     /// Returns the acceptor for TLS connections from pyql processes that identify this one by its
     /// key. With `None` such connections are closed.
@@ -86,21 +77,18 @@ pub async fn serve<A: RequestHandler>(
     listener: TcpListener,
     answering: Arc<A>,
     tls: Arc<ListenerTls>,
-    connections: usize,
+    limits: Arc<HttpLimits>,
     shutdown: CancellationToken,
 ) {
-    let limits = AcceptLimits {
-        connections,
+    let accept = AcceptLimits {
+        connections: limits.connections,
         drain: DRAIN_LIMIT,
     };
-    let requests = Arc::new(Semaphore::new(
-        connections.saturating_sub(SPARE_CONNECTIONS),
-    ));
-    frontend::serve(listener, limits, shutdown.clone(), |stream, peer, slot| {
+    frontend::serve(listener, accept, shutdown.clone(), |stream, peer, slot| {
         let server = Server {
             answering: answering.clone(),
             tls: tls.clone(),
-            requests: requests.clone(),
+            limits: limits.clone(),
             slot,
         };
         server.connection(stream, peer, shutdown.clone())
@@ -112,8 +100,7 @@ pub async fn serve<A: RequestHandler>(
 struct Server<A> {
     answering: Arc<A>,
     tls: Arc<ListenerTls>,
-    /// Has one permit for each concurrent request.
-    requests: Arc<Semaphore>,
+    limits: Arc<HttpLimits>,
     slot: Arc<ConnectionSlot>,
 }
 
@@ -156,6 +143,7 @@ impl<A: RequestHandler> Server<A> {
         });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
+            .max_buf_size(BUFFER_BYTES_MAX)
             .header_read_timeout(HEADER_LIMIT)
             .serve_connection(TokioIo::new(Stalling::new(stream, STALL_LIMIT)), service);
         until_shutdown(connection, (peer, &slot), &shutdown).await;
@@ -178,30 +166,19 @@ impl<A: RequestHandler> Server<A> {
         Ok((stream, Some(OverTls(acceptor))))
     }
 
-    /// Answers one request. The connection cannot be closed for a new one until
-    /// the response was sent.
     fn answer(
         &self,
-        request: hyper::Request<Incoming>,
+        mut request: hyper::Request<Incoming>,
         client: ClientInfo,
     ) -> impl Future<Output = Result<Response, Infallible>> + use<A> {
         let lacks_tls = self.tls.is_required() && !client.is_encrypted;
-        let permit = self.requests.clone().try_acquire_owned();
-        let busy = permit.map(|permit| (permit, self.slot.busy()));
+        let admission = Admission::begin(&self.limits, &self.slot, request.extensions_mut());
         let answering = self.answering.clone();
         async move {
             if lacks_tls && !answering.is_open(request.uri().path()) {
                 return Ok(error::needs_tls());
             }
-            let Ok(busy) = busy else {
-                return Ok(if answering.is_probe(request.uri().path()) {
-                    answering.answer(request).await
-                } else {
-                    error::too_many_requests()
-                });
-            };
-            let response = answering.answer(request).await;
-            Ok(response.map(|body| Body::new(GuardedBody::new(body, busy))))
+            Ok(admission.finish(answering.answer(request).await))
         }
     }
 }

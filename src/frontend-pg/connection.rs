@@ -17,13 +17,13 @@ use futures::future::OptionFuture;
 use pgwire::messages::response::NotificationResponse;
 use pgwire::messages::startup::ParameterStatus;
 use pyql_base::error::{Error, SqlState};
+use pyql_base::limits::{PoolPermit, watchdog};
 use pyql_dispatch::{BoundSession, Dispatch};
 use pyql_expression::monitor::Interrupt;
 use pyql_session::{Canceller, ClientInfo, Session, TransactionStatus};
 use pyql_types::encoding::Encoding;
 use pyql_types::id::{Index, NodeId};
 use pyql_types::signal::Turn;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::Server;
@@ -31,7 +31,7 @@ use super::attachment::{AttachedConnection, Attachment, NODE_SILENCE_MAX};
 use super::attempt::LocalAttempt;
 use super::cancel::CancelRegistration;
 use super::client_socket::ClientSocket;
-use super::error::{Stop, put_encoded_error, put_notice};
+use super::error::{Stop, put_encoded_error, put_notice, with_memory_reason};
 use super::frame::put_lossy;
 use super::introduction::{HANDOVER, Introduction, ResumePoint, SessionUpdate};
 use super::named::NamedMap;
@@ -79,7 +79,7 @@ pub(super) struct Connection {
     asked_to_leave: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Once `leaving` is cancelled, each of these tokens also ends an open transaction.
     closing: [CancellationToken; 2],
-    pub(super) permit: Option<OwnedSemaphorePermit>,
+    pub(super) permit: Option<PoolPermit>,
     /// The state for resuming the session. It is dropped last, so that the session's next
     /// connection finds everything else released.
     resumable: Option<Resumable>,
@@ -101,7 +101,7 @@ impl Connection {
         dispatch: &Arc<Dispatch>,
         mut wire: Wire,
         session: Session,
-        permit: Option<OwnedSemaphorePermit>,
+        permit: Option<PoolPermit>,
         registration: CancelRegistration,
     ) -> Connection {
         wire.open(dispatch.limits().clone());
@@ -151,20 +151,24 @@ impl Connection {
 
     /// Adds the session to the session registry, so that others can interrupt it.
     pub(super) fn register(&mut self, client: ClientInfo) {
-        let canceller = self.session.canceller();
-        let stops = [self.wire.terminated.clone(), self.leaving.clone()];
-        let interrupt = move |how| {
-            if how == Interrupt::Terminate {
-                stops.iter().for_each(CancellationToken::cancel);
-            }
-            canceller.cancel();
-        };
+        let interrupt = self.interrupter();
         self.session.activity().register(
             self.registration.process,
             (client, self.reader),
             interrupt,
         );
         self.session.activity().show_idle();
+    }
+
+    fn interrupter(&self) -> impl Fn(Interrupt) + Send + Sync + use<> {
+        let canceller = self.session.canceller();
+        let stops = [self.wire.terminated.clone(), self.leaving.clone()];
+        move |how| {
+            if how == Interrupt::Terminate {
+                stops.iter().for_each(CancellationToken::cancel);
+            }
+            canceller.cancel();
+        }
     }
 
     /// Whether another session has terminated this one.
@@ -237,6 +241,8 @@ impl Connection {
         if self.reader.is_none() {
             self.closing[1] = server.closing.clone();
         }
+        let interrupt = self.interrupter();
+        watchdog::on_disconnect(move || interrupt(Interrupt::Terminate));
         let watched = client.clone();
         self.session
             .control()
@@ -262,6 +268,7 @@ impl Connection {
                     return Some(self);
                 }
                 let encoding = self.encoding();
+                let error = with_memory_reason(error);
                 put_encoded_error(&mut self.wire.out, "FATAL", &error, None, encoding);
                 !must_leave
             }

@@ -5,6 +5,7 @@ use std::io;
 
 use pgwire::messages::response::{ErrorResponse, NoticeResponse};
 use pyql_base::error::{Error, ErrorCause, ErrorFields, SqlState};
+use pyql_base::limits::watchdog;
 use pyql_session::Notice;
 use pyql_types::encoding::Encoding;
 
@@ -38,6 +39,14 @@ pub(super) fn too_many_clients() -> Error {
         SqlState::TOO_MANY_CONNECTIONS,
         "sorry, too many clients already",
     )
+}
+
+/// Replaces the error of a terminated session if the memory watchdog has terminated it.
+pub(super) fn with_memory_reason(error: Error) -> Error {
+    match error.state() {
+        SqlState::ADMIN_SHUTDOWN => watchdog::disconnect_reason().unwrap_or(error),
+        _ => error,
+    }
 }
 
 /// Creates an error 08P01 for an invalid message after which the connection can

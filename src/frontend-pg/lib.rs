@@ -56,6 +56,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use pyql_base::limits::watchdog;
 use pyql_frontend::AcceptLimits;
 use pyql_frontend::waiting::ConnectionSlot;
 use pyql_peer::multiplex::Stream;
@@ -128,8 +129,9 @@ impl Server {
 
     /// Serves a client of another node, which has opened this connection.
     pub fn relayed(self: Arc<Self>, stream: Stream, peer: SocketAddr) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
+        Box::pin(watchdog::watch(async move {
             let slot = self.relayed_logins.slot(peer.ip()).await;
+            watchdog::on_disconnect(slot.evictor());
             let client = ClientSocket::watching(None, stream.watch_end());
             let delivery = stream.delivery();
             let mut wire = Wire::new(Box::new(stream));
@@ -166,7 +168,7 @@ impl Server {
                     tracing::warn!(%peer, %error, "a relayed connection did not identify its client");
                 }
             }
-        })
+        }))
     }
 
     async fn run(

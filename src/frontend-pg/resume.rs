@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, SqlState};
+use pyql_base::limits::{PoolPermit, watchdog};
 use pyql_base::msgpack;
 use pyql_base::runtime::Scaled;
 use pyql_dispatch::Dispatch;
 use pyql_session::{EarlierAttempt, Session, TransactionStatus, has_committed_after};
 use pyql_types::id::Index;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout_at;
 
 use super::Server;
@@ -20,7 +20,6 @@ use super::introduction::{
     AHEAD_IS_FALSE, AHEAD_IS_TRUE, COMMITTED, Introduction, LEADS, NOT_COMMITTED, RESUMES,
     Resumption,
 };
-use super::startup::session_permit;
 use super::wire::Wire;
 
 /// The maximum size of a [`Resumption`] in bytes.
@@ -147,7 +146,7 @@ async fn open(
     dispatch: &Arc<Dispatch>,
     resumption: &Resumption,
     introduction: &Introduction,
-) -> Result<(Session, Option<OwnedSemaphorePermit>, CancelRegistration), Error> {
+) -> Result<(Session, Option<PoolPermit>, CancelRegistration), Error> {
     let number = introduction.session.unwrap_or_default();
     let status = match resumption.status {
         b'I' => TransactionStatus::Idle,
@@ -162,10 +161,12 @@ async fn open(
         (status, resumption.modes),
     )
     .await?;
+    let user = dispatch.catalog().quota_user(session.user());
+    watchdog::set_user(&user.key);
     // A client of this node is counted already.
     let is_foreign = introduction.reader != Some(dispatch.node());
     let permit = is_foreign
-        .then(|| session_permit(server, session.user()))
+        .then(|| server.session_permit(&user))
         .transpose()?;
     let (process, secret) = &resumption.cancel_key;
     let registration = server

@@ -3,17 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{FairPool, PoolPermit, PoolRefusal, QuotaUser};
 use pyql_base::tls::ListenerTls;
 use pyql_dispatch::NodeParts;
 use pyql_dispatch::leaders::Leaders;
 use pyql_frontend::logins::Logins;
 use pyql_frontend::waiting::ConnectionLimiter;
 use rand::RngCore;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::attachment::Attachments;
 use super::cancel::{Cancels, RecentCancels};
+use super::error::too_many_clients;
 
 /// `superuser_reserved_connections`: the number of sessions that are reserved
 /// for administrators.
@@ -43,7 +45,7 @@ pub struct Server {
     pub(super) recent_cancels: RecentCancels,
     pub(super) attachments: Arc<Attachments>,
     /// Has one permit for each session.
-    pub(super) sessions: Arc<Semaphore>,
+    pub(super) sessions: Arc<FairPool>,
     /// The clients of other nodes that have not logged in yet.
     pub(super) relayed_logins: Arc<ConnectionLimiter>,
     pub(super) limits: PgLimits,
@@ -74,10 +76,25 @@ impl Server {
             recent_cancels: RecentCancels::default(),
             attachments: Arc::default(),
             closing: CancellationToken::new(),
-            sessions: Arc::new(Semaphore::new(limits.sessions)),
+            sessions: FairPool::new(limits.sessions as u64, RESERVED_SESSIONS as u64),
             relayed_logins: ConnectionLimiter::new(limits.starting),
             limits,
             mock_secret,
+        })
+    }
+
+    /// Reserves a session. Fails with 53300 unless that leaves sessions for other users and admins.
+    pub(super) fn session_permit(&self, user: &QuotaUser) -> Result<PoolPermit> {
+        let refused = |message| Error::new(SqlState::TOO_MANY_CONNECTIONS, message);
+        self.sessions.take(user).map_err(|refusal| match refusal {
+            PoolRefusal::Full => too_many_clients(),
+            PoolRefusal::ReservedForAdmins => refused(
+                "remaining connection slots are reserved for non-replication superuser connections",
+            ),
+            PoolRefusal::ReservedForOthers => {
+                refused("remaining connection slots are reserved for other users")
+                    .hint("Close some sessions of this user, or raise --max-connections.")
+            }
         })
     }
 

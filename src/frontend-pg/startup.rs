@@ -14,6 +14,7 @@ use pgwire::messages::startup::{
 use pyql_auth::account;
 use pyql_auth::audit::{AuditEntry, AuditOutcome};
 use pyql_base::error::{Error, SqlState};
+use pyql_base::limits::{PoolPermit, QuotaUser, watchdog};
 use pyql_base::tls::ServerTls;
 use pyql_catalog::User;
 use pyql_dispatch::leaders::Leader;
@@ -22,8 +23,8 @@ use pyql_frontend::waiting::ConnectionSlot;
 use pyql_peer::SessionStream;
 use pyql_session::{ClientInfo, Session};
 use pyql_types::id::{ClusterId, NodeId};
-use tokio::sync::OwnedSemaphorePermit;
 
+use super::Server;
 use super::authenticate::authenticate;
 use super::client_socket::ClientSocket;
 use super::connection::Connection;
@@ -33,7 +34,6 @@ use super::introduction::{self, Introduction};
 use super::message::MessageReader;
 use super::relay::{ClientSlot, Relay};
 use super::wire::{Wire, protocol_fatal};
-use super::{RESERVED_SESSIONS, Server};
 
 /// Request codes that are sent instead of a protocol version.
 const CANCEL_REQUEST: u32 = (1234 << 16) | 5678;
@@ -113,7 +113,6 @@ async fn start_in_time(
             Err(error) => return send_startup_error(wire, error).await,
             Ok(packet) => packet,
         };
-        slot.heard();
         match u32::from_be_bytes([packet[0], packet[1], packet[2], packet[3]]) {
             SSL_REQUEST if matches!(protection, Protection::Plain) => {
                 let tls = server.tls.current();
@@ -147,7 +146,7 @@ async fn start_in_time(
     let dispatch = match find_leader(server, &protection, &mut introduction, &packet).await {
         Ok(SessionLocation::Here(dispatch)) => dispatch,
         Ok(SessionLocation::There(session)) => {
-            let standing = ClientSlot::LoggingIn(slot.clone());
+            let standing = ClientSlot::LoggingIn(slot.clone(), claimed_user(server, &packet));
             let relay = Relay::new(server, introduction.group, wire, client, standing)
                 .with_leader(&introduction, *session);
             return Ok(StartupResult::Relayed(Box::new(relay)));
@@ -233,6 +232,15 @@ async fn named_cluster(server: &Server, packet: &[u8]) -> Result<Option<ClusterI
         .and_then(|it| resolve_name(&catalog, &it.database, catalog.user_named(&it.user)?).ok()))
 }
 
+/// The user whom a startup message names, whose password the leader has yet to check.
+fn claimed_user(server: &Server, packet: &[u8]) -> QuotaUser {
+    let catalog = server.parts().logs.node.catalog();
+    let parameters = StartupParameters::decode(packet).ok();
+    let user = parameters.and_then(|parameters| catalog.user_named(&parameters.user));
+    user.map(|user| catalog.quota_user(user))
+        .unwrap_or_default()
+}
+
 /// Finds the leader of the client's data cluster, and opens the session there if it is another
 /// node. During an election this waits a little.
 async fn find_leader(
@@ -263,7 +271,7 @@ async fn find_leader(
             Ok(Leader::There(_)) if is_relayed => {
                 return Err(Error::unavailable("this node no longer leads"));
             }
-            Ok(Leader::There(_)) if server.sessions.available_permits() == 0 => {
+            Ok(Leader::There(_)) if server.sessions.is_full() => {
                 return Err(too_many_clients());
             }
             Ok(Leader::There(leader)) => {
@@ -347,10 +355,10 @@ async fn establish(
     wire: &mut Wire,
     packet: &[u8],
     introduction: &Introduction,
-) -> Result<(Session, OwnedSemaphorePermit, bool), Stop> {
+) -> Result<(Session, PoolPermit, bool), Stop> {
     let parameters = StartupParameters::decode(packet)?;
     let long_keys = parameters.negotiate(wire);
-    if server.sessions.available_permits() == 0 {
+    if server.sessions.is_full() {
         return Err(Stop::Fatal(too_many_clients()));
     }
     let catalog = dispatch.catalog();
@@ -358,7 +366,9 @@ async fn establish(
     check_connection_limit(dispatch, &user)
         .await
         .map_err(Stop::Fatal)?;
-    let permit = session_permit(server, &user).map_err(Stop::Fatal)?;
+    let quota_user = catalog.quota_user(&user);
+    let permit = server.session_permit(&quota_user).map_err(Stop::Fatal)?;
+    watchdog::set_user(&quota_user.key);
     put(&mut wire.out, &Authentication::Ok);
     let mut session = Session::open_with(
         dispatch.clone(),
@@ -388,20 +398,6 @@ async fn check_connection_limit(dispatch: &Dispatch, user: &User) -> Result<(), 
         return Err(Error::new(SqlState::TOO_MANY_CONNECTIONS, message));
     }
     Ok(())
-}
-
-/// Reserves a session. The last few are for administrators, so that they can still connect when
-/// all others are in use.
-pub(super) fn session_permit(server: &Server, user: &User) -> Result<OwnedSemaphorePermit, Error> {
-    let permit = server.sessions.clone().try_acquire_owned();
-    let permit = permit.map_err(|_| too_many_clients())?;
-    if server.sessions.available_permits() < RESERVED_SESSIONS && !account::is_admin(user) {
-        return Err(Error::new(
-            SqlState::TOO_MANY_CONNECTIONS,
-            "remaining connection slots are reserved for non-replication superuser connections",
-        ));
-    }
-    Ok(permit)
 }
 
 impl Connection {

@@ -185,9 +185,9 @@ impl Wire {
         ))
     }
 
-    /// Returns the stream, and the buffer with what was already received.
-    pub(super) fn stream_and_received(&mut self) -> (&mut Stream, &mut BytesMut) {
-        (&mut self.stream, &mut self.input)
+    /// Returns the stream, the buffer with what was already received, and the termination token.
+    pub(super) fn parts(&mut self) -> (&mut Stream, &mut BytesMut, &CancellationToken) {
+        (&mut self.stream, &mut self.input, &self.terminated)
     }
 
     /// Returns what was received and not processed yet.
@@ -431,7 +431,7 @@ pub(super) fn shrink(input: &mut BytesMut) {
 }
 
 /// Runs `work`, but abandons it if it has to wait and the session is terminated.
-async fn unless_terminated(
+pub(super) async fn unless_terminated(
     terminated: &CancellationToken,
     work: impl Future<Output = io::Result<()>>,
 ) -> io::Result<()> {

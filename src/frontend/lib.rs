@@ -1,4 +1,5 @@
-//! The code that the front ends share: the throttling of failed [`logins`], and the accept loop.
+//! The code that the front ends share: the throttling of failed [`logins`], the limit on
+//! [`lost_leaders`] of a request, and the accept loop.
 //!
 //! The accept loop is in this file. It limits the number of connections (`waiting`), pauses after
 //! an accept error, stops when its token is cancelled, and then gives clients time to finish.
@@ -6,6 +7,7 @@
 //! This crate knows no protocol.
 
 pub mod logins;
+pub mod lost_leaders;
 pub mod waiting;
 
 use std::future::Future;
@@ -13,6 +15,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_base::limits::watchdog;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -48,7 +51,7 @@ const KEEPALIVE: socket2::TcpKeepalive = socket2::TcpKeepalive::new()
 /// Accepts clients until `shutdown`, and then waits for them, at most for `limits.drain`.
 ///
 /// `handle` serves one client. It must also watch the shutdown token, and end when its slot is
-/// given to another connection.
+/// given to another connection or taken away for lack of memory.
 pub async fn serve<Handle, Served>(
     listener: TcpListener,
     limits: AcceptLimits,
@@ -83,7 +86,12 @@ pub async fn serve<Handle, Served>(
                     () = shutdown.cancelled() => break,
                     slot = connections.slot(peer.ip()) => slot,
                 };
-                clients.spawn(handle(stream, peer, slot));
+                let evict = slot.evictor();
+                let serving = Box::pin(handle(stream, peer, slot));
+                clients.spawn(watchdog::watch(async move {
+                    watchdog::on_disconnect(evict);
+                    serving.await;
+                }));
             }
             Err(error) => {
                 tracing::warn!(%error, pause_ms = pause.as_millis() as u64, "a connection could not be accepted");

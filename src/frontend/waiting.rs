@@ -19,6 +19,10 @@ use tokio_util::sync::CancellationToken;
 /// a slow network connection.
 const SILENCE_MIN: Duration = Duration::from_secs(1);
 
+/// An older connection can be closed however briefly it has been idle. Otherwise a client could
+/// keep all slots by sending something on each connection every second.
+const AGE_MIN: Duration = Duration::from_secs(3);
+
 /// Limits the connections of a listener that are waiting for their client.
 pub struct ConnectionLimiter {
     max: usize,
@@ -35,6 +39,7 @@ struct SlotTable {
 
 struct SlotState {
     address: IpAddr,
+    opened: Instant,
     /// The time since when the server waits for the client, or `None` while a
     /// request is being processed.
     silent_since: Option<Instant>,
@@ -88,6 +93,7 @@ impl ConnectionLimiter {
         let dropped = CancellationToken::new();
         let open = SlotState {
             address: network(address),
+            opened: Instant::now(),
             silent_since: Some(Instant::now()),
             dropped: dropped.clone(),
         };
@@ -109,7 +115,8 @@ impl SlotTable {
         }
         let silent = self.open.iter().filter_map(|(number, open)| {
             let silence = open.silent_since?.elapsed();
-            (silence >= SILENCE_MIN).then_some((of_address[&open.address], silence, *number))
+            let can_close = silence >= SILENCE_MIN || open.opened.elapsed() >= AGE_MIN;
+            can_close.then_some((of_address[&open.address], silence, *number))
         });
         silent.max().map(|(_, _, number)| number)
     }
@@ -128,6 +135,12 @@ impl ConnectionSlot {
     /// Completes when the slot is given to another connection.
     pub async fn dropped(&self) {
         self.dropped.cancelled().await;
+    }
+
+    /// Returns a function that completes [`ConnectionSlot::dropped`], even for a busy connection.
+    pub fn evictor(&self) -> impl Fn() + Send + Sync + use<> {
+        let dropped = self.dropped.clone();
+        move || dropped.cancel()
     }
 
     /// Restarts the idle time after the client has sent a message.

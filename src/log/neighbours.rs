@@ -122,11 +122,12 @@ impl Neighbours {
         })
     }
 
-    pub(super) fn boot(&self, node: NodeId) -> Option<Boot> {
+    /// Identifies the process of a node that has answered last.
+    pub fn boot(&self, node: NodeId) -> Option<Boot> {
         self.read(node, |it| it.mark.map(|mark| mark.boot))
     }
 
-    pub(super) fn last_answer(&self, node: NodeId) -> Option<Instant> {
+    pub fn last_answer(&self, node: NodeId) -> Option<Instant> {
         self.read(node, |it| it.answered)
     }
 

@@ -1,7 +1,11 @@
-//! Derives a node's limits on clients from its limit on open files.
+//! Derives a node's limits on clients from its memory and its limit on open files.
+
+use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{NodeLimits, watchdog};
 use pyql_base::runtime::Runtime;
+use pyql_frontend_http::admission::HttpLimits;
 use pyql_frontend_pg::PgLimits;
 
 use super::config::NodeConfig;
@@ -26,13 +30,13 @@ const FILES_MIN: u64 = FILES_OF_NODE + 256;
 /// The maximum number of clients of each front end.
 pub(super) struct ClientLimits {
     pub(super) pg: PgLimits,
-    pub(super) http: usize,
+    pub(super) http: Arc<HttpLimits>,
 }
 
 impl ClientLimits {
     /// Divides the file descriptors that this process may open: an eighth is for clients that have
-    /// not logged in, a quarter for HTTP, and the rest for sessions.
-    pub(super) fn of(config: &NodeConfig, runtime: &Runtime) -> Result<ClientLimits> {
+    /// not logged in, a quarter for HTTP, and the rest for sessions. Starts the memory watchdog.
+    pub(super) fn start(config: &NodeConfig, runtime: &Runtime) -> Result<ClientLimits> {
         let limit = runtime.disk().raise_file_limit();
         let limit = limit.unwrap_or(FILES_MIN);
         if limit < FILES_MIN {
@@ -50,13 +54,15 @@ impl ClientLimits {
         if sessions < config.sessions {
             tracing::warn!(limit, sessions, "few files may be open: fewer sessions");
         }
+        let process_bytes = NodeLimits::new(config.memory_bytes, &config.data).process_bytes;
+        watchdog::start(process_bytes)?;
         Ok(ClientLimits {
             pg: PgLimits {
                 sessions,
                 starting,
                 authentication: config.authentication,
             },
-            http,
+            http: HttpLimits::new(http, process_bytes),
         })
     }
 }

@@ -71,8 +71,8 @@ const DRAIN_MAX: Duration = Duration::from_secs(12);
 /// The time limit for the tasks of a node to end.
 const TASKS_MAX: Duration = Duration::from_secs(5);
 
-/// The default of `max_connections`.
-pub const SESSIONS_MAX: usize = 2048;
+/// The default of `max_connections`, of which one user can take 2,045.
+pub const SESSIONS_MAX: usize = 2560;
 
 /// The default of `authentication_timeout`, as in PostgreSQL.
 pub const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -103,7 +103,7 @@ impl Node {
             runtime.disk().fail_at_size_limit();
             let lock = open_directory(&config.data, runtime)?;
             directory::adopt_timeout_scale(&config.data, runtime, config.timeout_scale).await?;
-            let client_limits = ClientLimits::of(config, runtime)?;
+            let client_limits = ClientLimits::start(config, runtime)?;
             let open = |it: &ArchiveConfig| ArchiveStore::open(&it.location, &it.key, runtime);
             let archive = config.archive.as_ref().map(open).transpose()?;
             let (pg_listener, pg) = listen(config.pg).await?;
@@ -150,7 +150,7 @@ impl Node {
             let rest = http::Front::new(leaders.clone(), logins.clone(), config.origins.clone());
             let sessions = pg::Server::new(leaders.clone(), tls.clone(), logins, client_limits.pg);
             if let Some((listener, _)) = peer_listener {
-                node.serve_peers(listener, &rest, &sessions)?;
+                node.serve_peers(listener, &rest, &sessions, &client_limits)?;
             }
             node.start_upkeep();
             if let Err(error) = node.begin_alone(&membership).await {
@@ -169,6 +169,7 @@ impl Node {
         listener: TcpListener,
         http: &Arc<http::Front>,
         pg: &Arc<pg::Server>,
+        limits: &ClientLimits,
     ) -> Result<()> {
         let Some(peers) = &self.parts.peers else {
             return Ok(());
@@ -177,6 +178,7 @@ impl Node {
             groups: self.groups.clone(),
             http: http.clone(),
             pg: pg.clone(),
+            connections: peer::PeerConnections::new(&limits.http),
             statements: Threads::current(),
             indirect_routes: Default::default(),
             may_be_second_cluster: self.membership.may_be_second_cluster,

@@ -39,9 +39,11 @@ use futures::future::BoxFuture;
 use hyper::Request;
 use hyper::body::Incoming;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{NodeLimits, watchdog};
 use pyql_base::runtime::{DirectoryLock, Runtime, TaskSet};
 use pyql_base::tls::ListenerTls;
 use pyql_endpoint::directory;
+use pyql_frontend_http::admission::HttpLimits;
 use pyql_frontend_http::error::{Failure, ok};
 use pyql_frontend_http::server;
 use pyql_frontend_http::server::{RequestHandler, around, route};
@@ -139,10 +141,8 @@ impl RunningAgent {
             ));
             let answering = Arc::new(Routes(router(served.clone()), served.clone()));
             let shutdown = tasks.token().clone();
-            let files = disk.raise_file_limit().unwrap_or(RESERVED_FILES * 2);
-            let files = usize::try_from(files.saturating_sub(RESERVED_FILES)).unwrap_or(usize::MAX);
-            let connections = CONNECTIONS.min(files);
-            let serving = server::serve(listener, answering, tls.clone(), connections, shutdown);
+            let limits = start_limits(&config, runtime)?;
+            let serving = server::serve(listener, answering, tls.clone(), limits, shutdown);
             tasks.spawn("http", serving);
             let stop = tasks.token().clone();
             let replica = served.replica.clone();
@@ -194,6 +194,18 @@ impl RunningAgent {
     }
 }
 
+/// Starts the memory watchdog, and returns the limits for the clients.
+fn start_limits(config: &Config, runtime: &Runtime) -> Result<Arc<HttpLimits>> {
+    let files = runtime
+        .disk()
+        .raise_file_limit()
+        .unwrap_or(RESERVED_FILES * 2);
+    let files = usize::try_from(files.saturating_sub(RESERVED_FILES)).unwrap_or(usize::MAX);
+    let process_bytes = NodeLimits::new(None, &config.data).process_bytes;
+    watchdog::start(process_bytes)?;
+    Ok(HttpLimits::new(CONNECTIONS.min(files), process_bytes))
+}
+
 struct Routes(Router, Arc<ServedDatabase>);
 
 impl RequestHandler for Routes {
@@ -201,7 +213,7 @@ impl RequestHandler for Routes {
         route(self.0.clone(), request).await
     }
 
-    fn is_probe(&self, path: &str) -> bool {
+    fn is_open(&self, path: &str) -> bool {
         [NODE, READY, ALIVE].contains(&path)
     }
 

@@ -7,7 +7,9 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::Response;
 use pyql_auth::header::Credentials;
+use pyql_base::limits::{QuotaUser, watchdog};
 use pyql_endpoint::message::{FORMAT_HEADER, PAIRING_KEY, is_supported_format};
+use pyql_frontend_http::admission::Admission;
 use pyql_frontend_http::audit;
 use pyql_frontend_http::credentials::credentials;
 use pyql_frontend_http::error::{Failure, ok};
@@ -34,6 +36,13 @@ impl FromRequestParts<Arc<ServedDatabase>> for Local {
         let checked = served.access.check(credentials).await;
         audit::end_login(&served.access.logins, parts, name.as_deref(), checked).await?;
         audit::note_user(name.as_deref().unwrap_or("local service"));
+        admit(
+            parts,
+            QuotaUser {
+                key: "local".into(),
+                is_admin: false,
+            },
+        )?;
         Ok(Local)
     }
 }
@@ -72,8 +81,21 @@ impl FromRequestParts<Arc<ServedDatabase>> for NodeCaller {
         if let Some(Ok(key)) = parts.headers.get(PAIRING_KEY).map(|key| key.to_str()) {
             served.access.pairing.pair(&node.0, key).await;
         }
+        // Replication goes on, however many requests and however much memory applications take.
+        watchdog::exempt();
+        admit(
+            parts,
+            QuotaUser {
+                key: "nodes".into(),
+                is_admin: true,
+            },
+        )?;
         Ok(node)
     }
+}
+
+fn admit(parts: &Parts, user: QuotaUser) -> Result<(), Failure> {
+    Admission::admit(&parts.extensions, user).map_err(|error| Failure::request(&error))
 }
 
 /// Returns a token for applications that call the agent. It does not expire.

@@ -11,9 +11,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::Response;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::ClientId;
 use pyql_dispatch::Dispatch;
 use pyql_expression::evaluate::cast;
 use pyql_planner::pyql::{Json, Translation, WriteKind};
@@ -23,7 +25,8 @@ use pyql_types::{Type, Value, text};
 use serde::Deserialize;
 
 use super::results::QueryResults;
-use crate::body::{Body, with_io};
+use crate::admission::Admission;
+use crate::body::{Body, reserve_for_json, with_io};
 use crate::error::Failure;
 use crate::place::{Place, declined, needs_leader};
 use crate::request::RestCaller;
@@ -80,6 +83,7 @@ impl Drop for CancelOnDrop {
 pub(super) async fn answer(
     http: Http,
     caller: RestCaller,
+    Extension(admission): Extension<Arc<Admission>>,
     body: Body,
 ) -> Result<Response, Failure> {
     if body.0.len() > REQUEST_BYTES_MAX {
@@ -89,6 +93,9 @@ pub(super) async fn answer(
     let mut request: QueryRequest = serde_json::from_slice(&body.0)
         .map_err(|error| Failure::error(StatusCode::BAD_REQUEST, error.to_string()))?;
     request.place = caller.place;
+    if request.pyql.is_some() {
+        reserve_for_json(&admission, &request.text)?;
+    }
     let dispatch = &http.dispatch;
     let results = match open(dispatch, &caller, &request) {
         Ok(session) => {
@@ -96,7 +103,7 @@ pub(super) async fn answer(
             // A long calculation blocks its task, so another one must notice the disconnect.
             let mut task = dispatch.runtime().spawn(
                 "console request",
-                run(session, request, request_id::current()),
+                ClientId::current().charge(run(session, request, request_id::current())),
             );
             let ended = match dispatch.runtime().timeout(REQUEST_MAX, &mut task).await {
                 Ok(ended) => ended,

@@ -26,22 +26,22 @@ use bytes::BytesMut;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::{Limits, Reservation};
+use pyql_base::limits::{Limits, PoolPermit, QuotaUser, Reservation, watchdog};
 use pyql_base::msgpack;
 use pyql_base::runtime::Scaled;
 use pyql_dispatch::leaders::LeaderFinder;
+use pyql_frontend::lost_leaders::{LeaderProcess, LostLeaders, NOT_RUN_AGAIN};
 use pyql_frontend::waiting::ConnectionSlot;
 use pyql_peer::SessionStream;
 use pyql_types::id::{ClusterId, NodeId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Server;
 use super::client_socket::ClientSocket;
 use super::connection::Connection;
-use super::error::{Stop, put_error};
+use super::error::{Stop, put_error, with_memory_reason};
 use super::introduction::{
     self, AHEAD_IS_FALSE, AHEAD_IS_TRUE, COMMITTED, HANDOVER, Introduction, NOT_COMMITTED, RESUMES,
     Resumption,
@@ -84,14 +84,17 @@ pub(super) struct Relay {
     closing: CancellationToken,
     /// When the client has been idle for too long in a block on this node, and its error then.
     idle_end: Option<(Instant, Error)>,
+    /// The leaders that were lost while they had the oldest unanswered request.
+    lost_leaders: LostLeaders,
 }
 
 /// The connection limit against which a relayed client counts.
 pub(super) enum ClientSlot {
     /// The client has not logged in yet, so a newer one may evict it if there are too many.
-    LoggingIn(Arc<ConnectionSlot>),
+    /// Has the user whom the client claims to be.
+    LoggingIn(Arc<ConnectionSlot>, QuotaUser),
     Session {
-        _permit: OwnedSemaphorePermit,
+        _permit: PoolPermit,
     },
 }
 
@@ -99,25 +102,33 @@ impl ClientSlot {
     /// Completes when the client is evicted.
     async fn lost(&self) {
         match self {
-            ClientSlot::LoggingIn(slot) => slot.dropped().await,
+            ClientSlot::LoggingIn(slot, _) => slot.dropped().await,
             ClientSlot::Session { .. } => std::future::pending().await,
         }
     }
 
     /// Counts the client as a session once the leader has accepted it.
-    fn follow(&mut self, conversation: &Conversation, server: &Server) -> Result<(), RelayEnd> {
-        if matches!(self, ClientSlot::LoggingIn(_)) && conversation.has_logged_in() {
-            let permit = server.sessions.clone().try_acquire_owned();
-            *self = ClientSlot::Session {
-                _permit: permit.map_err(|_| ClosedBy::Full)?,
-            };
+    fn follow(&mut self, conversation: &mut Conversation, server: &Server) -> Result<(), RelayEnd> {
+        if let ClientSlot::LoggingIn(_, user) = self
+            && conversation.has_logged_in()
+        {
+            let permit = server.session_permit(user).map_err(|_| ClosedBy::Full)?;
+            watchdog::set_user(&user.key);
+            conversation.journal.memory = Some(journal_memory(server, user.clone()));
+            *self = ClientSlot::Session { _permit: permit };
         }
         Ok(())
     }
 }
 
+fn journal_memory(server: &Server, user: QuotaUser) -> Reservation {
+    let limits = Limits::shared(&server.parts().space.limits);
+    Reservation::new(&Arc::new(limits.of_user(user)))
+}
+
 /// A connection to the leader.
 struct LeaderConnection {
+    process: LeaderProcess,
     from: ReadHalf<SessionStream>,
     to: WriteHalf<SessionStream>,
     received: BytesMut,
@@ -140,7 +151,7 @@ impl Relay {
         client.open(limits.clone());
         client.watch(socket.clone());
         let mut conversation = Conversation::default();
-        conversation.journal.memory = Some(Reservation::new(&Arc::new(Limits::shared(limits))));
+        conversation.journal.memory = Some(journal_memory(server, QuotaUser::default()));
         let finder = server.leaders.of(cluster);
         Relay {
             server: server.clone(),
@@ -157,6 +168,7 @@ impl Relay {
             shutdown: server.shutdown.child_token(),
             closing: server.closing.child_token(),
             idle_end: None,
+            lost_leaders: LostLeaders::default(),
         }
     }
 
@@ -168,7 +180,12 @@ impl Relay {
     ) -> Relay {
         Relay {
             introduction: introduction.clone(),
-            leader: Some(LeaderConnection::new(&self.finder, node, stream)),
+            leader: Some(LeaderConnection::new(
+                &self.server,
+                &self.finder,
+                node,
+                stream,
+            )),
             ..self
         }
     }
@@ -191,6 +208,8 @@ impl Relay {
         );
         conversation.notified_upto = connection.session.failover().notified_upto();
         let client = connection.session.activity().client();
+        let catalog = server.parts().logs.node.catalog();
+        let user = catalog.quota_user(connection.session.user());
         let mut relay = Relay::new(
             server,
             conversation.state.as_ref().map(|it| it.cluster),
@@ -200,7 +219,7 @@ impl Relay {
                 _permit: connection.permit?,
             },
         );
-        conversation.journal.memory = relay.conversation.get_mut().journal.memory.take();
+        conversation.journal.memory = Some(journal_memory(server, user));
         relay.conversation = Mutex::new(conversation);
         relay.introduction.client = client;
         Some(Box::new(relay))
@@ -208,9 +227,11 @@ impl Relay {
 
     /// Serves the client until the session ends, and tells it why if the leader has not.
     pub(super) async fn run(mut self: Box<Self>) {
+        let stops = [&self.shutdown, &self.closing, &self.client.terminated].map(Clone::clone);
+        watchdog::on_disconnect(move || stops.iter().for_each(CancellationToken::cancel));
         let ended = self.serve().await;
         if let Some(error) = ended.and_then(|ended| self.conversation.get_mut().error(ended)) {
-            put_error(&mut self.client.out, "FATAL", &error);
+            put_error(&mut self.client.out, "FATAL", &with_memory_reason(error));
         }
         let is_told = !self.client.out.is_empty();
         if self.client.close().await.is_ok() && is_told {
@@ -223,6 +244,7 @@ impl Relay {
         let mut resumptions = 0;
         loop {
             let began = Instant::now();
+            let process = self.leader.as_ref().map(|leader| leader.process);
             if let Some(mut leader) = self.leader.take() {
                 let ended = loop {
                     if self.conversation.get_mut().is_idle()
@@ -242,6 +264,12 @@ impl Relay {
                 return ended;
             }
             let now = self.conversation.get_mut().journal.answered;
+            if answered != now {
+                self.lost_leaders = LostLeaders::default();
+            }
+            if let Some(process) = process {
+                Box::pin(self.note_lost_leader(process)).await;
+            }
             let is_stuck = std::mem::replace(&mut answered, now) == now
                 && (self.conversation.get_mut().may_have_run()
                     || began.elapsed() < REFUSAL_MAX.get());
@@ -251,6 +279,17 @@ impl Relay {
             }
             if let Err(ended) = Box::pin(self.resume()).await {
                 return ended;
+            }
+        }
+    }
+
+    /// Keeps the unanswered requests from running again if they may be what crashes the leaders.
+    async fn note_lost_leader(&mut self, leader: LeaderProcess) {
+        let conversation = self.conversation.get_mut();
+        if conversation.may_have_run() && conversation.journal.can_run_again() {
+            self.lost_leaders.add(self.server.parts(), leader).await;
+            if self.lost_leaders.is_too_many() {
+                conversation.journal.bind();
             }
         }
     }
@@ -345,7 +384,7 @@ impl Relay {
                 .as_ref()
                 .is_some_and(|it| self.reads.is_last_plain(it));
         let accepted = if only_answers { COMMITTED } else { RESUMES };
-        let error = match (found, unsent) {
+        let mut error = match (found, unsent) {
             (Ok((answer, leader)), Some(unsent)) if answer == accepted => {
                 self.leader = Some(LeaderConnection { unsent, ..leader });
                 return Ok(());
@@ -362,6 +401,9 @@ impl Relay {
             (Err(error), _) if is_harmless => error,
             (Err(error), _) => outcome_unknown(&error),
         };
+        if self.lost_leaders.is_too_many() {
+            error = error.hint(NOT_RUN_AGAIN);
+        }
         put_error(&mut self.client.out, "FATAL", &error);
         Err(None)
     }
@@ -431,8 +473,9 @@ impl Relay {
             received: buffer,
             unsent,
             replaced,
+            ..
         } = leader;
-        let (stream, received) = self.client.stream_and_received();
+        let (stream, received, terminated) = self.client.parts();
         let (mut from_client, mut to_client) = tokio::io::split(stream);
         let up = pass_up(
             (&mut from_client, received),
@@ -456,9 +499,15 @@ impl Relay {
                 }
                 let held = conversation.lock().hold_back(buffer);
                 conversation.lock().received(buffer);
-                self.standing.follow(&conversation.lock(), &self.server)?;
-                to_client.write_all(buffer).await.map_err(|_| None)?;
-                to_client.flush().await.map_err(|_| None)?;
+                self.standing
+                    .follow(&mut conversation.lock(), &self.server)?;
+                let write = async {
+                    to_client.write_all(buffer).await?;
+                    to_client.flush().await
+                };
+                wire::unless_terminated(terminated, write)
+                    .await
+                    .map_err(|_| None)?;
                 buffer.clear();
                 buffer.extend_from_slice(&held);
                 wire::grow_after(buffer, read.unwrap_or_default());
@@ -478,10 +527,16 @@ impl Relay {
 }
 
 impl LeaderConnection {
-    fn new(finder: &Arc<LeaderFinder>, node: NodeId, stream: SessionStream) -> LeaderConnection {
+    fn new(
+        server: &Server,
+        finder: &Arc<LeaderFinder>,
+        node: NodeId,
+        stream: SessionStream,
+    ) -> LeaderConnection {
         let (from, to) = tokio::io::split(stream);
         let finder = finder.clone();
         LeaderConnection {
+            process: LeaderProcess::current(server.parts(), node),
             from,
             to,
             received: BytesMut::new(),
@@ -523,7 +578,7 @@ impl LeaderConnection {
                 };
                 match opened {
                     Ok((answer, stream)) => {
-                        return Ok((answer, LeaderConnection::new(finder, node, stream)));
+                        return Ok((answer, LeaderConnection::new(server, finder, node, stream)));
                     }
                     Err(_) => finder.refused(node),
                 }

@@ -18,12 +18,14 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use pyql_base::error::Error;
+use pyql_base::limits::{ClientId, watchdog};
 use pyql_base::msgpack;
 use pyql_base::runtime::{Scaled, Threads};
 use pyql_dispatch::groups::Groups;
 use pyql_frontend::AcceptLimits;
-use pyql_frontend::waiting::ConnectionSlot;
+use pyql_frontend::waiting::{ConnectionLimiter, ConnectionSlot};
 use pyql_frontend_http as http;
+use pyql_frontend_http::admission::{Admission, HttpLimits};
 use pyql_frontend_http::error::Failure;
 use pyql_frontend_http::server::until_shutdown;
 use pyql_frontend_pg as pg;
@@ -41,7 +43,10 @@ use tokio_rustls::server::TlsStream;
 
 use crate::second_cluster::expects_another_node;
 
-/// The maximum number of connections from other nodes without a session.
+/// The maximum number of connections in their TLS handshake, which anyone can open.
+const HANDSHAKES_MAX: usize = 1024;
+
+/// The maximum number of connections for the calls and the sessions of other nodes.
 const CONNECTIONS_MAX: usize = 1024;
 
 /// The time limit for the TLS handshake.
@@ -55,6 +60,7 @@ pub(crate) struct PeerServer {
     pub groups: Arc<Groups>,
     pub http: Arc<http::Front>,
     pub pg: Arc<pg::Server>,
+    pub connections: PeerConnections,
     /// The threads for the requests and sessions of clients.
     pub statements: Threads,
     pub indirect_routes: IndirectRoutes,
@@ -62,10 +68,51 @@ pub(crate) struct PeerServer {
     pub may_be_second_cluster: bool,
 }
 
+/// The limits on authenticated connections. They are separate, so that neither strangers nor relayed
+/// REST requests can displace the connections of the log.
+pub(crate) struct PeerConnections {
+    of_nodes: Arc<ConnectionLimiter>,
+    of_requests: Arc<ConnectionLimiter>,
+    http: Arc<HttpLimits>,
+}
+
+impl PeerConnections {
+    pub(crate) fn new(http: &Arc<HttpLimits>) -> PeerConnections {
+        PeerConnections {
+            of_nodes: ConnectionLimiter::new(CONNECTIONS_MAX),
+            of_requests: ConnectionLimiter::new(http.connections),
+            http: http.clone(),
+        }
+    }
+
+    /// Exchanges the slot of a handshake for a slot of the negotiated protocol. `None` if the
+    /// connection is evicted while it waits.
+    async fn admit(
+        &self,
+        handshake: Arc<ConnectionSlot>,
+        protocol: Option<&[u8]>,
+        peer: SocketAddr,
+    ) -> Option<Arc<ConnectionSlot>> {
+        let limiter = if protocol == Some(Protocol::Http.name()) {
+            &self.of_requests
+        } else {
+            watchdog::exempt();
+            &self.of_nodes
+        };
+        let slot = tokio::select! {
+            biased;
+            slot = limiter.slot(peer.ip()) => slot,
+            () = handshake.dropped() => return None,
+        };
+        watchdog::on_disconnect(slot.evictor());
+        Some(slot)
+    }
+}
+
 /// Serves the other nodes until this one stops.
 pub(crate) async fn serve(listener: TcpListener, tls: TlsAcceptor, server: Arc<PeerServer>) {
     let limits = AcceptLimits {
-        connections: CONNECTIONS_MAX,
+        connections: HANDSHAKES_MAX,
         drain: DRAIN_MAX,
     };
     let shutdown = server.groups.parts().stopped.clone();
@@ -83,7 +130,12 @@ impl PeerServer {
         peer: SocketAddr,
         slot: Arc<ConnectionSlot>,
     ) {
-        let stream = match tokio::time::timeout(HANDSHAKE_MAX.get(), tls.accept(stream)).await {
+        let accepted = tokio::select! {
+            biased;
+            accepted = tokio::time::timeout(HANDSHAKE_MAX.get(), tls.accept(stream)) => accepted,
+            () = slot.dropped() => return,
+        };
+        let stream = match accepted {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return self.note_failed_handshake(peer, &error),
             Err(_) => return,
@@ -101,6 +153,9 @@ impl PeerServer {
         };
         peers.seen_at(caller, peer.ip().to_canonical());
         let protocol = stream.get_ref().1.alpn_protocol();
+        let Some(slot) = self.connections.admit(slot, protocol, peer).await else {
+            return;
+        };
         if protocol == Some(Protocol::Calls.name()) {
             return self.calls(stream, caller, &slot).await;
         }
@@ -177,13 +232,13 @@ impl PeerServer {
         slot: &Arc<ConnectionSlot>,
     ) {
         let shutdown = self.groups.parts().stopped.clone();
-        let service = service_fn(|request| {
+        let service = service_fn(|mut request: Request<Incoming>| {
             let server = self.clone();
-            let busy = slot.busy();
+            let admission =
+                Admission::begin(&self.connections.http, slot, request.extensions_mut());
             async move {
                 let answer = server.answer_request(request, caller).await;
-                drop(busy);
-                Ok::<_, Infallible>(answer)
+                Ok::<_, Infallible>(admission.finish(answer))
             }
         });
         let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
@@ -197,6 +252,7 @@ impl PeerServer {
         }
         let http = self.http.clone();
         let answering = async move { http.answer_node(request).await };
+        let answering = ClientId::current().charge(answering);
         let answered = self.statements.spawn("relayed request", answering).await;
         answered.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
     }

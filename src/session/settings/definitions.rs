@@ -184,7 +184,7 @@ static DEFINITIONS: &[SettingDefinition] = &[
     ),
     definition(
         "max_connections",
-        "2048",
+        "2560",
         SettingKind::ReadOnly,
         "Most sessions at the same time.",
     ),
