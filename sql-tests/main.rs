@@ -23,6 +23,7 @@ mod doctor;
 mod drivers;
 mod dump;
 mod endpoints;
+mod exhaustion;
 mod fairness;
 mod faults;
 mod full;

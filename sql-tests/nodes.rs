@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 pub(crate) mod answers;
 mod changes;
+mod crashes;
 mod damaged_logs;
 pub(crate) mod encodings;
 pub(crate) mod failover;

@@ -1,0 +1,211 @@
+//! No client can use up the memory or the connections of a node.
+
+use std::time::{Duration, Instant};
+
+use base64::Engine;
+use tempfile::TempDir;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+
+use crate::cluster::{Sandbox, http};
+use crate::nodes::Group;
+
+const MIB: usize = 1 << 20;
+
+/// The time limit for a node to reach a state. It is shorter than the timeouts after which a node
+/// would drop unfinished requests anyway.
+const REACH_MAX: Duration = Duration::from_secs(25);
+
+const SQL_ROUTE: &str = "/cluster/company/sql";
+
+fn sandbox_with_memory(mebibytes: usize) -> (TempDir, Sandbox) {
+    let data = crate::directory();
+    let sandbox = Sandbox::with(data.path(), &[format!("--memory={}", mebibytes * MIB)]);
+    (data, sandbox)
+}
+
+async fn admin(sandbox: &Sandbox) -> Client {
+    let login = sandbox.client_as("admin", "abcd1234", "pyql").await;
+    login.expect("the admin can log in")
+}
+
+async fn run(client: &Client, sql: &str) {
+    client.batch_execute(sql).await.expect(sql);
+}
+
+async fn allocated_mib(sandbox: &Sandbox) -> usize {
+    let bytes = sandbox.metric("pyql_memory_allocated_bytes").await;
+    bytes.expect("the node answers") as usize / MIB
+}
+
+async fn eventually(what: &str, is_reached: impl AsyncFn() -> bool) {
+    let deadline = Instant::now() + REACH_MAX;
+    while !is_reached().await {
+        assert!(Instant::now() < deadline, "timed out: {what}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Opens connections that each send these bytes and then wait.
+async fn unfinished(port: u16, count: usize, bytes: &[u8]) -> Vec<TcpStream> {
+    let mut streams = Vec::new();
+    for _ in 0..count {
+        let mut stream = crate::wire::connect(port).await.expect("the port is open");
+        // The node may close the connection early.
+        let _ = stream.write_all(bytes).await;
+        streams.push(stream);
+    }
+    streams
+}
+
+/// A request of the user `demo` whose body lacks its last byte.
+fn post_without_end(path: &str, length: usize) -> Vec<u8> {
+    let login = base64::engine::general_purpose::STANDARD.encode("demo:demo1234");
+    let head = format!("POST {path} HTTP/1.1\r\nHost: a\r\nAuthorization: Basic {login}\r\n");
+    let body = " ".repeat(length - 1);
+    format!("{head}Content-Length: {length}\r\n\r\n{body}").into_bytes()
+}
+
+async fn status_of(request: reqwest::RequestBuilder) -> u16 {
+    let response = request.timeout(REACH_MAX).send().await;
+    response.map_or(0, |response| response.status().as_u16())
+}
+
+#[tokio::test]
+async fn unauthenticated_clients_hold_little_memory() {
+    let (_data, sandbox) = sandbox_with_memory(128);
+    let before = allocated_mib(&sandbox).await;
+    let sign_in = post_without_end("/console/node/session", 15 * MIB);
+    let head = format!("GET / HTTP/1.1\r\nHost: {}", "a".repeat(120_000));
+    let console_query = post_without_end("/console/leader/query", 15 * MIB);
+    for (count, bytes) in [
+        (8, &sign_in[..]),
+        (8, &console_query),
+        (600, head.as_bytes()),
+    ] {
+        let _streams = unfinished(sandbox.http, count, bytes).await;
+        let is_small = async || allocated_mib(&sandbox).await < before + 60;
+        eventually("unfinished requests hold little", is_small).await;
+        run(&sandbox.client().await, "TABLE departments").await;
+    }
+}
+
+#[tokio::test]
+async fn json_is_limited_by_its_parsed_size() {
+    let (_data, sandbox) = sandbox_with_memory(256);
+    let post = |parameter: String| {
+        let body = format!(r#"{{"sql": "SELECT length($1)", "parameters": [{parameter}]}}"#);
+        let request = http().post(sandbox.url() + SQL_ROUTE).body(body);
+        status_of(request.basic_auth("demo", Some("demo1234")))
+    };
+    for item in ["[[[[[[0]]]]]],", r#"{"":{"":0}},"#, "0,"] {
+        let items = item.repeat(3 * MIB / item.len());
+        assert_eq!(post(format!("[{items}0]")).await, 413, "{item}");
+    }
+    assert_eq!(post(format!("\"{}\"", "[".repeat(3 * MIB))).await, 200);
+}
+
+#[tokio::test]
+async fn uncommitted_and_temporary_definitions_count_as_memory() {
+    let (_data, sandbox) = sandbox_with_memory(128);
+    let client = sandbox.client().await;
+    let comment = "x".repeat(MIB);
+    let original = format!("CREATE TEMP TABLE t (a int); COMMENT ON COLUMN t.a IS '{comment}'");
+    run(&client, &original).await;
+    for kind in ["TEMP", ""] {
+        let copy = |number| format!("CREATE {kind} TABLE t{number} (LIKE t INCLUDING COMMENTS);");
+        let copies = |count| format!("BEGIN; {}", (0..count).map(copy).collect::<String>());
+        let refused = client.batch_execute(&copies(40)).await.expect_err(kind);
+        assert_eq!(refused.code(), Some(&SqlState::OUT_OF_MEMORY), "{kind}");
+        run(&client, &format!("ROLLBACK; {} ROLLBACK", copies(10))).await;
+    }
+}
+
+/// No limit counts the custom settings of all sessions together.
+#[tokio::test]
+async fn sessions_with_uncounted_memory_are_ended() {
+    let (_data, sandbox) = sandbox_with_memory(64);
+    let innocent = sandbox.client().await;
+    run(
+        &admin(&sandbox).await,
+        "CREATE USER eve PASSWORD 'eve12345'",
+    )
+    .await;
+    run(&innocent, "GRANT CONNECT ON DATABASE company TO eve").await;
+    run(&innocent, "CREATE TABLE kept (n int)").await;
+    let hoard = "SELECT count(set_config('a.n' || g, repeat(md5(g::text), 250), false))
+        FROM generate_series(1, 600) g";
+    let mut hoarders = Vec::new();
+    for _ in 0..35 {
+        let login = sandbox.client_as("eve", "eve12345", "company").await;
+        let hoarder = login.expect("a new session holds nothing");
+        if let Err(error) = hoarder.batch_execute(hoard).await {
+            let is_expected = error.is_closed() || error.code() == Some(&SqlState::OUT_OF_MEMORY);
+            assert!(is_expected, "{error:?}");
+        }
+        hoarders.push(hoarder);
+        run(&innocent, "INSERT INTO kept VALUES (1)").await;
+    }
+    eventually("memory is released", async || {
+        allocated_mib(&sandbox).await <= 128
+    })
+    .await;
+    assert!(hoarders.iter().any(Client::is_closed));
+}
+
+#[tokio::test]
+async fn one_account_cannot_take_all_sessions() {
+    let group = Group::start_with(2, &["--max-connections=23".to_owned()]).await;
+    let admin = group.admin(0).await;
+    run(&admin, "CREATE USER eve PASSWORD 'eve12345' CREATEROLE").await;
+    let login = async |node: &Sandbox, user| node.client_as(user, "eve12345", "pyql").await;
+    let eve = login(&group.nodes[0], "eve").await.expect("eve exists");
+    run(&eve, "CREATE USER twin PASSWORD 'eve12345'").await;
+    let mut sessions = Vec::new();
+    // The sessions through the follower count on both nodes.
+    for node in group.nodes.iter().rev() {
+        for user in ["eve", "twin"] {
+            let refused = loop {
+                match login(node, user).await {
+                    Ok(session) => sessions.push(session),
+                    Err(error) => break error,
+                }
+            };
+            assert_eq!(refused.code(), Some(&SqlState::TOO_MANY_CONNECTIONS));
+        }
+    }
+    assert!((12..=15).contains(&sessions.len()), "{}", sessions.len());
+    for (number, node) in group.nodes.iter().enumerate() {
+        run(&node.client().await, "TABLE departments").await;
+        run(&group.admin(number).await, "SELECT 1").await;
+    }
+}
+
+#[tokio::test]
+async fn unfinished_requests_keep_no_other_user_out() {
+    let data = crate::directory();
+    // This allows 86 HTTP connections.
+    let sandbox = Sandbox::after("ulimit -n 600", data.path());
+    run(
+        &admin(&sandbox).await,
+        "CREATE USER bob PASSWORD 'bob12345'",
+    )
+    .await;
+    let ask = |user: &str, password: &str| {
+        let request = http().get(sandbox.url() + "/auth/token/user");
+        status_of(request.basic_auth(user, Some(password)))
+    };
+    assert_eq!(ask("demo", "demo1234").await, 200);
+    let _of_user = unfinished(sandbox.http, 70, &post_without_end(SQL_ROUTE, 9)).await;
+    eventually("demo has its share", async || {
+        ask("demo", "demo1234").await == 503
+    })
+    .await;
+    let sign_in = post_without_end("/console/node/session", 9);
+    let _anonymous = unfinished(sandbox.http, 70, &sign_in).await;
+    for (user, password) in [("bob", "bob12345"), ("admin", "abcd1234")] {
+        eventually(user, async || ask(user, password).await == 200).await;
+    }
+}
