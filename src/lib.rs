@@ -114,6 +114,7 @@
 //!   are compared, a part of a table.
 //! - **closure**: the directory's note that a data cluster is unused, so that nodes close it. A
 //!   *demand* of a client or of another member opens it again.
+//! - **cluster time**: the median of the nodes' wall clocks, which stamps log entries and backups.
 //! - **collator**: how a collation compares texts, unless by their bytes. The binder replaces such
 //!   texts by their *sort keys*.
 //! - **constant folding**: evaluating the parts of an expression that refer to no column. For a

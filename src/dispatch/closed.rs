@@ -23,7 +23,7 @@ pub(super) async fn keep_checking(parts: &NodeParts) {
     loop {
         runtime.sleep(CHECK_EVERY).await;
         let catalog = logs.node.catalog();
-        let before = runtime.unix_micros() - CLOSED_MAX.as_micros() as i64;
+        let before = logs.node.clock.now() - CLOSED_MAX.as_micros() as i64;
         let due = answered_here(parts, &catalog).filter(|(_, closure)| closure.at < before);
         // One that cannot be opened must not hold up the others.
         if let Some((cluster, _)) = due.min_by_key(|_| runtime.random_u64()) {

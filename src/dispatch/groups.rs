@@ -340,7 +340,6 @@ impl Groups {
     ) -> Result<bool> {
         let NodeParts {
             logs,
-            runtime,
             log_retention,
             ..
         } = &**self.parts();
@@ -360,8 +359,9 @@ impl Groups {
             }
             self.stop_serving(&serving.log).await;
         }
-        let age = i64::try_from(log_retention.after_drop().as_micros()).unwrap_or(i64::MAX);
-        let is_kept = dropped_at.is_some_and(|at| runtime.unix_micros().saturating_sub(at) < age);
+        let age = log_retention.after_drop();
+        let is_recent = |at| logs.node.clock.older_than(age).is_none_or(|it| at > it);
+        let is_kept = !age.is_zero() && dropped_at.is_some_and(is_recent);
         if !is_kept {
             logs.close_member(number).await;
         } else if logs.get(cluster).is_none() && logs.stored().contains(&(cluster, number)) {

@@ -16,6 +16,7 @@
 //! The state machine uses no endpoint, clock or random numbers, and never plans or runs a
 //! statement.
 
+pub mod clock;
 pub mod command;
 #[cfg(feature = "testing")]
 pub mod fuzz;
@@ -169,7 +170,7 @@ pub struct LogEntry {
     pub term: Term,
     /// The command; `None` for entries of Raft itself.
     pub command: Option<Arc<Command>>,
-    /// When the leader proposed the entry, by its clock, in microseconds since 1970. `None` if the
+    /// When the leader proposed the entry, in [cluster time](clock). `None` if the
     /// proposal was not fenced.
     pub time: Option<i64>,
     /// The transactions of the entry that have no effect: duplicates, refused ones, and those
@@ -227,7 +228,7 @@ impl Log {
             if command.format() > Format::OLDEST {
                 self.node.catalog().require_format(command.format())?;
             }
-            let time = Some(self.runtime.unix_micros());
+            let time = Some(self.node.clock.stamp());
             let proposal = Proposal::new(command, self.fencing_index(), request, time);
             let proposal = proposal.map_err(|error| Error::internal(error.to_string()))?;
             let is_chunk = matches!(*proposal.command, Command::Chunk(_));

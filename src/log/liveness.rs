@@ -31,6 +31,8 @@ impl Logs {
         let mut was_rolled_back = self.node.is_rolled_back();
         self.repeat("log-liveness", ROUND.get(), move |logs| {
             logs.poll_nodes();
+            let nodes = logs.system.members().into_keys().map(|it| it.node);
+            logs.node.clock.tick(nodes.eq([logs.node.id()]));
             let is_rolled_back = logs.node.is_rolled_back();
             if std::mem::replace(&mut was_rolled_back, is_rolled_back) != is_rolled_back {
                 logs.node.neighbours.signal_change();

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::budget::SchemaSizes;
 use super::catalog_lease::CatalogLease;
+use super::clock::ClusterClock;
 use super::damaged_members::DamagedMembers;
 use super::health::{HealthComparison, NodeHealth, Weakness, is_slower};
 use super::neighbours::{HealthReport, Neighbours, NodeMark};
@@ -30,6 +31,7 @@ pub struct LocalNode {
     pub neighbours: Neighbours,
     pub lease: CatalogLease,
     pub damaged: DamagedMembers,
+    pub clock: ClusterClock,
     pub(super) runtime: Runtime,
     pub(super) identity: Identity,
     pub(super) boot: Boot,

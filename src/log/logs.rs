@@ -15,6 +15,7 @@ use pyql_types::id::{Boot, ClusterId, Index, NodeId};
 use tokio::sync::watch;
 
 use super::catalog_lease::CatalogLease;
+use super::clock::ClusterClock;
 use super::damaged_members::{Damage, DamagedMembers};
 use super::demand::Demand;
 use super::local::LocalNode;
@@ -294,6 +295,7 @@ async fn open_node(config: &LogConfig, runtime: &Runtime) -> Result<Arc<LocalNod
     Ok(Arc::new(LocalNode {
         neighbours: Default::default(),
         lease: CatalogLease::new(runtime),
+        clock: ClusterClock::new(runtime),
         system: StateMachine::load(runtime, &store)
             .await
             .map_err(unreadable)?,

@@ -16,6 +16,7 @@ use pyql_types::id::{Boot, Index, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::apply::FencingEntry;
+use super::clock::ClockReport;
 use super::election::{PreVote, ProofId};
 use super::neighbours::{HealthReport, NodeMark};
 use super::raft::{Group, SnapshotMeta, Vote};
@@ -77,6 +78,9 @@ pub(super) enum Question {
 pub(super) struct Reply {
     pub(super) mark: NodeMark,
     pub(super) response: Response,
+    /// Only in the answers to questions. Nodes of version 0.4 skip it, and send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) clock: Option<ClockReport>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_full_disk: bool,
     pub(super) report: Option<ProgressReport>,

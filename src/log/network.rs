@@ -194,6 +194,7 @@ impl Network {
         let body = body.ok()?;
         let bytes = body.len();
         let limit = CALL_MAX.get() + transfer_time(bytes);
+        let sent = node.runtime.now();
         let answer = (self.transport)(Call { target, body });
         let answer = node.runtime.timeout(limit, answer).await;
         if padding == 0 && !matches!(answer, Ok(Ok(_))) {
@@ -204,6 +205,9 @@ impl Network {
             .ok()?
             .inspect_err(|error| node.neighbours.note_failure(target, error));
         let reply: Reply = codec::decode(&answer.ok()?).ok()?;
+        if let Some(report) = reply.clock {
+            node.clock.hear(target, report, sent);
+        }
         let is_accepted = node.witness.hear(target.0, reply.report)
             && !matches!(reply.response, Response::Misdirected);
         node.neighbours

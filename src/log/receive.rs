@@ -45,6 +45,7 @@ impl Logs {
             };
             let reply = Reply {
                 mark: node.mark(),
+                clock: matches!(response, Response::Answers(_)).then(|| node.clock.report()),
                 response,
                 has_full_disk: node.has_full_disk(node.id()),
                 report: is_member.then(|| node.witness.report_for(envelope.sender.0)),

@@ -381,7 +381,7 @@ impl CatalogAdmin {
     }
 
     pub async fn drop_cluster(&self, id: ClusterId) -> Result<()> {
-        let at = self.group.runtime.unix_micros();
+        let at = self.group.log.node.clock.now();
         self.change(CatalogCommand::DropCluster { id, at }).await
     }
 

@@ -367,7 +367,7 @@ impl Membership {
         let index = self.group.log.position().applied;
         let known = known.filter(|it| it.index == index);
         self.cluster.replicas.idle.is_closing().then(|| Closure {
-            at: known.map_or_else(|| self.group.runtime.unix_micros(), |it| it.at),
+            at: known.map_or_else(|| self.group.log.node.clock.now(), |it| it.at),
             index,
             replicas: state.replicas.values().cloned().collect(),
         })

@@ -103,9 +103,10 @@ impl Retention {
         if let Some((_, expired)) = found.filter(|it| now.since(it.0) < SEARCH_EVERY) {
             return Ok(expired);
         }
-        let by_age = match i64::try_from(self.wanted.age.as_micros()).unwrap_or(i64::MAX) {
-            0 => Index(u64::MAX),
-            age => last_before(log, runtime.unix_micros().saturating_sub(age)).await?,
+        let by_age = match log.node.clock.older_than(self.wanted.age) {
+            _ if self.wanted.age.is_zero() => Index(u64::MAX),
+            Some(time) => last_before(log, time).await?,
+            None => Index(0),
         };
         let by_size = log.bytes_after(self.wanted.bytes, u64::MAX).await?;
         let expired = Expired { by_age, by_size };
