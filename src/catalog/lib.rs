@@ -9,6 +9,7 @@
 pub mod account;
 pub mod actor;
 mod apply;
+pub mod archive;
 mod author_lookup;
 pub mod authors;
 pub mod budget;
@@ -109,6 +110,8 @@ pub struct Catalog {
     pub joins: Arc<joins::Joins>,
     /// The bindings by which users resolve unqualified names of data clusters, the oldest first.
     pub names: Arc<Vec<NameBinding>>,
+    #[serde(default, skip_serializing_if = "archive::Archiving::is_empty")]
+    pub archive: archive::Archiving,
     /// The limits that admins have set.
     pub limits: Arc<Vec<budget::Setting>>,
     /// The index of the last entry that every node must apply before it serves clients.

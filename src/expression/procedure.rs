@@ -45,6 +45,10 @@ pub enum Procedure {
     RepairSource,
     /// Leaves the tables to a joined database for good.
     HandOver,
+    /// Confirms that the cluster is no longer archived.
+    EndArchiving,
+    /// Confirms that the nodes' store is the right one.
+    AcceptArchive,
 }
 
 /// A parameter of a procedure.
@@ -59,7 +63,7 @@ pub struct Parameter {
 const FIRST_OID: u32 = 14_001;
 
 impl Procedure {
-    pub const ALL: [Procedure; 20] = [
+    pub const ALL: [Procedure; 22] = [
         Procedure::Join,
         Procedure::Remove,
         Procedure::SetEmbedded,
@@ -80,6 +84,8 @@ impl Procedure {
         Procedure::Reimport,
         Procedure::RepairSource,
         Procedure::HandOver,
+        Procedure::EndArchiving,
+        Procedure::AcceptArchive,
     ];
 
     pub fn name(self) -> &'static str {
@@ -104,6 +110,8 @@ impl Procedure {
             Procedure::Reimport => "reimport",
             Procedure::RepairSource => "repair_source",
             Procedure::HandOver => "hand_over",
+            Procedure::EndArchiving => "end_archiving",
+            Procedure::AcceptArchive => "accept_archive",
         }
     }
 
@@ -160,6 +168,7 @@ impl Procedure {
             Procedure::PauseBalancer => {
                 vec![parameter("paused", Type::Bool, Some(Value::Bool(true)))]
             }
+            Procedure::EndArchiving | Procedure::AcceptArchive => Vec::new(),
             Procedure::Cutover => vec![option("set_aside")],
             Procedure::Cutback => vec![option("discard")],
             Procedure::Verify | Procedure::CatchUp | Procedure::RepairSource => Vec::new(),

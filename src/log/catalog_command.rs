@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pyql_catalog::archive::ArchiveChange;
 use pyql_catalog::budget::Limit;
 use pyql_catalog::collation::Definition;
 use pyql_catalog::defaults::{DefaultChange, DefaultScope};
@@ -186,6 +187,7 @@ pub enum CatalogCommand {
         member: MemberId,
     },
     PauseBalancer(bool),
+    Archive(ArchiveChange),
     /// Keeps all changes that were checked earlier from taking effect later.
     BarChanges,
     /// Changes nothing, so that the entry only leaves the idempotency record of its request.
@@ -207,6 +209,7 @@ impl CatalogCommand {
             CatalogCommand::ReportDamage { .. } | CatalogCommand::ReplaceMember { .. } => {
                 Format::V0_5
             }
+            CatalogCommand::Archive(_) => Format::V0_5,
             CatalogCommand::CreateUser { options, .. } => options.format(),
             CatalogCommand::AlterUser { attributes, .. } => {
                 RoleOptions::default().with(*attributes).format()
@@ -241,6 +244,7 @@ impl CatalogCommand {
                 | C::BarMembers(_)
                 | C::ReportDamage { .. }
                 | C::ReplaceMember { .. }
+                | C::Archive(ArchiveChange::Expect(_) | ArchiveChange::SetOtherCluster(Some(_)))
                 | C::BarChanges
                 | C::Nothing
         )

@@ -41,7 +41,7 @@ impl ArchiveProgress {
     pub(super) fn of(group: &GroupHandle) -> Option<Arc<ArchiveProgress>> {
         let state = ArchiveState {
             needs_after: Some(Index(0)),
-            due_since: group.log.cluster_id().map(|_| group.runtime.unix_micros()),
+            due_since: group.log.cluster_id().map(|_| group.log.node.clock.now()),
             ..ArchiveState::default()
         };
         group.parts.log_retention.is_archived.then(|| {
@@ -63,6 +63,12 @@ impl ArchiveProgress {
     pub(super) fn is_complete(&self, last_write: Index) -> bool {
         let state = self.state.lock();
         state.due_since.is_none() && state.needs_after.is_some_and(|it| it >= last_write)
+    }
+
+    /// Whether all writes up to this one can be restored.
+    pub fn has_writes(&self, last_write: Index) -> bool {
+        let state = self.state.lock();
+        !state.lacks_backup && state.needs_after.is_some_and(|it| it >= last_write)
     }
 
     /// Why the last attempt to use the store has failed.

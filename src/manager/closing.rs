@@ -73,6 +73,7 @@ fn is_due(group: &GroupHandle, cluster: &DataCluster, compactor: &Compactor) -> 
         && !group.parts.logs.demand.has(cluster.id)
         && !group.is_lead_kept()
         && !entry.group.has_orders()
+        && group.parts.archive_mismatch().is_none()
         && compactor
             .archive
             .iter()

@@ -47,6 +47,7 @@ pub struct NodeParts {
     pub peers: Option<Arc<Peers>>,
     pub space: Arc<ScratchSpace>,
     pub log_retention: LogRetention,
+    pub archive: Mutex<ArchiveStatus>,
     /// The silence after which the members of a node are replaced.
     pub replace_after: Duration,
     /// The time without use after which a data cluster that this node leads is closed.
@@ -67,7 +68,38 @@ pub struct NodeParts {
     pub measuring: tokio::sync::Mutex<()>,
 }
 
+/// What a node has last found in the store of its archive.
+#[derive(Default)]
+pub struct ArchiveStatus {
+    /// The id of the store; `None` until the node has read it.
+    pub store: Option<uuid::Uuid>,
+    /// Why the last heartbeat was not written.
+    pub failure: Option<String>,
+}
+
 impl NodeParts {
+    /// Says why this node does not write to the store that the cluster expects, if it does not.
+    pub fn archive_mismatch(&self) -> Option<String> {
+        let catalog = self.logs.node.catalog();
+        let expected = catalog.archive.store.as_ref()?;
+        let fault = if !self.log_retention.is_archived {
+            "runs without --archive"
+        } else if self
+            .archive
+            .lock()
+            .store
+            .is_some_and(|it| it != expected.id)
+        {
+            "writes to another store, or its store was emptied"
+        } else {
+            return None;
+        };
+        let (address, node) = (&expected.address, self.logs.node.id());
+        Some(format!(
+            "the cluster is archived to {address}, but node {node} {fault}"
+        ))
+    }
+
     pub fn led(&self, id: ClusterId) -> Option<Arc<DataCluster>> {
         self.led.lock().get(&id).cloned()
     }

@@ -395,6 +395,7 @@ fn parts(
         close_after: config.close_after,
         led: Default::default(),
         join_turns: Default::default(),
+        archive: Default::default(),
         measuring: Default::default(),
         logs,
     }

@@ -117,6 +117,7 @@ impl Process {
             close_after: Duration::ZERO,
             led: Default::default(),
             join_turns: Default::default(),
+            archive: Default::default(),
             measuring: Default::default(),
             logs: logs.clone(),
             runtime,

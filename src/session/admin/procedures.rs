@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use pyql_auth::account;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::archive::ArchiveChange;
 use pyql_catalog::budget::Limit;
 use pyql_catalog::joins::{JoinChange, Network};
 use pyql_catalog::source::CutoverOptions;
@@ -43,6 +44,8 @@ impl Administration<'_> {
                     .await
             }
             Procedure::SetLimit => self.set_limit(&self.arguments(call, parameters)?).await,
+            Procedure::EndArchiving => self.confirm_archive(false).await,
+            Procedure::AcceptArchive => self.confirm_archive(true).await,
             Procedure::RemoveNode => self.remove_node(&self.arguments(call, parameters)?).await,
             Procedure::SetJoinUsers | Procedure::SetJoinNetworks | Procedure::RevokeJoinToken => {
                 self.change_joins(call.procedure, &self.arguments(call, parameters)?)
@@ -187,6 +190,28 @@ impl Administration<'_> {
             .await?;
         budget::measure_storage(&self.env.dispatch.group.parts).await;
         Ok(())
+    }
+
+    /// Makes the cluster forget the store that it expects. If its leader has `--archive`, that store
+    /// is expected next.
+    async fn confirm_archive(&mut self, wants_archive: bool) -> Result<()> {
+        self.need_admin()?;
+        let dispatch = &self.env.dispatch;
+        if dispatch.group.parts.log_retention.is_archived != wants_archive {
+            let (has, needs) = if wants_archive {
+                ("without", "with")
+            } else {
+                ("with", "without")
+            };
+            let message = format!("node {} runs {has} --archive", dispatch.node());
+            return Err(
+                Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .hint(format!("Restart all nodes {needs} --archive first.")),
+            );
+        }
+        self.admin
+            .change(CatalogCommand::Archive(ArchiveChange::Forget))
+            .await
     }
 
     async fn remove_node(&mut self, values: &[Value]) -> Result<()> {

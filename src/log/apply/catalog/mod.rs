@@ -109,6 +109,9 @@ impl CatalogMachine {
             }
             CatalogCommand::CreateUser { .. } => self.create_user(command)?,
             CatalogCommand::AlterUser { .. } => self.alter_user(command)?,
+            CatalogCommand::Archive(change) => {
+                Arc::make_mut(&mut self.catalog).archive.change(change)
+            }
             CatalogCommand::Joins(change) => self.joins_mut().change(change)?,
             CatalogCommand::Roles(change) => self.change_roles(change)?,
             CatalogCommand::Defaults(of, change) => {
