@@ -2,7 +2,9 @@
 //! and engines.
 
 pub(crate) mod archive;
+mod clocks;
 mod hostile;
+mod mistakes;
 mod moments;
 mod old;
 mod setbacks;

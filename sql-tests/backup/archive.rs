@@ -105,6 +105,13 @@ pub(super) async fn is_archived(nodes: &[Sandbox]) {
     .await;
 }
 
+/// Also waits for the heartbeats which say that the archive is complete up to now.
+async fn is_covered(directory: &Arc<tempfile::TempDir>, nodes: &[Sandbox]) {
+    is_archived(nodes).await;
+    let restore = format!("archive restore {ARCHIVE} --replace --dry-run");
+    tool(directory, &nodes[0]).says(&restore, "nothing was changed");
+}
+
 pub(super) async fn now(client: &tokio_postgres::Client) -> String {
     answer(client, "SELECT clock_timestamp()").await
 }
@@ -223,7 +230,7 @@ async fn a_lost_group_comes_back_as_of_a_moment() {
         "ALTER USER app PASSWORD 'a later one'",
     )
     .await;
-    is_archived(&group.nodes).await;
+    is_covered(&directory, &group.nodes).await;
     drop((group, agent));
 
     let node = founder(&directory.path().join("new"), &flags);
@@ -277,7 +284,12 @@ async fn further_restores(tool: &Tool, node: Sandbox, [under_load, before]: [&st
     assert_eq!(is_consistent(&demo(&node, "busy").await).await, "200 t t t");
     is_archived(std::slice::from_ref(&node)).await;
     tool.fails(&format!("{restore} --cluster company --as last"), "--group");
-    tool.says(&format!("{restore} --replace"), "demo/company has");
+    let choices = tool.fails(&format!("{restore} --replace"), "--group");
+    let lost = super::mistakes::group_in(&choices, "another");
+    tool.says(
+        &format!("{restore} --replace --group {lost}"),
+        "demo/company has",
+    );
     let company = demo(&node, "company").await;
     assert_eq!(
         answer(&company, "SELECT sum(balance) FROM accounts").await,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result};
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::msgpack;
 use pyql_base::runtime::Runtime;
 use pyql_store::{Location, Store};
@@ -54,6 +54,12 @@ impl ArchiveStore {
 impl Archive {
     pub(crate) fn runtime(&self) -> &Runtime {
         &self.within.runtime
+    }
+
+    /// Another cluster that has an archive in the same store.
+    pub(crate) async fn other_cluster(&self) -> Result<Option<Uuid>> {
+        let mut groups = self.within.archives().await?.into_iter().map(|it| it.group);
+        Ok(groups.find(|it| *it != self.group))
     }
 
     fn path(&self, name: &str) -> String {
@@ -159,4 +165,12 @@ fn ids(names: Vec<String>) -> Vec<Uuid> {
     let mut ids = Vec::from_iter(names.iter().filter_map(|it| Uuid::parse_str(it).ok()));
     ids.sort();
     ids
+}
+
+/// Returns `None` for a file that is missing or damaged.
+pub(crate) fn unless_damaged<T>(read: Result<T>) -> Result<Option<T>> {
+    match read {
+        Err(error) if error.state() == SqlState::DATA_CORRUPTED => Ok(None),
+        read => read.map(Some),
+    }
 }

@@ -7,11 +7,12 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Instant, TaskSet};
 use pyql_leader::recurring::RecurringJob;
+use pyql_manager::NodeParts;
 use pyql_store::Location;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use uuid::Uuid;
 
-use crate::archive::Archive;
+use crate::archive::{Archive, unless_damaged};
 use crate::key::ArchiveKey;
 use crate::layout::File;
 
@@ -43,6 +44,9 @@ pub struct ArchiveConfig {
 pub(crate) struct Archiver {
     pub(crate) archive: Archive,
     pub(crate) config: ArchiveConfig,
+    pub(crate) parts: Arc<NodeParts>,
+    /// The oldest moment that must be restorable; `None` before the first heartbeat.
+    pub(crate) oldest_moment: watch::Sender<Option<i64>>,
     /// The tasks of the node, which outlast its terms.
     pub(crate) tasks: TaskSet,
     pub(crate) backup_turns: Arc<Semaphore>,
@@ -52,10 +56,17 @@ pub(crate) struct Archiver {
 }
 
 impl Archiver {
-    pub(crate) fn new(archive: Archive, config: &ArchiveConfig, tasks: &TaskSet) -> Archiver {
+    pub(crate) fn new(
+        archive: Archive,
+        config: &ArchiveConfig,
+        parts: &Arc<NodeParts>,
+        tasks: &TaskSet,
+    ) -> Archiver {
         Archiver {
             archive,
             config: config.clone(),
+            parts: parts.clone(),
+            oldest_moment: watch::Sender::new(None),
             tasks: tasks.clone(),
             backup_turns: Arc::new(Semaphore::new(BACKUPS_MAX)),
             segment_turns: Semaphore::new(SEGMENTS_MAX),
@@ -63,14 +74,9 @@ impl Archiver {
         }
     }
 
-    /// The time in microseconds since 1970.
+    /// The cluster time, in microseconds since 1970.
     pub(crate) fn now(&self) -> i64 {
-        self.archive.runtime().unix_micros()
-    }
-
-    /// The oldest moment that must be restorable.
-    pub(crate) fn oldest_moment(&self) -> i64 {
-        self.now().saturating_sub(micros(self.config.keep))
+        self.parts.logs.node.clock.now()
     }
 
     /// The interval at which leaders make sure that the store still has what they have written.
@@ -82,19 +88,34 @@ impl Archiver {
     pub(crate) async fn check_store(&self) -> Result<()> {
         let now = self.archive.runtime().now();
         let checked = *self.checked.lock();
-        if checked.is_none_or(|it| now.since(it) >= self.check_every()) {
-            if !self.archive.files("").await?.contains(&File::Group) {
-                let message =
-                    "the store has no archive of this group yet; all nodes need the same store";
-                return Err(Error::new(
-                    SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                    message,
-                ));
-            }
-            self.archive.get::<Uuid>("", File::Group).await?;
+        let expected = self
+            .parts
+            .logs
+            .node
+            .with_catalog(|it| Some(it.archive.store.as_ref()?.id));
+        let is_expected = expected.is_none() || expected == self.parts.archive.lock().store;
+        if !is_expected || checked.is_none_or(|it| now.since(it) >= self.check_every()) {
+            self.read_store_id().await?;
             *self.checked.lock() = Some(now);
         }
         Ok(())
+    }
+
+    /// Checks the store and the key, and publishes the store's id. Version 0.4 wrote no id.
+    pub(crate) async fn read_store_id(&self) -> Result<Option<Uuid>> {
+        if !self.archive.files("").await?.contains(&File::Group) {
+            let message =
+                "the store has no archive of this group yet; all nodes need the same store";
+            return Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                message,
+            ));
+        }
+        self.archive.get::<Uuid>("", File::Group).await?;
+        let id: Option<Uuid> = unless_damaged(self.archive.get("", File::StoreId).await)?;
+        // A store without an id is not the expected store either.
+        self.parts.archive.lock().store = Some(id.unwrap_or_default());
+        Ok(id)
     }
 
     /// Repeats a step until it succeeds, and shows its outcomes in a job. `subject` names what is
@@ -134,8 +155,4 @@ impl Archiver {
             pause = RETRY_MAX.min(2 * pause);
         }
     }
-}
-
-pub(crate) fn micros(duration: Duration) -> i64 {
-    i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)
 }

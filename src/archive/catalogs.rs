@@ -130,6 +130,7 @@ impl<'a> CatalogArchiver<'a> {
             catalog: observed.catalog.clone(),
             previous,
             follows_gap: observed.follows_gap,
+            observed: Some(observed.time),
         };
         let archive = &self.archiver.archive;
         archive
@@ -141,7 +142,10 @@ impl<'a> CatalogArchiver<'a> {
     async fn is_lost(&self, last: Option<i64>) -> Result<bool> {
         let archive = &self.archiver.archive;
         let last = last.map(|time| (CATALOGS, File::Catalog { time }));
-        for (folder, file) in [("", File::Group)].into_iter().chain(last) {
+        for (folder, file) in [("", File::Group), ("", File::StoreId)]
+            .into_iter()
+            .chain(last)
+        {
             if archive
                 .files_beginning(folder, &file.to_string())
                 .await?

@@ -14,13 +14,14 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_dispatch::Dispatch;
 use pyql_leader::cluster::DataCluster;
 use pyql_log::Log;
+use pyql_log::clock::{JUMP_MICROS, micros};
 use pyql_log::command::Command;
 use pyql_manager::archive::ArchiveProgress;
 use pyql_manager::restoring::is_restoring;
 use pyql_types::id::{ClusterId, Index};
 use tokio::sync::watch;
 
-use crate::archiver::{Archiver, micros};
+use crate::archiver::Archiver;
 use crate::generations::{self, Listing};
 use crate::layout::{File, Generation, pieces_of};
 use crate::records::{Backup, Entry, Segment};
@@ -383,8 +384,9 @@ impl ClusterArchiver {
         let now = self.archiver.now();
         let backup = self.position.lock().and_then(|it| it.backup);
         let outdated = backup.filter(|it| it.0 < self.last_write()).map(|it| it.1);
-        let is_old =
-            outdated.is_some_and(|it| now - it >= micros(self.archiver.config.backup_every));
+        // A backup from a clock that was ahead must not put off the next one.
+        let recent = -JUMP_MICROS..micros(self.archiver.config.backup_every);
+        let is_old = outdated.is_some_and(|it| !recent.contains(&(now - it)));
         let is_filling = cluster.entry().is_ok_and(|it| is_restoring(&it.name))
             || cluster.definition().is_ok_and(|it| it.schema.is_hidden());
         let is_due = (backup.is_none() || is_old) && !is_filling;
@@ -401,6 +403,7 @@ impl ClusterArchiver {
             return unfinished.generation;
         }
         let after = position.map_or_else(|| self.log.state().applied, |it| it.archived);
+        let sibling = position.filter(|it| it.generation.after == after);
         let generation = Generation {
             cluster: cluster.id,
             epoch: self.epoch(),
@@ -409,7 +412,7 @@ impl ClusterArchiver {
             begun: self
                 .archiver
                 .now()
-                .max(position.map_or(0, |it| it.generation.begun + 1)),
+                .max(sibling.map_or(0, |it| it.generation.begun + 1)),
         };
         self.update(|it| {
             *it = Some(Position {

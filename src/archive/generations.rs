@@ -50,6 +50,15 @@ pub(crate) async fn list(archive: &Archive, cluster: ClusterId) -> Result<Vec<Ge
     Ok(all)
 }
 
+/// The generations of a data cluster with their files, the oldest first.
+pub(crate) async fn listings(archive: &Archive, cluster: ClusterId) -> Result<Vec<Listing>> {
+    let mut listings = Vec::new();
+    for generation in list(archive, cluster).await? {
+        listings.push(Listing::of(archive, generation).await?);
+    }
+    Ok(listings)
+}
+
 /// Deletes the generations that no moment from `oldest` on needs: those before the last one with a
 /// backup that is not later.
 pub(crate) async fn expire(archive: &Archive, cluster: ClusterId, oldest: i64) -> Result<()> {

@@ -5,17 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_backup::format::shown_time;
+use pyql_backup::point_in_time::PointInTime;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::Catalog;
-use pyql_types::id::ClusterId;
+use pyql_types::id::{ClusterId, Index};
 use uuid::Uuid;
 
 use crate::archive::Archive;
-use crate::generations::{self, Listing};
+use crate::generations::{Listing, listings};
 use crate::key::damaged;
-use crate::layout::{CATALOGS, File, cluster_folder};
+use crate::layout::{CATALOGS, File, NODES, cluster_folder};
 use crate::records::{Backup, CatalogRecord, Entry, Segment};
-use crate::rewind::Route;
+use crate::route::Route;
 
 /// The time that a group which has just begun its archive gets for its first catalog.
 const FIRST_CATALOG_MAX: Duration = Duration::from_secs(3);
@@ -39,18 +40,38 @@ pub struct Extent {
     pub backups: Vec<i64>,
     /// The time of the last backup or write.
     pub last: Option<i64>,
+    /// The last entry that is archived.
+    pub end: Index,
     /// Whether some moments between them cannot be restored.
     pub has_gap: bool,
 }
 
-/// Returns the last catalog up to a moment, or the last of all; `None` if there is none.
-/// Fails with XX001 if one that may be that is missing.
-pub async fn catalog(archive: &Archive, at: Option<i64>) -> Result<Option<ArchivedCatalog>> {
+pub(crate) async fn last_catalog(archive: &Archive) -> Result<Option<ArchivedCatalog>> {
+    catalog(archive, PointInTime::new(None, None)).await
+}
+
+/// The number of catalogs up to a point in time.
+async fn catalogs_until(archive: &Archive, files: &[File], at: PointInTime) -> Result<usize> {
+    let (mut search, mut previous) = (at.search(), 0);
+    for (count, file) in (1..).zip(files) {
+        let File::Catalog { mut time } = *file else {
+            continue;
+        };
+        // After a clock was ahead, names only count up, and the real time is in the file.
+        if std::mem::replace(&mut previous, time) == time - 1 && time > at.time {
+            let record: CatalogRecord = archive.get(CATALOGS, *file).await?;
+            time = record.observed.unwrap_or(time);
+        }
+        search.see(count, time);
+    }
+    Ok(search.finish()?.unwrap_or(0))
+}
+
+/// Returns the last catalog up to a point in time; `None` if there is none. Fails with XX001 if
+/// that catalog may be missing, and with 55000 if the time is ambiguous.
+pub async fn catalog(archive: &Archive, at: PointInTime) -> Result<Option<ArchivedCatalog>> {
     let files = archive.files(CATALOGS).await?;
-    let last = File::Catalog {
-        time: at.unwrap_or(i64::MAX),
-    };
-    let (earlier, later) = files.split_at(files.partition_point(|it| *it <= last));
+    let (earlier, later) = files.split_at(catalogs_until(archive, &files, at).await?);
     let Some(&file @ File::Catalog { time }) = earlier.last() else {
         return Ok(None);
     };
@@ -70,19 +91,11 @@ pub async fn catalog(archive: &Archive, at: Option<i64>) -> Result<Option<Archiv
         }
     }
     Ok(Some(ArchivedCatalog {
-        time,
+        time: record.observed.unwrap_or(time),
         catalog,
         with_later_roles,
         uncertain_until,
     }))
-}
-
-async fn listings(archive: &Archive, cluster: ClusterId) -> Result<Vec<Listing>> {
-    let mut listings = Vec::new();
-    for generation in generations::list(archive, cluster).await? {
-        listings.push(Listing::of(archive, generation).await?);
-    }
-    Ok(listings)
 }
 
 pub async fn extent(archive: &Archive, cluster: ClusterId) -> Result<Extent> {
@@ -103,6 +116,10 @@ async fn extent_of(archive: &Archive, listings: &[Listing]) -> Result<Extent> {
         extent.backups.push(time);
     }
     extent.last = extent.backups.last().copied();
+    if let Some(newest) = listings.last() {
+        let ends = newest.segments().map(|it| it.1);
+        extent.end = ends.fold(newest.generation.after, Index::max);
+    }
     let last = listings
         .iter()
         .rev()
@@ -126,12 +143,17 @@ pub async fn verify(archive: &Archive, report: &mut dyn FnMut(Error)) -> Result<
         archive.runtime().sleep(FIRST_CATALOG_MAX).await;
     }
     // This comes first, since with a wrong key each file would be reported.
-    let last = catalog(archive, None).await?.map(|it| it.catalog);
+    let last = last_catalog(archive).await?.map(|it| it.catalog);
     if last.is_none() {
         report(damaged(CATALOGS, "is empty"));
     }
     let mut count = verify_folder(archive, "", &[File::Group], report).await?;
     count += verify_folder(archive, CATALOGS, &archive.files(CATALOGS).await?, report).await?;
+    count += verify_folder(archive, NODES, &archive.files(NODES).await?, report).await?;
+    let store_id = archive
+        .files_beginning("", &File::StoreId.to_string())
+        .await?;
+    count += verify_folder(archive, "", &store_id, report).await?;
     let mut clusters = BTreeSet::from_iter(archive.clusters().await?);
     clusters.extend(
         last.iter()
@@ -199,7 +221,7 @@ async fn verify_cluster(
 }
 
 async fn exists(archive: &Archive, cluster: ClusterId) -> Result<bool> {
-    let last = catalog(archive, None).await?;
+    let last = last_catalog(archive).await?;
     Ok(last.is_some_and(|it| it.catalog.cluster(cluster).is_some()))
 }
 

@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! GROUP/group                       shows that a node has the right store and key
+//! GROUP/store-id                    a random id that tells this store from others
+//! GROUP/nodes/node-ID               the last heartbeat of a node
 //! GROUP/catalogs/catalog-TIME       the users and the directory from that time on
 //! GROUP/clusters/ID/dropped-TIME    when the data cluster was found to be dropped
 //! GROUP/clusters/ID/EPOCH-AFTER-TIME/                 a generation
@@ -14,10 +16,11 @@
 
 use std::fmt;
 
-use pyql_types::id::{ClusterId, Index};
+use pyql_types::id::{ClusterId, Index, NodeId};
 
 pub(crate) const CATALOGS: &str = "catalogs";
 pub(crate) const CLUSTERS: &str = "clusters";
+pub(crate) const NODES: &str = "nodes";
 
 /// A backup of a data cluster, and the segments that were written until the next one began. They
 /// are ordered from the oldest to the newest.
@@ -35,6 +38,8 @@ pub(crate) struct Generation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum File {
     Group,
+    StoreId,
+    Node(NodeId),
     Catalog { time: i64 },
     Dropped { time: i64 },
     Backup { time: i64 },
@@ -78,11 +83,15 @@ impl Generation {
 impl File {
     /// Returns `None` for a name that an archive does not use.
     pub(crate) fn parse(name: &str) -> Option<File> {
-        let Some((kind, rest)) = name.split_once('-') else {
-            return (name == "group").then_some(File::Group);
-        };
+        match name {
+            "group" => return Some(File::Group),
+            "store-id" => return Some(File::StoreId),
+            _ => {}
+        }
+        let (kind, rest) = name.split_once('-')?;
         let time = |it: u64| i64::try_from(it).ok();
         let file = match (kind, &numbers(rest)?[..]) {
+            ("node", &[id]) => File::Node(NodeId(id)),
             ("catalog", &[it]) => File::Catalog { time: time(it)? },
             ("dropped", &[it]) => File::Dropped { time: time(it)? },
             ("backup", &[it]) => File::Backup { time: time(it)? },
@@ -102,6 +111,8 @@ impl fmt::Display for File {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             File::Group => write!(f, "group"),
+            File::StoreId => write!(f, "store-id"),
+            File::Node(id) => write!(f, "node-{}", id.0),
             File::Catalog { time } => write!(f, "catalog-{time}"),
             File::Dropped { time } => write!(f, "dropped-{time}"),
             File::Backup { time } => write!(f, "backup-{time}"),
@@ -128,6 +139,8 @@ mod tests {
         };
         for file in [
             File::Group,
+            File::StoreId,
+            File::Node(NodeId(3)),
             File::Backup { time: 5 },
             File::Copy {
                 id: u64::MAX,

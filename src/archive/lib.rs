@@ -6,8 +6,10 @@
 //! the store alone, so a new leader goes on where the last one has stopped. A deposed leader does no
 //! harm, since it writes only what is committed, under names that say what that is (`layout`).
 //!
-//! A restore needs no node of the old group. [`rewind`] builds a data cluster's file as of a moment,
-//! and a client sends that to a new group like any backup.
+//! Every node also writes a `heartbeat`, from which a restore learns the archive's [`coverage`].
+//!
+//! A restore needs no node of the old group. It makes a [`plan`], [`rewind`] builds the data cluster's
+//! file from that, and a client sends the file to a new group like any backup.
 //!
 //! It knows no protocol and no session.
 
@@ -18,14 +20,19 @@ mod archive;
 mod archiver;
 mod catalogs;
 mod cluster;
+pub mod coverage;
 pub mod excerpt;
 mod generations;
+mod heartbeat;
 pub mod inspect;
 mod key;
 mod layout;
+pub mod plan;
 mod records;
 pub mod rewind;
+mod route;
 mod system;
+mod timeline;
 mod upload;
 
 use std::sync::Arc;
@@ -41,7 +48,19 @@ pub use key::ArchiveKey;
 /// Starts to archive each group in each term in which this node leads it.
 pub fn start(store: ArchiveStore, config: &ArchiveConfig, leaders: &Arc<Leaders>, tasks: &TaskSet) {
     let archive = store.of_group(leaders.groups.parts().logs.node.group());
-    let archiver = Arc::new(Archiver::new(archive, config, tasks));
+    let archiver = Arc::new(Archiver::new(
+        archive,
+        config,
+        leaders.groups.parts(),
+        tasks,
+    ));
+    let (beats, stop) = (
+        heartbeat::run(archiver.clone(), leaders.clone()),
+        tasks.token().clone(),
+    );
+    tasks.spawn("archive heartbeat", async move {
+        stop.run_until_cancelled(beats).await;
+    });
     let (leaders, own_tasks) = (leaders.clone(), tasks.clone());
     tasks.spawn("start archiving", async move {
         let terms = leaders.groups.services.watch_terms(|dispatch| {

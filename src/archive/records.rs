@@ -1,5 +1,6 @@
 //! The contents of an archive's files, other than copies and chunks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_backup::format::Head;
@@ -8,8 +9,25 @@ use pyql_catalog::group::Format;
 use pyql_catalog::{Catalog, SequenceValue, SequenceValues};
 use pyql_log::LogEntry;
 use pyql_log::command::{Batch, ChunkList, Command, SchemaEntry};
-use pyql_types::id::{Index, ObjectId, TransactionId};
+use pyql_types::id::{ClusterId, Index, ObjectId, TransactionId};
 use serde::{Deserialize, Serialize};
+
+use crate::timeline::Timeline;
+
+/// The file that each node overwrites at intervals.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Heartbeat {
+    pub(crate) timeline: Timeline,
+    pub(crate) databases: BTreeMap<ClusterId, Complete>,
+}
+
+/// Says that the archive has all writes of a database up to a time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Complete {
+    pub(crate) time: i64,
+    /// The last of these writes, by which lost segments are noticed; 0 if it is not known.
+    pub(crate) last_write: Index,
+}
 
 /// The users and the directory from a moment on.
 #[derive(Serialize, Deserialize)]
@@ -20,6 +38,9 @@ pub(crate) struct CatalogRecord {
     /// Whether the differences from that record may have been made at any time between the two.
     #[serde(default)]
     pub(crate) follows_gap: bool,
+    /// When the catalog was observed. The time in the file's name is later if the clock went back.
+    #[serde(default)]
+    pub(crate) observed: Option<i64>,
 }
 
 /// Completes a backup, whose pieces were written before.

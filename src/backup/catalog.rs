@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::archive::ArchiveChange;
 use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::role::{Granted, RoleChange, RoleOptions};
 use pyql_catalog::{Catalog, Cluster, User, UserKind};
@@ -17,6 +18,8 @@ use pyql_types::id::{ClusterId, UserId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
+
+use super::message::ExistingDatabase;
 
 /// The maximum number of notes.
 const NOTES_MAX: usize = 100;
@@ -58,6 +61,15 @@ pub struct GroupDirectory {
     pub clusters: BTreeSet<String>,
     /// The names of the roles.
     pub roles: BTreeMap<UserId, String>,
+    /// More about `clusters`. Nodes of version 0.4 send none of the fields from here on.
+    #[serde(default)]
+    pub databases: Vec<ExistingDatabase>,
+    /// The cluster time, in microseconds since 1970.
+    #[serde(default)]
+    pub time: Option<i64>,
+    /// Whether the node that answers writes an archive.
+    #[serde(default)]
+    pub is_archived: bool,
 }
 
 impl GroupDirectory {
@@ -67,7 +79,13 @@ impl GroupDirectory {
             .users
             .values()
             .filter(|it| it.kind != UserKind::Service);
+        let databases = catalog.clusters.values();
         GroupDirectory {
+            databases: databases
+                .map(|it| ExistingDatabase::of(&catalog, it))
+                .collect(),
+            is_archived: dispatch.group.parts.log_retention.is_archived,
+            time: Some(dispatch.group.log.node.clock.now()),
             roles: roles.map(|it| (it.id, it.name.clone())).collect(),
             group: dispatch.group.log.node.group(),
             clusters: catalog
@@ -124,6 +142,14 @@ impl CatalogRestore {
         match self.step {
             RestoreStep::Definitions => run.restore_definitions().await?,
             RestoreStep::Limits => run.set_limits(RestoreStep::Limits).await?,
+        }
+        // A disaster recovery shows that this cluster was founded on purpose.
+        if !run.is_own_group && dispatch.catalog().archive.other_cluster.is_some() {
+            admin
+                .change(CatalogCommand::Archive(ArchiveChange::SetOtherCluster(
+                    None,
+                )))
+                .await?;
         }
         run.notes.truncate(NOTES_MAX);
         Ok(run.notes)

@@ -12,6 +12,7 @@ use pyql_log::{Log, LogEntry, Logs};
 use pyql_types::id::{ClusterId, Index, ObjectId, TransactionId};
 
 use super::format::{Head, shown_time};
+use super::point_in_time::PointInTime;
 
 /// The log entries between a backup and the time to which it is restored.
 pub(super) struct History {
@@ -88,13 +89,21 @@ pub(super) fn check_reach(log: &Log, head: &Head, at: i64, now: i64) -> Result<I
 }
 
 impl History {
-    pub(super) async fn find(log: &Log, head: &Head, at: i64) -> Result<History> {
+    pub(super) async fn find(log: &Log, head: &Head, mut at: PointInTime) -> Result<History> {
         let mut history = History {
             cluster: head.cluster,
             end: head.index,
             skipped: BTreeSet::new(),
         };
-        let mut is_past = false;
+        let clock = &log.node.clock;
+        let mut jumps = clock.jumps();
+        if let Some(since) = clock.disputed_since() {
+            jumps.add((since, clock.now()));
+        }
+        at.jump = jumps.around(at.time);
+        let mut search = at.search();
+        let mut last_write = head.index;
+        search.see(last_write, head.time);
         scan(log, head.index, log.state().applied, |entry| {
             if let Some(Command::Skip {
                 index, transaction, ..
@@ -102,12 +111,16 @@ impl History {
             {
                 history.skipped.insert((*index, *transaction));
             }
-            if !is_past && sequence_values(entry, head.cluster).is_some() {
-                is_past = entry.time.is_some_and(|it| it > at);
-                history.end = if is_past { history.end } else { entry.index };
+            if sequence_values(entry, head.cluster).is_some() {
+                last_write = entry.index;
+            }
+            // Entries that write nothing count too, since their timestamps can reveal a jump.
+            if let Some(time) = entry.time {
+                search.see(last_write, time);
             }
         })
         .await?;
+        history.end = search.finish()?.unwrap_or(head.index);
         Ok(history)
     }
 

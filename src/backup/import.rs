@@ -15,6 +15,7 @@ use super::history::{self, History, check_reach};
 use super::job::{Calls, Job, JobCall, no_job, wrong_call};
 use super::load::{StagedRestore, load};
 use super::message::{JobFailure, Restore};
+use super::point_in_time::PointInTime;
 use super::privileges::{RestoreTarget, check_new_owner, with_own_roles};
 use super::reader::BackupReader;
 use super::stage::Stage;
@@ -99,7 +100,7 @@ async fn begin(
     });
     let mut stage = stage.await?;
     let head = &mut stage.reader.head;
-    let now = job.dispatch.runtime().unix_micros();
+    let now = job.dispatch.group.log.node.clock.now();
     let mut hold = None;
     if let Some(at) = restore.at {
         let leading = job.dispatch.services.leading(Some(head.cluster));
@@ -145,7 +146,8 @@ async fn complete(job: &Job, restore: &Restore, stage: &SharedStage) -> Result<S
         let stage = stage.lock();
         (stage.reader.head.clone(), stage.definitions()?.clone())
     };
-    if let Some(at) = restore.at {
+    if restore.at.is_some() {
+        let at = PointInTime::new(restore.at, restore.occurrence);
         replay(job, stage, (&head, at), &mut definitions.sequence_values).await?;
     }
     let stage = stage.clone();
@@ -171,7 +173,7 @@ async fn complete(job: &Job, restore: &Restore, stage: &SharedStage) -> Result<S
 async fn replay(
     job: &Job,
     stage: &SharedStage,
-    (head, at): (&Head, i64),
+    (head, at): (&Head, PointInTime),
     sequence_values: &mut SequenceValues,
 ) -> Result<()> {
     let told = job.begin("applying the log", "entries");

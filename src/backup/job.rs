@@ -10,7 +10,7 @@ use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::Limits;
 use pyql_base::runtime::Instant;
-use pyql_catalog::User;
+use pyql_catalog::{Catalog, User};
 use pyql_dispatch::Dispatch;
 use pyql_endpoint::CopyProgress;
 use pyql_types::id::UserId;
@@ -18,7 +18,8 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::message::{JobFailure, JobProgress, JobRequest, JobStatus, NO_JOB};
+use super::message::{ExistingDatabase, JobFailure, JobProgress, JobRequest, JobStatus, NO_JOB};
+use super::privileges::RestoreTarget;
 
 /// A job that waits for its client ends after this time.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
@@ -81,6 +82,7 @@ impl Job {
             parts: 0,
             failure: None,
             notes: Vec::new(),
+            overwrites: overwritten(&dispatch.catalog(), user, &request),
         };
         let job = Job {
             id,
@@ -220,4 +222,17 @@ pub(super) fn wrong_call() -> Error {
 fn client_has_gone() -> Error {
     let message = "the restore was broken off, since its client has gone";
     Error::new(SqlState::QUERY_CANCELED, message)
+}
+
+/// The database whose contents a request replaces, if the user may do that.
+fn overwritten(catalog: &Catalog, user: &User, request: &JobRequest) -> Option<ExistingDatabase> {
+    let JobRequest::Restore(restore) = request else {
+        return None;
+    };
+    match RestoreTarget::find(catalog, user, restore).ok()? {
+        RestoreTarget::Existing { id, .. } => {
+            Some(ExistingDatabase::of(catalog, catalog.cluster(id)?))
+        }
+        RestoreTarget::New { .. } => None,
+    }
 }

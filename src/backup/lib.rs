@@ -29,6 +29,7 @@ mod import;
 pub mod job;
 mod load;
 pub mod message;
+pub mod point_in_time;
 mod privileges;
 pub mod reader;
 mod renumber;

@@ -1,8 +1,11 @@
 //! The JSON messages about backups and restores between clients and the leader.
 
 use pyql_base::error::{Error, SqlState};
+use pyql_catalog::{Catalog, Cluster};
 use pyql_types::id::ClusterId;
 use serde::{Deserialize, Serialize};
+
+use super::point_in_time::Occurrence;
 
 /// The SQLSTATE of the error for a job that the leader does not have, or no longer has.
 pub const NO_JOB: SqlState = SqlState::UNDEFINED_FILE;
@@ -25,6 +28,8 @@ pub struct Restore {
     pub no_owner: bool,
     /// The moment up to which the log is applied, in microseconds since 1970.
     pub at: Option<i64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub occurrence: Option<Occurrence>,
     /// With `at`, the data cluster of which the backup was made. It selects a node with that log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<ClusterId>,
@@ -45,6 +50,29 @@ pub struct JobProgress {
     pub failure: Option<JobFailure>,
     /// Warnings about a backup, or what a restore has left out.
     pub notes: Vec<String>,
+    /// The database that a restore overwrites.
+    #[serde(default)]
+    pub overwrites: Option<ExistingDatabase>,
+}
+
+/// What a client shows of a database before it overwrites it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ExistingDatabase {
+    pub id: ClusterId,
+    /// The name as `owner/name`.
+    pub name: String,
+    /// The approximate size.
+    pub bytes: u64,
+}
+
+impl ExistingDatabase {
+    pub(super) fn of(catalog: &Catalog, cluster: &Cluster) -> ExistingDatabase {
+        ExistingDatabase {
+            id: cluster.id,
+            name: catalog.qualified_name(cluster),
+            bytes: cluster.group.report.storage_bytes,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

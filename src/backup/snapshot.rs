@@ -55,7 +55,7 @@ pub async fn take(request: &SnapshotRequest<'_>) -> Result<Snapshot> {
     let cluster = request.cluster;
     request.dispatch.group.prove_leadership().await?;
     cluster.replicas.idle.note_use();
-    let mut time = cluster.runtime.unix_micros();
+    let mut time = cluster.log.node.clock.now();
     let state = cluster.log.state();
     let _hold = request
         .dispatch

@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use super::ask::{Nodes, URL};
+use super::backup::meter::say;
 use super::run::print;
 use super::secret::Login;
 use super::status::table::{cell, table};
@@ -93,6 +94,37 @@ enum Step {
     },
 }
 
+impl Step {
+    /// Says which rows the step overwrites, and with what. `state` is that of the source.
+    fn overwrites(&self, cluster: &str, state: &Json) -> Option<String> {
+        let database = &format!("database {cluster}");
+        let source = &format!("the source {}", cell(state, "location"));
+        let (what, with) = match self {
+            Step::Repair => (format!("the differing rows of {source}"), database),
+            Step::Cutback { discard: true } => (
+                format!("the writes to {database} that its source lacks"),
+                source,
+            ),
+            Step::Reimport { tables } if tables.is_empty() => {
+                (format!("all imported tables of {database}"), source)
+            }
+            Step::Reimport { tables } => (
+                format!("the tables {} of {database}", tables.join(", ")),
+                source,
+            ),
+            Step::Cutover { .. } if state["phase"] == "standby" => {
+                (format!("all imported tables of {database}"), source)
+            }
+            Step::Verify
+            | Step::Cutover { .. }
+            | Step::Cutback { discard: false }
+            | Step::Remove
+            | Step::HandOver { .. } => return None,
+        };
+        Some(format!("will overwrite {what} with the rows of {with}"))
+    }
+}
+
 impl Move {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
         let mut nodes = Nodes::new(&self.url, self.trust.roots()?, &runtime)?;
@@ -104,6 +136,12 @@ impl Move {
         );
         let mut taken = Ok(());
         if let Some(step) = &self.step {
+            // If this fails, the step itself gives the better error.
+            let before = nodes.ask(&path, Some(&login)).await;
+            let before = before.and_then(|it| parsed(&it.1)).unwrap_or_default();
+            if let Some(plan) = step.overwrites(&self.cluster, &before["source"]) {
+                say(&plan);
+            }
             let answer = nodes
                 .post(&format!("{path}/step"), &login, &json!(step))
                 .await;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pyql_backup::point_in_time::Occurrence;
 use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value, text};
@@ -39,6 +40,15 @@ pub(super) fn moment(given: &str) -> Result<i64, String> {
         _ => None,
     };
     micros.ok_or_else(|| "expected a time such as '2026-03-01 14:30:00+01'".to_owned())
+}
+
+/// Parses which occurrence of an ambiguous time is meant.
+pub(super) fn occurrence(given: &str) -> Result<Occurrence, String> {
+    match given {
+        "first" => Ok(Occurrence::First),
+        "last" => Ok(Occurrence::Last),
+        _ => Err("expected first or last".to_owned()),
+    }
 }
 
 #[cfg(test)]

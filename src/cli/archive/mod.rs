@@ -1,11 +1,14 @@
 //! The command `pyql archive`, and the flags with which nodes write an archive.
 
+mod choose;
 mod flags;
 mod restore;
 
 use clap::{Args, Subcommand};
+use pyql_archive::coverage::Coverage;
 use pyql_archive::{Archive, inspect};
 use pyql_backup::format::{DAMAGED, shown_time};
+use pyql_backup::point_in_time::{Occurrence, PointInTime};
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
 
@@ -60,14 +63,20 @@ impl ArchiveCommand {
 }
 
 async fn list(archives: &[Archive], at: Option<i64>) -> Result<()> {
+    let at = PointInTime::new(at, Some(Occurrence::Last));
     let heading = ["group", "data cluster", "backups", "from", "to", "gaps"];
     let mut lines = vec![heading.map(str::to_owned)];
     for archive in archives {
         let Some(found) = inspect::catalog(archive, at).await? else {
             continue;
         };
+        let coverage = Coverage::read(archive).await?;
         for cluster in found.catalog.clusters.values() {
             let extent = inspect::extent(archive, cluster.id).await?;
+            // A dropped database is listed up to its last write.
+            let until = coverage
+                .until(cluster.id, extent.end)
+                .filter(|it| *it <= coverage.last_seen);
             lines.push([
                 archive.group.to_string(),
                 found.catalog.qualified_name(cluster),
@@ -78,7 +87,10 @@ async fn list(archives: &[Archive], at: Option<i64>) -> Result<()> {
                     .copied()
                     .map(shown_time)
                     .unwrap_or_default(),
-                extent.last.map(shown_time).unwrap_or_default(),
+                extent
+                    .last
+                    .map(|it| shown_time(it.max(until.unwrap_or(it))))
+                    .unwrap_or_default(),
                 if extent.has_gap { "some" } else { "none" }.to_owned(),
             ]);
         }

@@ -5,27 +5,37 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
 use parking_lot::Mutex;
-use pyql_archive::inspect::{self, ArchivedCatalog};
+use pyql_archive::coverage::Coverage;
+use pyql_archive::inspect::ArchivedCatalog;
+use pyql_archive::plan::RestorePlan;
 use pyql_archive::rewind::rewind;
 use pyql_archive::{Archive, excerpt};
 use pyql_backup::catalog::{CatalogRestore, GroupDirectory, RestoreStep, interim_name};
 use pyql_backup::export::Export;
 use pyql_backup::format::shown_time;
+use pyql_backup::point_in_time::{Occurrence, PointInTime};
 use pyql_backup::{check_name, message};
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::runtime::Runtime;
+use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::{Catalog, Cluster};
 use pyql_store::transport::wrong;
 
+use super::choose::{ambiguous, choose, describe, named};
 use super::flags::SourceFlags;
 use crate::backup::meter::{Meter, say};
 use crate::backup::node::{BackupClient, NodeFlags};
 use crate::backup::parts::PartSource;
-use crate::backup::restore::{restore_persistently, say_restored};
-use crate::quantities::moment;
+use crate::backup::restore::{DRY_RUN, Mode, overwritten, restore_persistently, say_restored};
+use crate::quantities::{moment, occurrence};
+
+/// The time for which a restore waits for the running cluster to archive the wanted time, and the
+/// pause between two looks.
+const CATCH_UP_MAX: Duration = Duration::from_secs(15);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(500);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -53,6 +63,12 @@ struct Wanted {
     /// The moment; without it all that is archived. In UTC unless it has a time zone
     #[arg(long, value_name = "TIME", value_parser = moment)]
     at: Option<i64>,
+    /// If a clock has jumped and --at is ambiguous: first or last
+    #[arg(long, value_name = "WHICH", value_parser = occurrence, requires = "at")]
+    occurrence: Option<Occurrence>,
+    /// Only shows what would be restored and overwritten
+    #[arg(long)]
+    dry_run: bool,
     /// Restores only this data cluster, NAME or OWNER/NAME, and the roles that it needs
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
@@ -81,21 +97,36 @@ struct Restoring<'a> {
 
 impl Restore {
     pub(super) async fn run(self, runtime: &Runtime) -> Result<()> {
-        if self.wanted.at.is_some_and(|it| it > runtime.unix_micros()) {
-            return Err(wrong("that moment is still to come"));
-        }
         let archives = self.source.archives(runtime).await?;
         let node = self.node.connect(runtime)?;
         let target = node.directory().await?;
-        let (archive, mut old) = self.wanted.choose(archives, &target).await?;
+        let (name, at) = (self.wanted.cluster.as_deref(), self.wanted.point_in_time());
+        let (archive, mut old) = match choose(&archives, target.group, name, at).await? {
+            // After a disaster recovery, the lost cluster has databases with the same names.
+            (archive, _)
+                if self.wanted.replace && archives.len() > 1 && archive.group != target.group =>
+            {
+                return Err(ambiguous(&archives, target.group).await);
+            }
+            chosen => chosen,
+        };
+        // Only the cluster that writes an archive can say what is in its future.
+        let now = target.time.filter(|_| archive.group == target.group);
+        if let Some(now) = now.filter(|now| self.wanted.at > Some(*now) && at.occurrence.is_none())
+        {
+            let now = shown_time(now);
+            return Err(wrong(format!(
+                "that moment is still to come: the cluster time is {now}"
+            )));
+        }
         // They are chosen by the names that their owners had then.
         let clusters = self.wanted.clusters(&old.catalog)?;
         for catalog in [&mut old.catalog, &mut old.with_later_roles] {
             target.rename_roles(archive.group, catalog);
         }
         say(&format!(
-            "the users and databases are those of group {} as of {}",
-            archive.group,
+            "the users and databases are those of {} as of {}",
+            describe(&archive, target.group),
             shown_time(old.time)
         ));
         if let Some(until) = old.uncertain_until {
@@ -141,44 +172,13 @@ impl Wanted {
         }
     }
 
-    /// Chooses among the archives in a store. A new group may have begun one there, too.
-    async fn choose(
-        &self,
-        archives: Vec<Archive>,
-        target: &GroupDirectory,
-    ) -> Result<(Archive, ArchivedCatalog)> {
-        let (mut found, mut failure) = (Vec::new(), None);
-        for archive in archives {
-            match inspect::catalog(&archive, self.at).await {
-                Ok(catalog) => found.extend(catalog.map(|it| (archive, it))),
-                Err(error) if archive.group == target.group => failure = Some(error),
-                Err(error) => return Err(error),
-            }
-        }
-        if found.len() > 1 {
-            found.retain(|(archive, old)| match &self.cluster {
-                Some(name) => !named(&old.catalog, name).is_empty(),
-                None => archive.group != target.group && !old.catalog.clusters.is_empty(),
-            });
-        }
-        if found.len() > 1 {
-            let error =
-                wrong("the store has the archives of several groups; choose one with --group");
-            return Err(error.hint("pyql archive list shows them."));
-        }
-        let missing = || {
-            wrong("the archive has no such databases at that moment")
-                .hint("pyql archive list shows what it has.")
-        };
-        found.pop().ok_or_else(|| failure.unwrap_or_else(missing))
+    fn point_in_time(&self) -> PointInTime {
+        PointInTime::new(self.at, self.occurrence)
     }
 }
 
-fn named<'a>(catalog: &'a Catalog, name: &str) -> Vec<&'a Arc<Cluster>> {
-    let all = catalog.clusters.values();
-    all.filter(|it| it.name == name || catalog.qualified_name(it) == name)
-        .collect()
-}
+/// A database with the plan to restore it, or with the reason why it cannot be restored.
+type Planned<'a> = (&'a Arc<Cluster>, Result<RestorePlan>);
 
 impl Restoring<'_> {
     async fn run(&self, clusters: &[Arc<Cluster>]) -> Result<()> {
@@ -194,8 +194,19 @@ impl Restoring<'_> {
             return Err(Error::new(SqlState::DUPLICATE_DATABASE, format!("database {name} already exists"))
                 .hint("--replace replaces its contents, --as gives another name, and --resume continues a restore."));
         }
+        let plans = self.plan_all(clusters).await?;
+        // A disaster recovery brings back what it can, but a running cluster is not set back in part.
+        let must_be_whole = *replace || self.flags.dry_run || plans.iter().all(|it| it.1.is_err());
+        if must_be_whole && let Some(error) = plans.iter().find_map(|it| it.1.as_ref().err()) {
+            say("nothing was changed");
+            return Err(error.clone());
+        }
+        if self.flags.dry_run {
+            say(DRY_RUN);
+            return Ok(());
+        }
         if self.flags.cluster.is_some() {
-            return self.restore_clusters(clusters).await;
+            return self.restore_clusters(plans).await;
         }
         let mut shared = CatalogRestore {
             group: self.archive.group,
@@ -203,17 +214,99 @@ impl Restoring<'_> {
             step: RestoreStep::Definitions,
         };
         self.node.restore_catalog(&shared).await?;
-        let restored = self.restore_clusters(clusters).await;
+        let restored = self.restore_clusters(plans).await;
         shared.step = RestoreStep::Limits;
         restored.and(self.node.restore_catalog(&shared).await)
     }
 
-    async fn restore_clusters(&self, clusters: &[Arc<Cluster>]) -> Result<()> {
-        let mut failures = Vec::new();
+    /// Plans the restore of each database, and shows what it will do.
+    async fn plan_all<'c>(&self, clusters: &'c [Arc<Cluster>]) -> Result<Vec<Planned<'c>>> {
+        let mut coverage = Coverage::read(&self.archive).await?;
+        if let Some((from, to)) = self.flags.at.and_then(|it| coverage.jumps.around(it)) {
+            let [from, to] = [from, to].map(shown_time);
+            say(&format!(
+                "warning: a clock has jumped between {from} and {to}. Check users and the names of databases."
+            ));
+        }
+        let deadline = self.node.runtime.now() + CATCH_UP_MAX;
+        let mut plans = Vec::new();
         for cluster in clusters {
+            let name = self.old.catalog.qualified_name(cluster);
+            let exists = self.target.clusters.contains(&name);
+            if exists && self.flags.resume {
+                say(&format!("{name} exists, and keeps its contents"));
+                continue;
+            }
+            let action = if exists {
+                self.check_not_renamed(cluster, &name)?;
+                let existing = self.target.databases.iter().find(|it| it.name == name);
+                let what = existing.map_or(name.clone(), |it| overwritten(it, cluster.id));
+                format!("overwrite {what}")
+            } else {
+                format!("create {name}")
+            };
+            let plan = self.plan(cluster, exists, &mut coverage, deadline).await;
+            say(&match &plan {
+                Ok(plan) => format!(
+                    "will {action} with the archived state of {}",
+                    shown_time(plan.time)
+                ),
+                Err(error) => format!("cannot restore {name}: {}", error.message()),
+            });
+            plans.push((cluster, plan));
+        }
+        Ok(plans)
+    }
+
+    /// Fails if either of two databases could be meant: the archived database under its new name,
+    /// or the database that has taken its old name.
+    fn check_not_renamed(&self, cluster: &Cluster, name: &str) -> Result<()> {
+        match self.target.databases.iter().find(|it| it.id == cluster.id) {
+            Some(same) if same.name != name && self.flags.new_name.is_none() => {
+                let message = format!(
+                    "{name} was renamed to {}, and another database has its name now",
+                    same.name
+                );
+                Err(wrong(message).hint("Name the database to overwrite with --cluster and --as."))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Plans the restore of a database. Fails with 55000 unless the archive covers the wanted time,
+    /// for which the running cluster gets until `deadline`.
+    async fn plan(
+        &self,
+        cluster: &Cluster,
+        overwrites: bool,
+        coverage: &mut Coverage,
+        deadline: Instant,
+    ) -> Result<RestorePlan> {
+        let (runtime, at) = (&self.node.runtime, self.flags.point_in_time());
+        let is_own = self.archive.group == self.target.group;
+        // Without --at, an archive that has stopped would silently set its own cluster back.
+        let needed = self
+            .flags
+            .at
+            .or(self.target.time.filter(|_| is_own && overwrites));
+        loop {
+            let plan = RestorePlan::new(&self.archive, coverage, cluster.id, at).await?;
+            let covered = needed.map_or(Ok(()), |it| plan.check_covers(it));
+            if covered.is_ok() || !is_own || !self.target.is_archived || runtime.now() >= deadline {
+                return covered.map(|()| plan);
+            }
+            runtime.sleep(CATCH_UP_PAUSE).await;
+            *coverage = Coverage::read(&self.archive).await?;
+        }
+    }
+
+    async fn restore_clusters(&self, plans: Vec<Planned<'_>>) -> Result<()> {
+        let (mut failures, count) = (Vec::new(), plans.len());
+        for (cluster, plan) in plans {
+            let restored = async { self.restore_cluster(cluster, plan?).await };
             // One that is damaged must not keep the others from coming back.
-            if let Err(error) = self.restore_cluster(cluster).await {
-                if clusters.len() == 1 {
+            if let Err(error) = restored.await {
+                if count == 1 {
                     return Err(error);
                 }
                 let hint = error.report().hint.as_deref().unwrap_or_default();
@@ -228,11 +321,7 @@ impl Restoring<'_> {
         let Some(state) = failures.first() else {
             return Ok(());
         };
-        let message = format!(
-            "{} of {} databases are not restored",
-            failures.len(),
-            clusters.len()
-        );
+        let message = format!("{} of {} databases are not restored", failures.len(), count);
         Err(Error::new(*state, message)
             .hint("With --resume the same command tries only those again."))
     }
@@ -248,22 +337,17 @@ impl Restoring<'_> {
             .await
     }
 
-    async fn restore_cluster(&self, cluster: &Arc<Cluster>) -> Result<()> {
+    async fn restore_cluster(&self, cluster: &Arc<Cluster>, plan: RestorePlan) -> Result<()> {
         let name = self.old.catalog.qualified_name(cluster);
-        let exists = self.target.clusters.contains(&name);
-        if exists && self.flags.resume {
-            say(&format!("{name} exists, and keeps its contents"));
-            return Ok(());
-        }
-        if exists {
-            say_restored(&name, self.restore_contents(cluster, &name).await?);
+        if self.target.clusters.contains(&name) {
+            say_restored(&name, self.restore_contents(cluster, plan, &name).await?);
             return Ok(());
         }
         let interim = self.old.catalog.qualified_name(&Cluster {
             name: interim_name(cluster),
             ..Cluster::clone(cluster)
         });
-        let time = self.restore_contents(cluster, &interim).await?;
+        let time = self.restore_contents(cluster, plan, &interim).await?;
         self.restore_catalog(excerpt::of_cluster(&self.old.catalog, cluster))
             .await?;
         say_restored(&name, time);
@@ -276,7 +360,12 @@ impl Restoring<'_> {
     }
 
     /// Creates or replaces the data cluster with this name. Returns the time of its state.
-    async fn restore_contents(&self, cluster: &Arc<Cluster>, name: &str) -> Result<i64> {
+    async fn restore_contents(
+        &self,
+        cluster: &Arc<Cluster>,
+        plan: RestorePlan,
+        name: &str,
+    ) -> Result<i64> {
         let runtime = &self.node.runtime;
         let scratch = self
             .flags
@@ -291,8 +380,7 @@ impl Restoring<'_> {
         })?;
         let mut meter = Meter::new(runtime);
         let mut progress = |phase: &str, counts| meter.show(phase, counts, "files");
-        let wanted = (cluster.id, self.flags.at);
-        let mut snapshot = rewind(&self.archive, wanted, directory.path(), &mut progress).await?;
+        let mut snapshot = rewind(&self.archive, plan, directory.path(), &mut progress).await?;
         drop(meter);
         // The data cluster may have had another name or owner at the time of its backup.
         let owner = self.old.catalog.principal(cluster.owner);
@@ -317,6 +405,7 @@ impl Restoring<'_> {
             replace: true,
             no_owner: false,
             at: None,
+            occurrence: None,
             source: None,
         };
         let export = Arc::new(Mutex::new(export));
@@ -324,6 +413,7 @@ impl Restoring<'_> {
             &self.node,
             || PartSource::Snapshot(&export, runtime),
             &request,
+            Mode::Planned,
         )
         .await
     }

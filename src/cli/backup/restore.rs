@@ -1,11 +1,13 @@
 //! The command `pyql restore`.
 
 use clap::Args;
-use pyql_backup::format::{BackupPart, PartKind, shown_time};
+use pyql_backup::format::{BackupPart, Head, PartKind, shown_time};
 use pyql_backup::message;
-use pyql_backup::message::{JobProgress, JobRequest, JobStatus, NO_JOB};
+use pyql_backup::message::{ExistingDatabase, JobProgress, JobRequest, JobStatus, NO_JOB};
+use pyql_backup::point_in_time::Occurrence;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
+use pyql_types::id::ClusterId;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -15,7 +17,9 @@ use super::parts::PartSource;
 use super::shelf::{self, STANDARD};
 use crate::s3::S3Flags;
 
-use crate::quantities::moment;
+use crate::quantities::{moment, occurrence};
+
+pub(crate) const DRY_RUN: &str = "this is a dry run; nothing was changed";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -46,10 +50,26 @@ pub(crate) struct Restore {
     /// (see --keep-log). In UTC unless it has a time zone. Only for admins
     #[arg(long, value_name = "TIME", value_parser = moment)]
     at: Option<i64>,
+    /// If a clock has jumped and --at is ambiguous: first or last
+    #[arg(long, value_name = "WHICH", value_parser = occurrence, requires = "at")]
+    occurrence: Option<Occurrence>,
+    /// Only shows what would be restored and overwritten
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     node: NodeFlags,
     #[command(flatten)]
     s3: S3Flags,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Mode {
+    /// Shows what is overwritten, and stops.
+    DryRun,
+    /// Shows what is overwritten, and restores.
+    Announced,
+    /// Restores what the caller has shown already.
+    Planned,
 }
 
 impl Restore {
@@ -60,19 +80,35 @@ impl Restore {
             replace: self.replace,
             no_owner: self.no_owner,
             at: self.at,
+            occurrence: self.occurrence,
             source: None,
+        };
+        let mode = if self.dry_run {
+            Mode::DryRun
+        } else {
+            Mode::Announced
         };
         let restored = async {
             if self.from == STANDARD {
-                return restore(&node, PartSource::of_input(), &request).await;
+                return restore(&node, PartSource::of_input(), &request, mode).await;
             }
             let store = shelf::open_existing(&self.from, &self.s3, &runtime)?;
             let all = shelf::list(&store).await?;
-            let chosen = shelf::choose(all, self.backup.as_deref(), &request.cluster, request.at)?;
-            restore_persistently(&node, || PartSource::of(&store, &chosen.folder), &request).await
+            let chosen = shelf::choose(all, self.backup.as_deref(), &request)?;
+            restore_persistently(
+                &node,
+                || PartSource::of(&store, &chosen.folder),
+                &request,
+                mode,
+            )
+            .await
         };
         let time = restored.await.map_err(|error| error.map_texts(plain))?;
-        say_restored(&request.cluster, time);
+        if self.dry_run {
+            say(DRY_RUN);
+        } else {
+            say_restored(&request.cluster, time);
+        }
         Ok(())
     }
 }
@@ -81,15 +117,48 @@ pub(crate) fn say_restored(cluster: &str, time: i64) {
     say(&format!("{cluster} has the state of {}", shown_time(time)));
 }
 
+/// Describes a database that is to be overwritten with a copy of the database `source`.
+pub(crate) fn overwritten(existing: &ExistingDatabase, source: ClusterId) -> String {
+    let size = existing.bytes.div_ceil(1 << 20).max(1);
+    let origin = if existing.id == source {
+        ""
+    } else {
+        ", not the database that was backed up"
+    };
+    format!("{} (about {size} MiB{origin})", existing.name)
+}
+
+/// Shows what a restore overwrites, and with what.
+fn announce(progress: &JobProgress, head: &Head, restore: &message::Restore) {
+    let action = match &progress.overwrites {
+        Some(existing) => format!("overwrite {}", overwritten(existing, head.cluster)),
+        // Nodes of version 0.4 do not say whether the database exists.
+        None if restore.replace => format!("create or overwrite {}", restore.cluster),
+        None => format!("create {}", restore.cluster),
+    };
+    let log = restore
+        .at
+        .map(|it| format!(", and the log up to {}", shown_time(it)));
+    say(&format!(
+        "will {action} with the {} rows that {}/{} had at {}{}",
+        head.rows,
+        head.owner,
+        head.name,
+        shown_time(head.time),
+        log.unwrap_or_default()
+    ));
+}
+
 /// Restores a backup, and begins again if the leader changes. Returns the time of the restored state.
 pub(crate) async fn restore_persistently<'a>(
     node: &BackupClient,
     parts: impl Fn() -> PartSource<'a>,
     request: &message::Restore,
+    mode: Mode,
 ) -> Result<i64> {
     let mut attempts = 1;
     loop {
-        match restore(node, parts(), request).await {
+        match restore(node, parts(), request, mode).await {
             Err(error) if error.state() == NO_JOB && attempts < ATTEMPTS_MAX => {
                 say("the leader has changed; the restore begins again");
                 attempts += 1;
@@ -103,6 +172,7 @@ async fn restore(
     node: &BackupClient,
     mut parts: PartSource<'_>,
     restore: &message::Restore,
+    mode: Mode,
 ) -> Result<i64> {
     let (header, first) = parts.read(0).await?;
     let head = BackupPart::open(&first)?.head()?;
@@ -113,27 +183,33 @@ async fn restore(
         head.name,
         shown_time(head.time)
     ));
-    // The same command finds the same job again.
-    let job = Uuid::from_u128(xxh3_128(
-        format!("{} {restore:?}", header.backup).as_bytes(),
-    ));
+    let job = match mode {
+        // It must not end a restore that waits to be resumed.
+        Mode::DryRun => node.runtime.random_uuid(),
+        // The same command finds the same job again.
+        Mode::Announced | Mode::Planned => Uuid::from_u128(xxh3_128(
+            format!("{} {restore:?}", header.backup).as_bytes(),
+        )),
+    };
     let request = message::Restore {
         source: restore.at.map(|_| head.cluster),
         ..restore.clone()
     };
     node.begin(job, &JobRequest::Restore(request)).await?;
     let mut progress = node.follow(job, &mut meter).await.map_err(unless_unknown)?;
-    if progress.is_waiting() {
-        let mut next = match progress.parts {
+    if progress.is_waiting() && mode != Mode::Planned {
+        announce(&progress, &head, restore);
+    }
+    if mode == Mode::DryRun {
+        node.end(job).await;
+    } else if progress.is_waiting() {
+        if progress.parts > 0 {
+            say(&format!("resuming after part {}", progress.parts - 1));
+        }
+        // The last part is sent again, since it may be the end.
+        let mut next = match progress.parts.saturating_sub(1) {
             0 => (header, first),
-            parts_there => {
-                say(&format!("resuming after part {}", parts_there - 1));
-                // The last part is sent again, since it may be the end.
-                match parts_there - 1 {
-                    0 => (header, first),
-                    last => parts.read(last).await?,
-                }
-            }
+            last => parts.read(last).await?,
         };
         loop {
             let (header, part) = next;

@@ -3,12 +3,14 @@
 //! The files of a backup are named by the numbers of their parts, except for the last, which
 //! shows that it is complete. In the order of their names they are the backup as a stream.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 
 use pyql_backup::format::{
     BackupPart, DAMAGED, Head, Header, PART_BYTES_MAX, PartKind, cut_off, shown_time,
 };
+use pyql_backup::message::Restore;
+use pyql_backup::point_in_time::PointInTime;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
 use uuid::Uuid;
@@ -97,7 +99,7 @@ pub(super) fn folder_of(id: Uuid, head: &Head) -> String {
     )
 }
 
-/// Returns the backups, the oldest first.
+/// Returns the backups, database by database and the oldest first.
 pub(super) async fn list(store: &Store) -> Result<Vec<StoredBackup>> {
     let mut all = Vec::new();
     for folder in [String::new()].into_iter().chain(store.folders("").await?) {
@@ -122,8 +124,19 @@ pub(super) async fn list(store: &Store) -> Result<Vec<StoredBackup>> {
             });
         }
     }
-    all.sort_by_key(|it| (it.head().map(|it| (it.time, it.index)), it.folder.clone()));
+    let mut newest = BTreeMap::new();
+    for head in all.iter().filter_map(StoredBackup::head) {
+        let time = newest.entry(head.cluster).or_insert(head.time);
+        *time = head.time.max(*time);
+    }
+    let order = |it: &Head| (newest[&it.cluster], it.cluster, log_order(it));
+    all.sort_by_key(|it| (it.head().map(order), it.folder.clone()));
     Ok(all)
+}
+
+/// Orders the backups of one database by its log, since a clock may have been wrong.
+fn log_order(head: &Head) -> (u64, u64, i64) {
+    (head.epoch, head.index.0, head.time)
 }
 
 /// The number of the first part that a folder lacks.
@@ -134,14 +147,33 @@ pub(super) async fn first_missing(store: &Store, folder: &str) -> Result<u32> {
         .count() as u32)
 }
 
-/// Chooses the backup with a name, or else the last complete one up to a moment. If there
-/// are backups of several data clusters, only those of `cluster` count.
+/// Chooses the backup with a name, or else the last complete one up to the wanted time. Fails if
+/// that would mean guessing with which database to overwrite the target.
 pub(super) fn choose(
-    mut all: Vec<StoredBackup>,
+    all: Vec<StoredBackup>,
     name: Option<&str>,
-    cluster: &str,
-    at: Option<i64>,
+    restore: &Restore,
 ) -> Result<StoredBackup> {
+    let chosen = find(all, name, restore)?;
+    let is_named = name.is_some() || chosen.folder.is_empty();
+    match chosen.head() {
+        Some(head) if restore.replace && !is_named && !chosen.is_of(&restore.cluster) => {
+            let (target, backup) = (&restore.cluster, chosen.name());
+            let message = format!(
+                "the store has no backup of {target}, only of {}/{}",
+                head.owner, head.name
+            );
+            Err(wrong(message).hint(format!(
+                "To overwrite {target} with that, add --backup {backup}."
+            )))
+        }
+        _ => Ok(chosen),
+    }
+}
+
+/// If there are backups of several data clusters, only those with the target's name count.
+fn find(mut all: Vec<StoredBackup>, name: Option<&str>, restore: &Restore) -> Result<StoredBackup> {
+    let (cluster, at) = (restore.cluster.as_str(), restore.at);
     if let Some(name) = name.or(matches!(&all[..], [only] if only.is_complete).then_some("")) {
         let found = all
             .into_iter()
@@ -177,11 +209,21 @@ pub(super) fn choose(
             .hint("pyql backup list shows them."));
         }
     }
-    all.retain(|it| {
-        it.head()
-            .is_some_and(|it| at.is_none_or(|at| it.time <= at))
-    });
-    all.pop().ok_or_else(|| match at {
+    // Only clocks could tell which of two databases with the same name is the newer one.
+    let heads = || all.iter().filter_map(StoredBackup::head);
+    let earlier = heads().filter(|it| at.is_none_or(|at| it.time <= at));
+    let databases = BTreeSet::from_iter(earlier.map(|it| it.cluster));
+    if databases.len() > 1 && (restore.replace || at.is_some()) {
+        let message =
+            "the backups are of several databases that had the same name; choose one with --backup";
+        return Err(wrong(message).hint("pyql backup list shows them."));
+    }
+    let candidates = heads()
+        .enumerate()
+        .filter(|it| databases.contains(&it.1.cluster));
+    let times = candidates.map(|(position, it)| (position, it.time));
+    let found = PointInTime::new(at, restore.occurrence).find(times)?;
+    found.map(|it| all.swap_remove(it)).ok_or_else(|| match at {
         Some(at) => wrong(format!(
             "there is no complete backup from before {}",
             shown_time(at)
@@ -194,8 +236,7 @@ pub(super) fn choose(
 /// complete ones. With the new one, `keep` of them stay.
 pub(super) async fn prune(store: &Store, new: &Head, keep: NonZeroUsize) -> Result<()> {
     let is_older = |it: &Head| {
-        (it.group, it.cluster) == (new.group, new.cluster)
-            && (it.index, it.time) < (new.index, new.time)
+        (it.group, it.cluster) == (new.group, new.cluster) && log_order(it) < log_order(new)
     };
     let mut kept = 1;
     for stored in list(store).await?.iter().rev() {

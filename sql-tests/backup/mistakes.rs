@@ -1,0 +1,171 @@
+//! Mistakes of operators: restores that would overwrite the wrong data, and wrong flags.
+
+use super::Tool;
+use super::archive::{ARCHIVE, as_admin, directory, flags, founder, is_archived, now, tool, until};
+use crate::cluster::Sandbox;
+use crate::endpoints::{answer, run};
+
+async fn flag_becomes(node: &Sandbox, name: &str, value: u8) {
+    let line = format!("\npyql_archive_{name} {value}.0\n");
+    until(&line, async || node.metrics().await.contains(&line)).await;
+}
+
+async fn create_shop(nodes: &[Sandbox]) {
+    run(&as_admin(&nodes[0], "pyql").await, "CREATE DATABASE shop").await;
+    run(
+        &as_admin(&nodes[0], "shop").await,
+        "CREATE TABLE t AS SELECT 1 AS a",
+    )
+    .await;
+    is_archived(nodes).await;
+}
+
+/// Finds the id in the text `group ID (WHICH cluster)`.
+pub(super) fn group_in(printed: &str, which: &str) -> String {
+    let (before, _) = printed
+        .split_once(&format!(" ({which} cluster)"))
+        .expect("it is named");
+    before.rsplit(' ').next().unwrap_or_default().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_archive_of_a_lost_cluster_does_not_overwrite_its_successor() {
+    let directory = directory();
+    let start = |name| {
+        [founder(
+            &directory.path().join(name),
+            &flags(directory.path(), &[]),
+        )]
+    };
+    create_shop(&start("old")).await;
+    let nodes = start("new");
+    let (tool, restore) = (
+        tool(&directory, &nodes[0]),
+        format!("archive restore {ARCHIVE}"),
+    );
+    is_archived(&nodes).await;
+    tool.says(&restore, "admin/shop has");
+    flag_becomes(&nodes[0], "other_cluster", 0).await;
+    let shop = as_admin(&nodes[0], "shop").await;
+    run(&shop, "INSERT INTO t VALUES (2)").await;
+    is_archived(&nodes).await;
+    let replace = format!("{restore} --replace --at '{}'", now(&shop).await);
+    run(&shop, "INSERT INTO t VALUES (3)").await;
+
+    let choices = tool.fails(&replace, "choose one with --group");
+    let [lost, own] =
+        ["another", "this"].map(|it| format!("{replace} --group {}", group_in(&choices, it)));
+    tool.fails(&lost, "is complete only up to");
+    tool.says(&format!("{own} --dry-run"), "will overwrite admin/shop");
+    assert_eq!(answer(&shop, "SELECT sum(a) FROM t").await, "6");
+    tool.says(&own, "will overwrite admin/shop");
+    assert_eq!(answer(&shop, "SELECT sum(a) FROM t").await, "3");
+
+    drop(shop);
+    let admin = as_admin(&nodes[0], "pyql").await;
+    let rename = "ALTER DATABASE shop RENAME TO former";
+    until("the new name", async || {
+        answer(&admin, rename).await.is_empty()
+    })
+    .await;
+    run(&admin, "CREATE DATABASE shop").await;
+    tool.fails(&own, "was renamed to admin/former");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_in_place_does_not_guess_its_backup() {
+    let sandbox = Sandbox::start();
+    let (tool, company) = (
+        Tool::new(&sandbox, "demo", "demo1234"),
+        sandbox.client().await,
+    );
+    let restore = "restore --from here --replace --cluster";
+    run(&company, "CREATE DATABASE shop").await;
+    let printed = tool.says("backup --cluster shop --to here", "backed up");
+    let name = printed.lines().last().unwrap_or_default();
+    tool.fails(&format!("{restore} company"), "only of demo/shop");
+    let shown = tool.says(
+        &format!("{restore} company --backup {name} --dry-run"),
+        "will overwrite demo/company",
+    );
+    assert!(
+        shown.contains("not the database that was backed up"),
+        "{shown}"
+    );
+    run(&company, "TABLE stocks").await;
+    run(&company, "DROP DATABASE shop").await;
+    run(&company, "CREATE DATABASE shop").await;
+    tool.says("backup --cluster shop --to here", "backed up");
+    tool.fails(&format!("{restore} shop"), "that had the same name");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_remembers_its_archive_until_an_admin_ends_it() {
+    let (first, second) = (directory(), directory());
+    let data = first.path().join("data");
+    create_shop(&[founder(&data, &flags(first.path(), &[]))]).await;
+
+    let nodes = [founder(&data, &flags(second.path(), &[]))];
+    let admin = as_admin(&nodes[0], "pyql").await;
+    is_archived(&nodes).await;
+    tool(&first, &nodes[0]).fails("doctor", "writes to another store");
+    assert_eq!(answer(&admin, "CALL pyql.end_archiving()").await, "55000");
+    run(&admin, "CALL pyql.accept_archive()").await;
+    flag_becomes(&nodes[0], "mismatch", 0).await;
+    is_archived(&nodes).await;
+    drop(nodes);
+
+    let node = founder(&data, &[]);
+    let (tool, admin) = (tool(&second, &node), as_admin(&node, "pyql").await);
+    tool.fails("doctor", "node 1 runs without --archive");
+    flag_becomes(&node, "mismatch", 1).await;
+    tool.fails(
+        &format!("archive restore {ARCHIVE} --replace"),
+        "is complete only up to",
+    );
+    run(&admin, "CREATE USER demo PASSWORD 'demo1234'").await;
+    run(&admin, "GRANT SHARE ON DATABASE shop TO demo").await;
+    let user = super::demo(&node, "shop").await;
+    assert_eq!(answer(&user, "CALL pyql.end_archiving()").await, "42501");
+    run(&admin, "CALL pyql.end_archiving()").await;
+    flag_becomes(&node, "mismatch", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_cluster_in_a_store_raises_an_alert() {
+    let directory = directory();
+    let start = |name| {
+        [founder(
+            &directory.path().join(name),
+            &flags(directory.path(), &[]),
+        )]
+    };
+    let first = start("first");
+    is_archived(&first).await;
+    let second = start("second");
+    is_archived(&second).await;
+    tool(&directory, &second[0]).fails("doctor", "may be a second cluster");
+    flag_becomes(&second[0], "other_cluster", 1).await;
+    flag_becomes(&first[0], "other_cluster", 0).await;
+    run(
+        &as_admin(&second[0], "pyql").await,
+        "CALL pyql.accept_archive()",
+    )
+    .await;
+    flag_becomes(&second[0], "other_cluster", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_archive_covers_a_hibernating_database() {
+    let directory = directory();
+    let flags = flags(directory.path(), &["--close-after=1s"]);
+    let nodes = [founder(&directory.path().join("data"), &flags)];
+    create_shop(&nodes).await;
+    until("hibernation", async || {
+        nodes[0].metric("pyql_clusters_open").await == Some(0)
+    })
+    .await;
+    let at = now(&as_admin(&nodes[0], "pyql").await).await;
+    let restore = format!("archive restore {ARCHIVE} --replace --dry-run --at '{at}'");
+    tool(&directory, &nodes[0]).says(&restore, "will overwrite admin/shop");
+}
