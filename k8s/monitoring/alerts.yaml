@@ -195,6 +195,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write the archive."
           description: "pyql doctor says why. Until then, new writes could not be restored."
+      - alert: PyqlArchiveMismatch
+        expr: pyql_archive_mismatch == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The cluster is archived, but {{ $labels.instance }} has no store or another store."
+          description: "Give all nodes the same --archive. pyql doctor says how to change the store or end archiving on purpose."
+      - alert: PyqlArchiveOfOtherCluster
+        expr: pyql_archive_other_cluster == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} is in a new cluster, but its store has the archive of another cluster."
+          description: "It may have been started with --init on an empty disk. pyql doctor says what to do."
       - alert: PyqlArchiveBehind
         expr: pyql_archive_lag_seconds > 300
         for: 5m

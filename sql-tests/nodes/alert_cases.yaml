@@ -48,6 +48,26 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: 'ALERTS{alertname="PyqlArchiveFailing", alertstate="firing", severity="critical", instance="a"}', value: 1}
+  - name: PyqlArchiveMismatch
+    interval: 5m
+    input_series:
+      - {series: 'pyql_archive_mismatch{instance="a"}', values: 1x9}
+      - {series: 'pyql_archive_mismatch{instance="b"}', values: 0x9}
+    promql_expr_test:
+      - expr: ALERTS{alertname="PyqlArchiveMismatch", alertstate="firing"}
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PyqlArchiveMismatch", alertstate="firing", severity="critical", instance="a"}', value: 1}
+  - name: PyqlArchiveOfOtherCluster
+    interval: 5m
+    input_series:
+      - {series: 'pyql_archive_other_cluster{instance="a"}', values: 1x9}
+      - {series: 'pyql_archive_other_cluster{instance="b"}', values: 0x9}
+    promql_expr_test:
+      - expr: ALERTS{alertname="PyqlArchiveOfOtherCluster", alertstate="firing"}
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="PyqlArchiveOfOtherCluster", alertstate="firing", severity="critical", instance="a"}', value: 1}
   - name: PyqlArchiveBehind
     interval: 5m
     input_series:

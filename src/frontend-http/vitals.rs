@@ -41,6 +41,12 @@ pub struct Vitals {
     /// `None` if the node has no archive.
     #[serde(default)]
     pub archive: Option<ArchiveVitals>,
+    /// Why the node does not write to the store that the cluster expects.
+    #[serde(default)]
+    pub archive_mismatch: Option<String>,
+    /// Another cluster whose archive was in the store first.
+    #[serde(default)]
+    pub archive_other_cluster: Option<uuid::Uuid>,
 }
 
 /// The worst state of the archive among the groups that a node leads.
@@ -58,7 +64,7 @@ pub struct ArchiveVitals {
 
 impl ArchiveVitals {
     pub(super) fn of(dispatch: &Dispatch) -> Option<ArchiveVitals> {
-        let now = dispatch.runtime().unix_micros();
+        let now = dispatch.group.log.node.clock.now();
         let raise = |most: &mut f64, since: Option<i64>| {
             *most = most.max(since.map_or(0.0, |it| (now - it) as f64 / 1e6));
         };
@@ -79,12 +85,11 @@ impl ArchiveVitals {
             raise(&mut vitals.backup_overdue_seconds, state.due_since);
             vitals.failure = vitals.failure.or_else(|| progress.failure());
         }
-        dispatch
-            .group
-            .parts
-            .log_retention
-            .is_archived
-            .then_some(vitals)
+        let parts = &dispatch.group.parts;
+        vitals.failure = vitals
+            .failure
+            .or_else(|| parts.archive.lock().failure.clone());
+        parts.log_retention.is_archived.then_some(vitals)
     }
 }
 
@@ -94,6 +99,8 @@ pub(super) async fn vitals(http: &Http) -> Vitals {
     Vitals {
         memory: resident_bytes().map(|it| [it, machine_bytes()]),
         archive: ArchiveVitals::of(dispatch),
+        archive_mismatch: dispatch.group.parts.archive_mismatch(),
+        archive_other_cluster: dispatch.catalog().archive.other_cluster,
         in_quorum: quorum.in_quorum,
         ready: quorum.ready,
         disk: dispatch.group.log.node.disk_bytes(),

@@ -8,19 +8,23 @@ use crate::checkup::Checkup;
 const LAG_SECONDS_MAX: f64 = 300.0;
 const OVERDUE_SECONDS_MAX: f64 = 6.0 * 3600.0;
 
+const MISMATCH_ADVICE: &str = "Give all nodes the same --archive and key. If you have moved to a new store, \
+    CALL pyql.accept_archive(). If you want no more backups, CALL pyql.end_archiving().";
+
+const OTHER_CLUSTER_ADVICE: &str = "If that cluster still runs, stop this node, empty its data directory and \
+    start it with --join. If it is lost, run pyql archive restore. To keep both, CALL pyql.accept_archive().";
+
 pub(super) fn archive(checkup: &Checkup) -> Vec<Finding> {
     const SLOW: &str = "pyql.jobs shows its progress. Check the network to the store.";
     let archiving = || reporting_nodes(checkup).filter_map(|(_, it)| it.archive.as_ref());
-    if archiving().next().is_none() {
-        return or_ok(
-            Vec::new(),
-            "none; with --archive a lost group can be restored",
-        );
-    }
+    let is_archived = archiving().next().is_some();
     let findings = reporting_nodes(checkup).filter_map(|(id, vitals)| {
+        if let Some(mismatch) = &vitals.archive_mismatch {
+            return Some(Finding::problem(mismatch.clone(), MISMATCH_ADVICE));
+        }
         let Some(archive) = &vitals.archive else {
             let text = format!("node {id} archives nothing, unlike others");
-            return Some(Finding::problem(text, "Give all nodes the same --archive."));
+            return is_archived.then(|| Finding::problem(text, "Give all nodes the same --archive."));
         };
         let (lag, overdue) = (archive.lag_seconds, archive.backup_overdue_seconds);
         if let Some(failure) = &archive.failure {
@@ -33,6 +37,19 @@ pub(super) fn archive(checkup: &Checkup) -> Vec<Finding> {
             (overdue > OVERDUE_SECONDS_MAX).then(|| Finding::warning(text, SLOW))
         }
     });
+    let mut findings = Vec::from_iter(findings);
+    if let Some(other) = reporting_nodes(checkup).find_map(|(_, it)| it.archive_other_cluster) {
+        let text = format!(
+            "this may be a second cluster by mistake: its store already had the archive of group {other}"
+        );
+        findings.push(Finding::problem(text, OTHER_CLUSTER_ADVICE));
+    }
+    if !is_archived {
+        return or_ok(
+            findings,
+            "none; with --archive a lost group can be restored",
+        );
+    }
     let lag = archiving().map(|it| it.lag_seconds).fold(0.0, f64::max);
-    or_ok(findings.collect(), format!("at most {lag:.0} s behind"))
+    or_ok(findings, format!("at most {lag:.0} s behind"))
 }

@@ -81,6 +81,18 @@ pub(super) fn sizes(page: &mut MetricsPage, dispatch: &Dispatch) {
 }
 
 pub(super) fn archive(page: &mut MetricsPage, dispatch: &Dispatch) {
+    let mut flag =
+        |name, help, is_set: bool| optional(page, name, help, Some(u8::from(is_set).into()));
+    flag(
+        "archive_mismatch",
+        "Whether the cluster is archived, but this node has no store or another store",
+        dispatch.group.parts.archive_mismatch().is_some(),
+    );
+    flag(
+        "archive_other_cluster",
+        "Whether this cluster was founded although its store has the archive of another cluster",
+        dispatch.catalog().archive.other_cluster.is_some(),
+    );
     let vitals = ArchiveVitals::of(dispatch);
     let mut gauge = |name, help, value: fn(&ArchiveVitals) -> f64| {
         optional(page, name, help, vitals.as_ref().map(value));

@@ -12,6 +12,8 @@ export function storagePage(_, signal) {
 }
 
 function missingArchive() {
+  const mismatches = live.health?.nodes?.flatMap((it) => it.vitals?.archive_mismatch ?? []) ?? [];
+  if (mismatches.length > 0) return callout("bad", "The archive is interrupted", mismatches.map((it) => sentence(it)));
   const isMissing = live.health?.nodes?.every((it) => !it.vitals?.archive);
   const advice = "Start the nodes with --archive, so that a lost group can be restored as of any moment.";
   return isMissing && callout("plain", "Nothing is archived", [advice]);
