@@ -99,7 +99,9 @@ impl RowEncoder {
                     print_text(&printed, out);
                 }
             }
-            Value::Text(text) if is_structure(text) => out.push_str(text.trim()),
+            Value::Text(text) | Value::Citext(text) if is_structure(text) => {
+                out.push_str(text.trim())
+            }
             // Only char(n) is printed differently from how it is stored: it is
             // padded.
             Value::Text(text) if !matches!(ty, Type::Char(_)) => print_text(text, out),

@@ -4,11 +4,14 @@
 //! texts and any value for a text column. A value that does not fit is refused,
 //! never truncated.
 
+use std::borrow::Cow;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Column;
 use pyql_types::settings::Io;
+use pyql_types::ty::Shape;
 use pyql_types::{Array, Type, Value, text};
 use serde_json::Number;
 
@@ -38,8 +41,13 @@ pub(super) fn comparand(json: &Json, column: &Column, io: Io<'_>) -> Result<(Val
 
 /// Converts a value to a type without a modifier.
 pub fn of_type(json: &Json, ty: &Type, io: Io<'_>) -> Result<Value> {
+    // The statement checks the constraints of a domain when it assigns the value.
+    if let Some(Shape::Domain(base)) = ty.shape() {
+        return of_type(json, &base.without_modifier(), io);
+    }
     match (json, ty) {
         (Json::Null, _) => Ok(Value::Null),
+        _ if is_text(ty) => text::input(&as_text(json), ty, io),
         (_, Type::Json | Type::Jsonb) => text::input(&printed(json), ty, io),
         (Json::Text(value), Type::Bytea) => STANDARD
             .decode(value.trim_ascii())
@@ -52,28 +60,34 @@ pub fn of_type(json: &Json, ty: &Type, io: Io<'_>) -> Result<Value> {
             }),
         (Json::List(items), Type::Array(element)) => array(items, element, io),
         (Json::Object(_), _) if ty.is_composite() => record(json, ty, io),
-        (Json::Text(value), _) if ty.is_string() || ty.shape().is_some() => {
-            text::input(value, ty, io)
-        }
+        (Json::Text(value), _) if ty.shape().is_some() => text::input(value, ty, io),
         (Json::Text(value), _) => text::input(value.trim_ascii(), ty, io),
         (Json::Bool(value), Type::Bool) => Ok(Value::Bool(*value)),
         (Json::Bool(value), _) if ty.is_integer() => Ok(Value::Int(i64::from(*value))),
-        (Json::Bool(value), _) if ty.is_string() => {
-            Ok(Value::text(if *value { "True" } else { "False" }))
-        }
         (Json::Number(number), _) if ty.is_integer() => integer(number, ty, io),
-        (Json::Number(number), _) if ty.is_number() || ty.is_string() => {
-            text::input(&number.to_string(), ty, io)
-        }
+        (Json::Number(number), _) if ty.is_number() => text::input(&number.to_string(), ty, io),
         (Json::Number(number), Type::Bool) => match number.as_i64() {
             Some(0) => Ok(Value::Bool(false)),
             Some(1) => Ok(Value::Bool(true)),
             _ => Err(mismatch(json, ty)),
         },
-        (Json::List(_) | Json::Object(_), _) if ty.is_string() => {
-            text::input(&printed(json), ty, io)
-        }
         _ => Err(mismatch(json, ty)),
+    }
+}
+
+/// Whether the values of a type are texts, however they are compared. An import turns MySQL's
+/// case-insensitive texts and SQLite's NOCASE into citext, and MySQL's ENUM into an enum.
+fn is_text(ty: &Type) -> bool {
+    ty.is_string() || matches!(ty.shape(), Some(Shape::Citext | Shape::Enum(_)))
+}
+
+/// The text that the original system stores for a value.
+fn as_text(json: &Json) -> Cow<'_, str> {
+    match json {
+        Json::Text(value) => value.into(),
+        Json::Bool(true) => "True".into(),
+        Json::Bool(false) => "False".into(),
+        other => printed(other).into(),
     }
 }
 
