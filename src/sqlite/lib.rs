@@ -23,6 +23,7 @@ pub mod fetch;
 pub mod file;
 pub mod hash;
 mod loose;
+pub mod ownership;
 pub mod position;
 pub mod row_cache;
 mod row_log;

@@ -72,6 +72,8 @@ pub struct Writer {
     speculative: Option<UncommittedEntries>,
     /// A counter that grows while this writer works.
     work: Option<Arc<AtomicU64>>,
+    /// The error for all entries, if a user has replaced one of the replica's tables.
+    refusal: Option<StorageError>,
 }
 
 /// Entries that were executed in a database transaction that is still open.
@@ -150,11 +152,8 @@ impl Writer {
         position::prepare(&connection, born, is_users)?;
         let log_position = position::load(&connection)?;
         let schema = stored_schema::load(&connection)?;
-        // Another program may have dropped the triggers. A file that lacks a table must open, to
-        // be repaired.
-        if is_users && let Err(error) = user_file::guard::install(&connection, &schema) {
-            tracing::warn!(%error, "writes of other programs are not refused until the next repair");
-        }
+        let restored = is_users.then(|| user_file::guard::restore(&connection, &schema));
+        let refusal = restored.transpose()?.flatten();
         let watch = Arc::new(FileWatch::start(path, &connection)?);
         let told = Arc::clone(&watch);
         connection.wal_hook(Some(move |_: &mut Wal, pages| {
@@ -173,6 +172,7 @@ impl Writer {
             checks_foreign_keys: None,
             speculative: None,
             work: None,
+            refusal,
         })
     }
 
@@ -449,6 +449,9 @@ impl Writer {
         changed: &mut BTreeMap<TableId, Index>,
         savepoints: bool,
     ) -> Result<Vec<Outcome>, ApplyError> {
+        if let Some(refusal) = &self.refusal {
+            return Err(ApplyError::Failed(refusal.clone()));
+        }
         match entry.content {
             ApplyContent::Transactions {
                 schema: version, ..

@@ -5,6 +5,7 @@ use pyql_catalog::schema::Schema;
 use pyql_types::name::quote;
 use rusqlite::Connection;
 
+use super::inventory::{MIRROR, inventory};
 use crate::StorageError;
 
 /// The table with the switch. The names of the triggers begin with its name.
@@ -28,11 +29,30 @@ pub(crate) fn install(connection: &Connection, schema: &Schema) -> Result<(), St
     Ok(())
 }
 
-/// Drops all triggers.
-pub(super) fn remove(connection: &Connection) -> Result<(), StorageError> {
-    let sql = "SELECT name FROM sqlite_schema WHERE type = 'trigger' AND instr(name, ?1) = 1";
+/// Creates the triggers that another program has dropped, on the tables that still have one.
+/// Returns the error for all writes if a table has none, since it may be the user's own.
+pub(crate) fn restore(
+    connection: &Connection,
+    schema: &Schema,
+) -> Result<Option<StorageError>, StorageError> {
+    let names = MIRROR.names_of_tables(schema);
+    let found = inventory(connection, &names)?;
+    if let Err(conflict) = names.iter().try_for_each(|it| found.check_table(it)) {
+        return Ok(Some(conflict.into()));
+    }
+    // A file that lacks a table must open, to be repaired.
+    if let Err(error) = install(connection, schema) {
+        tracing::warn!(%error, "writes of other programs are not refused until the next repair");
+    }
+    Ok(None)
+}
+
+/// Drops the triggers of one table, or of all tables.
+pub(super) fn remove(connection: &Connection, table: Option<&str>) -> Result<(), StorageError> {
+    let sql = "SELECT name FROM sqlite_schema WHERE type = 'trigger' AND instr(name, ?1) = 1 \
+        AND (?2 IS NULL OR tbl_name = ?2 COLLATE NOCASE)";
     let mut statement = connection.prepare(sql)?;
-    let names = statement.query_map([GUARD], |row| row.get(0))?;
+    let names = statement.query_map((GUARD, table), |row| row.get(0))?;
     for name in names.collect::<rusqlite::Result<Vec<String>>>()? {
         connection.execute_batch(&format!("DROP TRIGGER {}", quote(&name)))?;
     }

@@ -8,8 +8,10 @@ use pyql_types::id::{ClusterId, Index};
 use pyql_types::name::quote;
 use rusqlite::Connection;
 
+use super::inventory::{MIRROR, inventory};
 use super::room::make_room;
 use super::{OWN, guard, names, open, set_aside, stays, store_cluster};
+use crate::ownership::ObjectName;
 use crate::writer::Writer;
 use crate::{StorageError, position, stored_schema};
 
@@ -34,8 +36,7 @@ pub fn load(
     writer.change_all(|connection| {
         connection.execute(&format!("ATTACH ?1 AS {COPY}"), [copy])?;
         connection.execute_batch("BEGIN IMMEDIATE")?;
-        guard::remove(connection)?;
-        drop_tables(connection)?;
+        clear(connection)?;
         copy_tables(connection, on_progress)?;
         guard::install(connection, &*stored_schema::load(connection)?)?;
         store_cluster(connection, cluster)?;
@@ -44,7 +45,7 @@ pub fn load(
 }
 
 /// Whether the pages of the file are damaged. If only the replica's state cannot be read, it is
-/// dropped, so that its tables count as the user's.
+/// dropped, so that its tables are moved aside.
 fn is_damaged(path: &Path) -> bool {
     let check = || {
         let connection = open(path)?;
@@ -76,16 +77,31 @@ fn is_damaged(path: &Path) -> bool {
     }
 }
 
+/// Frees the names that the copy needs. Fails if that would touch an object of the user without
+/// permission.
+fn clear(connection: &Connection) -> Result<(), StorageError> {
+    let sql = format!(
+        "SELECT name FROM {COPY}.sqlite_schema WHERE type IN ('table', 'index') \
+         AND instr(name, '{OWN}') <> 1 AND instr(name, 'sqlite_') <> 1"
+    );
+    let mut statement = connection.prepare(&sql)?;
+    let new = statement.query_map([], |row| Ok(ObjectName::flat(&row.get::<_, String>(0)?)))?;
+    let new = new.collect::<rusqlite::Result<Vec<_>>>()?;
+    let mut old = MIRROR.names_of_tables(&*stored_schema::load(connection)?);
+    let found = inventory(connection, &[&old[..], &new].concat())?;
+    let in_the_way = found.check_copy(&old, &new)?;
+    old.retain(|name| found.owns(name));
+    guard::remove(connection, None)?;
+    drop_tables(connection, &old)?;
+    in_the_way
+        .iter()
+        .try_for_each(|it| make_room(connection, &it.name))
+}
+
 /// Drops the replica's tables. Those to which tables of other programs refer are
 /// renamed with them instead.
-fn drop_tables(connection: &Connection) -> Result<(), StorageError> {
-    let schema = stored_schema::load(connection)?;
-    let own: Vec<_> = schema
-        .tables
-        .values()
-        .map(|table| table.storage_name())
-        .collect();
-    let is_own = |name: &str| own.iter().any(|own| own.eq_ignore_ascii_case(name));
+fn drop_tables(connection: &Connection, own: &[ObjectName]) -> Result<(), StorageError> {
+    let is_own = |name: &str| own.iter().any(|own| own.name.eq_ignore_ascii_case(name));
     for name in names(connection, &["index"])? {
         if name.starts_with(OWN) && !stays(&name) {
             connection.execute_batch(&format!("DROP INDEX {}", quote(&name)))?;
@@ -139,9 +155,6 @@ fn copy_tables(connection: &Connection, on_progress: &dyn Fn(u64)) -> Result<(),
         let found: Vec<(String, String)> = found.collect::<rusqlite::Result<_>>()?;
         let is_copied = |name: &str| !stays(name) && !name.starts_with(crate::loose::PREFIX);
         for (name, create) in found.iter().filter(|(name, _)| is_copied(name)) {
-            if !name.starts_with(OWN) {
-                make_room(connection, name)?;
-            }
             connection.execute_batch(create)?;
             if kind == "table" {
                 // SQLite copies the rows as they are, since both tables are equal.

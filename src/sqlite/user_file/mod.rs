@@ -4,13 +4,14 @@
 //! Such a file is changed in place and never replaced by another one, since other
 //! programs may have it open: they would go on with the old file, and could remove
 //! the write-ahead log of the new one when they close it. Tables that are in the
-//! way of the replica's are renamed, see [`room`]. Views of other programs that
-//! cannot be read any more stop no change.
+//! way of the replica's are renamed if their owner allows it, see [`room`]. Views of other
+//! programs that cannot be read any more stop no change.
 //!
 //! Not handled: files whose texts are UTF-16, since their order differs. Any write
 //! of another program leads to a repair, also one to its own tables.
 
 pub(super) mod guard;
+mod inventory;
 pub mod load;
 mod release;
 mod room;
@@ -27,6 +28,7 @@ use super::existing::KEPT_PREFIX;
 use super::file::{BUSY_TIMEOUT, beside};
 use super::{StorageError, stored_schema};
 
+pub use inventory::inventory;
 pub use load::load;
 pub(super) use room::make_room_for;
 
@@ -166,7 +168,8 @@ fn names(connection: &Connection, types: &[&str]) -> Result<Vec<String>, Storage
 
 /// Whether a table is one of pyql's that outlast the replica.
 fn stays(name: &str) -> bool {
-    name == IDENTITY || name == guard::GUARD || name.starts_with(KEPT_PREFIX)
+    [IDENTITY, guard::GUARD, inventory::MAY_REPLACE].contains(&name)
+        || name.starts_with(KEPT_PREFIX)
 }
 
 /// Renames a file that cannot be read, with its write-ahead log. An earlier one is

@@ -16,9 +16,11 @@ use pyql_types::id::ObjectId;
 use pyql_types::name::quote;
 use rusqlite::{Connection, params_from_iter};
 
+use super::inventory::{MAY_REPLACE, MIRROR, inventory};
 use super::room::free_name;
 use super::{OWN, guard, names, stays};
 use crate::database::{create_table, exact_number, ordinary};
+use crate::ownership::releasable;
 use crate::writer::Writer;
 use crate::{StorageError, stored_row, stored_schema};
 
@@ -31,9 +33,13 @@ impl Writer {
         self.change_all(|connection| {
             // Only the tables themselves are renamed, not what refers to them.
             connection.execute_batch("PRAGMA legacy_alter_table = ON; BEGIN IMMEDIATE")?;
-            guard::remove(connection)?;
-            connection.execute_batch(&format!("DROP TABLE IF EXISTS {}", guard::GUARD))?;
             let schema = stored_schema::load(connection)?;
+            let found = inventory(connection, &MIRROR.names_of_tables(&schema))?;
+            let schema = releasable(&schema, |table| found.owns(&MIRROR.table_name(table)));
+            guard::remove(connection, None)?;
+            for name in [guard::GUARD, MAY_REPLACE] {
+                connection.execute_batch(&format!("DROP TABLE IF EXISTS {name}"))?;
+            }
             let ordinary = ordinary_schema(connection, &schema)?;
             for table in schema.visible_tables() {
                 convert(connection, table, &ordinary)?;

@@ -1,34 +1,27 @@
-//! Renames a user's tables whose names the replica needs.
+//! Renames a user's tables whose names the replica needs, if the user allows it.
 
 use pyql_catalog::schema::Schema;
 use pyql_types::name::quote;
 use rusqlite::{Connection, OptionalExtension};
 
-use super::KEPT_PREFIX;
+use super::inventory::{MIRROR, inventory};
+use super::{KEPT_PREFIX, guard};
 use crate::StorageError;
 use crate::apply::SchemaWork;
 use crate::existing::after_name;
+use crate::ownership::Footprint;
 
-/// Makes room for the tables that a schema change creates or renames.
+/// Makes room for the tables that a schema change creates or renames. Fails if the change
+/// would touch an object of the user without permission.
 pub(crate) fn make_room_for(
     connection: &Connection,
     work: &SchemaWork<'_>,
     schema: &Schema,
 ) -> Result<(), StorageError> {
     let steps = work.steps();
-    let mut after = schema.clone();
-    for change in steps.iter().flat_map(|step| step.changes) {
-        after
-            .apply_one(change)
-            .map_err(|error| StorageError::failed(error.to_string()))?;
-        let Some(table) = change.table().and_then(|id| after.table(id)) else {
-            continue;
-        };
-        let name = table.storage_name();
-        let mut own = schema.tables.values();
-        if !own.any(|table| table.storage_name().eq_ignore_ascii_case(&name)) {
-            make_room(connection, &name)?;
-        }
+    let footprint = Footprint::of(MIRROR, schema, steps.iter().flat_map(|step| step.changes))?;
+    for name in inventory(connection, &footprint.names())?.check_changes(&footprint)? {
+        make_room(connection, &name.name)?;
     }
     Ok(())
 }
@@ -50,6 +43,8 @@ pub(super) fn make_room(connection: &Connection, name: &str) -> Result<(), Stora
     let old = quote(&name);
     let new = quote(&kept);
     if kind == "table" {
+        // A leftover table of pyql may have the triggers' names that the new table needs.
+        guard::remove(connection, Some(&name))?;
         return Ok(connection.execute_batch(&format!("ALTER TABLE {old} RENAME TO {new}"))?);
     }
     // SQLite can rename neither views nor indexes.

@@ -27,7 +27,8 @@ CREATE VIEW names AS SELECT name FROM customers;
 CREATE VIEW broken AS SELECT * FROM missing;
 CREATE VIEW orders AS SELECT 7 AS seven;
 CREATE INDEX items ON customers (name);
-CREATE TABLE _pyql_identity (id INTEGER PRIMARY KEY, uuid TEXT);
+CREATE TABLE _pyql_may_replace (id);
+    CREATE TABLE _pyql_identity (id INTEGER PRIMARY KEY, uuid TEXT);
 INSERT INTO customers VALUES (1, 'own');
 INSERT INTO notes VALUES (1, 1);
 INSERT INTO _pyql_identity VALUES (0, 'mine');";
@@ -229,6 +230,12 @@ fn tables_make_room_for_those_of_entries() {
             skip: &[],
         }],
     };
+    let refused = writer.apply(&batch, &mut |_| {}).unwrap_err().to_string();
+    assert!(refused.contains("did not import or create"), "{refused}");
+    assert_eq!(file.read("SELECT * FROM t"), "5");
+    drop(writer);
+    file.read("CREATE TABLE _pyql_may_replace (id)");
+    let mut writer = Writer::open_user_file(&file.path, Index(0)).unwrap();
     writer.apply(&batch, &mut |_| {}).unwrap();
     assert_eq!(file.read("SELECT * FROM _pyql_kept_T"), "5");
     assert_eq!(file.read("SELECT count(*) FROM t"), "0");
