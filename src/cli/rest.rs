@@ -122,6 +122,7 @@ struct Cluster {
     tables: String,
     /// Moves tables that have the name of one of the data cluster's to the schema
     /// pyql_kept, or renames them in SQLite and MySQL, instead of refusing to join
+    /// or, later, to create a table
     #[arg(long)]
     replace: bool,
     /// Lets init cut over although triggers of the database have to be set aside until the cutback

@@ -47,6 +47,7 @@ use pyql_expression::query::Query;
 use pyql_log::command::{Batch, SchemaEntry};
 use pyql_source::message::{Setback, SourceAnswer, SourceRequest};
 use pyql_sqlite::build::{BuildRequest, BuildState};
+use pyql_sqlite::ownership::{Inventory, ObjectName};
 use pyql_types::chunk::ChunkReader;
 use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{
@@ -84,6 +85,11 @@ pub trait Endpoint: Send + Sync {
         Err(Setback::Refused(
             "the replica is in no database of a user".to_owned(),
         ))
+    }
+
+    /// Looks up names in the database of an external replica; `None` if its agent cannot answer.
+    async fn inventory(&self, _: Vec<ObjectName>) -> Option<Inventory> {
+        None
     }
 
     /// The position of the replica in the log, read from its own database.

@@ -22,6 +22,7 @@ use pyql_catalog::{Agent, EngineKind, SequenceValues};
 use pyql_executor::read::cancelled;
 use pyql_source::message::{Setback, SourceAnswer, SourceRequest};
 use pyql_sqlite::build::{BuildRequest, BuildState};
+use pyql_sqlite::ownership::{Inventory, ObjectName};
 use pyql_types::chunk;
 use pyql_types::chunk::ChunkReader;
 use pyql_types::difference::{ChangedKeys, Difference};
@@ -157,6 +158,15 @@ impl Remote {
             .map(drop)
     }
 
+    /// Records whether a mirror may move its owner's objects aside.
+    pub async fn allow_replace(&self, is_allowed: bool) -> Result<(), Fault> {
+        let told = self
+            .ask_source(SourceRequest::AllowReplace(is_allowed))
+            .await;
+        told.map(drop)
+            .map_err(|setback| Fault::Failed(setback.reason().to_owned()))
+    }
+
     /// Sends a delivery with the content of its entries.
     async fn deliver(&self, apply: Apply) -> CallResult {
         let mut contents = Vec::with_capacity(apply.entries.len());
@@ -238,6 +248,13 @@ impl Endpoint for Remote {
                 "the agent has answered another request".to_owned(),
             )),
             Err(fault) => Err(Setback::Failed(fault.to_string())),
+        }
+    }
+
+    async fn inventory(&self, names: Vec<ObjectName>) -> Option<Inventory> {
+        match self.ask_source(SourceRequest::Inventory(names)).await {
+            Ok(SourceAnswer::Inventory(inventory)) => Some(inventory),
+            _ => None,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Adds databases of other processes to data clusters, and removes them.
 
+use pyql_catalog::group::Format;
 use pyql_endpoint::remote::Remote;
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,6 +103,13 @@ impl JoinManager {
                 refuse_clash(cluster, found)?;
             }
             self.tell_where_to_write(cluster, &agent).await?;
+            if found.machine.version.format >= Format::V0_5 {
+                let told = self
+                    .connect(applicant, found)?
+                    .allow_replace(applicant.replace)
+                    .await;
+                told.map_err(|fault| Error::unavailable(cannot_join(&agent, &fault).message()))?;
+            }
         }
         let location = ReplicaLocation::Remote(agent);
         self.open

@@ -155,6 +155,35 @@ impl Migration {
             ));
         }
         let member = self.member()?;
+        let schema = self.site.schema()?;
+        // An agent of version 0.4.0 cannot answer, and would overwrite its owner's tables.
+        match member
+            .endpoint
+            .ask_source(SourceRequest::CheckRepair(schema.clone()))
+            .await
+        {
+            Err(Setback::Failed(reason)) => {
+                let message = format!(
+                    "the source's tables cannot be checked: {reason}. Start its agent, in this version of pyql"
+                );
+                return Err(Setback::Failed(message).into());
+            }
+            checked => drop(checked?),
+        }
+        // A repair only writes rows. A schema change that the source has missed must come from the log.
+        if member
+            .endpoint
+            .position()
+            .await
+            .is_ok_and(|it| it.schema != schema.version)
+        {
+            self.site
+                .cluster
+                .replicas
+                .request_repair(member.id, false)
+                .await?;
+            self.await_sync().await?;
+        }
         self.agent()?.tell(SourceRequest::AllowRepair).await?;
         member.update(|status| status.may_overwrite = true);
         let requested = self

@@ -19,7 +19,7 @@ use super::position::{self, SchemaRow};
 use super::rows::Inserts;
 use super::session::Session;
 use super::switch::{self, Move, Switch};
-use super::{edits, entries};
+use super::{edits, entries, ownership};
 
 /// The number of pages of a table after which a second connection helps to insert them.
 const PAGES_ALONE: u64 = 8;
@@ -31,11 +31,12 @@ pub(super) async fn replace(
     on_progress: &(dyn Fn(u64) + Sync),
 ) -> Result<()> {
     let schema = Arc::clone(&source.schema);
-    let dropped = old
-        .iter()
-        .flat_map(|old| old.tables.values())
-        .map(|it| table_name(it))
-        .collect();
+    let old = old.map(ownership::table_names).unwrap_or_default();
+    let new = ownership::table_names(&schema);
+    ownership::inventory(session, &new)
+        .await?
+        .check_copy(&old, &new)?;
+    let dropped = old.into_iter().map(|it| it.name).collect();
     let mut switch = Switch {
         moves: Vec::new(),
         dropped,

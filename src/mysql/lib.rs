@@ -28,6 +28,7 @@ mod layout;
 mod names;
 mod native;
 mod ordinary;
+mod ownership;
 mod pooler;
 mod position;
 mod query;

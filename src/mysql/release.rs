@@ -12,6 +12,7 @@ use pyql_catalog::{SequenceValue, SequenceValues};
 use pyql_db_server::connection::Result;
 use pyql_db_server::pages::Pages;
 use pyql_sqlite::StorageError;
+use pyql_sqlite::ownership::{ObjectName, releasable};
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::name::{joined, quote};
 use pyql_types::settings::Io;
@@ -25,7 +26,7 @@ use super::native::Literal;
 use super::ordinary::{Ordinary, OrdinaryColumn, TableProfile};
 use super::rows::Inserts;
 use super::session::Session;
-use super::{position, room, switch};
+use super::{ownership, position, room, switch};
 
 /// The beginning of the names of ordinary tables until they are exchanged.
 const DRAFT: &str = "_pyql_draft_";
@@ -44,6 +45,10 @@ type Tables = BTreeMap<TableId, Ordinary>;
 /// Ends the replica in a database. Foreign keys must not be checked in the session.
 pub(super) async fn release(session: &mut Session, sequence_values: &SequenceValues) -> Result<()> {
     let schema = position::load_schema(session).await?;
+    let found = ownership::inventory(session, &ownership::table_names(&schema)).await?;
+    let schema = releasable(&schema, |table| {
+        found.is_marked(&ObjectName::flat(&table_name(table)))
+    });
     let old: Vec<String> = schema.tables.values().map(|it| table_name(it)).collect();
     switch::expect_unused(session, &old).await?;
     let schema = Arc::new(schema.without_imports());
@@ -361,18 +366,26 @@ async fn exchange(session: &mut Session, old: Vec<String>, tables: &Tables) -> R
     let shared = session.config.shared.clone();
     let _exclusive = shared.tables.write().await;
     switch::end_snapshots(session).await?;
-    let mut taken = room::tables(session).await?;
-    let own = position::TABLES.map(|(name, _)| name.to_owned());
+    let taken = room::tables(session).await?;
+    let mut own = Vec::from(position::TABLES.map(|(name, _)| name.to_owned()));
+    own.extend(
+        taken
+            .iter()
+            .find(|it| *it == ownership::MAY_REPLACE)
+            .cloned(),
+    );
     let mut pairs: Vec<_> = old
         .iter()
         .chain(&own)
         .map(|it| (it.clone(), switch::spare_name(session)))
         .collect();
     for table in tables.values() {
-        if taken.contains(&table.name) && !old.contains(&table.name) {
-            pairs.push((table.name.clone(), room::kept_name(&table.name, &mut taken)));
+        // A table that was stored under its id gets a new name, which the owner may be using.
+        let mut name = table.name.clone();
+        while !old.contains(&name) && taken.contains(&name) {
+            name.push('_');
         }
-        pairs.push((draft(table), table.name.clone()));
+        pairs.push((draft(table), name));
     }
     switch::rename(session, &pairs).await
 }

@@ -11,6 +11,7 @@
 use std::collections::{HashMap, HashSet};
 
 use pyql_db_server::connection::Result;
+use pyql_sqlite::ownership::{Inventory, LABEL, ObjectName};
 use pyql_types::name::{joined, quote};
 use serde::{Deserialize, Serialize};
 use tokio::sync::RwLockWriteGuard;
@@ -20,8 +21,8 @@ use super::layout::Layout;
 use super::names::folded;
 use super::native::Literal;
 use super::position::SchemaRow;
-use super::room;
 use super::session::Session;
+use super::{ownership, room};
 
 /// The beginning of the names of tables that are not in use yet, or not any more.
 const SPARE: &str = "_pyql_spare_";
@@ -129,16 +130,31 @@ impl Switch {
             .renamed()
             .any(|it| has(&it.to, &it.comment) && !has(&it.from, &it.comment))
         {
+            let found = self.check_ownership(session).await?;
             for moved in &self.moves {
                 if !has(&moved.from, &moved.comment) {
                     moved.alter(session).await?;
                 }
             }
-            self.rename(session, &comments).await?;
+            self.rename(session, &comments, &found).await?;
         }
         SchemaRow::Switch.delete(session).await?;
         drop(exclusive);
         drop_spares(session).await
+    }
+
+    /// Checks the names again, since a long copy or a crash may lie between the first check and the
+    /// switch. After a conflict the switch stays pending, until the owner has renamed their table.
+    async fn check_ownership(&self, session: &mut Session) -> Result<Inventory> {
+        let altered = self.moves.iter().filter(|it| !it.from.starts_with(SPARE));
+        let altered = Vec::from_iter(altered.map(|it| ObjectName::flat(&it.from)));
+        let needed = Vec::from_iter(self.renamed().map(|it| ObjectName::flat(&it.to)));
+        let dropped = Vec::from_iter(self.dropped.iter().map(|it| ObjectName::flat(it)));
+        let found =
+            ownership::inventory(session, &[&altered[..], &needed, &dropped].concat()).await?;
+        altered.iter().try_for_each(|it| found.check_table(it))?;
+        found.check_copy(&dropped, &needed)?;
+        Ok(found)
     }
 
     fn renamed(&self) -> impl Iterator<Item = &Move> {
@@ -173,10 +189,17 @@ impl Switch {
         &self,
         session: &mut Session,
         existing: &HashMap<String, String>,
+        found: &Inventory,
     ) -> Result<()> {
         let mut taken = room::tables(session).await?;
-        let dropped = self.dropped.iter().filter(|it| existing.contains_key(*it));
+        let dropped = Vec::from_iter(
+            self.dropped
+                .iter()
+                .filter(|it| found.owns(&ObjectName::flat(it)))
+                .cloned(),
+        );
         let mut pairs: Vec<(String, String)> = dropped
+            .iter()
             .map(|it| (it.clone(), spare_name(session)))
             .collect();
         // The server may ignore the case of names. Then both spellings have the same comment.
@@ -184,7 +207,7 @@ impl Switch {
         let leaving: HashSet<_> = self
             .renamed()
             .map(|it| &it.from)
-            .chain(&self.dropped)
+            .chain(&dropped)
             .filter_map(identity)
             .collect();
         let wanted: HashSet<String> = self.renamed().map(|it| folded(&it.to)).collect();
@@ -262,10 +285,7 @@ pub(super) fn spare_name(session: &Session) -> String {
 }
 
 fn comment(spare: &str) -> String {
-    format!(
-        "Written by pyql, version {}",
-        spare.trim_start_matches(SPARE)
-    )
+    format!("{LABEL}, version {}", spare.trim_start_matches(SPARE))
 }
 
 /// Drops the spare tables. Those to which foreign keys of other programs refer are kept, and

@@ -207,6 +207,9 @@ async fn a_broken_trigger_leaves_foreign_and_locked_tables_alone() {
 #[tokio::test]
 async fn tables_of_other_programs_are_kept() {
     let mut pair = Pair::new("").await;
+    pair.server
+        .run(&pair.config, "CREATE TABLE _pyql_may_replace (id int)")
+        .await;
     for _ in 0..2 {
         pair.server
             .run(&pair.config, "CREATE TABLE t AS SELECT 1 AS mine")
@@ -218,7 +221,10 @@ async fn tables_of_other_programs_are_kept() {
         .await
         .unwrap();
     names.retain(|name| !super::position::TABLES.iter().any(|(own, _)| own == name));
-    assert_eq!(names, ["_pyql_kept_2_t", "_pyql_kept_t"]);
+    assert_eq!(
+        names,
+        ["_pyql_kept_2_t", "_pyql_kept_t", "_pyql_may_replace"]
+    );
 }
 
 /// An empty copy of the table has neither the dropped columns nor the foreign key.

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pyql_base::runtime::Runtime;
-use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_db_server::connection::{Commit, Result, Schemas, TableSearch, WriteConnection};
 use pyql_db_server::pages::batches;
 use pyql_sqlite::StorageError;
 use pyql_sqlite::apply::{DdlBatch, Search, TableChanges};
+use pyql_sqlite::ownership::{Footprint, ReplicaKind};
 use pyql_sqlite::position::LogPosition;
 use pyql_sqlite::transfer::TransferSource;
 use pyql_types::Row;
@@ -22,6 +23,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::config::Config;
 use super::fetch::{Matching, VALUES_MAX};
 use super::layout::{Layout, Layouts};
+use super::ownership::{self, RecentProofs};
 use super::position::{self, PositionRow, STATE, SchemaRow};
 use super::session::{LONG_IDLE, SHORT_IDLE, Session};
 use super::stage::StagedTables;
@@ -56,6 +58,7 @@ pub(super) struct MysqlWriter {
     stage: Option<StagedTables>,
     /// The DDL that remains after the staged steps are committed.
     switch: Switch,
+    proofs: RecentProofs,
 }
 
 impl MysqlWriter {
@@ -91,6 +94,7 @@ impl MysqlWriter {
             has_long_timeout: false,
             stage: None,
             switch: Switch::default(),
+            proofs: RecentProofs::default(),
         })
     }
 
@@ -254,6 +258,9 @@ impl WriteConnection for MysqlWriter {
     async fn write(&mut self, changes: &TableChanges) -> Result<()> {
         let layout = self.rows_of(&changes.table).await?;
         let session = &mut self.session;
+        self.proofs
+            .check(session, &layout.name, changes.emptied)
+            .await?;
         if changes.emptied {
             // TRUNCATE would commit.
             session
@@ -281,6 +288,12 @@ impl WriteConnection for MysqlWriter {
     }
 
     async fn begin_steps(&mut self, before: &Schema, steps: &[DdlBatch<'_>]) -> Result<()> {
+        let kind = ReplicaKind::Mirror(EngineKind::Mysql);
+        let footprint = Footprint::of(kind, before, steps.iter().flat_map(|it| it.changes))?;
+        // The switch after the commit moves aside what may be moved.
+        ownership::inventory(&mut self.session, &footprint.names())
+            .await?
+            .check_changes(&footprint)?;
         self.stage = StagedTables::begin(&self.session, before, steps).await?;
         Ok(())
     }

@@ -12,13 +12,14 @@ use pyql_db_server::pages::Pages;
 use pyql_executor::layout::{has_side_table, key_columns};
 use pyql_planner::statement::CONVERTED_COLUMN;
 use pyql_sqlite::StorageError;
-use pyql_sqlite::apply::{SideEntries, TypeConversion};
+use pyql_sqlite::apply::{DdlBatch, SideEntries, TypeConversion};
+use pyql_sqlite::ownership::{Footprint, LABEL};
 use pyql_types::Value;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::name::quote;
 
 use super::convert::ColumnConversion;
-use super::room::{has_dependents, make_room};
+use super::room::{has_dependents, make_room, move_aside};
 use super::rows::next_page;
 use super::schema::{
     add_primary_key, column_type, create_index, create_namespace, create_side_table, create_table,
@@ -27,7 +28,29 @@ use super::schema::{
 use super::session::Session;
 use super::staged::StagedColumn;
 use super::write::insert_entries;
-use super::{edits, failed, identity, privileges, statistics};
+use super::{edits, failed, identity, ownership, privileges, statistics};
+
+/// Proves that the steps of an entry touch only pyql's tables, and frees the names that they need.
+pub(super) async fn check_ownership(
+    session: &mut Session,
+    before: &Schema,
+    steps: &[DdlBatch<'_>],
+) -> Result<(), StorageError> {
+    let footprint = Footprint::of(
+        ownership::MIRROR,
+        before,
+        steps.iter().flat_map(|it| it.changes),
+    )?;
+    let inventory = ownership::inventory(session, &footprint.names()).await?;
+    let in_the_way = inventory.check_changes(&footprint)?;
+    for table in before.tables.values() {
+        if footprint.tables.contains(&footprint.kind.table_name(table)) {
+            ownership::queue_proof(session, table).await?;
+        }
+    }
+    session.send().await?;
+    move_aside(session, &in_the_way).await
+}
 
 pub(super) async fn apply(
     session: &mut Session,
@@ -69,8 +92,6 @@ async fn create(
     schema: &Arc<Schema>,
     table: &Arc<Table>,
 ) -> Result<(), StorageError> {
-    privileges::save(session, table.namespace, &table.name).await?;
-    make_room(session, table.namespace, &table.name).await?;
     session
         .run(&create_table(table, &table.qualified()))
         .await?;
@@ -87,7 +108,7 @@ pub(super) async fn finish(
     // This comes first, since building an index records the table's size without statistics.
     statistics::refresh(session, table).await?;
     if let Some(sql) = add_primary_key(table) {
-        make_room(session, table.namespace, &key_name(table)).await?;
+        free_hidden_key_name(session, table).await?;
         session.run(&sql).await?;
     }
     for index in &table.indexes {
@@ -95,7 +116,20 @@ pub(super) async fn finish(
     }
     let trigger = edits::create_trigger(table);
     let privileges = privileges::restore(table.namespace, &table.name);
-    session.run(&format!("{trigger}; {privileges}")).await
+    let label = format!("COMMENT ON TABLE {} IS '{LABEL}'", table.qualified());
+    session
+        .run(&format!("{trigger}; {label}; {privileges}"))
+        .await
+}
+
+/// An earlier version of the table, which its owner has renamed, may still have this name of pyql's.
+async fn free_hidden_key_name(session: &mut Session, table: &Table) -> Result<(), StorageError> {
+    match table.key {
+        PrimaryKey::Hidden { .. } => {
+            make_room(session, table.namespace.name(), &key_name(table)).await
+        }
+        _ => Ok(()),
+    }
 }
 
 async fn add_index(
@@ -105,7 +139,6 @@ async fn add_index(
     index: &Index,
 ) -> Result<(), StorageError> {
     if let Some(sql) = create_index(table, index) {
-        make_room(session, table.namespace, &index.name).await?;
         session.run(&sql).await?;
     }
     create_entries(session, schema, table, index).await
@@ -140,8 +173,9 @@ async fn create_entries(
 pub(super) async fn drop_table(session: &mut Session, table: &Table) -> Result<(), StorageError> {
     drop_entries(session, table).await?;
     if has_dependents(session, table.namespace, &table.name).await? {
-        return make_room(session, table.namespace, &table.name).await;
+        return make_room(session, table.namespace.name(), &table.name).await;
     }
+    ownership::queue_proof(session, table).await?;
     session
         .run(&format!("DROP TABLE IF EXISTS {}", table.qualified()))
         .await
@@ -279,8 +313,6 @@ impl ServerSchemaChange<'_> {
 
     async fn rename_table(&mut self, id: TableId, name: &str) -> Result<(), StorageError> {
         let namespace = self.table_after(id)?.namespace;
-        privileges::save(self.session, namespace, name).await?;
-        make_room(self.session, namespace, name).await?;
         self.alter(id, &format!("RENAME TO {}", quote(name)))
             .await?;
         self.session
@@ -290,10 +322,6 @@ impl ServerSchemaChange<'_> {
 
     async fn move_table(&mut self, id: TableId) -> Result<(), StorageError> {
         let table = self.table_after(id)?;
-        let names: Vec<&str> = table.relations().map(|it| it.name).collect();
-        for name in names {
-            make_room(self.session, table.namespace, name).await?;
-        }
         self.alter(id, &format!("SET SCHEMA {}", quote(table.namespace.name())))
             .await
     }
@@ -353,7 +381,7 @@ impl ServerSchemaChange<'_> {
             position,
             values,
         };
-        privileges::save(self.session, old.namespace, &old.name).await?;
+        privileges::save(self.session, old.namespace.name(), &old.name).await?;
         if has_dependents(self.session, old.namespace, &old.name).await? {
             let rebuilt = conversion.rebuild(self.session).await?;
             drop_table(self.session, &old).await?;
@@ -444,7 +472,7 @@ impl ServerSchemaChange<'_> {
     /// entries contain the keys of the rows.
     async fn take_key(&mut self, old: &Table, new: &Arc<Table>) -> Result<(), StorageError> {
         if let Some(sql) = add_primary_key(new) {
-            make_room(self.session, new.namespace, &key_name(new)).await?;
+            free_hidden_key_name(self.session, new).await?;
             self.session.run(&sql).await?;
         }
         drop_entries(self.session, old).await?;
@@ -489,7 +517,6 @@ impl ServerSchemaChange<'_> {
         };
         let old = table.namespace.qualify(old);
         let new = quote(name);
-        make_room(self.session, table.namespace, name).await?;
         self.session
             .run(&format!("ALTER INDEX {old} RENAME TO {new}"))
             .await

@@ -10,6 +10,7 @@ use pyql_types::id::Index;
 
 use super::bulk::BulkCopy;
 use super::change::{drop_entries, drop_table, finish};
+use super::ownership::{self, MIRROR};
 use super::room::make_room;
 use super::schema::{create_namespace, create_table, drop_namespace};
 use super::session::Session;
@@ -24,17 +25,28 @@ pub(super) async fn replace(
     session
         .run("BEGIN; CREATE SCHEMA IF NOT EXISTS public")
         .await?;
+    let old_names = old.map(|it| MIRROR.names_of_tables(it)).unwrap_or_default();
+    let new_names = MIRROR.names_of_tables(&source.schema);
+    let found = ownership::inventory(session, &[&old_names[..], &new_names].concat()).await?;
+    let in_the_way = found.check_copy(&old_names, &new_names)?;
     session.exclude_snapshots(&[]).await?;
     for table in source.schema.tables.values() {
         // A table that was dropped and made again in the meantime inherits no privileges.
         let earlier = old.and_then(|old| old.table_named(table.namespace, &table.name));
         if earlier.is_none_or(|it| it.id == table.id) {
-            privileges::save(session, table.namespace, &table.name).await?;
+            privileges::save(session, table.namespace.name(), &table.name).await?;
         }
         drop_entries(session, table).await?;
     }
     for table in old.iter().flat_map(|old| old.tables.values()) {
-        drop_table(session, table).await?;
+        if found.owns(&MIRROR.table_name(table)) {
+            drop_table(session, table).await?;
+        } else {
+            drop_entries(session, table).await?;
+        }
+    }
+    for it in &in_the_way {
+        make_room(session, &it.schema, &it.name).await?;
     }
     let namespaces = &source.schema.created_namespaces;
     let gone = old
@@ -59,7 +71,6 @@ async fn copy_tables(
     let mut copied = 0;
     for table in schema.tables.values() {
         let name = table.qualified();
-        make_room(session, table.namespace, &table.name).await?;
         session.run(&create_table(table, &name)).await?;
         let mut bulk = BulkCopy::begin(session, table, &name, true).await?;
         let mut after = None;

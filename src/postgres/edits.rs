@@ -57,7 +57,7 @@ DO $$ BEGIN
 END $$;"#;
 
 /// Drops the table of marks, the trigger function and the triggers.
-pub(super) const DROP: &str = "DROP FUNCTION pyql.note_edit, pyql.expect CASCADE; DROP TABLE IF EXISTS pyql.edits, pyql.guard";
+pub(super) const DROP: &str = "DROP FUNCTION pyql.note_edit, pyql.expect CASCADE; DROP TABLE IF EXISTS pyql.edits, pyql.guard, pyql.may_replace";
 
 /// Deletes the marks that edits have left.
 pub(super) const FORGET: &str = "DELETE FROM pyql.edits";

@@ -11,7 +11,7 @@ use pyql_types::id::{ClusterId, Index, SchemaVersion, Term};
 
 use super::session::Session;
 use super::values::Parameter;
-use super::{edits, privileges};
+use super::{edits, ownership, privileges};
 use crate::errors::{RowFields, storage_error};
 
 const CREATE: &str = "
@@ -88,6 +88,8 @@ pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), St
     }
     session.run(edits::CREATE_GUARD).await?;
     session.run(edits::CREATE).await?;
+    session.run(&ownership::create_proof()).await?;
+    session.run(&ownership::add_missing_labels()).await?;
     session.run(privileges::CREATE).await?;
     session.run(&super::stored::CREATE_CASE_FUNCTIONS).await?;
     let position = format!(

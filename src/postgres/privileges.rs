@@ -55,7 +55,7 @@ END";
 /// Stores the privileges on a table and its sequences.
 pub(super) async fn save(
     session: &mut Session,
-    namespace: Namespace,
+    schema: &str,
     table: &str,
 ) -> Result<(), StorageError> {
     session
@@ -63,7 +63,7 @@ pub(super) async fn save(
             SAVE,
             vec![
                 Parameter::bytes(table.into()),
-                Parameter::bytes(namespace.name().into()),
+                Parameter::bytes(schema.into()),
             ],
         )
         .await

@@ -21,6 +21,7 @@ use pyql_expression::context::{Context, constant_context};
 use pyql_expression::function::string::quote_literal;
 use pyql_expression::function::{definitions, deparse_stored};
 use pyql_sqlite::StorageError;
+use pyql_sqlite::ownership::Inventory;
 use pyql_types::id::ObjectId;
 use pyql_types::name::quote;
 
@@ -28,7 +29,10 @@ use super::change::{drop_entries, drop_table};
 use super::release_types::{self, OwnType};
 use super::schema::{create_index, drop_folded_key, names};
 use super::session::Session;
-use super::{edits, named_objects, objects, privileges, release_collations, release_partitions};
+use super::{
+    edits, named_objects, objects, ownership, privileges, release_collations, release_names,
+    release_partitions,
+};
 
 /// Ends the replica in a database.
 pub(super) async fn release(
@@ -41,8 +45,10 @@ pub(super) async fn release(
     // Definitions name tables and sequences without their schema.
     session.run("BEGIN; SET LOCAL search_path = public").await?;
     session.exclude_snapshots(&[]).await?;
-    // This locks all tables, so that no later step fails for that reason.
-    session.run(edits::DROP).await?;
+    for table in schema.tables.values() {
+        drop_entries(session, table).await?;
+    }
+    let (schema, found) = release_names::avoid_clashes(session, schema).await?;
     for table in schema
         .tables
         .values()
@@ -50,9 +56,12 @@ pub(super) async fn release(
     {
         drop_table(session, table).await?;
     }
+    // This locks all tables, so that no later step fails for that reason.
+    session.run(edits::DROP).await?;
+    session.run(ownership::DROP_PROOF).await?;
+    session.run(&ownership::remove_labels()).await?;
     let schema = &Arc::new(schema.without_imports());
     for table in schema.tables.values() {
-        drop_entries(session, table).await?;
         if let PrimaryKey::Hidden { column, .. } = &table.key {
             // Its owner could not insert rows without it.
             let name = table.qualified();
@@ -61,7 +70,7 @@ pub(super) async fn release(
             session.run(&drop).await?;
         }
     }
-    for statement in completion(schema, sequence_values, &own, locale.as_ref()) {
+    for statement in completion(schema, sequence_values, &own, &found, locale.as_ref()) {
         let tried = format!("SAVEPOINT completion; {statement}; RELEASE completion");
         if let Err(error) = session.run(&tried).await {
             // Its owner may have an object with the same name.
@@ -86,6 +95,7 @@ fn completion(
     schema: &Arc<Schema>,
     sequence_values: &SequenceValues,
     own: &[OwnType],
+    found: &Inventory,
     locale: Option<&Definition>,
 ) -> Vec<String> {
     let context = constant_context(schema);
@@ -114,7 +124,7 @@ fn completion(
     for kind in [Collation, SearchDictionary, SearchConfiguration] {
         add_objects(kind, &context, &mut statements);
     }
-    statements.extend(release_types::statements(&context, own));
+    statements.extend(release_types::statements(&context, own, found));
     statements.extend(release_collations::statements(schema, locale));
     // Defaults, checks and indexes may call routines, and routines may need views.
     let routines = Vec::from_iter(

@@ -7,22 +7,26 @@ use pyql_expression::context::Context;
 use pyql_expression::function::deparse_stored;
 use pyql_expression::function::string::quote_literal;
 use pyql_sqlite::StorageError;
-use pyql_types::label;
+use pyql_sqlite::ownership::Inventory;
 use pyql_types::name::{joined, quote};
 use pyql_types::ty::Shape;
+use pyql_types::{Type, label};
 
 use super::errors::RowFields;
 use super::named_objects::collate_clause;
+use super::release_names::type_name;
 use super::session::Session;
 use super::stored;
 
 /// The statements that create the types and convert their columns, which hold texts.
 ///
-/// Types that the database has, too, are used again if they are alike, and otherwise renamed.
-/// They stay in their schema, since other tables may use them.
-pub(super) fn statements(context: &Context, own: &[OwnType]) -> Vec<String> {
+/// Types that the database has, too, are used again if they are alike. Otherwise the columns
+/// stay texts, unless the database has joined with `replace`: then its types are renamed. They stay
+/// in their schema, since other tables may use them.
+pub(super) fn statements(context: &Context, own: &[OwnType], found: &Inventory) -> Vec<String> {
     let schema = &context.schema;
     let (mut types, mut statements): (Vec<_>, _) = (schema.types.values().collect(), Vec::new());
+    let mut left_out = Vec::new();
     types.retain(|it| {
         let is_same =
             |own: &&OwnType| own.namespace == it.namespace.name() && own.name == it.defined.name;
@@ -33,6 +37,14 @@ pub(super) fn statements(context: &Context, own: &[OwnType]) -> Vec<String> {
         let is_alike = labels
             .chain(it.defined.attributes().map(|(_, name, _)| name))
             .eq(own.parts.iter().map(String::as_str));
+        if !is_alike && !found.may_replace {
+            tracing::warn!(
+                "{} is left out, because the database's owner uses its name",
+                type_name(it)
+            );
+            left_out.push(it.id().0);
+            return false;
+        }
         if !is_alike {
             let kept = quote(&format!("kept_{}_{}", schema.version.0, own.name));
             statements.push(format!(
@@ -42,6 +54,8 @@ pub(super) fn statements(context: &Context, own: &[OwnType]) -> Vec<String> {
         }
         !is_alike
     });
+    let is_usable = |ty: &Type| !left_out.iter().any(|id| ty.contains(*id));
+    types.retain(|it| is_usable(&it.ty()));
     // A type contains more types than any of its parts.
     types.sort_by_cached_key(|it| {
         schema
@@ -56,7 +70,7 @@ pub(super) fn statements(context: &Context, own: &[OwnType]) -> Vec<String> {
         for column in table
             .columns
             .iter()
-            .filter(|it| stored::is_text(it.declared()))
+            .filter(|it| stored::is_text(it.declared()) && is_usable(it.declared()))
         {
             let of = table.qualified();
             let name = quote(&column.name);

@@ -1,8 +1,8 @@
 //! Moves aside other programs' tables and indexes whose names the replica needs.
 //!
 //! A database that joins a data cluster may have tables of its own, and other
-//! programs may create some later. They are moved to the schema `pyql_kept`, so
-//! that nothing is lost and no schema change fails.
+//! programs may create some later. They are moved to the schema `pyql_kept`, but only
+//! if the [ownership checks](pyql_sqlite::ownership) allow it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::{Namespace, Schema};
 use pyql_db_server::connection::unless_damaged;
 use pyql_sqlite::StorageError;
+use pyql_sqlite::ownership::ObjectName;
 use pyql_types::id::ClusterId;
 use pyql_types::name::quote;
 
@@ -23,11 +24,24 @@ use crate::errors::RowFields;
 /// The schema to which objects are moved when the replica needs their names.
 pub const KEPT_SCHEMA: &str = "pyql_kept";
 
-/// Moves or renames the object with this name, if there is one. It must not be
-/// one of pyql's.
+/// Moves aside the objects that an ownership check has returned. The table that takes an object's
+/// place inherits its privileges.
+pub(super) async fn move_aside(
+    session: &mut Session,
+    names: &[ObjectName],
+) -> Result<(), StorageError> {
+    for it in names {
+        privileges::save(session, &it.schema, &it.name).await?;
+        make_room(session, &it.schema, &it.name).await?;
+    }
+    Ok(())
+}
+
+/// Moves or renames the object with this name, if there is one. The caller must have checked
+/// who owns it.
 pub(super) async fn make_room(
     session: &mut Session,
-    namespace: Namespace,
+    schema: &str,
     name: &str,
 ) -> Result<(), StorageError> {
     // Each table has a type of its name, so other types are in the way, too.
@@ -41,7 +55,7 @@ pub(super) async fn make_room(
                FROM named WHERE schema = to_regnamespace(quote_ident($2::text))";
     let named = Parameter::bytes(name.as_bytes().to_vec());
     let rows = session
-        .fetch(sql, vec![named, Parameter::bytes(namespace.name().into())])
+        .fetch(sql, vec![named, Parameter::bytes(schema.into())])
         .await?;
     let Some(row) = rows.first() else {
         return Ok(());
@@ -57,7 +71,7 @@ pub(super) async fn make_room(
         _ => "TABLE",
     };
     tracing::info!(name, kind, "moved out of the way of a replica's table");
-    let qualified = namespace.qualify(name);
+    let qualified = format!("{}.{}", quote(schema), quote(name));
     let other = quote(&format!("kept_{oid}_{name}"));
     let rename = format!("ALTER {kind} {qualified} RENAME TO {other}");
     if kind == "INDEX" {
@@ -67,11 +81,11 @@ pub(super) async fn make_room(
     session
         .run(&format!("CREATE SCHEMA IF NOT EXISTS {KEPT_SCHEMA}"))
         .await?;
-    free_names(session, namespace, oid).await?;
+    free_names(session, schema, oid).await?;
     let mut from = qualified;
     if is_taken {
         session.run(&rename).await?;
-        from = format!("{}.{other}", quote(namespace.name()));
+        from = format!("{}.{other}", quote(schema));
     }
     session
         .run(&format!("ALTER {kind} {from} SET SCHEMA {KEPT_SCHEMA}"))
@@ -121,11 +135,7 @@ pub(super) async fn has_dependents(
 
 /// Renames the indexes and sequences that move with a table, if objects that were
 /// moved earlier have their names.
-async fn free_names(
-    session: &mut Session,
-    namespace: Namespace,
-    table: i64,
-) -> Result<(), StorageError> {
+async fn free_names(session: &mut Session, schema: &str, table: i64) -> Result<(), StorageError> {
     let sql = "SELECT c.relname::text, c.relkind::text, c.oid::int8 FROM pg_class AS c \
                WHERE (c.oid IN (SELECT indexrelid FROM pg_index WHERE indrelid = $1::int8::oid) \
                OR c.relkind = 'S' AND c.oid IN (SELECT objid FROM pg_depend \
@@ -136,7 +146,7 @@ async fn free_names(
     for row in session.fetch(sql, vec![table]).await? {
         let (name, kind, oid): (&str, &str, i64) = (row.field(0)?, row.field(1)?, row.field(2)?);
         let kind = if kind == "S" { "SEQUENCE" } else { "INDEX" };
-        let qualified = namespace.qualify(name);
+        let qualified = format!("{}.{}", quote(schema), quote(name));
         let other = quote(&format!("kept_{oid}_{name}"));
         let rename = format!("ALTER {kind} {qualified} RENAME TO {other}");
         session.run(&rename).await?;

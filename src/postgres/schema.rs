@@ -10,6 +10,7 @@ use pyql_catalog::index_method::IndexMethod;
 use pyql_catalog::schema::{Column, Index, IndexKey, Namespace, PrimaryKey, Table};
 use pyql_executor::layout::has_side_table;
 use pyql_expression::function::string::quote_literal;
+use pyql_sqlite::ownership::LABEL;
 use pyql_types::id::{ColumnId, ObjectId};
 use pyql_types::name::{joined, quote};
 use pyql_types::settings::{Io, Settings};
@@ -192,18 +193,25 @@ pub(super) fn literal(value: &Value, ty: &Type) -> String {
 /// The statement that creates a schema. Other programs may have a schema of this name, which is
 /// then shared with them.
 pub(super) fn create_namespace(namespace: Namespace) -> String {
-    format!("CREATE SCHEMA IF NOT EXISTS {}", quote(namespace.name()))
+    let name = quote(namespace.name());
+    let block = format!(
+        "BEGIN CREATE SCHEMA {name}; COMMENT ON SCHEMA {name} IS '{LABEL}'; \
+         EXCEPTION WHEN duplicate_schema THEN END"
+    );
+    format!("DO {}", quote_literal(&block))
 }
 
-/// The statement that drops a schema, unless other programs own or use it. `public` stays.
+/// The statement that drops a schema, unless other programs have created it or use it.
 pub(super) fn drop_namespace(namespace: Namespace) -> String {
     if namespace == Namespace::Public {
         return String::new();
     }
+    let name = quote(namespace.name());
     let block = format!(
-        "BEGIN DROP SCHEMA IF EXISTS {}; \
+        "BEGIN IF obj_description(to_regnamespace({}), 'pg_namespace') = '{LABEL}' \
+         THEN DROP SCHEMA {name}; END IF; \
          EXCEPTION WHEN dependent_objects_still_exist OR insufficient_privilege THEN END",
-        quote(namespace.name())
+        quote_literal(&name)
     );
     format!("DO {}", quote_literal(&block))
 }

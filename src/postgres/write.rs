@@ -16,7 +16,7 @@ use super::schema::{array_type, names, side_table};
 use super::session::Session;
 use super::staged::StagedColumn;
 use super::values::Parameter;
-use super::{statistics, stored};
+use super::{ownership, statistics, stored};
 
 /// The number of rows from which COPY is used. It takes three more round trips than INSERT.
 const BULK_ROWS: usize = 1000;
@@ -28,6 +28,7 @@ pub(super) async fn write(
 ) -> Result<(), StorageError> {
     let table = &changes.table;
     let name = table.qualified();
+    ownership::queue_proof(session, table).await?;
     if changes.emptied {
         session.exclude_snapshots(&[table.id]).await?;
         let sides = changes.entries.iter().map(|it| side_table(it.index));

@@ -105,7 +105,7 @@ impl WriteConnection for Session {
         if !tables.is_empty() {
             self.exclude_snapshots(&tables).await?;
         }
-        Ok(())
+        change::check_ownership(self, before, steps).await
     }
 
     async fn change(&mut self, change: &SchemaChange, schemas: Schemas<'_>) -> Result<()> {

@@ -194,6 +194,9 @@ pub(super) async fn join(
         served.access.pairing.end().await;
         asked = joining::ask(&request, runtime).await;
     }
+    if joining.replace && asked.is_ok() {
+        served.replica.allow_replace().await;
+    }
     match asked {
         // The token may have expired since. The nodes still call the address they know.
         Err(error)

@@ -6,10 +6,11 @@ use async_trait::async_trait;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation::Collation;
-use pyql_catalog::schema::Schema;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{EngineKind, SequenceValue};
 use pyql_db_server::connection::Result;
 use pyql_existing::draft::Examination;
+use pyql_sqlite::ownership::{Inventory, ObjectName};
 use pyql_types::Row;
 use tokio::sync::{mpsc, watch};
 
@@ -116,6 +117,12 @@ pub trait Catalog: Send {
     /// Finds the tables of a schema. One that lacks a column is left out.
     async fn layouts(&mut self, schema: &Schema) -> Result<Layouts>;
 
+    /// Looks up names for the [ownership checks](pyql_sqlite::ownership), also in a mirror.
+    async fn inventory(&mut self, names: &[ObjectName]) -> Result<Inventory>;
+
+    /// Returns the relations that depend on these objects, such as by a foreign key.
+    async fn dependents(&mut self, names: &[ObjectName]) -> Result<Vec<ObjectName>>;
+
     /// Reads the position of each counter that the database has.
     async fn counters(&mut self, counters: &[Counter]) -> Result<Vec<Option<SequenceValue>>>;
 
@@ -179,6 +186,13 @@ pub trait Guard: Send {
 
     /// Returns the statements that add the triggers which the tables lack.
     async fn missing_triggers(&mut self, schema: &Schema) -> Result<Vec<String>>;
+
+    /// Returns the statements that drop the triggers from the tables which the schema does not have.
+    async fn stray_triggers(&mut self, schema: &Schema) -> Result<Vec<String>>;
+
+    /// Checks that the open transaction may write to a table, or returns a statement that makes
+    /// the check and must run before the commit. `is_whole` says that all rows are affected.
+    async fn prove_ownership(&mut self, table: &Table, is_whole: bool) -> Result<Option<String>>;
 
     /// Returns the statements that undo all that pyql has done to the user's tables.
     async fn removal(&mut self) -> Result<Vec<String>>;

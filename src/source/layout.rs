@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use pyql_catalog::SequenceValue;
 use pyql_catalog::schema::{PrimaryKey, Schema, Table};
+use pyql_catalog::{EngineKind, SequenceValue};
 use pyql_db_server::connection::Result;
 use pyql_sqlite::StorageError;
 use pyql_types::fetch::{Comparison, Condition};
@@ -19,6 +19,7 @@ pub const NUL_SUBSTITUTE: &str = "\u{2400}";
 
 /// The parts of SQL in which the engines differ.
 pub struct Syntax {
+    pub engine: EngineKind,
     /// What precedes the names of pyql's own tables.
     pub own_prefix: &'static str,
     pub bytes_type: &'static str,

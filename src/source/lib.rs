@@ -18,6 +18,7 @@ pub mod in_place;
 mod keyless;
 pub mod layout;
 pub mod message;
+mod ownership;
 pub mod service;
 pub mod sizes;
 mod snapshot;

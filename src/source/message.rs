@@ -8,6 +8,7 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
 use pyql_existing::definitions::Definitions;
 use pyql_sqlite::StorageError;
+use pyql_sqlite::ownership::{Inventory, ObjectName};
 use pyql_types::digest::Digest;
 use pyql_types::id::{Index, SchemaVersion, TableId};
 use pyql_types::{Row, row_bytes};
@@ -46,6 +47,13 @@ pub enum SourceRequest {
     AllowRepair,
     /// A step that is refused if the source has seen a higher number.
     Switch(u64, SwitchStep),
+    /// Answered by [`SourceAnswer::Inventory`], also for a mirror. An agent of version 0.4.0 cannot
+    /// read this request and the following ones, which gives [`Setback::Failed`].
+    Inventory(Vec<ObjectName>),
+    /// Records whether a mirror may move its owner's objects aside.
+    AllowReplace(bool),
+    /// Fails with [`Setback::Refused`] if a repair with this schema would touch a table of the owner.
+    CheckRepair(Arc<Schema>),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -106,6 +114,7 @@ pub enum SourceAnswer {
     /// The id of a stream, or the next key.
     Number(u64),
     Changes(Page),
+    Inventory(Inventory),
 }
 
 /// Why a request was not carried out.

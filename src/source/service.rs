@@ -5,15 +5,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pyql_base::runtime::{Instant, Runtime};
-use pyql_catalog::SequenceValues;
+use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_db_server::connection::Server;
 use pyql_sqlite::StorageError;
+use pyql_sqlite::ownership::{Inventory, ObjectName};
 use pyql_types::id::ClusterId;
 use tokio::sync::Mutex;
 
 use crate::engine::{Connection, Engine};
 use crate::in_place::{self, InPlace};
 use crate::message::{Poll, Setback, SnapshotStep, SourceAnswer, SourceRequest, SwitchStep};
+use crate::ownership;
 use crate::snapshot::Snapshot;
 use crate::state::{self, Claim, claim_of};
 use crate::stream::Stream;
@@ -129,6 +131,19 @@ impl SourceService {
                 self.leaves_no_trace.store(true, Ordering::Relaxed);
                 Ok(SourceAnswer::Done)
             }
+            SourceRequest::Inventory(names) => {
+                Ok(SourceAnswer::Inventory(self.inventory(&names).await?))
+            }
+            SourceRequest::AllowReplace(is_allowed) => {
+                self.allow_replace(is_allowed).await?;
+                Ok(SourceAnswer::Done)
+            }
+            SourceRequest::CheckRepair(schema) => {
+                let mut connection = self.connection().await?;
+                expect_claim(&mut *connection, cluster).await?;
+                let obstacle = ownership::repair_obstacle(&mut *connection, &schema).await?;
+                obstacle.map_or(Ok(SourceAnswer::Done), |it| Err(Setback::Refused(it)))
+            }
             request => {
                 let mut connection = self.connection().await?;
                 let answer = self.answer_in(&mut *connection, cluster, request).await?;
@@ -136,6 +151,25 @@ impl SourceService {
                 Ok(answer)
             }
         }
+    }
+
+    async fn inventory(&self, names: &[ObjectName]) -> Result<Inventory, StorageError> {
+        let mut connection = self.connection().await?;
+        let inventory = connection.inventory(names).await?;
+        // A mirror's file may be replaced, and an idle connection would keep the old file open.
+        if self.engine.kind() != EngineKind::Sqlite {
+            self.keep(connection);
+        }
+        Ok(inventory)
+    }
+
+    /// Records whether a mirror may move its owner's objects aside. A source never does.
+    pub async fn allow_replace(&self, is_allowed: bool) -> Result<(), StorageError> {
+        let mut connection = self.engine.connect(&self.runtime).await?;
+        if claim_of(&mut *connection).await?.is_some() {
+            return Ok(());
+        }
+        ownership::allow_replace(&mut *connection, is_allowed).await
     }
 
     async fn answer_in(

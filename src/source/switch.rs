@@ -19,6 +19,7 @@ use crate::in_place;
 use crate::keyless;
 use crate::layout::is_keyless;
 use crate::message::{Counter, KeylessChange, Setback, SourceAnswer, SwitchStep};
+use crate::ownership;
 use crate::state::{self, Claim, entry};
 
 /// The time for which a statement that needs a table's lock is tried, and the pause in which the
@@ -73,6 +74,9 @@ impl Switch<'_> {
             }
             SwitchStep::StopCapture => self.connection.stop_capture().await?,
             SwitchStep::InstallGuard(schema) => {
+                // Since the last cutback, the owner may have renamed a table out of the imported set.
+                let statements = self.connection.stray_triggers(&schema).await?;
+                run_each(self.connection, &statements, self.runtime).await?;
                 let statements = self.connection.missing_triggers(&schema).await?;
                 run_each(self.connection, &statements, self.runtime).await?;
             }
@@ -228,12 +232,22 @@ impl Switch<'_> {
             Err(StorageError::Tampered(_)) => false,
             checked => checked.map(|()| true)?,
         };
-        let may_fall = is_guarded && self.engine.kind() == EngineKind::Postgres;
+        let schema = ownership::stored_schema(self.connection).await?;
+        let own = ownership::own_counters(self.connection, &schema).await?;
+        let is_exact = is_guarded && self.engine.kind() == EngineKind::Postgres;
+        // Tables that were not imported may take numbers from an imported sequence.
+        let may_fall = is_exact && schema.source.as_ref().is_none_or(|it| it.chosen.is_empty());
         let counters = Vec::from_iter(wanted.iter().map(|(counter, _)| counter.clone()));
         let found = self.connection.counters(&counters).await?;
-        let changed = wanted.iter().zip(found).filter(|((_, wanted), found)| {
-            found.is_some_and(|it| it != *wanted && (may_fall || it.last_value < wanted.last_value))
-        });
+        let changed = wanted
+            .iter()
+            .zip(found)
+            .filter(|((counter, wanted), found)| {
+                own.contains(&counter.sequence)
+                    && found.is_some_and(|it| {
+                        it != *wanted && (may_fall || it.last_value < wanted.last_value)
+                    })
+            });
         let syntax = self.connection.syntax();
         let statements = Vec::from_iter(
             changed.map(|((counter, value), _)| (syntax.set_counter)(counter, *value)),

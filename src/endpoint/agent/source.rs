@@ -79,6 +79,14 @@ impl AgentReplica {
             })
     }
 
+    /// Lets a mirror move its owner's objects aside. A leader of version 0.4.0 does not pass the
+    /// option `replace` on, so the agent records its own flag too.
+    pub async fn allow_replace(&self) {
+        if let Err(error) = self.source.allow_replace(true).await {
+            tracing::warn!(%error, "--replace may not have been recorded in the database");
+        }
+    }
+
     /// Whether the database was given back without anything of pyql's.
     pub fn has_left(&self) -> bool {
         self.has_left.load(Ordering::Relaxed)

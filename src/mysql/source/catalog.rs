@@ -12,6 +12,7 @@ use pyql_existing::{Existing, ForeignTrigger, ForeignView};
 use pyql_source::engine::{Alteration, Catalog, SchemaStep, Translation};
 use pyql_source::layout::{Layout, Layouts, stores_rows};
 use pyql_source::message::{Counter, Scope};
+use pyql_sqlite::ownership::{Inventory, ObjectName};
 use pyql_types::name::quote;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
@@ -20,6 +21,7 @@ use super::{alter, guard, requirements, values};
 use crate::existing::listed::ServerCatalog;
 use crate::existing::{self, catalog};
 use crate::names::backquoted;
+use crate::ownership;
 
 const VIEWS: &str = "SELECT table_name, view_definition FROM information_schema.views WHERE table_schema = database() ORDER BY 1";
 
@@ -158,6 +160,21 @@ impl Catalog for SourceConnection {
             }
         }
         Ok(layouts)
+    }
+
+    async fn inventory(&mut self, names: &[ObjectName]) -> Result<Inventory> {
+        ownership::inventory(self.session().await?, names).await
+    }
+
+    async fn dependents(&mut self, names: &[ObjectName]) -> Result<Vec<ObjectName>> {
+        let sql = "SELECT referenced_table_name, table_name FROM information_schema.referential_constraints \
+            WHERE constraint_schema = database() AND unique_constraint_schema = database()";
+        let mut keys = self.records(sql).await?;
+        keys.retain(|key| names.contains(&ObjectName::flat(&key.string(0))));
+        Ok(keys
+            .iter()
+            .map(|key| ObjectName::flat(&key.string(1)))
+            .collect())
     }
 
     async fn counters(&mut self, counters: &[Counter]) -> Result<Vec<Option<SequenceValue>>> {

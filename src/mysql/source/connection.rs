@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pyql_base::runtime::{Runtime, Task};
+use pyql_catalog::EngineKind;
 use pyql_db_server::connection::Result;
 use pyql_source::engine::Queries;
 use pyql_source::layout::{StoredColumn, Syntax};
@@ -17,6 +18,7 @@ use tokio::sync::mpsc;
 use super::values;
 use crate::Config;
 use crate::errors::is_among;
+use crate::ownership::RecentProofs;
 use crate::session::{Record, SETTINGS, Session};
 
 /// The time for which writers may queue behind a statement that waits for a table's lock. The
@@ -30,6 +32,7 @@ const INTERRUPTED: u16 = 1317;
 pub(super) const AFTER_SETTINGS: &str = ";\0";
 
 pub(super) static SYNTAX: Syntax = Syntax {
+    engine: EngineKind::Mysql,
     own_prefix: "_pyql_",
     bytes_type: "longblob",
     table_options: "ENGINE = InnoDB CHARACTER SET utf8mb4",
@@ -58,6 +61,7 @@ pub(super) struct SourceConnection {
     pub(super) runtime: Runtime,
     /// The temporary tables that have the snapshot's rows of tables without transactions.
     pub(super) copies: BTreeMap<String, String>,
+    pub(super) proofs: RecentProofs,
 }
 
 /// A query whose rows a task reads.
@@ -82,6 +86,7 @@ impl SourceConnection {
             config: config.clone(),
             runtime: runtime.clone(),
             copies: BTreeMap::new(),
+            proofs: RecentProofs::default(),
         })
     }
 

@@ -6,7 +6,7 @@
 //! Not handled: TRUNCATE and other DDL, which fire no trigger. They are noticed afterwards.
 
 use async_trait::async_trait;
-use pyql_catalog::schema::Schema;
+use pyql_catalog::schema::{Namespace, Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_existing::ForeignTrigger;
 use pyql_source::engine::{Guard, Queries};
@@ -115,16 +115,31 @@ impl Guard for SourceConnection {
         Ok(statements)
     }
 
-    async fn removal(&mut self) -> Result<Vec<String>> {
-        let names = self
-            .records(TRIGGERS)
-            .await?
-            .into_iter()
-            .map(|row| row.string(0));
-        Ok(names
-            .filter(|it| it.starts_with(PREFIX))
-            .map(|it| format!("DROP TRIGGER IF EXISTS {it}"))
+    async fn stray_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
+        let mut found = self.records(TRIGGERS).await?;
+        found.retain(|row| {
+            row.string(0).starts_with(PREFIX)
+                && schema
+                    .table_named(Namespace::Public, &row.string(1))
+                    .is_none()
+        });
+        Ok(found
+            .iter()
+            .map(|row| format!("DROP TRIGGER IF EXISTS {}", quote(&row.string(0))))
             .collect())
+    }
+
+    async fn prove_ownership(&mut self, table: &Table, is_whole: bool) -> Result<Option<String>> {
+        let mut proofs = std::mem::take(&mut self.proofs);
+        proofs
+            .check(self.session().await?, &table.name, is_whole)
+            .await?;
+        self.proofs = proofs;
+        Ok(None)
+    }
+
+    async fn removal(&mut self) -> Result<Vec<String>> {
+        self.stray_triggers(&Schema::empty()).await
     }
 
     async fn become_writer(&mut self, _: &Schema) -> Result<()> {

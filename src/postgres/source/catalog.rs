@@ -9,12 +9,14 @@ use pyql_existing::draft::Examination;
 use pyql_source::engine::{Alteration, Catalog, Queries, SchemaStep, Translation};
 use pyql_source::layout::Layouts;
 use pyql_source::message::{Counter, Scope};
+use pyql_sqlite::ownership::{Inventory, ObjectName};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::connection::{SourceConnection, text};
 use super::definitions::{self, Chosen};
 use super::queries::{COMMON, FINGERPRINT};
 use super::{alter, layouts, requirements};
+use crate::ownership;
 
 /// The number of sequences that one query reads.
 const COUNTERS_MAX: usize = 200;
@@ -56,6 +58,14 @@ impl Catalog for SourceConnection {
 
     async fn layouts(&mut self, schema: &Schema) -> Result<Layouts> {
         layouts::read(self, schema).await
+    }
+
+    async fn inventory(&mut self, names: &[ObjectName]) -> Result<Inventory> {
+        ownership::inventory(self.idle_session(), names).await
+    }
+
+    async fn dependents(&mut self, names: &[ObjectName]) -> Result<Vec<ObjectName>> {
+        ownership::dependents(self.idle_session(), names).await
     }
 
     async fn counters(&mut self, counters: &[Counter]) -> Result<Vec<Option<SequenceValue>>> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::StreamExt;
 use pyql_base::runtime::Runtime;
+use pyql_catalog::EngineKind;
 use pyql_db_server::connection::Result;
 use pyql_source::engine::Queries;
 use pyql_source::layout::{StoredColumn, Syntax};
@@ -37,6 +38,7 @@ const PAGE_ROWS: usize = 2000;
 const PAGE_BYTES: usize = 1 << 20;
 
 pub(super) static SYNTAX: Syntax = Syntax {
+    engine: EngineKind::Postgres,
     own_prefix: "pyql.",
     bytes_type: "bytea",
     table_options: "",
@@ -129,6 +131,12 @@ impl SourceConnection {
             .iter()
             .map(|row| std::array::from_fn(|it| text(&row[it])))
             .collect())
+    }
+
+    /// The session, without the rows that are left of an open query.
+    pub(super) fn idle_session(&mut self) -> &mut Session {
+        self.query = None;
+        &mut self.session
     }
 
     /// Runs a query with one column.

@@ -5,8 +5,10 @@
 //! deadlocks that locking their tables one by one would cause. A transaction whose snapshot is older
 //! than the closing fails with 40001.
 
+use std::collections::HashSet;
+
 use async_trait::async_trait;
-use pyql_catalog::schema::Schema;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_source::engine::{Guard, Queries};
 use pyql_source::state;
@@ -14,6 +16,7 @@ use pyql_source::state;
 use super::capture::IDENTITIES;
 use super::connection::{SourceConnection, locking};
 use super::requirements::may_silence_triggers;
+use crate::ownership;
 
 /// The entry with the statements that bring back the triggers which were set aside.
 const SET_ASIDE: &str = "triggers";
@@ -68,6 +71,7 @@ impl Guard for SourceConnection {
 
     async fn leave(&mut self) -> Result<()> {
         self.run("DROP FUNCTION IF EXISTS pyql.guard_write").await?;
+        self.run(ownership::DROP_PROOF).await?;
         state::drop_all(self).await
     }
 
@@ -99,15 +103,23 @@ impl Guard for SourceConnection {
         Ok(missing.collect())
     }
 
-    async fn removal(&mut self) -> Result<Vec<String>> {
+    async fn stray_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
+        let own: HashSet<String> = tables(schema).collect();
         let found = self
             .texts::<3>(&format!("{TRIGGERS} WHERE tgname = '{NAME}'"))
             .await?;
-        let mut statements = Vec::from_iter(
-            found
-                .iter()
-                .map(|[table, ..]| locking(table, &format!("DROP TRIGGER {NAME} ON {table}"))),
-        );
+        let stray = found.iter().filter(|[table, ..]| !own.contains(table));
+        Ok(stray
+            .map(|[table, ..]| locking(table, &format!("DROP TRIGGER {NAME} ON {table}")))
+            .collect())
+    }
+
+    async fn prove_ownership(&mut self, table: &Table, _: bool) -> Result<Option<String>> {
+        Ok(Some(ownership::proof(table)))
+    }
+
+    async fn removal(&mut self) -> Result<Vec<String>> {
+        let mut statements = self.stray_triggers(&Schema::empty()).await?;
         let (_, identities) = state::get::<Vec<(u32, String)>>(self, IDENTITIES)
             .await?
             .unwrap_or_default();
@@ -129,6 +141,14 @@ impl Guard for SourceConnection {
 
     async fn become_writer(&mut self, _: &Schema) -> Result<()> {
         self.run("SET pyql.writer = on").await?;
+        // It is created here, because the sources of version 0.4.0 lack it.
+        if self
+            .list("SELECT to_regproc('pyql.expect_own') IS NULL")
+            .await?
+            == ["t"]
+        {
+            self.run(&ownership::create_proof()).await?;
+        }
         if may_silence_triggers(self).await? {
             return self
                 .run("SET session_replication_role = replica")

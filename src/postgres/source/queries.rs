@@ -306,3 +306,8 @@ pub(super) const REFERENCES: &str = "
 pub(super) const WITH_TRIGGERS: &str = "
     SELECT root FROM relations c WHERE EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgenabled = 'O')
         OR relkind <> 'v' AND EXISTS (SELECT FROM pg_rewrite WHERE ev_class = c.oid AND rulename <> '_RETURN')";
+
+/// Each table that inherits from another table and is not a partition, with its parent.
+pub(super) const INHERITANCE: &str = "
+    SELECT c.flat, p.flat FROM pg_inherits JOIN named c ON c.oid = inhrelid JOIN named p ON p.oid = inhparent
+    WHERE NOT c.relispartition";

@@ -38,6 +38,16 @@ pub(super) async fn check(
             ));
         }
     }
+    for [child, parent] in connection
+        .texts(&format!("{COMMON}{}", queries::INHERITANCE))
+        .await?
+    {
+        if is_imported(&parent) && !is_imported(&child) {
+            report.cutover_obstacles.push(format!(
+                "table {parent}: writes to it would reach table {child}, which inherits from it and is not imported. End the inheritance."
+            ));
+        }
+    }
     let with_triggers = connection
         .list(&format!("{COMMON}{}", queries::WITH_TRIGGERS))
         .await?;

@@ -12,7 +12,8 @@ use pyql_db_server::connection::{Result, Schemas, failed, table_of};
 use pyql_db_server::pages::Pages;
 use pyql_sqlite::StorageError;
 use pyql_sqlite::apply::DdlBatch;
-use pyql_types::id::SchemaVersion;
+use pyql_sqlite::ownership::Footprint;
+use pyql_types::id::{SchemaVersion, TableId};
 use pyql_types::{Row, Value};
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +22,7 @@ use crate::engine::{Alteration, Connection, SchemaStep};
 use crate::keyless;
 use crate::layout::is_keyless;
 use crate::message::{KeylessChange, Setback};
+use crate::ownership;
 use crate::state::{self, entry};
 
 /// Fails with [`Setback::Refused`] unless the source can make the changes of a statement.
@@ -31,6 +33,11 @@ pub(crate) async fn accept(
     has_written: bool,
 ) -> std::result::Result<(), Setback> {
     let last = &Arc::new(schema.apply(changes).map_err(failed)?);
+    if let Some(name) = ownership::affected_object(connection, schema, changes).await? {
+        return Err(Setback::Refused(format!(
+            "a change that affects {name}, which pyql did not import or create,"
+        )));
+    }
     let mut before = schema.clone();
     for change in changes {
         let after = Arc::new(before.apply(std::slice::from_ref(change)).map_err(failed)?);
@@ -82,6 +89,8 @@ pub(super) struct SchemaEntry {
     done: usize,
     interrupted: Option<Journal>,
     at_end: Vec<String>,
+    /// The tables that the entry has created so far.
+    created: Vec<TableId>,
 }
 
 impl SchemaEntry {
@@ -100,12 +109,27 @@ impl SchemaEntry {
         let interrupted = journal
             .map(|(_, it)| it)
             .filter(|it| it.version == before.version);
+        // After an interruption some names are pyql's already, so each change is checked by itself.
+        if interrupted.is_none() {
+            let connection = &mut *tables.connection;
+            let footprint = Footprint::of(
+                ownership::kind(connection),
+                before,
+                steps.iter().flat_map(|it| it.changes),
+            )?;
+            ownership::check_changes(connection, before, &footprint).await?;
+        }
         Ok(SchemaEntry {
             version: before.version,
             lasts,
             interrupted,
             ..SchemaEntry::default()
         })
+    }
+
+    /// Whether the entry has created the table, which may not have its write fence yet.
+    pub(super) fn has_created(&self, table: TableId) -> bool {
+        self.created.contains(&table)
     }
 
     pub(super) async fn change(
@@ -125,7 +149,7 @@ impl SchemaEntry {
             after: schemas.after,
             last,
         };
-        if !self.was_made(tables).await? {
+        if !self.was_made(&mut *tables.connection, step).await? {
             let Alteration { now, at_end } = tables
                 .connection
                 .alteration(step)
@@ -135,9 +159,19 @@ impl SchemaEntry {
             self.make(tables, step, &now).await?;
         }
         let syntax = tables.connection.syntax();
-        if !syntax.has_transactional_ddl && matches!(change, SchemaChange::CreateTable(_)) {
+        if let SchemaChange::CreateTable(table) = change {
+            self.created.push(table.id);
+        }
+        if !syntax.has_transactional_ddl
+            && let SchemaChange::CreateTable(table) = change
+            && self.interrupted.is_none_or(|it| it.change <= self.done)
+        {
             // At the end of the entry, this would commit its rows.
-            for trigger in tables.connection.missing_triggers(schemas.after).await? {
+            for trigger in tables
+                .connection
+                .missing_triggers(&with_only(schemas.after, &[table.id]))
+                .await?
+            {
                 tables
                     .connection
                     .run(&format!("{trigger}; {}", syntax.begin_write))
@@ -149,14 +183,27 @@ impl SchemaEntry {
         Ok(())
     }
 
-    /// Whether an interrupted attempt has made the next change.
-    async fn was_made(&self, tables: &mut Tables) -> Result<bool> {
-        Ok(match self.interrupted {
-            Some(journal) if journal.change == self.done => {
-                tables.connection.fingerprint().await? != journal.fingerprint
-            }
-            journal => journal.is_some_and(|it| it.change > self.done),
-        })
+    /// Whether an interrupted attempt has made the next change. If not, checks that it may be made.
+    async fn was_made(
+        &self,
+        connection: &mut dyn Connection,
+        step: SchemaStep<'_>,
+    ) -> Result<bool> {
+        let Some(journal) = self.interrupted else {
+            return Ok(false);
+        };
+        if journal.change > self.done {
+            return Ok(true);
+        }
+        let footprint = Footprint::of(ownership::kind(connection), step.before, [step.change])?;
+        if journal.change == self.done
+            && connection.fingerprint().await? != journal.fingerprint
+            && names_show(connection, step.change, &footprint).await?
+        {
+            return Ok(true);
+        }
+        ownership::check_changes(connection, step.before, &footprint).await?;
+        Ok(false)
     }
 
     async fn make(
@@ -199,7 +246,11 @@ impl SchemaEntry {
         let syntax = connection.syntax();
         let mut statements = self.at_end;
         if syntax.has_transactional_ddl {
-            statements.extend(connection.missing_triggers(after).await?);
+            statements.extend(
+                connection
+                    .missing_triggers(&with_only(after, &self.created))
+                    .await?,
+            );
         }
         statements.push(state::removal(syntax, entry::JOURNAL));
         for statement in statements {
@@ -207,6 +258,32 @@ impl SchemaEntry {
         }
         Ok(())
     }
+}
+
+/// Whether the names in the database are those after a change. The owner's own schema changes alter
+/// the fingerprint too, and must not make pyql take the owner's table for the one that it has created.
+async fn names_show(
+    connection: &mut dyn Connection,
+    change: &SchemaChange,
+    footprint: &Footprint,
+) -> Result<bool> {
+    let found = connection.inventory(&footprint.names()).await?;
+    Ok(match (change, footprint.needed.first()) {
+        (_, Some(name)) if found.owns(name) => true,
+        // The attempt may have ended between the table and its write fence.
+        (SchemaChange::CreateTable(table), Some(name)) => {
+            found.mark(name).is_some() && ownership::is_empty(connection, table).await?
+        }
+        (_, Some(_)) => false,
+        (_, None) => !footprint.dropped.iter().any(|it| found.owns(it)),
+    })
+}
+
+/// Limits a schema to new tables. Any other table without a write fence may be the owner's.
+fn with_only(schema: &Schema, tables: &[TableId]) -> Schema {
+    let mut schema = schema.clone();
+    schema.tables.retain(|id| tables.contains(id));
+    schema
 }
 
 /// Changes the copies of rows without a key, before the table itself is changed.

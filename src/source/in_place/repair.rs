@@ -15,6 +15,7 @@ use super::tables::Tables;
 use crate::keyless;
 use crate::layout::{Layout, is_keyless};
 use crate::message::KeylessChange;
+use crate::ownership;
 
 /// Repairs a table in the open transaction, and returns its number of rows. It needs memory for a
 /// hash of each row, and for the rows that differ.
@@ -61,6 +62,7 @@ pub(super) async fn table(
                 .filter(|row| take(&mut wanted, &row[..width])),
         );
     }
+    ownership::prove_now(&mut *tables.connection, table).await?;
     let changes = pair(table, surplus, missing);
     let differing = changes.deleted.len() + changes.updated.len() + changes.inserted.len();
     if differing > 0 {

@@ -1,6 +1,6 @@
 //! The connection that writes to the source as a replica.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::Schema;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{Commit, Outcomes, Result, Schemas, TableSearch, WriteConnection};
 use pyql_sqlite::StorageError;
 use pyql_sqlite::apply::{self, DdlBatch, TableChanges};
@@ -25,6 +25,7 @@ use crate::engine::Connection;
 use crate::keyless;
 use crate::layout::is_keyless;
 use crate::message::KeylessChange;
+use crate::ownership;
 use crate::state::{self, claim_of, entry};
 
 /// The least time between two checks of the source's definitions, and the factor by which the time
@@ -39,6 +40,8 @@ pub(super) struct Writer {
     altering: SchemaEntry,
     /// When the source's definitions are checked next.
     shapes_due: Instant,
+    /// The statements that check before the commit that the written tables are pyql's.
+    proofs: BTreeSet<String>,
 }
 
 impl Writer {
@@ -53,6 +56,7 @@ impl Writer {
             may_repair,
             altering: SchemaEntry::default(),
             shapes_due: runtime.now(),
+            proofs: BTreeSet::new(),
         }
     }
 
@@ -71,6 +75,15 @@ impl Writer {
             return Ok(());
         }
         let schema = self.tables.schema.clone();
+        let is_fenced = self
+            .connection()
+            .missing_triggers(&schema)
+            .await?
+            .is_empty();
+        if !is_fenced {
+            // A table that was replaced needs other advice than a fence that was damaged.
+            ownership::check_tables(self.connection(), &schema).await?;
+        }
         let stored = state::get::<BTreeMap<TableId, u64>>(self.connection(), entry::SHAPES).await?;
         let stored = stored.unwrap_or_default().1;
         let found = shapes(&schema, &self.connection().layouts(&schema).await?)?;
@@ -84,18 +97,26 @@ impl Writer {
                 table.flat_name()
             )));
         }
-        if !self
-            .connection()
-            .missing_triggers(&schema)
-            .await?
-            .is_empty()
-        {
+        if !is_fenced {
             return Err(StorageError::Tampered(
                 "a table has lost its guard".to_owned(),
             ));
         }
         let now = self.runtime.now();
         self.shapes_due = now + SHAPE_PERIOD.max(now.since(began) * SHAPE_PAUSE_FACTOR);
+        Ok(())
+    }
+
+    /// Makes the transaction fail if the owner has replaced a table since the last check of the shapes.
+    async fn prove_ownership(&mut self, table: &Table, is_emptied: bool) -> Result<()> {
+        if self.altering.has_created(table.id) {
+            return Ok(());
+        }
+        if is_emptied {
+            return ownership::prove_now(self.connection(), table).await;
+        }
+        let proof = self.connection().prove_ownership(table, false).await?;
+        self.proofs.extend(proof);
         Ok(())
     }
 
@@ -202,6 +223,7 @@ impl WriteConnection for Writer {
     }
 
     async fn begin(&mut self, applied: Index) -> Result<()> {
+        (self.altering, self.proofs) = Default::default();
         self.check_shapes().await?;
         let connection = self.connection();
         let syntax = connection.syntax();
@@ -251,6 +273,9 @@ impl WriteConnection for Writer {
             return Ok(());
         }
         let layout = self.tables.layout(table).await?;
+        if layout.is_some() {
+            self.prove_ownership(table, changes.emptied).await?;
+        }
         if changes.emptied
             && let Some(layout) = &layout
         {
@@ -300,6 +325,10 @@ impl WriteConnection for Writer {
     }
 
     async fn change(&mut self, change: &SchemaChange, schemas: Schemas<'_>) -> Result<()> {
+        // The change may give the name of a written table to another object.
+        for proof in std::mem::take(&mut self.proofs) {
+            self.connection().run(&proof).await?;
+        }
         self.altering
             .change(&mut self.tables, change, schemas)
             .await
@@ -313,7 +342,8 @@ impl WriteConnection for Writer {
 
     async fn commit(&mut self, commit: Commit<'_>) -> Result<()> {
         let syntax = self.connection().syntax();
-        let mut statements = Vec::from_iter(self.outcome_statements(commit.outcomes));
+        let mut statements = Vec::from_iter(std::mem::take(&mut self.proofs));
+        statements.extend(self.outcome_statements(commit.outcomes));
         if let Some(schema) = commit.schema {
             statements.push(self.storing(schema).await?);
         }
@@ -351,19 +381,8 @@ impl WriteConnection for Writer {
         let schema = copy.schema.clone();
         let connection = self.connection();
         let syntax = connection.syntax();
-        let (begin, guard) = (syntax.begin_write, syntax.own("guard"));
-        for statement in connection.missing_triggers(&schema).await? {
-            connection.run(&statement).await?;
-        }
-        connection
-            .run(&format!(
-                "{begin}; {}UPDATE {guard} SET is_closed = true, refuses = true; COMMIT",
-                syntax.wait_for_writers
-            ))
-            .await?;
-        for statement in connection.set_aside(&schema).await? {
-            connection.run(&statement).await?;
-        }
+        let begin = syntax.begin_write;
+        close_fence(connection, &schema).await?;
         connection.become_writer(&schema).await?;
         connection
             .run(&format!(
@@ -410,4 +429,26 @@ impl WriteConnection for Writer {
     async fn lock_holders(&mut self) -> Result<Vec<String>> {
         Ok(Vec::new())
     }
+}
+
+/// Restores the write fence for a repair. Fails before any change if a table is not pyql's.
+async fn close_fence(connection: &mut dyn Connection, schema: &Schema) -> Result<()> {
+    if let Some(obstacle) = ownership::repair_obstacle(connection, schema).await? {
+        return Err(StorageError::Tampered(obstacle));
+    }
+    let syntax = connection.syntax();
+    let (begin, guard) = (syntax.begin_write, syntax.own("guard"));
+    for statement in connection.missing_triggers(schema).await? {
+        connection.run(&statement).await?;
+    }
+    connection
+        .run(&format!(
+            "{begin}; {}UPDATE {guard} SET is_closed = true, refuses = true; COMMIT",
+            syntax.wait_for_writers
+        ))
+        .await?;
+    for statement in connection.set_aside(schema).await? {
+        connection.run(&statement).await?;
+    }
+    Ok(())
 }

@@ -12,6 +12,7 @@ use pyql_existing::draft::Examination;
 use pyql_existing::expression::Dialect;
 use pyql_existing::{Constraint, ConstraintKind, Existing};
 use pyql_sqlite::existing::{column_type, programs, read_typed};
+use pyql_sqlite::ownership::{Inventory, ObjectName};
 use pyql_types::Type;
 use pyql_types::name::quote;
 use rusqlite::types::ValueRef;
@@ -279,6 +280,25 @@ impl Catalog for FileConnection {
                 .collect()
         })
         .await
+    }
+
+    async fn inventory(&mut self, names: &[ObjectName]) -> Result<Inventory> {
+        let names = names.to_vec();
+        self.with(move |connection| {
+            pyql_sqlite::user_file::inventory(connection, &names).map_err(storage_error)
+        })
+        .await
+    }
+
+    async fn dependents(&mut self, names: &[ObjectName]) -> Result<Vec<ObjectName>> {
+        let sql = "SELECT k.\"table\", t.name FROM sqlite_schema AS t, pragma_foreign_key_list(t.name) AS k \
+            WHERE t.type = 'table'";
+        let mut keys = self.texts::<2>(sql).await?;
+        keys.retain(|[parent, _]| names.iter().any(|it| it.name.eq_ignore_ascii_case(parent)));
+        Ok(keys
+            .iter()
+            .map(|[_, child]| ObjectName::flat(child))
+            .collect())
     }
 
     async fn counters(&mut self, counters: &[Counter]) -> Result<Vec<Option<SequenceValue>>> {

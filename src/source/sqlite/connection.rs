@@ -1,5 +1,6 @@
 //! A connection to a source file. Its calls run on other threads.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,9 +8,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use pyql_base::runtime::{Runtime, Task};
+use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_sqlite::StorageError;
+use pyql_sqlite::ownership::ObjectName;
 use pyql_types::{Row, row_bytes};
 use rusqlite::config::DbConfig;
 use rusqlite::fallible_iterator::FallibleIterator;
@@ -33,6 +36,7 @@ const PAGE_BYTES: usize = 1 << 20;
 const COUNTERS: &str = "sqlite_sequence";
 
 static SYNTAX: Syntax = Syntax {
+    engine: EngineKind::Sqlite,
     own_prefix: "_pyql_",
     bytes_type: "blob",
     table_options: "",
@@ -60,6 +64,8 @@ pub(super) struct FileConnection {
     query: Option<(Pages, Task<()>)>,
     /// Whether the triggers of virtual tables were copied for this connection.
     pub(super) is_writer: bool,
+    /// A version of the file's schema, and the tables that were found to be pyql's in it.
+    pub(super) proven: (Option<i64>, BTreeSet<ObjectName>),
 }
 
 pub(super) fn storage_error(error: rusqlite::Error) -> StorageError {
@@ -104,6 +110,7 @@ impl FileConnection {
             runtime: runtime.clone(),
             query: None,
             is_writer: false,
+            proven: Default::default(),
         })
     }
 

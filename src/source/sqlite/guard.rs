@@ -1,17 +1,20 @@
 //! The guard of a source file: three triggers on each table. A file has one writer at a time, so closing
 //! the guard waits for it.
 
+use std::collections::BTreeSet;
+
 use async_trait::async_trait;
-use pyql_catalog::schema::Schema;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_sqlite::existing::programs;
+use pyql_sqlite::ownership::ObjectName;
 use pyql_types::name::quote;
 use pyql_types::{Row, Type, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::connection::{FileConnection, storage_error};
 use super::values::text;
-use crate::engine::{Guard, Queries};
+use crate::engine::{Catalog, Guard, Queries};
 use crate::layout::stores_rows;
 use crate::state;
 
@@ -22,7 +25,7 @@ const PREFIX: &str = "_pyql_guard_";
 const HAD_JOURNAL: &str = "journal mode";
 
 impl FileConnection {
-    async fn texts<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>> {
+    pub(super) async fn texts<const N: usize>(&mut self, sql: &str) -> Result<Vec<[String; N]>> {
         let rows = self
             .fetch(sql, &state::columns([const { Type::Text }; N]))
             .await?;
@@ -110,13 +113,33 @@ impl Guard for FileConnection {
         Ok(statements)
     }
 
-    async fn removal(&mut self) -> Result<Vec<String>> {
-        Ok(self
-            .triggers()
-            .await?
+    async fn stray_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
+        let mut found = self.triggers().await?;
+        found.retain(|[_, of]| schema.tables.values().all(|it| it.name != *of));
+        Ok(found
             .iter()
             .map(|[name, _]| format!("DROP TRIGGER {}", quote(name)))
             .collect())
+    }
+
+    async fn prove_ownership(&mut self, table: &Table, _: bool) -> Result<Option<String>> {
+        // SQLite counts the changes of a file's schema, so an earlier proof holds until the next one.
+        let version = state::number(self, "PRAGMA schema_version").await?;
+        if self.proven.0 != version {
+            self.proven = (version, BTreeSet::new());
+        }
+        let name = ObjectName::flat(&table.name);
+        if !self.proven.1.contains(&name) {
+            self.inventory(std::slice::from_ref(&name))
+                .await?
+                .check_table(&name)?;
+            self.proven.1.insert(name);
+        }
+        Ok(None)
+    }
+
+    async fn removal(&mut self) -> Result<Vec<String>> {
+        self.stray_triggers(&Schema::empty()).await
     }
 
     /// Temporary triggers fire although those of the file are switched off.

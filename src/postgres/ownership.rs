@@ -1,0 +1,185 @@
+//! Looks up names in a mirror or a source for the [ownership checks](pyql_sqlite::ownership).
+
+use pyql_catalog::EngineKind;
+use pyql_catalog::schema::Table;
+use pyql_db_server::connection::Result;
+use pyql_expression::function::string::quote_literal;
+use pyql_sqlite::ownership::{Inventory, LABEL, Mark, ObjectName, ReplicaKind};
+use pyql_types::{Row, Type, Value};
+
+use super::errors::RowFields;
+use super::session::Session;
+use super::values::Parameter;
+
+pub(crate) const MIRROR: ReplicaKind = ReplicaKind::Mirror(EngineKind::Postgres);
+
+/// Precedes the queries. `found` has the objects with the wanted names, and the table of each.
+const FOUND: &str = "
+    WITH found AS (SELECT number, o.*
+    FROM unnest($1::text[], $2::text[], $3::text[], $4::text[]) WITH ORDINALITY AS w (class, schema, name, arguments, number)
+    JOIN pg_namespace n ON nspname = schema::name, LATERAL (
+        SELECT tableoid, oid, CASE
+            WHEN relkind IN ('i', 'I') THEN (SELECT indrelid FROM pg_index WHERE indexrelid = c.oid)
+            WHEN relkind = 'S' THEN (SELECT refobjid FROM pg_depend
+                WHERE classid = c.tableoid AND objid = c.oid AND refclassid = classid AND deptype IN ('a', 'i') LIMIT 1)
+            ELSE oid END
+        FROM pg_class c WHERE class IN ('relation', 'type') AND relname = name::name AND relnamespace = n.oid
+        UNION ALL SELECT tableoid, oid, typrelid FROM pg_type
+        WHERE class IN ('relation', 'type') AND typname = name::name AND typnamespace = n.oid AND typarray <> 0
+        UNION ALL SELECT tableoid, oid, 0 FROM pg_proc
+        WHERE class = 'function' AND proname = name::name AND pronamespace = n.oid AND arguments = array_to_string(
+            ARRAY(SELECT (SELECT typname FROM pg_type WHERE oid = input) FROM unnest(proargtypes) AS input), ',')
+        UNION ALL SELECT n.tableoid, n.oid, 0 WHERE class = 'schema'
+        UNION ALL SELECT tableoid, oid, 0 FROM pg_collation
+        WHERE class = 'collation' AND collname = name::name AND collnamespace = n.oid
+        UNION ALL SELECT tableoid, oid, stxrelid FROM pg_statistic_ext
+        WHERE class = 'statistics object' AND stxname = name::name AND stxnamespace = n.oid
+        UNION ALL SELECT tableoid, oid, 0 FROM pg_ts_config
+        WHERE class = 'text search configuration' AND cfgname = name::name AND cfgnamespace = n.oid
+        UNION ALL SELECT tableoid, oid, 0 FROM pg_ts_dict
+        WHERE class = 'text search dictionary' AND dictname = name::name AND dictnamespace = n.oid
+    ) AS o (catalog, id, of_table))";
+
+/// The relations that would be dropped with the objects, or would keep them from being dropped.
+const DEPENDENTS: &str = "
+    SELECT DISTINCT nspname::text, relname::text FROM found
+    JOIN pg_depend ON refclassid = catalog AND refobjid = id
+    JOIN pg_class c ON c.oid = CASE classid
+        WHEN 'pg_class'::regclass THEN coalesce((SELECT indrelid FROM pg_index WHERE indexrelid = objid), objid)
+        WHEN 'pg_rewrite'::regclass THEN (SELECT ev_class FROM pg_rewrite WHERE oid = objid)
+        WHEN 'pg_constraint'::regclass THEN (SELECT conrelid FROM pg_constraint WHERE oid = objid)
+        WHEN 'pg_attrdef'::regclass THEN (SELECT adrelid FROM pg_attrdef WHERE oid = objid)
+        WHEN 'pg_trigger'::regclass THEN (SELECT tgrelid FROM pg_trigger WHERE oid = objid) END
+    JOIN pg_namespace n ON n.oid = relnamespace WHERE deptype IN ('n', 'a')";
+
+/// The condition that the table with this oid has the write fence of a mirror or a source.
+fn is_fenced(oid: &str) -> String {
+    format!(
+        "EXISTS (SELECT FROM pg_trigger WHERE tgrelid = {oid} AND tgname IN ('_pyql_edit', '_pyql_guard'))"
+    )
+}
+
+fn parameters(names: &[ObjectName]) -> Vec<Parameter> {
+    let row = |it: &ObjectName| {
+        let parts: [&str; 4] = [it.class.word(), &it.schema, &it.name, &it.arguments];
+        Row::from(parts.map(Value::text))
+    };
+    let rows = Vec::from_iter(names.iter().map(row));
+    (0..4)
+        .map(|position| Parameter::column(&rows, position, &Type::Text))
+        .collect()
+}
+
+pub(crate) async fn inventory(session: &mut Session, names: &[ObjectName]) -> Result<Inventory> {
+    let mut inventory = Inventory::default();
+    if names.is_empty() {
+        return Ok(inventory);
+    }
+    let sql = format!(
+        "{FOUND} SELECT number, {}, obj_description(of_table, 'pg_class'), \
+         EXISTS (SELECT FROM pg_class WHERE oid = of_table AND relkind IN ('r', 'p')), \
+         to_regclass('pyql.may_replace') IS NOT NULL FROM found",
+        is_fenced("of_table")
+    );
+    for row in session.fetch(&sql, parameters(names)).await? {
+        let mark = match (
+            row.field::<bool>(1)?,
+            row.field::<Option<&str>>(2)?,
+            row.field::<bool>(3)?,
+        ) {
+            (true, _, _) => Mark::Fenced,
+            (_, _, false) => Mark::Unknown,
+            (_, Some(LABEL), _) => Mark::Labelled,
+            _ => Mark::Foreign,
+        };
+        let name = names.get((row.field::<i64>(0)? - 1) as usize);
+        inventory.marks.extend(name.map(|it| (it.clone(), mark)));
+        inventory.may_replace = row.field(4)?;
+    }
+    Ok(inventory)
+}
+
+pub(crate) async fn dependents(
+    session: &mut Session,
+    names: &[ObjectName],
+) -> Result<Vec<ObjectName>> {
+    let rows = session
+        .fetch(&format!("{FOUND}{DEPENDENTS}"), parameters(names))
+        .await?;
+    let name = |row: &tokio_postgres::Row| {
+        Ok(ObjectName {
+            schema: row.field(0)?,
+            ..ObjectName::flat(row.field(1)?)
+        })
+    };
+    rows.iter().map(name).collect()
+}
+
+/// The statement that creates the function for [`proof`]. Statements on a table also reach its
+/// partitions and the tables that inherit from it, so these must be pyql's too.
+pub(crate) fn create_proof() -> String {
+    format!(
+        "CREATE OR REPLACE FUNCTION pyql.expect_own(name text) RETURNS void LANGUAGE plpgsql AS $$
+        DECLARE own oid; other regclass;
+        BEGIN
+            IF to_regclass(name) IS NULL THEN RETURN; END IF;
+            EXECUTE 'LOCK TABLE ONLY ' || name || ' IN ACCESS SHARE MODE';
+            own := to_regclass(name);
+            IF NOT {} AND obj_description(own, 'pg_class') IS DISTINCT FROM '{LABEL}' THEN
+                RAISE 'table % has no write fence, so pyql did not import or create it and leaves it untouched. \
+                    Rename it directly in the database', name USING ERRCODE = '23000';
+            END IF;
+            SELECT inhrelid INTO other FROM pg_inherits WHERE inhparent = own AND NOT {};
+            IF FOUND THEN
+                RAISE 'a change of table % would reach table %, which pyql did not import or create. \
+                    Detach it directly in the database', name, other USING ERRCODE = '23000';
+            END IF;
+        END $$",
+        is_fenced("own"),
+        is_fenced("inhrelid")
+    )
+}
+
+pub(crate) const DROP_PROOF: &str = "DROP FUNCTION IF EXISTS pyql.expect_own";
+
+/// The statement that fails the open transaction if the table is not pyql's. It locks the table, so
+/// that nobody can replace it before the transaction ends.
+pub(crate) fn proof(table: &Table) -> String {
+    format!(
+        "SELECT pyql.expect_own({})",
+        quote_literal(&table.qualified())
+    )
+}
+
+/// Queues [`proof`] as a prepared statement, which costs no round trip.
+pub(crate) async fn queue_proof(session: &mut Session, table: &Table) -> Result<()> {
+    let name = Parameter::bytes(table.qualified().into_bytes());
+    session
+        .queue("SELECT pyql.expect_own($1)", vec![name])
+        .await
+}
+
+/// The statement that labels the tables of a mirror that version 0.4.0 has created. Unlike the fence,
+/// the label survives the loss of the schema `pyql`. A busy table is left for the next time.
+pub(crate) fn add_missing_labels() -> String {
+    format!(
+        "DO $$ DECLARE own regclass; BEGIN
+        FOR own IN SELECT tgrelid FROM pg_trigger JOIN pg_class c ON c.oid = tgrelid
+            WHERE tgname = '_pyql_edit' AND relnamespace <> 'pyql'::regnamespace AND obj_description(tgrelid, 'pg_class') IS NULL
+        LOOP BEGIN
+            EXECUTE format('LOCK TABLE %s IN SHARE UPDATE EXCLUSIVE MODE NOWAIT; COMMENT ON TABLE %1$s IS %2$L', own, '{LABEL}');
+        EXCEPTION WHEN lock_not_available OR insufficient_privilege THEN END; END LOOP; END $$"
+    )
+}
+
+/// The statement that removes the labels from the tables and schemas of a mirror that is released.
+pub(crate) fn remove_labels() -> String {
+    format!(
+        "DO $$ DECLARE own record; BEGIN
+        FOR own IN SELECT o.* FROM pg_description, pg_identify_object(classoid, objoid, objsubid) AS o
+            WHERE description = '{LABEL}' AND o.type IN ('table', 'schema')
+        LOOP BEGIN
+            EXECUTE format('COMMENT ON %s %s IS NULL', own.type, own.identity);
+        EXCEPTION WHEN insufficient_privilege THEN END; END LOOP; END $$"
+    )
+}
