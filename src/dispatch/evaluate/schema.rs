@@ -36,7 +36,7 @@ impl Evaluator<'_> {
         if !statement.is_temporary() {
             self.lock_schema().await?;
         }
-        Box::pin(self.check_source_follows(statement)).await?;
+        Box::pin(self.check_external_replicas(statement)).await?;
         let tables = tables_to_lock(statement, &self.schema);
         let mut passed = PassedChecks::default();
         if is_online {

@@ -20,14 +20,37 @@ use super::queries::all_rows;
 use crate::read;
 
 impl Evaluator<'_> {
+    /// Fails if an external replica could not make a user's schema change, or must not make it.
+    pub(super) async fn check_external_replicas(
+        &mut self,
+        statement: &SchemaStatement,
+    ) -> Result<()> {
+        if self.transaction.user.is_none() || statement.is_temporary() {
+            return Ok(());
+        }
+        let followed = self.check_source_follows(statement).await;
+        // The source refuses a taken name too, but the check below has the better error for it.
+        if followed
+            .as_ref()
+            .is_err_and(|it| it.state() != SqlState::FEATURE_NOT_SUPPORTED)
+        {
+            return followed;
+        }
+        let transaction = &*self.transaction;
+        let stored = transaction.stored_schema(&self.schema);
+        let names = transaction.cluster.replicas.check_names(
+            stored,
+            &transaction.changes,
+            &statement.changes,
+        );
+        names.await.and(followed)
+    }
+
     /// Fails with 0A000 if the source could not make a user's schema change in its own tables, with
     /// 57P03 if it cannot be asked, and with 42501 if the user does not administer the data cluster.
-    pub(super) async fn check_source_follows(&mut self, statement: &SchemaStatement) -> Result<()> {
+    async fn check_source_follows(&mut self, statement: &SchemaStatement) -> Result<()> {
         let transaction = &*self.transaction;
-        let source = transaction.cluster.replicas.source();
-        let Some(source) =
-            source.filter(|_| transaction.user.is_some() && !statement.is_temporary())
-        else {
+        let Some(source) = transaction.cluster.replicas.source() else {
             return Ok(());
         };
         // The source runs what a definition calls with the privileges of its agent's user.

@@ -15,6 +15,7 @@ mod idle;
 mod incarnation;
 mod lag;
 pub mod lease;
+mod names;
 mod operator;
 mod outcome;
 mod progress;
