@@ -18,6 +18,8 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 pub(crate) const JOINS: &str = include_str!("rest/rest_join.json");
 const DATA: &str = include_str!("rest/cluster_data_one_endpoint.json");
 const PASSWORD: &str = "abcd1234";
+/// The name and password of the user who owns the data cluster.
+pub(crate) const OWNER: (&str, &str) = ("aNewUser", PASSWORD);
 
 /// One request per line: name, user, request, expected status and a member of
 /// the answer, body.
@@ -54,22 +56,9 @@ a key of many digits | user | GET /cluster/company/table/employees/9999999999999
 /// Sends all requests to a new node at `base` (`http://host:port`), which has
 /// an admin with this name and password. Returns the differences.
 pub(crate) async fn run(base: &str, admin: (&str, &str)) -> Vec<String> {
-    let client = crate::cluster::http_builder()
-        .timeout(ANSWER_LIMIT)
-        .build()
-        .expect("the client's settings are valid");
-    let mut replay = Replay {
-        client,
-        base: base.to_owned(),
-        admin: basic(admin.0, admin.1),
-        user: basic("aNewUser", PASSWORD),
-        other: basic("admin2", PASSWORD),
-        user_token: String::new(),
-        join_token: String::new(),
-        admin_token: String::new(),
-        company: String::new(),
-        wrong: Vec::new(),
-    };
+    let mut replay = Replay::new(base, admin);
+    replay.create_cluster().await;
+    replay.create_tables().await;
     replay.prepare().await;
     if replay.wrong.is_empty() {
         replay.golden(JOINS).await;
@@ -79,6 +68,23 @@ pub(crate) async fn run(base: &str, admin: (&str, &str)) -> Vec<String> {
         replay.system().await;
         replay.sharing().await;
     }
+    replay.wrong
+}
+
+/// Sends the requests about rows, after `import` has imported the empty tables into [`OWNER`]'s data
+/// cluster `company`. Returns the differences.
+pub(crate) async fn run_on_imported(
+    base: &str,
+    admin: (&str, &str),
+    import: impl Future,
+) -> Vec<String> {
+    let mut replay = Replay::new(base, admin);
+    replay.create_cluster().await;
+    let _agent = import.await;
+    replay.prepare().await;
+    replay.golden(JOINS).await;
+    replay.golden(DATA).await;
+    replay.values().await;
     replay.wrong
 }
 
@@ -125,6 +131,25 @@ impl<'a> Ask<'a> {
 }
 
 impl Replay {
+    fn new(base: &str, admin: (&str, &str)) -> Replay {
+        let client = crate::cluster::http_builder()
+            .timeout(ANSWER_LIMIT)
+            .build()
+            .expect("the client's settings are valid");
+        Replay {
+            client,
+            base: base.to_owned(),
+            admin: basic(admin.0, admin.1),
+            user: basic("aNewUser", PASSWORD),
+            other: basic("admin2", PASSWORD),
+            user_token: String::new(),
+            join_token: String::new(),
+            admin_token: String::new(),
+            company: String::new(),
+            wrong: Vec::new(),
+        }
+    }
+
     async fn send(&self, ask: &Ask<'_>) -> (u16, Value) {
         let method = Method::from_bytes(ask.method.as_bytes()).expect("a known method");
         let mut request = self
@@ -167,7 +192,7 @@ impl Replay {
         answer.1
     }
 
-    async fn prepare(&mut self) {
+    async fn create_cluster(&mut self) {
         let admin = self.admin.clone();
         let user = self.user.clone();
         for (kind, name) in [("user", "aNewUser"), ("admin", "admin2")] {
@@ -178,10 +203,19 @@ impl Replay {
         }
         let create = Ask::post("/cluster/company/create", &user, &Value::Null);
         self.expect("create cluster", create, 201, "message").await;
+    }
+
+    async fn create_tables(&mut self) {
+        let user = self.user.clone();
         for table in tables() {
             let ask = Ask::post("/cluster/company/table/create", &user, &table);
             self.expect("create table", ask, 200, "message").await;
         }
+    }
+
+    /// Fills the tables, and fetches the tokens.
+    async fn prepare(&mut self) {
+        let (admin, user) = (self.admin.clone(), self.user.clone());
         for (table, rows) in rows() {
             for row in rows {
                 let path = format!("/cluster/company/table/{table}/insert");
