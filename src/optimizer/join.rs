@@ -1,5 +1,7 @@
 //! FROM and WHERE as a list of items whose order is free.
 
+use std::collections::BTreeSet;
+
 use pyql_expression::evaluate::is_evaluable;
 use pyql_expression::evaluate::walk::names_column;
 use pyql_expression::expression::Expression;
@@ -105,4 +107,52 @@ pub fn relation_of(item: &From) -> Option<RelationId> {
         | From::Function { relation, .. } => Some(*relation),
         From::Join { .. } => None,
     }
+}
+
+/// The relations whose rows an outer join within these items may replace by NULLs.
+pub fn null_extended<'s>(from: impl IntoIterator<Item = &'s From>) -> BTreeSet<RelationId> {
+    let mut found = BTreeSet::new();
+    for item in from {
+        let From::Join {
+            kind, left, right, ..
+        } = item
+        else {
+            continue;
+        };
+        let (extends_left, extends_right) = match kind {
+            JoinKind::Cross | JoinKind::Inner => (false, false),
+            JoinKind::Left => (false, true),
+            JoinKind::Right => (true, false),
+            JoinKind::Full => (true, true),
+        };
+        for (side, is_extended) in [(&**left, extends_left), (&**right, extends_right)] {
+            if is_extended {
+                found.extend(leaves([side]).into_iter().filter_map(relation_of));
+            } else {
+                found.extend(null_extended([side]));
+            }
+        }
+    }
+    found
+}
+
+/// The terms of WHERE and of every ON.
+pub fn all_terms(select: &Select) -> Vec<&Expression> {
+    fn of_item<'s>(item: &'s From, found: &mut Vec<&'s Expression>) {
+        if let From::Join {
+            left, right, on, ..
+        } = item
+        {
+            of_item(left, found);
+            of_item(right, found);
+            found.extend(on.iter().flat_map(conjuncts));
+        }
+    }
+    let mut found = Vec::new();
+    select
+        .from
+        .iter()
+        .for_each(|item| of_item(item, &mut found));
+    found.extend(select.filter.iter().flat_map(conjuncts));
+    found
 }

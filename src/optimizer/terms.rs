@@ -179,3 +179,20 @@ pub(crate) fn boolean(kind: ExpressionKind) -> Expression {
         ty: Type::Bool,
     }
 }
+
+/// The relations for whose row of NULLs a value is NULL.
+pub fn nulled_by(value: &Expression) -> BTreeSet<RelationId> {
+    match &value.kind {
+        ExpressionKind::Column { relation, .. } => BTreeSet::from([*relation]),
+        ExpressionKind::Call {
+            function,
+            arguments,
+        } if function.strict && !function.variadic => {
+            arguments.iter().flat_map(nulled_by).collect()
+        }
+        ExpressionKind::Cast { operand, .. }
+        | ExpressionKind::Not(operand)
+        | ExpressionKind::InList { operand, .. } => nulled_by(operand),
+        _ => BTreeSet::new(),
+    }
+}

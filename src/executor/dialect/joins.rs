@@ -7,6 +7,9 @@
 //! as a column. The same holds for a subquery that compares a computed value with one of
 //! the query around it.
 //!
+//! An outer join fills such a column with NULL instead of computing it. So a value moves below an
+//! outer join only if it is NULL for a row of NULLs, which `coalesce(b.y, 0)` is not.
+//!
 //! SQLite also makes no index on a table for a correlated subquery, but would scan it each time. In an
 //! optimized query such a table becomes a subquery too, and so does a joined one in a scratch file.
 
@@ -16,8 +19,8 @@ use std::collections::BTreeSet;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select};
 use pyql_expression::visit;
-use pyql_optimizer::join::relation_of;
-use pyql_optimizer::terms::{conjuncts, relations, sides};
+use pyql_optimizer::join::{all_terms, null_extended, relation_of};
+use pyql_optimizer::terms::{conjuncts, nulled_by, relations, sides};
 use pyql_parser::keywords::JoinKind;
 use pyql_planner::evaluation::{of_select, plain};
 use pyql_types::{Type, Value};
@@ -59,7 +62,7 @@ impl Renderer<'_> {
         let slow: Vec<&Expression> = equalities
             .iter()
             .copied()
-            .filter(|it| choose(it, &leaves).is_some())
+            .filter(|it| choose(it, &leaves, &BTreeSet::new()).is_some())
             .filter(|it| {
                 let mut others = equalities.iter();
                 calls_function(it, &leaves) || !others.any(|other| helps(other, it, &leaves))
@@ -78,9 +81,9 @@ impl Renderer<'_> {
             relation,
             keys: Vec::new(),
         }));
-        each_condition(&mut changed, &mut |condition| {
+        each_condition(&mut changed, &mut |condition, extended| {
             if slow.contains(&&*condition) {
-                use_column(condition, &leaves, &mut stored);
+                use_column(condition, &leaves, extended, &mut stored);
             }
         });
         let filters: Vec<Expression> = select.filter.iter().flat_map(conjuncts).cloned().collect();
@@ -339,47 +342,40 @@ pub(super) fn columns_of(query: &Query, materialized: bool) -> Vec<FromColumn> {
 
 /// The equalities in WHERE and ON that SQLite evaluates natively.
 fn equalities(select: &Select) -> Vec<&Expression> {
-    fn of_item<'s>(item: &'s From, found: &mut Vec<&'s Expression>) {
-        if let From::Join {
-            left, right, on, ..
-        } = item
-        {
-            of_item(left, found);
-            of_item(right, found);
-            found.extend(on.iter().flat_map(conjuncts));
-        }
-    }
-    let mut found = Vec::new();
-    select
-        .from
-        .iter()
-        .for_each(|item| of_item(item, &mut found));
-    found.extend(select.filter.iter().flat_map(conjuncts));
+    let mut found = all_terms(select);
     found.retain(|condition| sides(condition).is_some());
     found
 }
 
+/// Gets a term, and the relations that outer joins may have filled with NULLs before it is tested.
+type TermVisitor<'v> = &'v mut dyn FnMut(&mut Expression, &BTreeSet<RelationId>);
+
 /// Calls `visit` with the parts of WHERE and ON that must all be true.
-fn each_condition(select: &mut Select, visit: &mut dyn FnMut(&mut Expression)) {
-    fn parts(condition: &mut Expression, visit: &mut dyn FnMut(&mut Expression)) {
+fn each_condition(select: &mut Select, visit: TermVisitor<'_>) {
+    fn parts(condition: &mut Expression, extended: &BTreeSet<RelationId>, visit: TermVisitor<'_>) {
         match &mut condition.kind {
-            ExpressionKind::And(items) => items.iter_mut().for_each(|it| parts(it, visit)),
-            _ => visit(condition),
+            ExpressionKind::And(items) => {
+                items.iter_mut().for_each(|it| parts(it, extended, visit))
+            }
+            _ => visit(condition, extended),
         }
     }
-    fn of_item(item: &mut From, visit: &mut dyn FnMut(&mut Expression)) {
-        if let From::Join {
-            left, right, on, ..
-        } = item
-        {
-            of_item(left, visit);
-            of_item(right, visit);
-            on.iter_mut().for_each(|on| parts(on, visit));
-        }
+    for item in &mut select.from {
+        visit::each_item_mut(item, &mut |item| {
+            if let From::Join {
+                left,
+                right,
+                on: Some(on),
+                ..
+            } = item
+            {
+                parts(on, &null_extended([&**left, &**right]), visit);
+            }
+        });
     }
-    let items = select.from.iter_mut();
-    items.for_each(|item| of_item(item, visit));
-    select.filter.iter_mut().for_each(|it| parts(it, visit));
+    if let Some(filter) = &mut select.filter {
+        parts(filter, &null_extended(&select.from), visit);
+    }
 }
 
 fn leaf_of<'l>(side: &Expression, leaves: &'l [JoinLeaf]) -> Option<(usize, &'l JoinLeaf)> {
@@ -399,14 +395,25 @@ fn is_stored(side: &Expression, leaves: &[JoinLeaf]) -> bool {
 }
 
 /// Chooses the side of a slow equality whose item is to be stored: 0 or 1. An outer
-/// join needs its right one, so the last item is chosen.
-fn choose(condition: &Expression, leaves: &[JoinLeaf]) -> Option<usize> {
+/// join needs its right one, so the last item is chosen. `extended` are the relations of which
+/// the condition may see a row of NULLs.
+fn choose(
+    condition: &Expression,
+    leaves: &[JoinLeaf],
+    extended: &BTreeSet<RelationId>,
+) -> Option<usize> {
     let [left, right] = sides(condition)?;
+    let position = |side| {
+        let (position, leaf) = leaf_of(side, leaves)?;
+        let keeps_value =
+            !extended.contains(&leaf.relation) || nulled_by(side).contains(&leaf.relation);
+        (leaf.movable && keeps_value).then_some(position)
+    };
     let is_slow = |side| !is_stored(side, leaves);
     match (is_slow(left), is_slow(right)) {
         (true, true) => {}
-        (true, false) if is_call(left, leaves) => return Some(0),
-        (false, true) if is_call(right, leaves) => return Some(1),
+        (true, false) if is_call(left, leaves) => return position(left).map(|_| 0),
+        (false, true) if is_call(right, leaves) => return position(right).map(|_| 1),
         _ => return None,
     }
     let joined = |side: &Expression| {
@@ -419,10 +426,7 @@ fn choose(condition: &Expression, leaves: &[JoinLeaf]) -> Option<usize> {
     if !joined(left)?.is_disjoint(&joined(right)?) {
         return None;
     }
-    let position = |side| {
-        let (position, leaf) = leaf_of(side, leaves)?;
-        leaf.movable.then_some(position)
-    };
+
     match (position(left), position(right)) {
         (None, None) => None,
         (left, right) => Some(usize::from(right > left)),
@@ -459,8 +463,13 @@ fn helps(other: &Expression, slow: &Expression, leaves: &[JoinLeaf]) -> bool {
 }
 
 /// Replaces the chosen side by a column of the item that is to be stored.
-fn use_column(condition: &mut Expression, leaves: &[JoinLeaf], stored: &mut Vec<MaterializedItem>) {
-    let Some(chosen) = choose(condition, leaves) else {
+fn use_column(
+    condition: &mut Expression,
+    leaves: &[JoinLeaf],
+    extended: &BTreeSet<RelationId>,
+    stored: &mut Vec<MaterializedItem>,
+) {
+    let Some(chosen) = choose(condition, leaves, extended) else {
         return;
     };
     let ExpressionKind::Call { arguments, .. } = &mut condition.kind else {

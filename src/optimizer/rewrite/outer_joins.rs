@@ -9,6 +9,7 @@ use pyql_expression::query::{From, RelationId, Select};
 use pyql_parser::keywords::JoinKind;
 
 use crate::join::{leaves, relation_of};
+use crate::terms::nulled_by;
 
 type Relations = BTreeSet<RelationId>;
 
@@ -86,22 +87,5 @@ fn required_by(condition: &Expression) -> Relations {
             operands.iter().flat_map(nulled_by).collect()
         }
         _ => nulled_by(condition),
-    }
-}
-
-/// The relations for whose row of NULLs a value is NULL.
-fn nulled_by(value: &Expression) -> Relations {
-    match &value.kind {
-        ExpressionKind::Column { relation, .. } => Relations::from([*relation]),
-        ExpressionKind::Call {
-            function,
-            arguments,
-        } if function.strict && !function.variadic => {
-            arguments.iter().flat_map(nulled_by).collect()
-        }
-        ExpressionKind::Cast { operand, .. }
-        | ExpressionKind::Not(operand)
-        | ExpressionKind::InList { operand, .. } => nulled_by(operand),
-        _ => Relations::new(),
     }
 }
