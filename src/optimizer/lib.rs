@@ -20,6 +20,7 @@ pub mod plan;
 mod planning;
 mod rewrite;
 pub mod statistics;
+pub mod subquery_order;
 pub mod terms;
 mod unions;
 mod values;

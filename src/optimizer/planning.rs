@@ -3,7 +3,7 @@
 //! SQLite merges some subqueries into the query around them, or moves conditions into them. A plan
 //! for such a subquery alone would forbid the indexes that these conditions need, so it gets none.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use pyql_base::limits;
 use pyql_expression::expression::{Expression, ExpressionKind};
@@ -23,6 +23,7 @@ use crate::entries::AddedRelations;
 use crate::join::{Join, leaves, relation_of};
 use crate::plan::{Estimate, JoinPlan, Methods, Plans, TablePart};
 use crate::statistics::Statistics;
+use crate::subquery_order::sorted_items;
 use crate::terms::{as_column, is_correlated, mentioned, repeats_subquery};
 use crate::values::KnownValues;
 
@@ -62,6 +63,7 @@ pub(crate) fn plan(
         statistics,
         added,
         common_rows: HashMap::new(),
+        sorted: sorted_items(query),
         plans: Plans::default(),
     };
     planning.query(query, Timing::First, None);
@@ -75,6 +77,8 @@ struct Planning<'a> {
     added: &'a AddedRelations,
     /// The rows of the materialized CTEs.
     common_rows: HashMap<CommonTableId, f64>,
+    /// See [`sorted_items`].
+    sorted: BTreeSet<RelationId>,
     plans: Plans,
 }
 
@@ -193,13 +197,11 @@ impl Planning<'_> {
                 model.set_selected(*rows);
             }
         }
-        let best = order::cheapest(&items, &demand(query, select, wanted, &estimator), methods)?;
-        let late = Vec::from_iter(
-            join.filter
-                .iter()
-                .copied()
-                .filter(|it| repeats_subquery(it)),
-        );
+        let mut demand = demand(query, select, wanted, &estimator);
+        demand.keeps_first = self.sorted.contains(&first.relation);
+        let best = order::cheapest(&items, &demand, methods)?;
+        let terms = join.filter.iter().copied();
+        let late = Vec::from_iter(terms.filter(|it| repeats_subquery(it)));
         let estimate = best.estimate();
         let groups = groups(select, estimate.rows * estimator.all(&late), &estimator);
         // Where a correlated subquery has no index, the executor lets SQLite build one.
@@ -279,8 +281,11 @@ impl Planning<'_> {
     /// searches the tables inside a UNION ALL, unless the SELECT is grouped.
     fn can_order(&self, select: &Select, join: &Join<'_>) -> bool {
         let hides_indexes = |item: &From| match item {
-            From::Subquery { query, .. } => {
+            From::Subquery {
+                relation, query, ..
+            } => {
                 is_streamed(query)
+                    && !self.sorted.contains(relation)
                     && !(select.grouped && matches!(query.body, Body::SetOperation { .. }))
             }
             _ => false,
@@ -427,6 +432,7 @@ fn demand(
     Demand {
         rows: rows.filter(|_| keys.is_empty() || !order.is_empty()),
         order,
+        keeps_first: false,
     }
 }
 

@@ -34,6 +34,7 @@ pub(crate) const MAX_SOURCE_ARGUMENTS: usize = 32;
 impl Renderer<'_> {
     pub(super) fn items(&mut self, items: &[From]) -> Result<String> {
         let mut beside = BTreeSet::new();
+        let separator = self.sorted_first(items).map_or(", ", |_| " CROSS JOIN ");
         let mut sql = String::new();
         for item in items {
             let first = sql.is_empty();
@@ -42,7 +43,7 @@ impl Renderer<'_> {
                 (true, _) => " FROM ",
                 // A function of the select list runs for each row, so it must be the innermost loop.
                 (false, true) => " CROSS JOIN ",
-                (false, false) => ", ",
+                (false, false) => separator,
             });
             let rendered = self.item(item, &mut beside)?;
             // In SQLite, a comma has the same precedence as JOIN.
@@ -181,6 +182,7 @@ impl Renderer<'_> {
         beside: &mut BTreeSet<RelationId>,
     ) -> Result<String> {
         let sides = [left, right];
+        let keeps_order = self.sorted_first(std::slice::from_ref(left)).is_some();
         let left = self.item(left, beside)?;
         let rendered = self.item(right, beside)?;
         let right = match right {
@@ -188,6 +190,7 @@ impl Renderer<'_> {
             _ => rendered,
         };
         let word = match kind {
+            JoinKind::Cross | JoinKind::Inner if keeps_order => "CROSS JOIN",
             // CROSS JOIN would prevent SQLite from choosing the order of the
             // loops.
             JoinKind::Cross | JoinKind::Inner => "JOIN",

@@ -20,6 +20,7 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select};
 use pyql_expression::visit;
 use pyql_optimizer::join::{all_terms, null_extended, relation_of};
+use pyql_optimizer::subquery_order::first_item;
 use pyql_optimizer::terms::{conjuncts, nulled_by, relations, sides};
 use pyql_parser::keywords::JoinKind;
 use pyql_planner::evaluation::{of_select, plain};
@@ -49,14 +50,22 @@ struct MaterializedItem {
 impl Renderer<'_> {
     /// Rewrites a SELECT so that its joins on computed values use materialized subqueries.
     pub(super) fn with_stored_items<'s>(&mut self, select: &'s Select) -> Cow<'s, Select> {
-        let is_join = matches!(select.from.as_slice(), [_, _, ..] | [From::Join { .. }]);
-        if !is_join && !is_correlated(select) {
+        if !is_join(select) && !is_correlated(select) {
             return Cow::Borrowed(select);
         }
         let select = with_left_joins(select);
         let mut leaves = Vec::new();
         for item in &select.from {
             self.leaves(item, true, &mut leaves);
+        }
+        let outermost = self.sorted_first(&select.from).filter(|_| is_join(&select));
+        // The outermost loop is never searched, so the other side of its equalities must be.
+        if let Some(leaf) = leaves
+            .first_mut()
+            .filter(|it| Some(it.relation) == outermost)
+        {
+            leaf.movable = false;
+            leaf.columns.iter_mut().for_each(|it| it.stored = false);
         }
         let equalities = equalities(&select);
         let slow: Vec<&Expression> = equalities
@@ -90,6 +99,29 @@ impl Renderer<'_> {
         for item in &mut changed.from {
             self.store(item, &leaves, &stored, &filters);
         }
+        Cow::Owned(changed)
+    }
+
+    /// The first item of a join, if it must be read in its order in the outermost loop.
+    pub(super) fn sorted_first(&self, from: &[From]) -> Option<RelationId> {
+        first_item(from).filter(|it| self.sorted.contains(it))
+    }
+
+    /// Wraps the sorted first item of a join in a subquery of its own, since SQLite drops the ORDER BY
+    /// of a subquery that is joined directly.
+    pub(super) fn with_kept_order<'s>(&mut self, select: &'s Select) -> Cow<'s, Select> {
+        let Some(relation) = self.sorted_first(&select.from).filter(|_| is_join(select)) else {
+            return Cow::Borrowed(select);
+        };
+        let mut leaves = Vec::new();
+        self.leaves(&select.from[0], true, &mut leaves);
+        let filters = Vec::from_iter(select.filter.iter().flat_map(conjuncts).cloned());
+        let stored = [MaterializedItem {
+            relation,
+            keys: Vec::new(),
+        }];
+        let mut changed = select.clone();
+        self.store(&mut changed.from[0], &leaves, &stored, &filters);
         Cow::Owned(changed)
     }
 
@@ -237,6 +269,10 @@ impl Renderer<'_> {
             lateral: false,
         };
     }
+}
+
+fn is_join(select: &Select) -> bool {
+    matches!(select.from[..], [_, _, ..] | [From::Join { .. }])
 }
 
 /// The sides of each equality, in both orders.

@@ -56,6 +56,7 @@ use pyql_expression::visit;
 use pyql_expression::visit::any_within;
 use pyql_optimizer::changes_setting;
 use pyql_optimizer::plan::{Optimized, Plans, TableParts};
+use pyql_optimizer::subquery_order::sorted_items;
 use pyql_types::id::TableId;
 use pyql_types::{Type, Value};
 
@@ -303,6 +304,7 @@ fn render_as(
         side_by_side: HashMap::new(),
         hashed: BTreeSet::new(),
         untyped: BTreeSet::new(),
+        sorted: sorted_items(query),
         schedule: if form.hashes && form.plans.is_some() {
             Schedule::First
         } else {
@@ -364,6 +366,8 @@ struct Renderer<'a> {
     /// The written tables that are stored for a join. Their integers need a declared type, without
     /// which SQLite makes no index for a comparison with a stored integer.
     untyped: BTreeSet<RelationId>,
+    /// The items whose order their joins keep; see [`sorted_items`].
+    sorted: BTreeSet<RelationId>,
     schedule: Schedule,
     plans: Option<&'a Plans>,
     parts: &'a TableParts,

@@ -249,6 +249,7 @@ impl Renderer<'_> {
             return Ok(rendered);
         }
         self.out.has_joins |= is_join;
+        let select = &*self.with_kept_order(select);
         if let Some((plan, loops)) = self.plan_of(select) {
             return self.planned_join(plan, &loops);
         }

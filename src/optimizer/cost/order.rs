@@ -40,6 +40,8 @@ pub(crate) struct Demand {
     pub(crate) order: Vec<(ColumnRef, f64)>,
     /// The number of rows after which the query ends, if they come in that order.
     pub(crate) rows: Option<f64>,
+    /// Whether the first item must be the outermost loop, because its order is to be kept.
+    pub(crate) keeps_first: bool,
 }
 
 /// The outer loops of a plan, or all of them.
@@ -124,7 +126,8 @@ impl OrderSearch<'_> {
         let positions = 0..self.items.len();
         let inner = positions
             .clone()
-            .filter(|it| self.items[*it].follows.is_none());
+            .filter(|it| self.items[*it].follows.is_none())
+            .filter(|it| *it == 0 || !self.demand.keeps_first);
         let mut plans = self
             .best(inner.flat_map(|it| self.alone[it].iter().map(move |path| self.begin(it, path))));
         for _ in positions.skip(1) {
