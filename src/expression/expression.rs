@@ -306,6 +306,7 @@ pub enum AddedBy {
     Dialect,
     /// The binder, for volatile set-returning functions in GROUP BY, which run for each row of FROM.
     GroupKeys,
+    MixedTypes,
 }
 
 impl RelationId {

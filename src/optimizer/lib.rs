@@ -59,6 +59,7 @@ pub fn optimize(
     // Another plan would call functions with effects more or less often, and a recursive query
     // must keep a form that SQLite accepts.
     let may_reorder = !has_effects(&query) && !has_recursion(&query);
+    rewrite::mixed_types::unify(&mut query);
     let mut parts = TableParts::new();
     if may_reorder {
         rewrite::structure(&mut query);

@@ -6,8 +6,8 @@ use pyql_base::error::{Error, Result};
 use pyql_types::compare::compare;
 use pyql_types::{Type, Value, cast};
 
-use super::Call;
 use super::definition::{Definition, untyped};
+use super::{Call, Visibility};
 
 /// Defines the six operators for a pair of types, from their names, operand
 /// types and module.
@@ -129,6 +129,19 @@ pub(super) const TABLES: &[&[Definition]] = &[
         mixed_dates
     )),
     TEXT,
+    COMPARED_DATES,
+];
+
+/// Convert a value as a comparison with the wider type does. Unlike a cast, that cannot overflow.
+#[rustfmt::skip]
+const COMPARED_DATES: &[Definition] = &[
+    untyped!("pyql_as_timestamp", fn(date) -> timestamp, |call, a| {
+        instant(call, &a[0], 0, false).map(Value::Timestamp)
+    }).visibility(Visibility::Internal),
+    untyped!("pyql_as_timestamptz", fn(date) -> timestamptz, zoned_instant)
+        .stable().visibility(Visibility::Internal),
+    untyped!("pyql_as_timestamptz", fn(timestamp) -> timestamptz, zoned_instant)
+        .stable().visibility(Visibility::Internal),
 ];
 
 pub(super) const CITEXT: &[Definition] = &comparisons!("citext_", "", citext, citext, same_family);
@@ -234,28 +247,35 @@ fn order_dates(call: &Call<'_>, arguments: &[Value]) -> Result<Ordering> {
         return Ok(Ordering::Equal);
     };
     let zoned = matches!(left, Value::Timestamptz(_)) || matches!(right, Value::Timestamptz(_));
+    Ok(instant(call, left, 0, zoned)?.cmp(&instant(call, right, 1, zoned)?))
+}
+
+fn zoned_instant(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    instant(call, &arguments[0], 0, true).map(Value::Timestamptz)
+}
+
+/// The microseconds by which the argument at `index` is compared.
+fn instant(call: &Call<'_>, value: &Value, index: usize, zoned: bool) -> Result<i64> {
     let to = if zoned {
         Type::TIMESTAMPTZ
     } else {
         Type::TIMESTAMP
     };
-    let instant = |value: &Value, index: usize| -> Result<i64> {
-        if let Value::Date(days @ (i32::MIN | i32::MAX)) = value {
-            return Ok(if *days < 0 { i64::MIN } else { i64::MAX });
-        }
-        if let (Value::Timestamp(at), false) | (Value::Timestamptz(at), true) = (value, zoned) {
-            return Ok(*at);
-        }
-        let from = call.argument_type(index);
-        match cast::cast(value, from, &to, false, call.io()) {
-            Ok(Value::Timestamp(at) | Value::Timestamptz(at)) => Ok(at),
-            // The first date can begin before the first timestamp.
-            Err(_) if matches!(value, Value::Date(..0)) => Ok(i64::MIN + 1),
-            // The date is after the last timestamp, but before infinity.
-            Err(_) if matches!(value, Value::Date(_)) => Ok(i64::MAX - 1),
-            Ok(other) => Err(Error::internal(format!("{other:?} is no instant"))),
-            Err(error) => Err(error),
-        }
-    };
-    Ok(instant(left, 0)?.cmp(&instant(right, 1)?))
+
+    if let Value::Date(days @ (i32::MIN | i32::MAX)) = value {
+        return Ok(if *days < 0 { i64::MIN } else { i64::MAX });
+    }
+    if let (Value::Timestamp(at), false) | (Value::Timestamptz(at), true) = (value, zoned) {
+        return Ok(*at);
+    }
+    let from = call.argument_type(index);
+    match cast::cast(value, from, &to, false, call.io()) {
+        Ok(Value::Timestamp(at) | Value::Timestamptz(at)) => Ok(at),
+        // The first date can begin before the first timestamp.
+        Err(_) if matches!(value, Value::Date(..0) | Value::Timestamp(..0)) => Ok(i64::MIN + 1),
+        // The date is after the last timestamp, but before infinity.
+        Err(_) if matches!(value, Value::Date(_) | Value::Timestamp(_)) => Ok(i64::MAX - 1),
+        Ok(other) => Err(Error::internal(format!("{other:?} is no instant"))),
+        Err(error) => Err(error),
+    }
 }

@@ -4,6 +4,7 @@ mod bounds;
 pub(crate) mod disjunctions;
 mod equalities;
 pub(crate) mod extremes;
+pub(crate) mod mixed_types;
 mod outer_joins;
 pub(crate) mod subqueries;
 
