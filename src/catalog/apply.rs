@@ -81,7 +81,7 @@ impl Schema {
             } => {
                 self.put_sequence(sequence);
                 self.edit_table(*table, |table| {
-                    table.next_column = table.next_column.max(hidden.id.0 + 1);
+                    table.use_column_id(hidden.id);
                     table.key = PrimaryKey::Hidden {
                         column: hidden.id,
                         sequence: sequence.id,
@@ -410,9 +410,20 @@ impl Schema {
 }
 
 impl Table {
+    /// The first id of the columns that clients never see. These use up no `attnum`.
+    pub const FIRST_INTERNAL_COLUMN: u16 = 0xc000;
+
+    /// Records that a new column has this id.
+    pub fn use_column_id(&mut self, id: ColumnId) {
+        // Version 0.4.0 gave every column the next id, however high that was.
+        if id.0 < Table::FIRST_INTERNAL_COLUMN || id.0 == self.next_column {
+            self.next_column = self.next_column.max(id.0 + 1);
+        }
+    }
+
     /// Adds a column after the others, but before a hidden key.
     fn add_column(&mut self, column: &Column) {
-        self.next_column = self.next_column.max(column.id.0 + 1);
+        self.use_column_id(column.id);
         let hidden = self.columns.iter().position(|found| found.hidden);
         let position = hidden.unwrap_or(self.columns.len());
         self.columns.insert(position, column.clone());

@@ -81,7 +81,8 @@ fn check_columns(table: &Table, schema: &Schema) -> Result<()> {
         let mut identity = column.identity.iter();
         let is_whole = ids.insert(column.id)
             && names.insert(&column.name)
-            && column.id.0 < table.next_column
+            && (column.id.0 < table.next_column
+                || is_key && column.id.0 >= Table::FIRST_INTERNAL_COLUMN)
             && column.hidden == is_key
             && (!is_key || position + 1 == table.columns.len() && column.ty == Type::Int8)
             && identity.all(|it| schema.sequences.contains_key(&it.sequence))

@@ -572,8 +572,7 @@ impl DdlPlanner<'_> {
         if let PrimaryKey::Declared { id, .. } = &table.key {
             self.drop_views_using(what, cascade, |view| view.keys.contains(id))?;
         }
-        let id = ColumnId(table.next_column);
-        let (hidden, sequence) = self.hidden_key(table.id, &table.name, id);
+        let (hidden, sequence) = self.hidden_key(table);
         self.change(SchemaChange::DropPrimaryKey {
             table: table.id,
             hidden,

@@ -91,7 +91,7 @@ impl DdlPlanner<'_> {
                 using,
             });
         }
-        let id = ColumnId(of.next_column);
+        let id = self.conversion_column(of, column);
         let added = Column::new(id, CONVERTED_COLUMN, ty.clone());
         self.column_fills.push(ColumnFill {
             table,

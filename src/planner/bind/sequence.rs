@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::group::Format;
 use pyql_catalog::schema::{Column, Namespace, Schema, Sequence, Table};
 use pyql_catalog::stored_sql::ObjectRef;
 use pyql_parser::syntax::{Name, Path, SequenceOption};
@@ -14,6 +15,9 @@ use super::define::DdlPlanner;
 
 /// The name of the hidden key column of a table without a declared key.
 pub(super) const HIDDEN_KEY: &str = "_pyql_key";
+
+/// The number of ids for hidden keys. As many follow for the columns of type conversions.
+const INTERNAL_IDS: u32 = 8000;
 
 impl DdlPlanner<'_> {
     pub(super) fn create_sequence(
@@ -235,18 +239,37 @@ impl DdlPlanner<'_> {
         }
     }
 
+    /// The id of the column that holds the new values of `old` while its type changes.
+    pub(super) fn conversion_column(&self, table: &Table, old: ColumnId) -> ColumnId {
+        self.internal_column(table, INTERNAL_IDS + u32::from(old.0) % INTERNAL_IDS)
+    }
+
+    /// An id that leaves no gap in `attnum`. Until all nodes know such ids, it is the next ordinary one.
+    fn internal_column(&self, table: &Table, offset: u32) -> ColumnId {
+        let is_known = self
+            .binding
+            .context
+            .catalog
+            .require_format(Format::V0_5)
+            .is_ok();
+        ColumnId(
+            if is_known && table.next_column < Table::FIRST_INTERNAL_COLUMN {
+                Table::FIRST_INTERNAL_COLUMN + offset as u16
+            } else {
+                table.next_column
+            },
+        )
+    }
+
     /// Returns the hidden key column of a table and the sequence that generates
     /// its values.
-    pub(super) fn hidden_key(
-        &mut self,
-        table: TableId,
-        name: &str,
-        column: ColumnId,
-    ) -> (Column, Sequence) {
+    pub(super) fn hidden_key(&mut self, table: &Table) -> (Column, Sequence) {
         let id = self.object();
-        let sequence_name = self.names().new_relation(name, HIDDEN_KEY, "seq");
+        // A transaction can replace a hidden key, so each gets another id.
+        let column = self.internal_column(table, id.0 % INTERNAL_IDS);
+        let sequence_name = self.names().new_relation(&table.name, HIDDEN_KEY, "seq");
         let sequence = Sequence {
-            owner: Some((table, column)),
+            owner: Some((table.id, column)),
             hidden: true,
             ..new_sequence(id, self.namespace, &sequence_name, Type::Int8)
         };

@@ -130,7 +130,9 @@ impl DdlPlanner<'_> {
             Some(ty) => ty.clone(),
             None => self.declared_type(&definition.ty)?,
         };
-        if draft.table.columns.len() >= MAX_COLUMNS || draft.table.next_column == u16::MAX {
+        if draft.table.columns.len() >= MAX_COLUMNS
+            || draft.table.next_column >= Table::FIRST_INTERNAL_COLUMN
+        {
             return Err(Error::new(
                 SqlState::TOO_MANY_COLUMNS,
                 format!("tables can have at most {MAX_COLUMNS} columns"),
@@ -534,9 +536,9 @@ impl DdlPlanner<'_> {
             draft.edit().indexes.push(index);
         }
         if draft.table.key == PrimaryKey::None {
-            let id = ColumnId(draft.table.next_column);
-            draft.edit().next_column += 1;
-            let (column, sequence) = self.hidden_key(draft.table.id, &draft.table.name, id);
+            let (column, sequence) = self.hidden_key(&draft.table);
+            let id = column.id;
+            draft.edit().use_column_id(id);
             draft.edit().key = PrimaryKey::Hidden {
                 column: id,
                 sequence: sequence.id,
