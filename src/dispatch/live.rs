@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use pyql_catalog::budget::Limit;
 use pyql_catalog::{Cluster, User};
+use pyql_executor::sizes::SizeEstimate;
 use pyql_expression::context::Context;
 use pyql_expression::monitor::Stored;
 use pyql_leader::cluster::DataCluster;
@@ -142,6 +143,11 @@ impl LiveState for NodeLiveState {
 
     fn statements(&self) -> Vec<StatementCounts> {
         self.own.statistics.statements.all()
+    }
+
+    fn estimate(&self, table: TableId) -> Option<SizeEstimate> {
+        let measure = || self.own.replicas.measure(Stored::SampledTable(table));
+        self.context.limits.run(measure).ok()?
     }
 
     fn rows(&self, table: TableId) -> Option<u64> {

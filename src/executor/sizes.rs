@@ -13,6 +13,10 @@ use rusqlite::Connection;
 
 use super::connections::Connections;
 use crate::layout::{index_name, side_table_name};
+use crate::statistics::pages;
+
+/// The number of pages that an estimate reads on each level of a B-tree.
+const SAMPLED_PAGES: usize = 256;
 
 /// The work units charged for each page.
 const UNITS_PER_PAGE: usize = 2_000;
@@ -75,6 +79,11 @@ pub fn measure(
                 &mut size,
             )?;
         }
+        Stored::SampledTable(id) => {
+            if let Some(table) = schema.table(id) {
+                size = sample(connection, &table.storage_name())?;
+            }
+        }
         Stored::Table(id) => {
             if let Some(table) = schema.table(id) {
                 add_pages(connection, &table.storage_name(), &mut size)?;
@@ -103,6 +112,20 @@ pub fn estimate_named(connection: &Connection, name: &str) -> Option<SizeEstimat
             _ => {}
         }
     }
+}
+
+fn sample(connection: &Connection, name: &str) -> Result<SizeEstimate> {
+    let sql = "SELECT rootpage FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE";
+    // All pages are read while this query is open, so that they come from one snapshot.
+    let read =
+        |row: &rusqlite::Row<'_>| Ok(pages::sample(connection, row.get(0)?, 0, SAMPLED_PAGES));
+    let tree = connection.query_row(sql, [name], read).map_err(failed)?;
+    let tree = tree.ok_or_else(|| failed("a page cannot be read"))?;
+    limits::spend(UNITS_PER_PAGE * SAMPLED_PAGES.min(tree.rows as usize))?;
+    Ok(SizeEstimate {
+        bytes: tree.bytes as u64,
+        rows: tree.rows.round() as u64,
+    })
 }
 
 fn add_pages(connection: &Connection, name: &str, size: &mut SizeEstimate) -> Result<()> {

@@ -23,6 +23,8 @@ pub trait Monitor: Send + Sync {
 pub enum Stored {
     /// The rows of a table, which are also the index of its primary key.
     Table(TableId),
+    /// The same, estimated from a bounded number of pages.
+    SampledTable(TableId),
     Index(ObjectId),
     /// The data cluster with this oid.
     Database(u32),

@@ -19,7 +19,7 @@ use pyql_planner::statement::{CopyDirection, InsertSource, Statement};
 use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
 
-use super::{CatalogView, System, registry};
+use super::{CatalogView, System, registry, row_estimates};
 
 /// The maximum number of values from system relations in one statement.
 const MAX_VALUES: usize = 200_000;
@@ -71,7 +71,11 @@ impl Inlining<'_> {
         if !table.namespace.is_system() {
             return Ok(());
         }
-        let rows = self.rows(table)?;
+        let mut rows = self.rows(table)?;
+        let mut estimated = row_estimates::positions(table).into_iter().flatten();
+        if estimated.any(|at| used.contains(&(*relation, at))) {
+            row_estimates::add(self.view, table, Arc::make_mut(&mut rows).as_mut_slice());
+        }
         let named = (0..table.columns.len()).filter(|at| used.contains(&(*relation, *at)));
         self.values += rows.len() * named.count().max(1);
         if self.values > MAX_VALUES {

@@ -27,6 +27,7 @@ mod pyql_work;
 mod read;
 mod registry;
 mod relation;
+mod row_estimates;
 pub mod source;
 pub mod statistics;
 mod subjects;
@@ -41,6 +42,7 @@ use pyql_catalog::placement::{MemberId, MemberRole};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_catalog::{Catalog, Cluster, SequenceValues, User, UserKind};
+use pyql_executor::sizes::SizeEstimate;
 use pyql_expression::context::Context;
 use pyql_expression::effects::AdvisoryLock;
 use pyql_expression::expression::Expression;
@@ -160,6 +162,8 @@ pub trait LiveState: Send + Sync {
     fn statements(&self) -> Vec<statistics::StatementCounts>;
     /// The number of rows of a table; `None` if this node has no replica.
     fn rows(&self, table: TableId) -> Option<u64>;
+    /// A quick estimate of the size of a table; `None` if this node has no replica.
+    fn estimate(&self, table: TableId) -> Option<SizeEstimate>;
 }
 
 impl CatalogView {

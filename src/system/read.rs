@@ -17,7 +17,7 @@ use pyql_types::{Row, Value};
 use super::connection_cache::{self, CachedConnection, ConnectionCache};
 use super::relation::Relation;
 use super::subjects::subjects;
-use super::{CatalogView, SystemTable, registry};
+use super::{CatalogView, SystemTable, registry, row_estimates};
 
 /// SQLite instructions between two checks of the statement's limits.
 const STEPS_PER_TICK: i32 = 1_000;
@@ -101,6 +101,10 @@ impl System {
             let Some(relation) = registry::find(id) else {
                 continue;
             };
+            let has_estimates = row_estimates::are_used(query, &relation.table);
+            if has_estimates && cached.relations.remove(&id) {
+                discard(&cached.connection, relation)?;
+            }
             if cached.relations.contains(&id) {
                 continue;
             }
@@ -108,14 +112,18 @@ impl System {
                 subjects: Some(it),
                 ..view.clone()
             });
-            let rows = relation.rows(narrowed.as_ref().unwrap_or(view));
+            let view = narrowed.as_ref().unwrap_or(view);
+            let mut rows = relation.rows(view);
+            if has_estimates {
+                row_estimates::add(view, &relation.table, &mut rows);
+            }
             // Once the work must end, texts no longer parse, and the rows from them are missing.
             is_complete = limits::scope::check();
             if is_complete.is_err() {
                 break;
             }
             fill(&cached.connection, relation, rows).map_err(failed)?;
-            if connection_cache::is_cacheable(relation) && narrowed.is_none() {
+            if connection_cache::is_cacheable(relation) && narrowed.is_none() && !has_estimates {
                 cached.relations.insert(id);
             } else {
                 volatile.push(relation);
@@ -124,15 +132,18 @@ impl System {
         let rows =
             is_complete.and_then(|()| run(&mut cached.connection, query, parameters, context));
         for relation in volatile {
-            let name = dialect::stored_name(&relation.table);
-            let dropped = cached
-                .connection
-                .execute_batch(&format!("DROP TABLE {name}"));
-            dropped.map_err(failed)?;
+            discard(&cached.connection, relation)?;
         }
         self.connection_cache.put(cached);
         rows
     }
+}
+
+fn discard(connection: &rusqlite::Connection, relation: &Relation) -> Result<()> {
+    let name = dialect::stored_name(&relation.table);
+    connection
+        .execute_batch(&format!("DROP TABLE {name}"))
+        .map_err(failed)
 }
 
 /// Runs a query over relations that have been filled.

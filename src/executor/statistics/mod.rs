@@ -4,7 +4,7 @@
 //! stored or replicated, so replicas may choose different plans.
 
 mod indexes;
-mod pages;
+pub(crate) mod pages;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -9,15 +9,15 @@ use crate::page::{DEPTH_MAX, INDEX_INTERIOR, INDEX_LEAF, Page, TABLE_INTERIOR, T
 
 /// The estimated size of a table, and the keys of some rows in their order.
 #[derive(Default)]
-pub(super) struct TreeSample {
-    pub(super) rows: f64,
+pub(crate) struct TreeSample {
+    pub(crate) rows: f64,
     /// Without the overflow pages of long rows.
-    pub(super) bytes: f64,
-    pub(super) keys: Vec<Vec<SqlValue>>,
+    pub(crate) bytes: f64,
+    pub(crate) keys: Vec<Vec<SqlValue>>,
 }
 
 /// Samples up to `count` rows, whose keys have `width` values. `None` if a page cannot be read.
-pub(super) fn sample(
+pub(crate) fn sample(
     connection: &Connection,
     root: u32,
     width: usize,
