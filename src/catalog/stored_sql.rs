@@ -23,6 +23,29 @@ pub struct StoredSql(Arc<SqlBody>);
 struct SqlBody {
     fragments: Vec<Fragment>,
     range_table: Vec<RangeEntry>,
+    #[serde(default, skip_serializing_if = "Semantics::is_oldest")]
+    semantics: Semantics,
+}
+
+/// The release by whose rules an expression over a table is bound.
+///
+/// Index entries, partitions and the outcomes of log entries depend on such expressions. So a release
+/// that corrects the meaning of some SQL must not apply the correction to those that are stored.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub enum Semantics {
+    #[default]
+    V0_4,
+    /// Fields of rows have collations, "C" knows only the letters of ASCII, `char(n)[]` keeps its
+    /// padding, and IN compares a single value or a column as `=` does.
+    V0_5,
+}
+
+impl Semantics {
+    fn is_oldest(&self) -> bool {
+        *self == Semantics::V0_4
+    }
 }
 
 /// The serialized form of a [`StoredSql`]. Backups of 0.2 have text with names, which a restore
@@ -105,6 +128,7 @@ impl StoredSql {
         StoredSql(Arc::new(SqlBody {
             fragments,
             range_table,
+            semantics: Semantics::default(),
         }))
     }
 
@@ -130,6 +154,15 @@ impl StoredSql {
             ] if [before.as_str(), after.as_str()] == NEXT_VALUE => Some(ObjectId(*oid)),
             _ => None,
         }
+    }
+
+    pub fn semantics(&self) -> Semantics {
+        self.0.semantics
+    }
+
+    pub fn with_semantics(mut self, semantics: Semantics) -> StoredSql {
+        Arc::make_mut(&mut self.0).semantics = semantics;
+        self
     }
 
     pub fn fragments(&self) -> &[Fragment] {
@@ -220,7 +253,7 @@ impl StoredSql {
             Fragment::Column(id) => Fragment::Column(new_id(*id)),
             other => other.clone(),
         });
-        StoredSql::new(fragments, self.range_table().to_vec())
+        StoredSql::new(fragments, self.range_table().to_vec()).with_semantics(self.semantics())
     }
 
     /// Returns the SQL for a schema in which relations and their row types have other oids.

@@ -67,10 +67,14 @@ pub fn coerce(
 
 /// Casts a `char(n)` to plain `bpchar`, the common type of several
 /// alternatives. From here on the trailing blanks are part of the value, since
-/// the type no longer has a length.
+/// the type no longer has a length. The same holds for arrays of them.
 pub fn padded(expression: Expression) -> Expression {
     match &expression.ty {
         Type::Char(Some(_)) => cast_to(expression, &Type::Char(None), Strength::Explicit),
+        Type::Array(element) if matches!(**element, Type::Char(Some(_))) => {
+            let to = Type::Array(Box::new(Type::Char(None)));
+            cast_to(expression, &to, Strength::Explicit)
+        }
         _ => expression,
     }
 }

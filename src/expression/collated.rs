@@ -21,13 +21,79 @@ pub fn is_collatable(ty: &Type) -> bool {
     element.is_string() && element != Type::InternalChar || element.is_citext()
 }
 
-/// Whether the order of a type depends on a collation. Rows use that of the data cluster.
+/// Whether the order of a type depends on a collation.
 pub fn has_texts(ty: &Type) -> bool {
     let element = ty.element();
     let fields = element.fields();
     is_collatable(ty)
         || *element == Type::Record
         || fields.is_some_and(|all| all.iter().any(|(_, ty)| has_texts(ty)))
+}
+
+/// How the values of an expression are compared, unless by their bytes.
+#[derive(Clone)]
+pub enum Comparer {
+    /// All texts in a value have this collator.
+    Texts(Collator),
+    /// The value is a row or an array of rows, and each field has its own.
+    Fields(Vec<Option<Comparer>>),
+}
+
+impl Comparer {
+    /// Whether only identical texts are equal.
+    pub fn is_deterministic(&self) -> bool {
+        !self.any(|it| !it.is_deterministic)
+    }
+
+    /// See [`Collator::requires_keys`].
+    pub fn requires_keys(&self) -> bool {
+        self.any(Collator::requires_keys)
+    }
+
+    /// See [`key()`].
+    pub fn key(&self, value: Expression) -> Expression {
+        match self {
+            Comparer::Texts(collator) => key(value, collator),
+            Comparer::Fields(_) => self.row_key(value, false),
+        }
+    }
+
+    /// See [`sort_key()`].
+    pub fn sort_key(&self, value: Expression) -> Expression {
+        match self {
+            Comparer::Texts(collator) => sort_key(value, collator),
+            Comparer::Fields(_) => self.row_key(value, true),
+        }
+    }
+
+    fn any(&self, test: fn(&Collator) -> bool) -> bool {
+        match self {
+            Comparer::Texts(collator) => test(collator),
+            Comparer::Fields(fields) => fields.iter().flatten().any(|it| it.any(test)),
+        }
+    }
+
+    fn row_key(&self, value: Expression, keeps_texts: bool) -> Expression {
+        let ty = value.ty.clone();
+        let rules = Expression::constant(self.rules(keeps_texts), Type::Record);
+        call(function(CollationCall::RowKey), vec![value, rules], ty)
+    }
+
+    /// The second argument of [`pyql_types::collation::row_key`].
+    fn rules(&self, keeps_texts: bool) -> Value {
+        let of_field = |field: &Option<Comparer>| {
+            field
+                .as_ref()
+                .map_or(Value::Null, |it| it.rules(keeps_texts))
+        };
+        Value::Record(match self {
+            Comparer::Texts(collator) => {
+                let keeps_text = Value::Bool(keeps_texts || collator.is_deterministic);
+                vec![Value::text(collator.locale.tag()), keeps_text].into()
+            }
+            Comparer::Fields(fields) => fields.iter().map(of_field).collect(),
+        })
+    }
 }
 
 /// The key of a value, which has the order and the equality of the collation.
@@ -76,6 +142,24 @@ pub fn with_locale(kind: CollationCall, value: Expression, collator: &Collator) 
     call(function(kind), vec![value, locale], ty)
 }
 
+/// A call that maps the texts in a value under the collation "C".
+pub fn in_ascii(kind: CollationCall, value: Expression) -> Expression {
+    let ty = value.ty.clone();
+    call(function(kind), vec![value], ty)
+}
+
+/// Whether this is a call that only [`Semantics::V0_5`](pyql_catalog::stored_sql::Semantics) makes.
+pub fn needs_v0_5(part: &Expression) -> bool {
+    use CollationCall::{AsciiInitcap, AsciiLower, AsciiPattern, AsciiUpper, RowKey};
+    matches!(
+        as_call(part),
+        Some((
+            RowKey | AsciiLower | AsciiUpper | AsciiInitcap | AsciiPattern,
+            _
+        ))
+    )
+}
+
 /// `value COLLATE collation`, which has no effect on the value.
 pub fn clause(value: Expression, collation: Collation) -> Expression {
     let ty = value.ty.clone();
@@ -100,7 +184,11 @@ pub fn as_call(expression: &Expression) -> Option<(CollationCall, &Expression)> 
 /// The value of which this is a key.
 pub fn as_key(expression: &Expression) -> Option<&Expression> {
     let (kind, value) = as_call(expression)?;
-    matches!(kind, CollationCall::SortKey | CollationCall::EqualityKey).then_some(value)
+    matches!(
+        kind,
+        CollationCall::SortKey | CollationCall::EqualityKey | CollationCall::RowKey
+    )
+    .then_some(value)
 }
 
 /// The operand and the collation of a COLLATE clause.

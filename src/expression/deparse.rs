@@ -459,6 +459,7 @@ impl<'a> Deparser<'a> {
 
     /// Prints what the call was made from. Keys are left out, since binding the text adds them again.
     fn collated(&mut self, call: &Expression, kind: CollationCall, value: &Expression) {
+        const IN_C: &str = ") COLLATE \"C\")";
         let values = std::slice::from_ref(value);
         match (kind, collated::as_clause(call)) {
             (_, Some((_, named))) => {
@@ -467,6 +468,9 @@ impl<'a> Deparser<'a> {
             }
             (CollationCall::Lower, _) => self.prefixed("lower(", values, ")"),
             (CollationCall::Upper, _) => self.prefixed("upper(", values, ")"),
+            (CollationCall::AsciiLower, _) => self.prefixed("lower((", values, IN_C),
+            (CollationCall::AsciiUpper, _) => self.prefixed("upper((", values, IN_C),
+            (CollationCall::AsciiInitcap, _) => self.prefixed("initcap((", values, IN_C),
             _ => self.expression(value),
         }
     }

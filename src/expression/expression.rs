@@ -387,10 +387,14 @@ pub struct OutputColumn {
 }
 
 /// The collation of an expression, and whether a COLLATE clause has chosen it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Derivation {
     pub collation: Collation,
     pub is_explicit: bool,
+    /// For a row or an array of rows, the collations of the fields, unless all have the default.
+    /// Only the binder needs them.
+    #[serde(skip)]
+    pub fields: Option<Arc<[Derivation]>>,
 }
 
 impl Derivation {
@@ -401,15 +405,39 @@ impl Derivation {
         Derivation {
             collation,
             is_explicit: false,
+            fields: None,
         }
     }
 
-    fn is_default(&self) -> bool {
+    /// The collations of a row with these fields.
+    pub fn of_row(fields: impl IntoIterator<Item = Derivation>) -> Derivation {
+        let fields = Vec::from_iter(fields.into_iter().map(|it| it.to_implicit()));
+        let has_others = !fields.iter().all(Derivation::is_default);
+        Derivation {
+            fields: has_others.then(|| fields.into()),
+            ..Derivation::default()
+        }
+    }
+
+    pub fn field(&self, position: usize) -> Derivation {
+        let field = self.fields.as_ref().and_then(|it| it.get(position));
+        field.cloned().unwrap_or_default()
+    }
+
+    /// What a reference to a column or a field with these values has.
+    pub fn to_implicit(&self) -> Derivation {
+        Derivation {
+            is_explicit: false,
+            ..self.clone()
+        }
+    }
+
+    pub fn is_default(&self) -> bool {
         *self == Derivation::default()
     }
 
     /// The collation of a column with these values; `None` for the default.
-    pub fn of_column(self) -> Option<Collation> {
+    pub fn of_column(&self) -> Option<Collation> {
         Some(self.collation).filter(|it| *it != Collation::Default)
     }
 }

@@ -18,6 +18,7 @@ mod callers;
 mod canonical;
 mod checked;
 mod collated;
+mod collated_case;
 mod collated_query;
 mod collation;
 mod collations_in_use;
@@ -33,6 +34,7 @@ mod create_statistics;
 mod current_of;
 mod define;
 mod defined_columns;
+mod derivation;
 mod domain;
 mod drop;
 mod drop_routine;
@@ -45,6 +47,7 @@ mod generated;
 mod grant;
 mod grouping;
 mod grouping_sets;
+
 mod index;
 mod index_collation;
 mod index_method;
@@ -84,6 +87,7 @@ mod query;
 mod record_type;
 mod recursion;
 mod redefine_type;
+
 mod returning;
 mod routine;
 mod routine_body;
@@ -130,11 +134,12 @@ use pyql_catalog::actor::denied;
 use pyql_catalog::extension::STATEMENTS;
 use pyql_catalog::group::Format;
 use pyql_catalog::schema::{Namespace, Schema, Table};
+use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::coerce::Strength;
 use pyql_expression::context::Context;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::large_object;
-use pyql_expression::function::{Volatility, names, resolve};
+use pyql_expression::function::{Volatility, names};
 use pyql_expression::query::{CommonTableId, From, OutputColumn, RelationId, copied_queries};
 use pyql_expression::{coerce, evaluate, visit};
 use pyql_parser::parse;
@@ -262,6 +267,7 @@ struct Binder<'a> {
     is_computed_key: bool,
     checked: checked::PrivilegeChecks,
     collations: Collations,
+    semantics: Semantics,
 }
 
 impl<'a> Binder<'a> {
@@ -304,6 +310,7 @@ impl<'a> Binder<'a> {
             is_computed_key: true,
             checked: checked::PrivilegeChecks::new(&binding.context.actor),
             collations: Collations::new(binding.context.locale(binding.schema)),
+            semantics: binding.semantics(),
         }
     }
 
@@ -598,6 +605,9 @@ impl<'a> Binder<'a> {
         strength: Strength,
         location: Location,
     ) -> Result<Expression> {
+        if let Some(coerced) = self.coerce_under_clause(&expression, to, strength, location)? {
+            return Ok(coerced);
+        }
         if self.notes.is_some() {
             return self.coerce_noted(expression, to, strength, location);
         }
@@ -653,31 +663,6 @@ impl<'a> Binder<'a> {
             return self.coerce(expression, &Type::Text, Strength::Implicit, location);
         }
         Ok(expression)
-    }
-
-    /// Builds a call of a built-in function by name.
-    fn builtin(
-        &mut self,
-        name: &str,
-        arguments: Vec<Expression>,
-        location: Location,
-    ) -> Result<Expression> {
-        let types: Vec<Type> = arguments.iter().map(|a| a.ty.clone()).collect();
-        let resolved = resolve::function(name, &types)
-            .map_err(|e| e.with_position(self.position(location)))?;
-        self.call(resolved, arguments, location)
-    }
-
-    /// Builds a function call, with the arguments converted to the types that
-    /// the function takes.
-    fn call(
-        &mut self,
-        resolved: resolve::Resolved,
-        arguments: Vec<Expression>,
-        location: Location,
-    ) -> Result<Expression> {
-        let locations = vec![location; arguments.len()];
-        self.call_at(resolved, arguments, &locations)
     }
 }
 

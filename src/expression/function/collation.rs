@@ -1,8 +1,12 @@
 //! The functions behind collations, and the names of collations.
 
+use pyql_base::error::Result;
+use pyql_base::limits::{check_allocation, spend};
 use pyql_catalog::collation::Collation;
 use pyql_catalog::schema::{Namespace, Schema};
+use pyql_types::Value;
 use pyql_types::collation::{self, KEY_VERSION};
+use pyql_types::regex::ascii_pattern;
 
 use super::arguments::text;
 use super::definition::{Definition, scalar, untyped};
@@ -29,6 +33,21 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     internal(Kind::Fold, untyped!(Kind::Fold.name(), fn(anyelement, text) -> anyelement, |_, a| {
         collation::fold(&a[0], text(&a[1])?)
     })),
+    internal(Kind::RowKey, untyped!(Kind::RowKey.name(), fn(anyelement, record) -> anyelement, |_, a| {
+        collation::row_key(&a[0], &a[1])
+    })),
+    internal(Kind::AsciiLower, untyped!(Kind::AsciiLower.name(), fn(anyelement) -> anyelement, |_, a| {
+        map_texts(&a[0], str::to_ascii_lowercase)
+    })),
+    internal(Kind::AsciiUpper, untyped!(Kind::AsciiUpper.name(), fn(anyelement) -> anyelement, |_, a| {
+        map_texts(&a[0], str::to_ascii_uppercase)
+    })),
+    internal(Kind::AsciiInitcap, untyped!(Kind::AsciiInitcap.name(), fn(anyelement) -> anyelement, |_, a| {
+        map_texts(&a[0], ascii_initcap)
+    })),
+    internal(Kind::AsciiPattern, untyped!(Kind::AsciiPattern.name(), fn(anyelement) -> anyelement, |_, a| {
+        map_texts(&a[0], ascii_pattern)
+    })),
     scalar!("pg_collation_actual_version", fn(Call, oid) -> text, |call, oid| {
         Ok(version(call.context, oid))
     }).stable(),
@@ -41,6 +60,26 @@ const fn internal(kind: Kind, definition: Definition) -> Definition {
     definition
         .intrinsic(Intrinsic::Collation(kind))
         .visibility(Visibility::Internal)
+}
+
+fn map_texts(value: &Value, map: fn(&str) -> String) -> Result<Value> {
+    collation::map_texts(value, &|text| {
+        spend(text.len())?;
+        check_allocation(text.len())?;
+        Ok(map(text))
+    })
+}
+
+fn ascii_initcap(text: &str) -> String {
+    let mut in_word = false;
+    let map = |c: char| {
+        if std::mem::replace(&mut in_word, c.is_ascii_alphanumeric()) {
+            c.to_ascii_lowercase()
+        } else {
+            c.to_ascii_uppercase()
+        }
+    };
+    text.chars().map(map).collect()
 }
 
 /// The name of a collation in stored SQL: its oid, if a user has created it.

@@ -95,6 +95,14 @@ pub enum CollationCall {
     Upper,
     /// The form in which LIKE compares texts under a collation of MySQL.
     Fold,
+    /// The key of a row whose fields have their own collations.
+    RowKey,
+    /// `lower`, `upper` and `initcap` under "C".
+    AsciiLower,
+    AsciiUpper,
+    AsciiInitcap,
+    /// A regular expression under "C".
+    AsciiPattern,
 }
 
 impl CollationCall {
@@ -107,6 +115,11 @@ impl CollationCall {
             CollationCall::Lower => "pyql_lower",
             CollationCall::Upper => "pyql_upper",
             CollationCall::Fold => "pyql_fold",
+            CollationCall::RowKey => "pyql_row_key",
+            CollationCall::AsciiLower => "pyql_ascii_lower",
+            CollationCall::AsciiUpper => "pyql_ascii_upper",
+            CollationCall::AsciiInitcap => "pyql_ascii_initcap",
+            CollationCall::AsciiPattern => "pyql_ascii_pattern",
         }
     }
 }

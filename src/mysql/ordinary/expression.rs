@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::context::{Context, constant_context};
 use pyql_expression::evaluate::{NoScope, evaluate};
 use pyql_expression::expression::{Expression, ExpressionKind as Kind};
@@ -45,7 +46,11 @@ impl<'a> Expressions<'a> {
             system: &context.system,
             context,
         };
-        Some(canonical_expression(text, self.table, &binding).ok()?.0)
+        Some(
+            canonical_expression(text, Semantics::default(), self.table, &binding)
+                .ok()?
+                .0,
+        )
     }
 
     pub(super) fn default(&self, text: &str, field: &OrdinaryColumn) -> Option<String> {

@@ -9,7 +9,7 @@ use pyql_catalog::schema::{Check, Column, ForeignKey, IndexKey, PrimaryKey, Sequ
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::Volatility;
-use pyql_expression::{coerce, evaluate, visit};
+use pyql_expression::{coerce, collated, evaluate, visit};
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::settings::Settings;
 use pyql_types::{Type, Value};
@@ -114,6 +114,10 @@ impl DdlPlanner<'_> {
     }
 
     fn is_same_everywhere(&self, value: &Expression) -> bool {
+        // Replicas would bind its text with the oldest semantics.
+        if visit::any(value, &mut collated::needs_v0_5) {
+            return false;
+        }
         let own = &*self.binding.context.settings;
         let usual = Settings {
             search_path: own.search_path.clone(),

@@ -1,6 +1,7 @@
 //! Calls of functions, aggregates and window functions.
 
 use pyql_base::error::{Result, SqlState};
+use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::{Aggregate, Expression, ExpressionKind};
 use pyql_expression::function::resolve::Resolved;
@@ -91,6 +92,31 @@ impl Binder<'_> {
         self.with_populated_domains(called)
     }
 
+    /// Builds a call of a built-in function by name.
+    pub(super) fn builtin(
+        &mut self,
+        name: &str,
+        arguments: Vec<Expression>,
+        location: Location,
+    ) -> Result<Expression> {
+        let types: Vec<Type> = arguments.iter().map(|a| a.ty.clone()).collect();
+        let resolved = resolve::function(name, &types)
+            .map_err(|e| e.with_position(self.position(location)))?;
+        self.call(resolved, arguments, location)
+    }
+
+    /// Builds a function call, with the arguments converted to the types that
+    /// the function takes.
+    pub(super) fn call(
+        &mut self,
+        resolved: Resolved,
+        arguments: Vec<Expression>,
+        location: Location,
+    ) -> Result<Expression> {
+        let locations = vec![location; arguments.len()];
+        self.call_at(resolved, arguments, &locations)
+    }
+
     /// Like [`Binder::call`], but with a location for each argument, which errors
     /// refer to.
     pub(super) fn call_at(
@@ -107,7 +133,7 @@ impl Binder<'_> {
         };
         let mut arguments = self.call_arguments(&resolved.arguments, arguments, locations)?;
         self.guard_inferred(&mut arguments, &inferred)?;
-        let arguments = padded_for(&resolved.result, arguments);
+        let arguments = self.padded_for(&resolved.result, arguments);
         self.comparable_rows(resolved.function, &arguments, locations)?;
         let ty = self.with_fields(resolved.function, &arguments, resolved.result);
         self.collated(Expression {
@@ -117,6 +143,29 @@ impl Binder<'_> {
             },
             ty,
         })
+    }
+
+    /// Pads the arguments of a call whose result is bpchar or an array of it, and so has no length
+    /// from which the trailing blanks could be restored.
+    pub(super) fn padded_for(&self, result: &Type, arguments: Vec<Expression>) -> Vec<Expression> {
+        if *result.element() != Type::Char(None) {
+            return arguments;
+        }
+        // `min(c)` and the like are padded afterwards, so that they can use an index.
+        let keeps_length =
+            matches!(unpadded(result, &arguments), Type::Char(Some(_))) && arguments.len() == 1;
+        if keeps_length {
+            return arguments;
+        }
+        arguments.into_iter().map(|it| self.padded(it)).collect()
+    }
+
+    /// See [`coerce::padded`].
+    pub(super) fn padded(&self, value: Expression) -> Expression {
+        match value.ty {
+            Type::Array(_) if self.semantics < Semantics::V0_5 => value,
+            _ => coerce::padded(value),
+        }
     }
 
     pub(super) fn call_arguments(
@@ -351,7 +400,7 @@ impl Binder<'_> {
             Some(filter) => Some(self.condition(filter, "FILTER")?),
             None => None,
         };
-        let arguments = padded_for(&resolved.result, arguments);
+        let arguments = self.padded_for(&resolved.result, arguments);
         let result = self.with_fields(resolved.function, &arguments, resolved.result);
         let aggregate = Aggregate {
             function: resolved.function,
@@ -493,17 +542,6 @@ pub(super) fn unpadded(result: &Type, arguments: &[Expression]) -> Type {
     match (result, arguments.first().map(|argument| &argument.ty)) {
         (Type::Char(None), Some(Type::Char(length))) => Type::Char(*length),
         _ => result.clone(),
-    }
-}
-
-/// Pads the arguments if the result is an array of bpchar, whose elements
-/// contain their trailing blanks.
-fn padded_for(result: &Type, arguments: Vec<Expression>) -> Vec<Expression> {
-    match result {
-        Type::Array(element) if **element == Type::Char(None) => {
-            arguments.into_iter().map(coerce::padded).collect()
-        }
-        _ => arguments,
     }
 }
 

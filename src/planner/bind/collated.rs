@@ -5,11 +5,10 @@
 //! equality, joins and groups stay as they are.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_expression::collated::{self, from_sort_key, key, sort_key};
+use pyql_expression::collated::{self, Comparer, from_sort_key};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::{CollationCall, FunctionRef, Intrinsic, resolve};
-use pyql_expression::query::{Derivation, Query};
-use pyql_types::collation::Collator;
+use pyql_expression::query::Query;
 use pyql_types::{Type, Value};
 
 use super::Binder;
@@ -41,6 +40,7 @@ impl Binder<'_> {
         if !self.collations.matter() {
             return Ok(value);
         }
+        self.limit_to_ascii(&mut value)?;
         match &mut value.kind {
             K::Call { .. } => return self.collated_call(value),
             K::InList {
@@ -75,7 +75,7 @@ impl Binder<'_> {
                 if let Some(collator) = self.collator_of(&Vec::from_iter(arguments.iter()))? {
                     arguments
                         .iter_mut()
-                        .for_each(|it| *it = sort_key(it.clone(), &collator));
+                        .for_each(|it| *it = collator.sort_key(it.clone()));
                     let own = arguments[0].ty.clone();
                     let ty = std::mem::replace(&mut value.ty, own);
                     return Ok(from_sort_key(value, &ty));
@@ -96,16 +96,16 @@ impl Binder<'_> {
             return fields.iter_mut().try_for_each(|it| self.order_by_key(it));
         }
         if let Some(collator) = self.collator_of(&[value])? {
-            *value = key(value.clone(), &collator);
+            *value = collator.key(value.clone());
         }
         Ok(())
     }
 
     /// The collator of a value if it takes some different texts as equal.
-    pub(super) fn nondeterministic(&self, value: &Expression) -> Result<Option<Collator>> {
+    pub(super) fn nondeterministic(&self, value: &Expression) -> Result<Option<Comparer>> {
         Ok(self
             .collator_of(&[value])?
-            .filter(|it| !it.is_deterministic))
+            .filter(|it| !it.is_deterministic()))
     }
 
     fn collated_call(&mut self, mut call: Expression) -> Result<Expression> {
@@ -127,7 +127,7 @@ impl Binder<'_> {
             _ => return Ok(call),
         };
         Ok(match self.collator_of(&[&arguments[0]])? {
-            Some(collator) if collator.maps_case => {
+            Some(Comparer::Texts(collator)) if collator.maps_case => {
                 collated::with_locale(kind, arguments.remove(0), &collator)
             }
             _ => call,
@@ -148,16 +148,21 @@ impl Binder<'_> {
             return Ok(());
         };
         let is_like = matches!(search_kind(*function), Some("LIKE" | "ILIKE"));
-        if is_like && !collator.is_deterministic && !collator.requires_keys() {
+        if is_like
+            && !collator.is_deterministic()
+            && !collator.requires_keys()
+            && let Comparer::Texts(collator) = &collator
+        {
             for text in operands {
-                *text = collated::folded(text.clone(), &collator);
+                *text = collated::folded(text.clone(), collator);
             }
         } else if needs_keys(*function, &collator)? {
             operands
                 .iter_mut()
-                .for_each(|it| **it = key((**it).clone(), &collator));
+                .for_each(|it| **it = collator.key((**it).clone()));
             *function = over_keys(*function, &operands[0].ty)?;
         } else if matches!(function.operator, Some("~~*" | "!~~*"))
+            && let Comparer::Texts(collator) = collator
             && collator.locale.has_own_case()
         {
             for text in operands.into_iter().filter(|it| it.ty.is_string()) {
@@ -174,15 +179,15 @@ impl Binder<'_> {
         query: &mut Query,
         position: usize,
     ) -> Result<()> {
-        let of_column = Derivation::implicit(query.columns[position].collation.collation);
+        let of_column = query.columns[position].collation.to_implicit();
         let derived = self.combined(self.derivation(operand)?, of_column)?;
-        if let Some(collator) = self.collator(derived, &operand.ty)?
+        if let Some(collator) = self.collator(&derived, &operand.ty)?
             && needs_keys(*operator, &collator)?
         {
-            *operand = key(operand.clone(), &collator);
+            *operand = collator.key(operand.clone());
             *operator = over_keys(*operator, &operand.ty)?;
             self.select_from(query, |select| {
-                select.projection[position] = key(select.projection[position].clone(), &collator);
+                select.projection[position] = collator.key(select.projection[position].clone());
             });
         }
         Ok(())
@@ -199,7 +204,7 @@ impl Binder<'_> {
             ExpressionKind::Window(it) => {
                 for part in &mut it.partition_by {
                     if let Some(collator) = self.nondeterministic(part)? {
-                        *part = key(part.clone(), &collator);
+                        *part = collator.key(part.clone());
                     }
                 }
                 (&mut it.function, &mut it.arguments, &mut it.order_by)
@@ -213,7 +218,7 @@ impl Binder<'_> {
             (function.intrinsic, &mut arguments[..])
             && let Some(collator) = self.collator_of(&[argument])?
         {
-            *argument = sort_key(argument.clone(), &collator);
+            *argument = collator.sort_key(argument.clone());
             *function =
                 resolve::function(function.name, std::slice::from_ref(&argument.ty))?.function;
             let own = argument.ty.clone();
@@ -234,8 +239,8 @@ impl Binder<'_> {
         for argument in arguments.iter_mut() {
             match (self.collator_of(&[argument])?, function.intrinsic) {
                 (None, _) | (_, Some(Intrinsic::Min | Intrinsic::Max)) => {}
-                (Some(collator), Some(Intrinsic::Count)) if !collator.is_deterministic => {
-                    *argument = key(argument.clone(), &collator);
+                (Some(collator), Some(Intrinsic::Count)) if !collator.is_deterministic() => {
+                    *argument = collator.key(argument.clone());
                 }
                 (_, Some(Intrinsic::Count)) => {}
                 (Some(collator), _) if !collator.requires_keys() => is_collated = true,
@@ -290,10 +295,10 @@ fn search_kind(function: FunctionRef) -> Option<&'static str> {
 }
 
 /// Whether a function has another result under a collation. Fails with 0A000 if keys cannot give it.
-fn needs_keys(function: FunctionRef, collator: &Collator) -> Result<bool> {
+fn needs_keys(function: FunctionRef, collator: &Comparer) -> Result<bool> {
     match (search_kind(function), function.operator) {
         (Some(kind), _) if collator.requires_keys() => Err(unsupported_for(kind)),
-        (_, Some("=" | "<>")) => Ok(!collator.is_deterministic),
+        (_, Some("=" | "<>")) => Ok(!collator.is_deterministic()),
         _ => Ok(is_comparison(function)),
     }
 }

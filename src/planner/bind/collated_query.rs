@@ -3,14 +3,13 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::collation::Collation;
-use pyql_expression::collated::key;
+use pyql_expression::collated::Comparer;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{
     Body, Derivation, Distinct, From, OutputColumn, Query, Select, SortBy, SortKey,
 };
 use pyql_expression::visit;
 use pyql_parser::keywords::SetOperator;
-use pyql_types::collation::Collator;
 
 use super::Binder;
 use super::collated::unsupported_for;
@@ -18,7 +17,7 @@ use super::grouping_sets::Grouping;
 use crate::evaluation::plain;
 
 /// For each key of GROUP BY its collator, if that is nondeterministic.
-pub(super) type GroupCollators = Vec<Option<Collator>>;
+pub(super) type GroupCollators = Vec<Option<Comparer>>;
 
 impl Binder<'_> {
     /// Replaces the sort keys of a SELECT by those of their collations, except those that
@@ -84,12 +83,13 @@ impl Binder<'_> {
             let is_used =
                 compares_rows || query.order_by.iter().any(|it| it.by == SortBy::Column(at));
             collators.push(if is_used {
-                self.collator(column.collation, &column.ty)?
+                self.collator(&column.collation, &column.ty)?
             } else {
                 None
             });
         }
-        let mut merges = compares_rows && collators.iter().flatten().any(|it| !it.is_deterministic);
+        let mut merges =
+            compares_rows && collators.iter().flatten().any(|it| !it.is_deterministic());
         if merges
             && matches!(query.body, Body::SetOperation { operator, .. } if operator != SetOperator::Union)
         {
@@ -103,7 +103,7 @@ impl Binder<'_> {
         let keys = |select: &Select| {
             let pairs = select.projection.iter().cloned().zip(&collators);
             Vec::from_iter(pairs.map(|(value, collator)| match collator {
-                Some(collator) => key(value, collator),
+                Some(collator) => collator.key(value),
                 None => value,
             }))
         };
@@ -133,9 +133,9 @@ impl Binder<'_> {
         right: &OutputColumn,
         compares: bool,
     ) -> Result<Derivation> {
-        let derived = self.combined(left.collation, right.collation)?;
+        let derived = self.combined(left.collation.clone(), right.collation.clone())?;
         if compares && derived == Derivation::CONFLICT {
-            return Err(self.mismatch("implicit", left.collation, right.collation).hint(
+            return Err(self.mismatch("implicit", &left.collation, &right.collation).hint(
                 "You can choose the collation by applying the COLLATE clause to one or both expressions.",
             ));
         }
@@ -146,7 +146,7 @@ impl Binder<'_> {
     pub(super) fn check_recursive_collations(&self, query: &Query) -> Result<()> {
         if matches!(query.body, Body::SetOperation { all: false, .. }) {
             for column in &query.columns {
-                let collator = self.collator(column.collation, &column.ty)?;
+                let collator = self.collator(&column.collation, &column.ty)?;
                 do_without(&[collator], "recursive UNION")?;
             }
         }
@@ -193,7 +193,7 @@ pub(super) fn stored_collation(values: &OutputColumn, name: &str) -> Result<Opti
 pub(super) fn collate_groups(select: &mut Select, collators: &GroupCollators) {
     for (value, collator) in select.group_by.iter_mut().zip(collators) {
         if let Some(collator) = collator {
-            *value = key(value.clone(), collator);
+            *value = collator.key(value.clone());
         }
     }
 }
@@ -226,8 +226,8 @@ fn keep_duplicates(body: &mut Body) {
 }
 
 /// Fails with 0A000 if an operation that cannot compare keys would need them.
-fn do_without(collators: &[Option<Collator>], operation: &str) -> Result<()> {
-    if collators.iter().flatten().any(Collator::requires_keys) {
+fn do_without(collators: &[Option<Comparer>], operation: &str) -> Result<()> {
+    if collators.iter().flatten().any(Comparer::requires_keys) {
         return Err(unsupported_for(operation));
     }
     Ok(())

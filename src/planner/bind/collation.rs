@@ -1,15 +1,16 @@
-//! Derives the collation of an expression from its COLLATE clauses and columns, by the rules of
-//! PostgreSQL's manual, section "Collation Support".
+//! Finds collations by name, combines those of operands, and tells how they compare texts.
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::collation::Collation;
 use pyql_catalog::group::Format;
 use pyql_catalog::routine::Routine;
-use pyql_expression::collated::{self, has_texts, is_collatable};
-use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_catalog::stored_sql::Semantics;
+use pyql_expression::coerce::Strength;
+use pyql_expression::collated::{self, Comparer, has_texts, is_collatable};
+use pyql_expression::expression::Expression;
 use pyql_expression::function::collation::{display_name, find, stored_collation};
 use pyql_expression::query::Derivation;
-use pyql_expression::visit;
+
 use pyql_parser::syntax::{Expr, Location, Name};
 use pyql_types::collation::Collator;
 use pyql_types::{Type, Value};
@@ -61,13 +62,40 @@ impl Binder<'_> {
         location: Location,
     ) -> Result<Expression> {
         let bound = self.expression(operand)?;
-        let bound = self.resolve_unknown(bound, operand.location)?;
-        let collation = self.collation_for(path, &bound.ty);
+        let bound = if self.semantics < Semantics::V0_5 {
+            self.resolve_unknown(bound, operand.location)?
+        } else {
+            bound
+        };
+        // An untyped operand gets its type from its use, in `coerce_under_clause`.
+        let ty = Some(&bound.ty).filter(|it| **it != Type::Unknown);
+        let collation = self.collation_for(path, ty.unwrap_or(&Type::Text));
         let collation = collation.map_err(|error| error.with_position(self.position(location)))?;
         if let Some(notes) = &mut self.notes {
             notes.collations.insert(location, collation);
         }
         Ok(self.with_clause(bound, collation))
+    }
+
+    /// Gives a type to an untyped literal or parameter under COLLATE. Returns `None` for other values.
+    pub(super) fn coerce_under_clause(
+        &mut self,
+        value: &Expression,
+        to: &Type,
+        strength: Strength,
+        location: Location,
+    ) -> Result<Option<Expression>> {
+        let Some((operand, collation)) = collated::as_clause(value)
+            .filter(|_| value.ty == Type::Unknown && *to != Type::Unknown)
+        else {
+            return Ok(None);
+        };
+        let typed = self.coerce(operand.clone(), to, strength, location)?;
+        Ok(Some(if is_collatable(to) {
+            collated::clause(typed, collation)
+        } else {
+            typed
+        }))
     }
 
     pub(super) fn with_clause(&mut self, value: Expression, collation: Collation) -> Expression {
@@ -85,7 +113,12 @@ impl Binder<'_> {
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         }
         let name = match self.derive(value)? {
-            derived if derived == Derivation::CONFLICT || value.ty == Type::Unknown => Value::Null,
+            derived
+                if derived == Derivation::CONFLICT
+                    || value.ty == Type::Unknown && !derived.is_explicit =>
+            {
+                Value::Null
+            }
             derived => Value::text(display_name(derived.collation, self.binding.context)),
         };
         Ok(Expression::constant(name, Type::Text))
@@ -111,61 +144,17 @@ impl Binder<'_> {
         })
     }
 
-    fn derive(&self, value: &Expression) -> Result<Derivation> {
-        use ExpressionKind as K;
-        if !is_collatable(&value.ty) {
-            return Ok(Derivation::default());
-        }
-        if let Some((_, collation)) = collated::as_clause(value) {
-            return Ok(Derivation {
-                collation,
-                is_explicit: true,
-            });
-        }
-        let implicit =
-            |collation: Option<Collation>| Derivation::implicit(collation.unwrap_or_default());
-        let derived = match &value.kind {
-            K::Column { relation, column } => {
-                implicit(self.collations.of_column(*relation, *column))
-            }
-            K::Parameter(at) => {
-                let variable = self.variables.as_deref().and_then(|it| it.get(*at));
-                implicit(variable.map(|it| it.collation))
-            }
-            K::Scalar(query) | K::ArrayQuery(query) => {
-                implicit(query.columns.first().map(|it| it.collation.collation))
-            }
-            K::Checked { operand, guard } => {
-                match (
-                    self.derive(operand)?,
-                    self.binding.schema.type_collation(&guard.declared),
-                ) {
-                    (own, Some(of_domain)) if !own.is_explicit => Derivation::implicit(of_domain),
-                    (own, _) => own,
-                }
-            }
-            K::Case {
-                branches,
-                otherwise,
-                ..
-            } => {
-                self.common_derivation(branches.iter().map(|it| &it.1).chain(otherwise.as_deref()))?
-            }
-            K::Aggregate(aggregate) => self.common_derivation(&aggregate.arguments)?,
-            K::Window(window) => self.common_derivation(&window.arguments)?,
-            _ => {
-                let mut parts = Vec::new();
-                visit::children(value, &mut |part| parts.push(part));
-                self.common_derivation(parts)?
-            }
-        };
-        Ok(match value.ty.element() {
-            Type::Name if derived == Derivation::default() => Derivation::implicit(Collation::C),
-            _ => derived,
-        })
-    }
-
     pub(super) fn combined(&self, one: Derivation, other: Derivation) -> Result<Derivation> {
+        match (&one.fields, &other.fields) {
+            (Some(left), Some(right)) => {
+                let pairs = left.iter().cloned().zip(right.iter().cloned());
+                let fields = pairs.map(|(left, right)| self.combined(left, right));
+                return Ok(Derivation::of_row(fields.collect::<Result<Vec<_>>>()?));
+            }
+            (Some(_), None) => return Ok(one),
+            (None, Some(_)) => return Ok(other),
+            (None, None) => {}
+        }
         // Version 0.3.0 has stored such conflicts, all of which order by bytes.
         let is_tolerated = self.stored
             && self.collations.has_plain_default()
@@ -173,7 +162,7 @@ impl Binder<'_> {
             && other.collation.is_basic();
         Ok(match (one.is_explicit, other.is_explicit) {
             (true, true) if one.collation != other.collation && !is_tolerated => {
-                return Err(self.mismatch("explicit", one, other));
+                return Err(self.mismatch("explicit", &one, &other));
             }
             (true, _) => one,
             (_, true) => other,
@@ -188,12 +177,12 @@ impl Binder<'_> {
     /// MySQL compares columns of two character sets by the collation of the larger one. That is not
     /// known here, so one with the weights of CLDR is preferred, and then the older one.
     fn preferred_of_mysql(&self, one: Derivation, other: Derivation) -> Option<Derivation> {
-        let rank = |it: Derivation| {
+        let rank = |it: &Derivation| {
             let definition = self.binding.schema.collation_definition(it.collation)?;
             let rules = definition.collator?.locale.mysql_rules()?;
             Some((rules.is_general, it.collation.oid()))
         };
-        Some(if rank(one)? < rank(other)? {
+        Some(if rank(&one)? < rank(&other)? {
             one
         } else {
             other
@@ -211,15 +200,17 @@ impl Binder<'_> {
         let domains = routine
             .inputs()
             .filter_map(|it| schema.type_collation(&schema.type_with(it.ty)?));
+        let texts = arguments.iter().filter(|it| is_collatable(&it.ty));
         let derived = domains
             .map(Derivation::implicit)
-            .try_fold(self.common_derivation(arguments)?, |all, it| {
+            .try_fold(self.common_derivation(texts)?, |all, it| {
                 self.combined(all, it)
             })?;
         let collator = |it| self.binding.collator(it);
         let differs = routine.sql_body.is_none()
             && derived != Derivation::CONFLICT
-            && collator(derived.collation)? != collator(Collation::Default)?;
+            && (collator(derived.collation)? != collator(Collation::Default)?
+                || self.knows_only_ascii(derived.collation));
         Ok(if differs {
             derived.collation
         } else {
@@ -228,7 +219,7 @@ impl Binder<'_> {
     }
 
     /// The error 42P21 for two `explicit` or `implicit` collations.
-    pub(super) fn mismatch(&self, how: &str, one: Derivation, other: Derivation) -> Error {
+    pub(super) fn mismatch(&self, how: &str, one: &Derivation, other: &Derivation) -> Error {
         let schema = self.binding.schema;
         let [one, other] =
             [one, other].map(|it| schema.collation_path(it.collation).map_or("", |it| it.1));
@@ -239,23 +230,38 @@ impl Binder<'_> {
 
     /// How values of this type and collation are compared, unless by their bytes. Fails with 42P22
     /// after a conflict of collations.
-    pub(super) fn collator(&self, derived: Derivation, ty: &Type) -> Result<Option<Collator>> {
+    pub(super) fn collator(&self, derived: &Derivation, ty: &Type) -> Result<Option<Comparer>> {
         if !self.collations.matter() || !has_texts(ty) {
             return Ok(None);
         }
-        if derived == Derivation::CONFLICT {
+        if let Some(fields) = &derived.fields {
+            let mut comparers = Vec::with_capacity(fields.len());
+            for (at, field) in fields.iter().enumerate() {
+                // A field of a plain `record` may have any type.
+                let ty = ty.element().field(at).map_or(&Type::Record, |(_, ty)| ty);
+                comparers.push(self.collator(field, ty)?);
+            }
+            return Ok(comparers
+                .iter()
+                .any(Option::is_some)
+                .then_some(Comparer::Fields(comparers)));
+        }
+        if *derived == Derivation::CONFLICT {
             let message = "could not determine which collation to use for string comparison";
             return Err(Error::new(SqlState::INDETERMINATE_COLLATION, message)
                 .hint("Use the COLLATE clause to set the collation explicitly."));
         }
-        self.binding.collator(derived.collation)
+        Ok(self
+            .binding
+            .collator(derived.collation)?
+            .map(Comparer::Texts))
     }
 
     /// How an operation compares these values, which have one type.
-    pub(super) fn collator_of(&self, values: &[&Expression]) -> Result<Option<Collator>> {
+    pub(super) fn collator_of(&self, values: &[&Expression]) -> Result<Option<Comparer>> {
         match values.first() {
             Some(first) if self.collations.matter() && has_texts(&first.ty) => {
-                self.collator(self.common_derivation(values.iter().copied())?, &first.ty)
+                self.collator(&self.common_derivation(values.iter().copied())?, &first.ty)
             }
             _ => Ok(None),
         }

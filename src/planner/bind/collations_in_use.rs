@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use pyql_catalog::collation::{Collation, Definition};
+use pyql_catalog::collation::Definition;
 use pyql_expression::collated;
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::RelationId;
+use pyql_expression::query::{Derivation, RelationId};
 use pyql_types::collation::Collator;
 
 use super::scope::ItemColumn;
@@ -16,7 +16,9 @@ pub(super) struct Collations {
     /// That of the data cluster.
     default: Option<Collator>,
     /// The columns that the statement has named, unless they have the default.
-    columns: HashMap<(RelationId, usize), Collation>,
+    columns: HashMap<(RelationId, usize), Derivation>,
+    /// That of the operand of the simple CASE whose comparison is being bound.
+    pub(super) case_operand: Derivation,
     /// Whether an expression may have another collation than the default.
     has_others: bool,
     has_clauses: bool,
@@ -29,6 +31,7 @@ impl Collations {
         Collations {
             default: locale.and_then(|it| it.collator.clone()),
             columns: HashMap::new(),
+            case_operand: Derivation::default(),
             has_others: false,
             has_clauses: false,
             keeps_clauses: false,
@@ -41,10 +44,11 @@ impl Collations {
     }
 
     pub(super) fn note_column(&mut self, column: &ItemColumn) {
-        if let Some(collation) = column.collation
+        let collation = &column.collation;
+        if !collation.is_default()
             && let ExpressionKind::Column { relation, column } = column.expression.kind
         {
-            self.columns.insert((relation, column), collation);
+            self.columns.insert((relation, column), collation.clone());
             self.has_others = true;
         }
     }
@@ -57,9 +61,12 @@ impl Collations {
         (self.has_others, self.has_clauses) = (true, true);
     }
 
-    /// The collation of a column that the statement has named; `None` for the default.
-    pub(super) fn of_column(&self, relation: RelationId, column: usize) -> Option<Collation> {
-        self.columns.get(&(relation, column)).copied()
+    /// The collation of a column that the statement has named.
+    pub(super) fn of_column(&self, relation: RelationId, column: usize) -> Derivation {
+        self.columns
+            .get(&(relation, column))
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// Whether the default orders by bytes.

@@ -50,6 +50,7 @@ impl Binder<'_> {
     ) -> Result<()> {
         self.read_column(column)?;
         self.collations.note_column(column);
+        self.note_collations_of(&column.expression.ty);
         // A column of a view that is written to stands for its whole expression.
         self.count_copy(&column.expression)?;
         let scope = &mut self.scopes[level];

@@ -412,7 +412,7 @@ impl Binder<'_> {
                 expression,
                 origin: None,
                 domain: None,
-                collation: None,
+                collation: Default::default(),
                 hidden: false,
             }));
         }
@@ -455,7 +455,7 @@ impl Binder<'_> {
             },
             origin: None,
             domain: None,
-            collation: None,
+            collation: Default::default(),
             hidden: false,
         }))
     }

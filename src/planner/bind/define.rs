@@ -328,7 +328,20 @@ impl<'a> DdlPlanner<'a> {
             schema: &self.schema,
             ..self.binding
         };
-        Binder::new(&binding, "", &[]).table_text(sql, table, TABLE_RELATION)
+        let mut binder = Binder::new(&binding, "", &[]);
+        binder.semantics = sql.semantics();
+        binder.table_text(sql, table, TABLE_RELATION)
+    }
+
+    /// Marks an expression over a table with the current semantics, if these change its meaning.
+    /// All other expressions stay equal to those that earlier releases have stored.
+    pub(super) fn with_current_semantics(&self, sql: StoredSql, table: &Arc<Table>) -> StoredSql {
+        let current = sql.clone().with_semantics(self.binding.semantics());
+        if self.stored(&current, table).ok() == self.stored(&sql, table).ok() {
+            sql
+        } else {
+            current
+        }
     }
 
     /// Whether a column of the object that is being created may have this type.

@@ -41,7 +41,7 @@ impl Binder<'_> {
             columns.push(OutputColumn {
                 name: column.text.clone(),
                 ty: self.type_name(ty)?,
-                collation: Default::default(),
+                collation: self.type_derivation(&declared),
                 origin: None,
                 domain: declared.as_domain(),
             });

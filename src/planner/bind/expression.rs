@@ -3,7 +3,7 @@
 use pyql_base::error::{Result, SqlState};
 use pyql_expression::coerce;
 use pyql_expression::coerce::Strength;
-use pyql_expression::collated::{self, has_texts};
+use pyql_expression::collated::{self, has_texts, is_collatable};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
 use pyql_parser::syntax::{Expr, Location, Node, TypeName};
@@ -21,8 +21,12 @@ impl Binder<'_> {
             .as_mut()
             .map(|it| std::mem::take(&mut it.operands));
         let mut bound = self.nested(|binder| binder.expression_here(expr));
+        if let Ok(value) = &bound {
+            self.note_collations_of(&value.ty);
+        }
         if let Ok(value) = &mut bound
             && self.collations.matter()
+            && value.ty != Type::Unknown
             && !has_texts(&value.ty)
         {
             self.collations.settle(value);
@@ -337,8 +341,8 @@ impl Binder<'_> {
         let unified = pairs
             .map(|(item, location)| {
                 let item = self.coerce(item, &ty, Strength::Implicit, *location)?;
-                Ok(match ty {
-                    Type::Char(None) => coerce::padded(item),
+                Ok(match ty.element() {
+                    Type::Char(None) => self.padded(item),
                     _ => item,
                 })
             })
@@ -371,7 +375,9 @@ impl Binder<'_> {
             conditions.push(match &compared {
                 Some(compared) => {
                     let value = self.expression(condition)?;
+                    self.collations.case_operand = self.common_derivation(&operand)?;
                     let equal = self.apply("=", compared.clone(), value, condition.location)?;
+                    self.collations.case_operand = Default::default();
                     self.refuse_sets([&equal], "argument of CASE/WHEN", condition.location)?;
                     equal
                 }
@@ -391,7 +397,7 @@ impl Binder<'_> {
             // A missing ELSE is a NULL without a type modifier, which removes that
             // of the other branches.
             ty = ty.without_modifier();
-            results = results.into_iter().map(coerce::padded).collect();
+            results = results.into_iter().map(|it| self.padded(it)).collect();
         }
         let otherwise = has_else.then(|| Box::new(results.remove(0)));
         let branches = conditions.into_iter().zip(results).collect();
@@ -413,8 +419,10 @@ impl Binder<'_> {
             ty: operand.ty.clone(),
         };
         Ok(match self.nondeterministic(operand)? {
-            Some(_) => self.with_clause(reference, self.derivation(operand)?.collation),
-            None => reference,
+            Some(_) if is_collatable(&operand.ty) => {
+                self.with_clause(reference, self.derivation(operand)?.collation)
+            }
+            _ => reference,
         })
     }
 

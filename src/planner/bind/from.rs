@@ -274,15 +274,13 @@ impl Binder<'_> {
         // If there is only one column, it is named after the alias of the
         // relation.
         let alone = alias.filter(|_| bound.len() == 1);
-        let mut columns: Vec<OutputColumn> = bound
-            .iter()
-            .flat_map(|(call, name)| match self.output_name(call) {
+        let mut columns = Vec::new();
+        for (call, name) in &bound {
+            let own = match self.output_name(call) {
                 Some(own) => row_columns(call, &own, None),
                 None => row_columns(call, name, alone),
-            })
-            .collect();
-        if let ([column], [(call, _)]) = (&mut columns[..], &bound[..]) {
-            column.collation = self.derivation(call)?;
+            };
+            columns.extend(self.with_result_collations(call, own)?);
         }
         if ordinality {
             columns.push(OutputColumn {
@@ -514,7 +512,7 @@ impl Binder<'_> {
                 expression,
                 origin,
                 domain: left.domain.filter(|it| right.domain.as_ref() == Some(it)),
-                collation: None,
+                collation: Default::default(),
                 hidden: false,
             });
         }

@@ -81,7 +81,10 @@ impl DdlPlanner<'_> {
             column,
             collation,
         })?;
-        for index in rebuilt {
+        for mut index in rebuilt {
+            for sql in index.expressions_mut() {
+                *sql = self.with_current_semantics(sql.clone(), &changed);
+            }
             if index.unique && index.expressions().next().is_some() {
                 self.check_unique(&changed, &index)?;
             }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use pyql_base::error::Result;
+use pyql_catalog::group::Format;
 use pyql_catalog::schema::Table;
-use pyql_catalog::stored_sql::StoredSql;
+use pyql_catalog::stored_sql::{Semantics, StoredSql};
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{Derivation, RelationId};
@@ -16,6 +17,16 @@ use pyql_types::Type;
 use super::scope::{self, Scope};
 use super::{Binder, Binding};
 
+impl Binding<'_> {
+    /// The semantics of new statements. These reach other nodes, so all nodes must know them.
+    pub(super) fn semantics(&self) -> Semantics {
+        match self.context.catalog.require_format(Format::V0_5) {
+            Ok(()) => Semantics::V0_5,
+            Err(_) => Semantics::V0_4,
+        }
+    }
+}
+
 /// Binds a stored expression over the columns of one table, such as a check or
 /// an index key. Also returns the relation that its columns refer to.
 pub fn table_expression(
@@ -25,6 +36,7 @@ pub fn table_expression(
 ) -> Result<(Expression, RelationId)> {
     canonical_expression(
         &stored::text(sql, Some(table), binding.schema),
+        sql.semantics(),
         table,
         binding,
     )
@@ -33,10 +45,11 @@ pub fn table_expression(
 /// Like [`table_expression`], for canonical text with names, as in a log entry.
 pub fn canonical_expression(
     text: &str,
+    semantics: Semantics,
     table: &Arc<Table>,
     binding: &Binding<'_>,
 ) -> Result<(Expression, RelationId)> {
-    let (mut bound, relation, binder) = bind(text, table, binding)?;
+    let (mut bound, relation, binder) = bind(text, semantics, table, binding)?;
     binder.collations.settle(&mut bound);
     Ok((bound, relation))
 }
@@ -48,18 +61,20 @@ pub(super) fn table_collation(
     binding: &Binding<'_>,
 ) -> Result<Derivation> {
     let text = stored::text(sql, Some(table), binding.schema);
-    let (bound, _, binder) = bind(&text, table, binding)?;
+    let (bound, _, binder) = bind(&text, sql.semantics(), table, binding)?;
     binder.derivation(&bound)
 }
 
 fn bind<'a>(
     text: &'a str,
+    semantics: Semantics,
     table: &Arc<Table>,
     binding: &Binding<'a>,
 ) -> Result<(Expression, RelationId, Binder<'a>)> {
     let syntax = parse::parse_expression(text)?;
     let mut binder = Binder::new(binding, text, &[]);
     binder.stored = true;
+    binder.semantics = semantics;
     let relation = binder.relation();
     binder.scopes.push(Scope {
         items: vec![scope::Item::table(table, relation, None)],

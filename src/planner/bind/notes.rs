@@ -108,9 +108,14 @@ impl Notes {
 
     /// Records a bound expression. `beside` are the preceding operands of its parent.
     pub(super) fn bound(&mut self, expr: &Expr, bound: &Expression, beside: Operands) {
-        self.operands = beside;
-        self.operands
-            .insert(start(expr), (key(expr), bound.clone()));
+        let own = std::mem::replace(&mut self.operands, beside);
+        if bound.ty == Type::Unknown && matches!(expr.node, Node::Collate { .. }) {
+            // The conversion will apply to the literal under the clause.
+            self.operands.extend(own);
+        } else {
+            self.operands
+                .insert(start(expr), (key(expr), bound.clone()));
+        }
         self.types.insert(key(expr), bound.ty.clone());
         if let ExpressionKind::Checked { guard, .. } = &bound.kind
             && matches!(&expr.node, Node::Cast { ty, .. } if ty.path.last() == Some(&guard.declared.element().catalog_name()))

@@ -1,6 +1,7 @@
 //! Operators, comparisons of rows, BETWEEN, IN and LIKE.
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
@@ -343,23 +344,53 @@ impl Binder<'_> {
             return self.in_rows(columns, list, negated, location);
         }
         let value = self.expression(operand)?;
-        let mut items = self.expressions(list)?;
+        let items = self.expressions(list)?;
+        let items = Vec::from_iter(items.into_iter().zip(list.iter().map(|it| it.location)));
+        if self.semantics < Semantics::V0_5
+            || items.iter().all(|it| compares_alike(&value.ty, &it.0.ty))
+        {
+            return self.in_values(value, items, negated, location);
+        }
+        // PostgreSQL finds a common type only for two or more items without columns of this query.
+        // Each other item gets its own operator, so `real IN (0.1)` compares in double precision.
+        let level = self.scopes.len().checked_sub(1);
+        let has_column = |item: &Expression| {
+            level.is_some() && self.innermost_level(std::iter::once(item)) == level
+        };
+        if items.iter().filter(|it| !has_column(&it.0)).count() < 2 {
+            return self.in_each(&value, items, negated, location);
+        }
+        let (columns, values): (Vec<_>, Vec<_>) =
+            items.into_iter().partition(|it| has_column(&it.0));
+        if columns.is_empty() {
+            return self.in_values(value, values, negated, location);
+        }
+        let copy = self.copy_of(&value)?;
+        let listed = self.in_values(copy, values, negated, location)?;
+        let others = self.in_each(&value, columns, negated, location)?;
+        Ok(all_or_any(negated, vec![listed, others]))
+    }
+
+    /// Binds IN with one operator for the common type of its items, if they have one.
+    fn in_values(
+        &mut self,
+        value: Expression,
+        mut items: Vec<(Expression, Location)>,
+        negated: bool,
+        location: Location,
+    ) -> Result<Expression> {
         let mut types = vec![value.ty.clone()];
-        types.extend(items.iter().map(|item| item.ty.clone()));
+        types.extend(items.iter().map(|item| item.0.ty.clone()));
         let common = coerce::common_type(&types, "IN").ok();
         let Some(common) = common.filter(|ty| !ty.is_record()) else {
-            return self.in_each(&value, items, list, negated, location);
+            return self.in_each(&value, items, negated, location);
         };
         // The operator compares oids, but the literals are names. As in PostgreSQL, a single item
         // is an operand of `=`.
         if common.is_reg() && items.len() > 1 {
-            let pairs = items.into_iter().zip(list);
-            items = pairs
-                .map(|(item, expr)| match item.ty {
-                    Type::Unknown => self.coerce(item, &common, Strength::Implicit, expr.location),
-                    _ => Ok(item),
-                })
-                .collect::<Result<_>>()?;
+            for (item, at) in items.iter_mut().filter(|it| it.0.ty == Type::Unknown) {
+                *item = self.coerce(item.clone(), &common, Strength::Implicit, *at)?;
+            }
         }
         let left = match &value.ty {
             Type::Unknown => common.clone(),
@@ -371,9 +402,9 @@ impl Binder<'_> {
             return self.unsupported("IN here", location);
         };
         let operand = self.coerce(value, left, Strength::Implicit, location)?;
-        let pairs = items.into_iter().zip(list);
-        let list = pairs
-            .map(|(item, expr)| self.coerce(item, right, Strength::Implicit, expr.location))
+        let list = items
+            .into_iter()
+            .map(|(item, at)| self.coerce(item, right, Strength::Implicit, at))
             .collect::<Result<_>>()?;
         self.collated(boolean(ExpressionKind::InList {
             operand: Box::new(operand),
@@ -407,25 +438,24 @@ impl Binder<'_> {
         Ok(all_or_any(negated, each))
     }
 
-    /// Binds IN with values that have no common type, as a chain of
-    /// comparisons.
+    /// Binds IN as a chain of comparisons.
     fn in_each(
         &mut self,
         value: &Expression,
-        items: Vec<Expression>,
-        list: &[Expr],
+        items: Vec<(Expression, Location)>,
         negated: bool,
         location: Location,
     ) -> Result<Expression> {
         let symbol = if negated { "<>" } else { "=" };
-        let pairs = items.into_iter().zip(list);
-        let each = pairs
-            .map(|(item, _)| {
-                let value = self.copy_of(value)?;
-                self.apply(symbol, value, item, location)
-            })
-            .collect::<Result<_>>()?;
-        Ok(all_or_any(negated, each))
+        let mut each = Vec::with_capacity(items.len());
+        for (item, _) in items {
+            let value = self.next_use_of(value)?;
+            each.push(self.apply(symbol, value, item, location)?);
+        }
+        Ok(match <[Expression; 1]>::try_from(each) {
+            Ok([only]) => only,
+            Err(each) => all_or_any(negated, each),
+        })
     }
 
     pub(super) fn like(
@@ -558,4 +588,9 @@ fn all_or_any(all: bool, conditions: Vec<Expression>) -> Expression {
     } else {
         ExpressionKind::Or(conditions)
     })
+}
+
+/// Whether `=` gives the same result for an operand and an item of IN as in their common type.
+fn compares_alike(operand: &Type, item: &Type) -> bool {
+    *item == Type::Unknown || operand.same_base(item) || operand.is_integer() && item.is_integer()
 }

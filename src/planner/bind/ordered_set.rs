@@ -100,6 +100,7 @@ impl Binder<'_> {
         for argument in arguments {
             settled.push(self.resolve_unknown(argument, location)?);
         }
+        let settled = self.padded_for(&resolved.result, settled);
         let mut order_by = Vec::with_capacity(call.within.len());
         for (item, key) in call.within.iter().zip(&settled[direct..]) {
             self.sortable_by(key, item)?;

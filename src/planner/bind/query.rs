@@ -424,7 +424,7 @@ impl Binder<'_> {
             for (row, exprs) in bound.iter_mut().zip(rows) {
                 let value = row[at].clone();
                 row[at] = self.coerce(value, &ty, Strength::Implicit, exprs[at].location)?;
-                if ty == Type::Char(None) {
+                if *ty.element() == Type::Char(None) {
                     row[at] = coerce::padded(row[at].clone());
                 }
             }
@@ -545,7 +545,7 @@ impl Binder<'_> {
             .map(|(column, ty)| OutputColumn {
                 name: column.name.clone(),
                 ty: ty.clone(),
-                collation: column.collation,
+                collation: column.collation.clone(),
                 origin: None,
                 domain: None,
             })
@@ -581,7 +581,7 @@ impl Binder<'_> {
 
 /// Pads `char(n)` values with blanks in columns that will be plain bpchar.
 fn pad_columns(query: &mut Bound, types: &[Type]) {
-    let is_plain = |at: usize| types.get(at) == Some(&Type::Char(None));
+    let is_plain = |at: usize| types.get(at).map(Type::element) == Some(&Type::Char(None));
     let pad = |row: &mut Vec<Expression>| {
         for (_, value) in row.iter_mut().enumerate().filter(|(at, _)| is_plain(*at)) {
             *value = coerce::padded(value.clone());

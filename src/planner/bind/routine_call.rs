@@ -283,6 +283,7 @@ impl<'a> Binder<'a> {
         location: Location,
     ) -> Result<Expression> {
         let effects = RoutineEffects::of(routine, self.binding.schema);
+        self.note_result_collations(routine);
         let clause = self
             .scopes
             .last()

@@ -65,7 +65,7 @@ impl Binder<'_> {
             expression,
             origin: None,
             domain: None,
-            collation: None,
+            collation: Default::default(),
             hidden: false,
         })
     }

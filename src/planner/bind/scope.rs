@@ -7,7 +7,7 @@ use pyql_base::error::{Error, SqlState};
 use pyql_catalog::collation::Collation;
 use pyql_catalog::schema::Table;
 use pyql_expression::expression::Expression;
-use pyql_expression::query::{CommonTableId, OutputColumn, RelationId};
+use pyql_expression::query::{CommonTableId, Derivation, OutputColumn, RelationId};
 use pyql_parser::syntax::{Location, Name, WindowSpec};
 use pyql_types::Type;
 
@@ -171,8 +171,7 @@ pub(super) struct ItemColumn {
     /// The table oid and attnum, if it is a stored column.
     pub(super) origin: Option<(u32, u16)>,
     pub(super) domain: Option<Type>,
-    /// `None` for the default.
-    pub(super) collation: Option<Collation>,
+    pub(super) collation: Derivation,
     pub(super) hidden: bool,
 }
 
@@ -208,7 +207,12 @@ impl Item {
             expression: Expression::column(relation, position, column.ty.clone()),
             origin: Some((table.id.0, column.id.0)).filter(|_| user || table.id.0 != 0),
             domain: column.domain.clone(),
-            collation: column.collation.or((!user).then_some(Collation::C)),
+            collation: Derivation::implicit(
+                column
+                    .collation
+                    .or((!user).then_some(Collation::C))
+                    .unwrap_or_default(),
+            ),
             hidden: column.hidden,
         };
         Item {
@@ -234,7 +238,7 @@ impl Item {
             expression: Expression::column(relation, position, column.ty.clone()),
             origin: column.origin,
             domain: column.domain.clone(),
-            collation: column.collation.of_column(),
+            collation: column.collation.to_implicit(),
             hidden: false,
         };
         Item {

@@ -60,6 +60,9 @@ impl Binder<'_> {
         {
             self.collations.note_other();
         }
+        variables
+            .iter()
+            .for_each(|it| self.note_collations_of(&it.ty));
         self.variables = Some(variables);
     }
 
@@ -128,7 +131,7 @@ impl Binder<'_> {
                 expression: self.variable(&[&names[..], &[name.as_str()]].concat())?,
                 origin: None,
                 domain: None,
-                collation: None,
+                collation: Default::default(),
                 hidden: false,
             })
         });

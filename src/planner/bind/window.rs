@@ -120,7 +120,7 @@ impl Binder<'_> {
         };
         let window = Window {
             function: resolved.function,
-            arguments,
+            arguments: self.padded_for(&resolved.result, arguments),
             filter,
             partition_by: self.partition(&spec)?,
             order_by: self.sort_keys(&spec.order_by)?,

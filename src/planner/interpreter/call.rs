@@ -87,9 +87,12 @@ impl Script<'_> {
 
     fn declare_firing(&mut self, firing: &Firing, has_details: bool) {
         let Firing { trigger, table, .. } = firing;
+        let columns = table.columns.iter();
+        let collations =
+            Vec::from_iter(columns.filter_map(|it| Some((it.name.clone(), it.collation?))));
         for (name, row) in [("new", &firing.new), ("old", &firing.old)] {
             self.variables.add(Variable {
-                table: Some(table.clone()),
+                field_collations: collations.clone(),
                 ..Variable::new(name, self.output.ty.clone(), row.clone())
             });
         }

@@ -176,6 +176,8 @@ impl Script<'_> {
                 "cannot open a statement without rows as cursor",
             )
         };
+        self.variables
+            .take_collations(targets, found.plan.as_deref());
         let ty = found.ty.ok_or_else(no_rows)?;
         if found.rows.is_empty() {
             self.store_row(targets, (Value::Null, ty.clone()))?;
@@ -219,6 +221,8 @@ impl Script<'_> {
         let mut has_run = false;
         while jump.is_none() {
             let mut found = self.host.fetch(cursor, FetchCount::Rows(1), false).await?;
+            self.variables
+                .take_collations(targets, found.plan.as_deref());
             let ty = found.ty.unwrap_or(Type::Record);
             let Some(row) = found.rows.pop() else {
                 if !has_run {

@@ -136,6 +136,8 @@ impl Script<'_> {
     ) -> Result<u64> {
         let mut found = self.host.fetch(name, count, targets.is_empty()).await?;
         if let Some(ty) = found.ty {
+            self.variables
+                .take_collations(targets, found.plan.as_deref());
             let row = found.rows.pop();
             self.store_row(
                 targets,

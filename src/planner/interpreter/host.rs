@@ -80,6 +80,8 @@ pub fn rows_type(plan: &Plan) -> Option<Type> {
 pub struct StatementRows {
     /// The row type; `None` if the statement returns no rows.
     pub ty: Option<Type>,
+    /// The plan whose columns the rows have.
+    pub plan: Option<Arc<Plan>>,
     /// The first rows, up to the requested number.
     pub rows: Vec<Row>,
     /// The number of rows that the statement has written or returned.

@@ -71,6 +71,8 @@ impl Script<'_> {
             ));
         }
         self.row_count = self.row_count.min(1);
+        self.variables
+            .take_collations(&destination.targets, found.plan.as_deref());
         let row = found.rows.into_iter().next();
         self.store_row(
             &destination.targets,
@@ -280,6 +282,7 @@ impl Script<'_> {
                 ty,
                 rows,
                 count: 1,
+                plan: Some(plan.clone()),
                 ..StatementRows::default()
             });
         }
@@ -289,7 +292,11 @@ impl Script<'_> {
             .run(limited.as_ref().unwrap_or(plan), parameters, max_rows)
             .await?;
         self.context = self.host.context()?;
-        Ok(StatementRows { ty, ..found })
+        Ok(StatementRows {
+            ty,
+            plan: Some(plan.clone()),
+            ..found
+        })
     }
 }
 

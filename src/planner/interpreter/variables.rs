@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::collation::Collation;
-use pyql_catalog::schema::Table;
+
 use pyql_parser::script::{
-    BoundCursor, Conflict, TRANSITION, VisibleVariable, no_field, not_assigned,
+    BoundCursor, Conflict, TRANSITION, VariablePath, VisibleVariable, no_field, not_assigned,
 };
 use pyql_types::{Type, Value};
+
+use crate::Plan;
 
 /// A value with its type.
 pub(super) type Typed = (Value, Type);
@@ -33,8 +35,8 @@ pub(super) struct Variable {
     pub(super) ty: Type,
     pub(super) value: Value,
     pub(super) collation: Collation,
-    /// For NEW and OLD the table, whose columns have the collations of the fields.
-    pub(super) table: Option<Arc<Table>>,
+    /// The fields of a record that have another collation than the default, by name.
+    pub(super) field_collations: Vec<(String, Collation)>,
     /// The memory of an assigned value. That of an argument counts for the caller.
     pub(super) bytes: usize,
     /// Whether the variable takes the type of each row that is assigned.
@@ -56,7 +58,7 @@ impl Variable {
             ty,
             value,
             collation: Collation::Default,
-            table: None,
+            field_collations: Vec::new(),
             bytes: 0,
             is_record: false,
             is_constant: false,
@@ -75,9 +77,8 @@ impl Variable {
     }
 
     fn collation_of(&self, field: &str) -> Collation {
-        let mut columns = self.table.iter().flat_map(|it| &it.columns);
-        let column = columns.find(|it| it.name == field);
-        column.and_then(|it| it.collation).unwrap_or_default()
+        let found = self.field_collations.iter().find(|it| it.0 == field);
+        found.map(|it| it.1).unwrap_or_default()
     }
 
     pub(super) fn under(self, label: Option<&str>) -> Variable {
@@ -127,6 +128,22 @@ impl Variables {
         self.visible.take_if(|_| variable.ty != ty);
         variable.bytes = value.heap_bytes();
         (variable.value, variable.ty) = (value, ty);
+    }
+
+    /// Gives a record variable the collations of the query whose rows it is about to get.
+    pub(super) fn take_collations(&mut self, targets: &[VariablePath], plan: Option<&Plan>) {
+        if let ([target], Some(plan)) = (targets, plan)
+            && let Ok((slot, None)) = self.find(target)
+            && self.all[slot].is_record
+        {
+            let columns = plan.columns.iter();
+            let collations = Vec::from_iter(
+                columns.filter_map(|it| Some((it.name.clone(), it.collation.of_column()?))),
+            );
+            self.visible
+                .take_if(|_| self.all[slot].field_collations != collations);
+            self.all[slot].field_collations = collations;
+        }
     }
 
     pub(super) fn bytes(&self) -> usize {

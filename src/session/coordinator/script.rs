@@ -211,6 +211,7 @@ impl ScriptHost for InSession<'_> {
             let Session { env, cursors, .. } = &mut *self.0;
             Ok(StatementRows {
                 ty: cursors.plan_of(cursor).and_then(|plan| rows_type(plan)),
+                plan: cursors.plan_of(cursor).cloned(),
                 ..found_in(reply, 1, env.control.limits()).await?
             })
         })

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use pyql_base::error::Result;
 use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::context::{Context, constant_context};
 use pyql_expression::evaluate::{Scope, evaluate, is_immutable};
 use pyql_expression::expression::Expression;
@@ -27,6 +28,7 @@ pub(super) struct TableExpression {
 impl TableExpression {
     pub(super) fn parse(
         text: &str,
+        semantics: Semantics,
         table: &Arc<Table>,
         schema: &Arc<Schema>,
     ) -> Result<TableExpression> {
@@ -36,7 +38,7 @@ impl TableExpression {
             system: &context.system,
             context: &context,
         };
-        let (expression, relation) = canonical_expression(text, table, &binding)?;
+        let (expression, relation) = canonical_expression(text, semantics, table, &binding)?;
         Ok(TableExpression {
             expression,
             relation,
@@ -112,7 +114,7 @@ impl TypeConversion {
         ty: &Type,
     ) -> Result<TypeConversion> {
         Ok(TypeConversion {
-            expression: TableExpression::parse(text, table, schema)?,
+            expression: TableExpression::parse(text, Semantics::V0_4, table, schema)?,
             ty: ty.clone(),
         })
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use pyql_base::error::Result;
 use pyql_catalog::schema::{Check, ForeignKey, Index, IndexKey, PrimaryKey, Schema, Table};
+use pyql_catalog::stored_sql::Semantics;
 use pyql_executor::layout::{all_names, has_side_table, side_table_name};
 use pyql_expression::stored;
 use pyql_types::id::{ObjectId, TableId};
@@ -135,7 +136,8 @@ impl StoredTable {
             .filter(|check| !check.expression.has_calls())
         {
             let text = stored::text(&check.expression, Some(table), schema);
-            let condition = TableExpression::parse(&text, table, schema)?;
+            let condition =
+                TableExpression::parse(&text, check.expression.semantics(), table, schema)?;
             if condition.is_immutable() {
                 checks.push((check.clone(), condition));
             }
@@ -229,7 +231,12 @@ impl StoredTable {
         if let Some(known) = self.expressions.lock().get(text) {
             return Ok(Arc::clone(known));
         }
-        let parsed = Arc::new(TableExpression::parse(text, &self.table, schema)?);
+        let parsed = Arc::new(TableExpression::parse(
+            text,
+            Semantics::V0_4,
+            &self.table,
+            schema,
+        )?);
         let mut expressions = self.expressions.lock();
         if expressions.len() >= EXPRESSION_LIMIT {
             expressions.clear();
@@ -295,23 +302,21 @@ pub(super) fn unique(
             }
             IndexKey::Expression(sql, _) => {
                 let text = stored::text(sql, Some(table), schema);
-                let expression = TableExpression::parse(&text, table, schema)?;
+                let expression = TableExpression::parse(&text, sql.semantics(), table, schema)?;
                 UniquePart::Expression(Box::new(expression), text)
             }
         });
     }
-    let predicate = index
-        .predicate
-        .as_ref()
-        .map(|sql| stored::text(sql, Some(table), schema));
+    let predicate = index.predicate.as_ref().map(|sql| {
+        let text = stored::text(sql, Some(table), schema);
+        TableExpression::parse(&text, sql.semantics(), table, schema)
+    });
     Ok(StoredUniqueKey {
         id: index.id,
         name: index.name.clone(),
         parts,
         nulls_not_distinct: index.nulls_not_distinct,
-        predicate: predicate
-            .map(|text| TableExpression::parse(&text, table, schema))
-            .transpose()?,
+        predicate: predicate.transpose()?,
         deferrable: index.options.deferrable,
         side_table: has_side_table(index).then(|| side_table_name(index.id)),
     })

@@ -64,6 +64,38 @@ pub fn sort_key(value: &Value, tag: &str) -> Result<Value> {
     map_texts(value, &|text| Ok(weights(text, tag)? + text))
 }
 
+/// Replaces the texts in a row, or in an array of rows, by the keys of their own collations.
+///
+/// `rules` has the shape of the row. For a text it has a record of the locale's tag and whether the
+/// key ends with the text, or NULL for the order of bytes.
+pub fn row_key(value: &Value, rules: &Value) -> Result<Value> {
+    let Value::Record(parts) = rules else {
+        return map_texts(value, &|text| Ok(format!("{END}{text}")));
+    };
+    match (value, &parts[..]) {
+        (_, [Value::Text(tag), Value::Bool(true)]) => sort_key(value, tag),
+        (_, [Value::Text(tag), _]) => equality_key(value, tag),
+        (Value::Record(fields), _) => {
+            let rules = parts.iter().chain(std::iter::repeat(&Value::Null));
+            let keys = fields
+                .iter()
+                .zip(rules)
+                .map(|(field, rules)| row_key(field, rules));
+            Ok(Value::Record(keys.collect::<Result<_>>()?))
+        }
+        (Value::Array(array), _) => Ok(Value::Array(Arc::new(Array {
+            element: array.element.clone(),
+            dimensions: array.dimensions.clone(),
+            values: array
+                .values
+                .iter()
+                .map(|it| row_key(it, rules))
+                .collect::<Result<_>>()?,
+        }))),
+        _ => Ok(value.clone()),
+    }
+}
+
 /// The value of which this is the [`sort_key`].
 pub fn from_sort_key(key: &Value) -> Result<Value> {
     map_texts(key, &|key| {
@@ -133,7 +165,8 @@ fn weights(text: &str, tag: &str) -> Result<String> {
     Ok(bytes.iter().filter_map(character).chain([END]).collect())
 }
 
-fn map_texts(value: &Value, map: &dyn Fn(&str) -> Result<String>) -> Result<Value> {
+/// Maps a text, or each text in an array or a row.
+pub fn map_texts(value: &Value, map: &dyn Fn(&str) -> Result<String>) -> Result<Value> {
     let each = |values: &[Value]| {
         let mapped = values.iter().map(|value| map_texts(value, map));
         mapped.collect::<Result<Vec<_>>>()

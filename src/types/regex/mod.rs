@@ -106,11 +106,19 @@ pub fn invalid(reason: &str) -> Error {
     )
 }
 
+/// Begins a pattern in which only ASCII has letters and case. No SQL text can contain it.
+const ASCII_MARK: char = '\0';
+
+/// Marks a pattern that is matched under the collation "C".
+pub fn ascii_pattern(pattern: &str) -> String {
+    format!("{ASCII_MARK}{pattern}")
+}
+
 /// Translates a pattern. `(?…)` at its start can change the flags. With
 /// `reversed`, alternatives are written in reverse order. Groups are named
 /// `g1`, `g2` and so on.
 pub fn translate(pattern: &str, flags: &mut Flags, reversed: bool) -> Result<Translated> {
-    let mut rest = pattern;
+    let mut rest = pattern.trim_start_matches(ASCII_MARK);
     if let Some(literal) = rest.strip_prefix("***=") {
         flags.literal = true;
         rest = literal;
@@ -132,11 +140,12 @@ pub fn translate(pattern: &str, flags: &mut Flags, reversed: bool) -> Result<Tra
         open: vec![OpenGroup::default()],
         closed: None,
         reversed,
+        is_ascii: pattern.starts_with(ASCII_MARK),
         flags: *flags,
         out: Translated::default(),
     };
     if flags.literal {
-        translator.out.text = ::regex::escape(rest);
+        rest.chars().for_each(|c| translator.push_character(c));
     } else {
         translator.run()?
     }
@@ -186,6 +195,8 @@ struct Translator {
     closed: Option<ClosedGroup>,
     reversed: bool,
     flags: Flags,
+    /// See [`ascii_pattern`].
+    is_ascii: bool,
     out: Translated,
 }
 
@@ -251,7 +262,7 @@ impl Translator {
                 '#' if self.flags.expanded => while self.next().is_some_and(|c| c != '\n') {},
                 c if self.flags.expanded && c.is_whitespace() => {}
                 c => {
-                    push_literal(&mut self.out.text, c);
+                    self.push_character(c);
                     quantifiable = true;
                 }
             }
@@ -440,15 +451,19 @@ impl Translator {
             _ => None,
         };
         if let Some(assertion) = assertion {
-            self.out.text.push_str(assertion);
+            if self.is_ascii {
+                self.out.text.push_str(&format!("(?-u:{assertion})"));
+            } else {
+                self.out.text.push_str(assertion);
+            }
             return Ok(false);
         }
         match c {
-            'd' | 'D' | 's' | 'S' | 'w' | 'W' => self.push_class(escaped_class(c)),
+            'd' | 'D' | 's' | 'S' | 'w' | 'W' => self.push_class(escaped_class(c, self.is_ascii)),
             '1'..='9' => self.reference_or_octal()?,
             _ => {
                 let literal = self.character_escape(c)?;
-                push_literal(&mut self.out.text, literal);
+                self.push_character(literal);
             }
         }
         Ok(true)
@@ -518,7 +533,7 @@ impl Translator {
                     if !NAMES.contains(&name) {
                         return Err(invalid("invalid character class"));
                     }
-                    class.push_str(unicode_class(name));
+                    class.push_str(&named_class(name, self.is_ascii));
                     self.offset += rest[..end + 2].chars().count();
                 }
                 '[' if matches!(self.peek(), Some('.' | '=')) => {
@@ -528,7 +543,9 @@ impl Translator {
                 }
                 '-' if !first && self.peek() != Some(']') => class.push('-'),
                 '\\' => match self.next().ok_or_else(unbalanced)? {
-                    c @ ('d' | 'D' | 's' | 'S' | 'w' | 'W') => class.push_str(&escaped_class(c)),
+                    c @ ('d' | 'D' | 's' | 'S' | 'w' | 'W') => {
+                        class.push_str(&escaped_class(c, self.is_ascii))
+                    }
                     c => {
                         let literal = self.character_escape(c)?;
                         push_class_literal(&mut class, literal);
@@ -545,19 +562,41 @@ impl Translator {
 
     fn push_class(&mut self, class: String) {
         let class = self.flags.alphabet.restrict(class);
-        self.out.text.push_str(&class);
+        if self.is_ascii && self.flags.ignore_case {
+            let split = format!("(?:[{class}&&[:ascii:]]|(?-i:[{class}--[:ascii:]]))");
+            self.out.text.push_str(&split);
+        } else {
+            self.out.text.push_str(&class);
+        }
+    }
+
+    fn push_character(&mut self, c: char) {
+        if self.is_ascii && !c.is_ascii() {
+            self.out.text.push_str(&format!("(?-i:{c})"));
+        } else {
+            push_literal(&mut self.out.text, c);
+        }
     }
 }
 
 /// The class for `\d`, `\s` or `\w`; a capital stands for all other characters.
-fn escaped_class(letter: char) -> String {
-    let members = unicode_class(match letter.to_ascii_lowercase() {
+fn escaped_class(letter: char, is_ascii: bool) -> String {
+    let name = match letter.to_ascii_lowercase() {
         'd' => "digit",
         's' => "space",
         _ => "word",
-    });
+    };
+    let members = named_class(name, is_ascii);
     let negation = if letter.is_ascii_uppercase() { "^" } else { "" };
     format!("[{negation}{members}]")
+}
+
+fn named_class(name: &str, is_ascii: bool) -> String {
+    if is_ascii {
+        format!("[:{name}:]")
+    } else {
+        unicode_class(name).to_owned()
+    }
 }
 
 /// The members of a class in the locale C.UTF-8, in which only ASCII has digits: those of other

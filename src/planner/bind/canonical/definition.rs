@@ -61,12 +61,16 @@ impl DdlPlanner<'_> {
         value: &Expression,
         table: Option<&Arc<Table>>,
     ) -> Result<StoredSql> {
-        let table = table.map(Arc::as_ref);
+        let over = table.map(Arc::as_ref);
         let text = text
             .ok()
             .flatten()
-            .unwrap_or_else(|| self.deparse(value, table));
-        self.resolved(&text, table)
+            .unwrap_or_else(|| self.deparse(value, over));
+        let sql = self.resolved(&text, over)?;
+        Ok(match table {
+            Some(table) => self.with_current_semantics(sql, table),
+            None => sql,
+        })
     }
 
     /// Returns `None` if the text would not give the same plan.
