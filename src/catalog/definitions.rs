@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pyql_types::Type;
 use pyql_types::id::ColumnId;
 
 use super::named::ObjectDefinition;
 use super::partition::KeyPart;
-use super::schema::{Index, IndexKey, Schema, Table, ViewKind};
+use super::schema::{Index, IndexColumn, IndexKey, Schema, Table, ViewKind};
 use super::stored_sql::{ObjectRef, StoredSql};
 use super::user_type::UserType;
 
@@ -166,8 +167,37 @@ impl Table {
 }
 
 impl Index {
-    /// The index's key expressions and its predicate.
+    /// The index's key expressions and its predicate, both as they are computed and as they were written.
     pub fn expressions(&self) -> impl Iterator<Item = &StoredSql> {
+        let inlined = self.options.inlined.iter();
+        self.computed_expressions()
+            .chain(inlined.flat_map(|it| it.keys.values().chain(&it.predicate)))
+    }
+
+    /// The keys as they were written, with calls in place of the bodies of routines.
+    pub fn written_columns(&self, table: &Table) -> Vec<IndexColumn> {
+        let mut columns = self.columns.clone();
+        for (at, sql) in self.options.inlined.iter().flat_map(|it| &it.keys) {
+            if let Some(column) = columns.get_mut(*at) {
+                let ty = match &column.key {
+                    IndexKey::Expression(_, ty) => ty,
+                    IndexKey::Column(id) => table.column(*id).map_or(&Type::Unknown, |it| &it.ty),
+                };
+                column.key = IndexKey::Expression(sql.clone(), ty.clone());
+            }
+        }
+        columns
+    }
+
+    pub fn written_predicate(&self) -> Option<&StoredSql> {
+        let inlined = self.options.inlined.as_ref();
+        inlined
+            .and_then(|it| it.predicate.as_ref())
+            .or(self.predicate.as_ref())
+    }
+
+    /// The key expressions and the predicate that are evaluated for each row.
+    pub fn computed_expressions(&self) -> impl Iterator<Item = &StoredSql> {
         let keys = self.columns.iter().filter_map(|column| match &column.key {
             IndexKey::Expression(sql, _) => Some(sql),
             IndexKey::Column(_) => None,
@@ -181,7 +211,9 @@ impl Index {
             IndexKey::Expression(sql, _) => Some(sql),
             IndexKey::Column(_) => None,
         });
+        let inlined = self.options.inlined.iter_mut();
         keys.chain(&mut self.predicate)
+            .chain(inlined.flat_map(|it| it.keys.values_mut().chain(&mut it.predicate)))
     }
 }
 

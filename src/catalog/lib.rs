@@ -27,6 +27,7 @@ pub mod import;
 mod import_state;
 pub mod index_method;
 mod indexed;
+pub mod inlined;
 pub mod joins;
 pub mod named;
 mod named_lookup;

@@ -18,6 +18,7 @@ use super::extension::{AVAILABLE, Available, Extension};
 pub use super::import_state::ImportState;
 use super::index_method::{ChosenClass, IndexMethod, OperatorClass};
 use super::indexed::Indexed;
+use super::inlined::InlinedCalls;
 use super::named::NamedObject;
 pub use super::namespace::Namespace;
 use super::object_privileges::{DefaultGrants, ObjectPrivileges};
@@ -275,6 +276,9 @@ pub struct IndexOptions {
     /// it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub operators: Vec<String>,
+    /// Set if the keys or the predicate have the bodies of routines in place of their calls.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inlined: Option<Box<InlinedCalls>>,
 }
 
 impl Index {

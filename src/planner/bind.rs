@@ -88,6 +88,7 @@ mod record_type;
 mod recursion;
 mod redefine_type;
 
+mod reindex;
 mod returning;
 mod routine;
 mod routine_body;

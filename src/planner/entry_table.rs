@@ -83,7 +83,7 @@ impl EntryTable {
         if !(is_inverted || is_sorted)
             || index.is_exclusion()
             || table.id.is_temporary()
-            || index.expressions().any(|it| it.has_calls())
+            || index.computed_expressions().any(|it| it.has_calls())
         {
             return Ok(None);
         }

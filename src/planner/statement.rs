@@ -229,6 +229,9 @@ pub struct SchemaStatement {
     pub restarts: Vec<(ObjectId, i64)>,
     /// Whether the statement has CONCURRENTLY, which is not allowed in a transaction block.
     pub is_concurrent: bool,
+    /// The statement that runs instead if rows conflict in an index that this one rebuilds.
+    /// PostgreSQL replaces a function whatever the rows are.
+    pub on_conflict: Option<Box<SchemaStatement>>,
 }
 
 impl SchemaStatement {

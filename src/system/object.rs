@@ -138,11 +138,11 @@ pub(crate) fn indexes(table: &Table) -> Vec<CatalogIndex<'_>> {
         unique: index.unique,
         constraint: index.constraint,
         nulls_not_distinct: index.nulls_not_distinct,
-        columns: index.columns.clone(),
+        columns: index.written_columns(table),
         include: &index.options.include,
         deferrable: index.options.deferrable,
         initially_deferred: index.options.initially_deferred,
-        predicate: index.predicate.as_ref(),
+        predicate: index.written_predicate(),
         definition: Some(index),
     }));
     indexes

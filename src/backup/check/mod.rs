@@ -266,7 +266,7 @@ fn binding(context: &Context) -> Binding<'_> {
 fn check_expressions(table: &Arc<Table>, context: &Arc<Context>) -> Result<()> {
     scope::check()?;
     for index in &table.indexes {
-        for text in index.expressions() {
+        for text in index.computed_expressions() {
             let (expression, _) = table_expression(text, table, &binding(context))?;
             let is_fit = !index.unique || is_same_everywhere(&expression);
             expect(is_fit, &index.name, "has keys that replicas cannot compute")?;

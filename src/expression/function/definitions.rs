@@ -242,7 +242,8 @@ fn show<'a>(
 ) -> IndexDefinition<'a> {
     let printed =
         |sql: &StoredSql| deparse_stored::definition(sql, Some(table), context, is_pretty);
-    let columns = index.columns.iter().map(|column| {
+    let written = index.written_columns(table);
+    let columns = written.iter().map(|column| {
         let key = match &column.key {
             IndexKey::Column(id) => column_name(table, *id),
             IndexKey::Expression(text, _) => match printed(text) {
@@ -296,7 +297,7 @@ fn show<'a>(
         nulls_not_distinct: index.nulls_not_distinct,
         columns: columns.collect(),
         include: &index.options.include,
-        predicate: index.predicate.as_ref().map(|text| printed(text).text),
+        predicate: index.written_predicate().map(|text| printed(text).text),
     }
 }
 

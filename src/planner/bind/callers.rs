@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pyql_base::error::Result;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::{IndexKey, Table};
+use pyql_catalog::schema::Table;
 use pyql_catalog::stored_sql::{ObjectRef, StoredSql};
 use pyql_expression::deparse::identifier;
 use pyql_expression::expression::{Expression, ExpressionKind};
@@ -199,10 +199,10 @@ impl DdlPlanner<'_> {
                 .classes(of)
                 .flatten()
                 .any(|it| it.extension.map(CallTarget::Extension) == Some(called));
-            for column in &index.columns {
-                is_user |= matches!(&column.key, IndexKey::Expression(text, _) if uses(text)?);
+            for text in index.expressions() {
+                is_user |= uses(text)?;
             }
-            if is_user || index.predicate.as_ref().map_or(Ok(false), uses)? {
+            if is_user {
                 let object = format!(
                     "index {}",
                     self.relation_display_name(of.namespace, &index.name)

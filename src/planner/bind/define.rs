@@ -68,10 +68,30 @@ pub(super) struct DdlPlanner<'a> {
     pub(super) is_concurrent: bool,
     /// The routine that CREATE OR REPLACE has written anew, so that it loses its earlier authors.
     pub(super) replaced_routine: Option<ObjectId>,
+    /// Whether the indexes over a changed routine are rebuilt, or only named in a warning.
+    pub(super) rebuilds_indexes: bool,
 }
 
 impl Binder<'_> {
     pub(super) fn define(&mut self, statement: &Statement) -> Result<(Planned, Vec<OutputColumn>)> {
+        let mut planned = self.plan_definition(statement, true)?;
+        if let (Statement::Routine(_), Planned::Schema(first)) = (statement, &mut planned)
+            && first
+                .changes
+                .iter()
+                .any(|it| matches!(it, SchemaChange::AddIndex { .. }))
+            && let Planned::Schema(second) = self.plan_definition(statement, false)?
+        {
+            first.on_conflict = Some(Box::new(second));
+        }
+        Ok((planned, Vec::new()))
+    }
+
+    fn plan_definition(
+        &mut self,
+        statement: &Statement,
+        rebuilds_indexes: bool,
+    ) -> Result<Planned> {
         let mut planner = DdlPlanner {
             binding: self.binding,
             text: self.text,
@@ -94,6 +114,7 @@ impl Binder<'_> {
             is_only: false,
             is_concurrent: false,
             replaced_routine: None,
+            rebuilds_indexes,
             namespace: Namespace::Public,
         };
         let tag = self.define_with(&mut planner, statement).map_err(|error| {
@@ -109,7 +130,7 @@ impl Binder<'_> {
                 self.tables.push(table);
             }
         }
-        Ok((planner.finish(tag), Vec::new()))
+        Ok(planner.finish(tag))
     }
 
     /// Adds the changes of a statement, and returns its tag.
@@ -123,12 +144,8 @@ impl Binder<'_> {
         let tag = match statement {
             Statement::CreateTable(create) => planner.create_table(create)?,
             Statement::CreateTableAs(create) => {
-                if create
-                    .query
-                    .with
-                    .as_ref()
-                    .is_some_and(super::compound::writes)
-                {
+                let with = create.query.with.as_ref();
+                if with.is_some_and(super::compound::writes) {
                     let what = "CREATE TABLE AS with a data-modifying statement in WITH";
                     return Err(Error::unsupported(what));
                 }
@@ -163,9 +180,11 @@ impl Binder<'_> {
             Statement::Comment(comment) => planner.comment(comment)?,
             Statement::Type(statement) => planner.type_statement(statement)?,
             Statement::Privileges(statement) => planner.privilege_statement(statement)?,
+            Statement::Maintenance(it) => planner.reindex(&it.target)?,
             _ => return Err(Error::unsupported("this statement")),
         };
         planner.authorize_changes(is_allowed)?;
+        planner.follow_inlined_routines()?;
         planner.own_new_objects()?;
         planner.follow_row_types(statement.cascades())?;
         planner.drop_routines_without_types(statement.cascades())?;
@@ -204,6 +223,7 @@ impl<'a> DdlPlanner<'a> {
             column_fills: self.column_fills,
             restarts: self.restarts,
             is_concurrent: self.is_concurrent,
+            on_conflict: None,
         })
     }
 

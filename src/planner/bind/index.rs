@@ -159,7 +159,7 @@ impl DdlPlanner<'_> {
         });
         let filter = filter.transpose()?;
         let include = included(create, table)?;
-        let index = Index {
+        let mut index = Index {
             id: self.index_object(&create.parameters),
             name: String::new(),
             columns,
@@ -179,6 +179,9 @@ impl DdlPlanner<'_> {
                 ..IndexOptions::default()
             },
         };
+        if is_computed {
+            index.options.inlined = self.inlined_calls(create, table)?;
+        }
         Ok((index, keys, filter))
     }
 
@@ -209,7 +212,7 @@ impl DdlPlanner<'_> {
 
     /// Binds a key or the predicate, which must be immutable. If replicas compute it, it has the
     /// bodies of routines instead of their calls.
-    fn index_expression(
+    pub(super) fn index_expression(
         &self,
         table: &Arc<Table>,
         (clause, what): (Clause, &str),
@@ -243,7 +246,7 @@ impl DdlPlanner<'_> {
     fn index_text(&self, expr: &Expr, bound: &Expression, table: &Arc<Table>) -> Result<StoredSql> {
         let sql = self.text_of(expr, bound, Some(table))?;
         if sql.has_calls() && !visit::any(bound, &mut |it| it.called_routine().is_some()) {
-            self.resolved(&self.deparse(bound, Some(table)), Some(table))
+            self.inlined_text(bound, table)
         } else {
             Ok(sql)
         }
@@ -345,7 +348,7 @@ pub(super) fn key_names(table: &Table, index: &Index, schema: &Schema) -> String
     let name = |id: &ColumnId| table.column(*id).map_or("", |column| column.name.as_str());
     let included = index.options.include.iter().map(name);
     let mut names: Vec<String> = Vec::new();
-    for column in &index.columns {
+    for column in &index.written_columns(table) {
         let own = match &column.key {
             IndexKey::Column(id) => name(id).to_owned(),
             IndexKey::Expression(sql, _) => {

@@ -94,7 +94,7 @@ impl DdlPlanner<'_> {
     }
 
     /// A replica in PostgreSQL cannot drop the index on which a foreign key relies.
-    fn expect_unreferenced(&self, table: &Table, index: &Index) -> Result<()> {
+    pub(super) fn expect_unreferenced(&self, table: &Table, index: &Index) -> Result<()> {
         let columns = index
             .plain_columns()
             .filter(|_| index.unique)

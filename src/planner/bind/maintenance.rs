@@ -1,5 +1,5 @@
 //! VACUUM, ANALYZE, REINDEX and CLUSTER. They check the objects that they name. VACUUM and ANALYZE
-//! renew the statistics, and CLUSTER records its index. Replicas need no other maintenance.
+//! renew the statistics, CLUSTER records its index, and REINDEX rebuilds outdated indexes.
 
 use std::sync::Arc;
 
@@ -59,6 +59,14 @@ impl Binder<'_> {
         };
         self.tables.clear();
         self.system = false;
+        if *tag == "REINDEX"
+            && let (Planned::Schema(mut rebuild), columns) =
+                self.define(&Statement::Maintenance(Box::new(statement.clone())))?
+            && rebuild.changes.iter().any(|it| it.table().is_some())
+        {
+            rebuild.is_concurrent = *concurrently;
+            return Ok((Planned::Schema(rebuild), columns));
+        }
         let planned = Planned::Maintenance {
             tag,
             needs_own_transaction: has_several || *concurrently,

@@ -288,7 +288,7 @@ impl<'a> Binder<'a> {
             .scopes
             .last()
             .map(|it| it.clause)
-            .filter(|_| !self.stored);
+            .filter(|it| !self.stored || matches!(it, Clause::Index | Clause::Predicate));
         let is_in_index = matches!(clause, Some(Clause::Index | Clause::Predicate));
         let is_key = is_in_index && self.is_computed_key;
         self.check_call(routine)?;

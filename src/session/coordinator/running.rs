@@ -142,8 +142,32 @@ impl Session {
                 emptied: Some(view),
                 ..
             }) => Box::pin(self.refresh_view(*view, plan, parameters, schema)).await,
+            Statement::Schema(SchemaStatement {
+                on_conflict: Some(fallback),
+                ..
+            }) => Box::pin(self.run_with_fallback(plan, fallback, schema)).await,
             _ => self.run_current(plan, parameters, schema).await,
         }
+    }
+
+    /// Runs a schema statement, or its [`SchemaStatement::on_conflict`].
+    async fn run_with_fallback(
+        &mut self,
+        plan: &Arc<Plan>,
+        fallback: &SchemaStatement,
+        schema: Arc<Schema>,
+    ) -> Result<Reply, Refused> {
+        const CONFLICTS: [SqlState; 2] =
+            [SqlState::UNIQUE_VIOLATION, SqlState::EXCLUSION_VIOLATION];
+        match self.run_current(plan, Arc::default(), schema.clone()).await {
+            Err(Refused::Error(error)) if CONFLICTS.contains(&error.state()) => {}
+            ran => return ran,
+        }
+        let plan = Arc::new(Plan {
+            statement: Statement::Schema(fallback.clone()),
+            ..Plan::clone(plan)
+        });
+        self.run_current(&plan, Arc::default(), schema).await
     }
 
     /// Runs REFRESH MATERIALIZED VIEW as restricted work of the view's owner. The settings are as

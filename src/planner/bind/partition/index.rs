@@ -172,6 +172,7 @@ fn serves(own: &Index, wanted: &Index) -> bool {
     let essence = |index: &Index| {
         let mut options = IndexOptions {
             primary: false,
+            inlined: None,
             ..index.options.clone()
         };
         options.classes.resize(index.columns.len(), None);
