@@ -7,7 +7,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::coerce::Strength;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{
-    Body, CommonTableId, Distinct, From, OutputColumn, Query, RelationId, Select,
+    Body, CommonTableId, Derivation, Distinct, From, OutputColumn, Query, RelationId, Select,
 };
 use pyql_expression::{coerce, visit};
 use pyql_parser::syntax::{CommonTable, Cycle, Location, Name};
@@ -28,6 +28,7 @@ struct Trail {
     columns: Vec<usize>,
     /// The type of the record of one row.
     row: Type,
+    collation: Derivation,
     kind: RecursionClause,
 }
 
@@ -52,7 +53,10 @@ impl Tracking {
             if let RecursionClause::Cycle(mark, values) = &trail.kind {
                 all.push(column(mark, values[0].ty.clone()));
             }
-            all.push(column(&trail.name, trail.ty()));
+            all.push(OutputColumn {
+                collation: trail.collation.clone(),
+                ..column(&trail.name, trail.ty())
+            });
         }
         all
     }
@@ -140,6 +144,7 @@ impl Binder<'_> {
             RecursionClause::BreadthFirst => ("search", vec![("*DEPTH*".to_owned(), Type::Int8)]),
             RecursionClause::Cycle(..) => ("cycle", Vec::new()),
         };
+        let mut collations = vec![Derivation::default(); fields.len()];
         let mut columns = Vec::new();
         for Name { text, .. } in names {
             let Some(at) = all.iter().position(|it| it.name == *text) else {
@@ -151,12 +156,14 @@ impl Binder<'_> {
                 return Err(self.error(SqlState::DUPLICATE_COLUMN, location, message));
             }
             columns.push(at);
+            collations.push(all[at].collation.clone());
             fields.push((text.clone(), all[at].ty.clone()));
         }
         Ok(Trail {
             name: name.text.clone(),
             columns,
             row: Type::Row(fields.into()),
+            collation: Derivation::of_row(collations),
             kind,
         })
     }
