@@ -26,3 +26,15 @@ SELECT * FROM pg_timezone_abbrevs WHERE abbrev IN ('CEST', 'CET', 'PDT', 'EST') 
 SELECT count(*) FROM pg_stat_replication;
 SELECT archived_count FROM pg_stat_archiver;
 SELECT count(*) FROM pg_stat_statements;
+
+-- Row estimates follow the rows, also after pg_class was cached.
+CREATE TABLE estimated (id int PRIMARY KEY) PARTITION BY RANGE (id);
+CREATE TABLE estimated_rest PARTITION OF estimated DEFAULT;
+SELECT count(*) > 0 FROM pg_class;
+INSERT INTO estimated SELECT generate_series(1, 700);
+ANALYZE estimated;
+SELECT relname, reltuples, relkind = 'r' AND relpages > 0 FROM pg_class WHERE relname LIKE 'estimated%' ORDER BY 1;
+DELETE FROM estimated WHERE id > 500;
+ANALYZE estimated;
+SELECT reltuples, (SELECT count(*) FROM estimated) FROM pg_class WHERE oid = 'estimated_rest'::regclass;
+DROP TABLE estimated;

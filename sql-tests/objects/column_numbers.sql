@@ -1,0 +1,25 @@
+-- Hidden keys and the columns of type conversions use up no column numbers.
+CREATE TABLE log (a int);
+INSERT INTO log VALUES (2), (1);
+ALTER TABLE log ADD b text DEFAULT 'x';
+BEGIN;
+INSERT INTO log VALUES (3);
+ALTER TABLE log ADD PRIMARY KEY (a);
+ALTER TABLE log DROP CONSTRAINT log_pkey;
+INSERT INTO log VALUES (3);
+ALTER TABLE log ALTER b TYPE text USING b || a || (random() < 2);
+ALTER TABLE log ALTER b TYPE int USING nullif(length(b) + a, 7) + floor(random());
+ALTER TABLE log ADD c int UNIQUE;
+COMMIT;
+SELECT * FROM log ORDER BY a;
+CREATE TABLE copied AS SELECT 1 AS a;
+CREATE TABLE split (a int) PARTITION BY LIST (a);
+CREATE TABLE piece PARTITION OF split DEFAULT;
+ALTER TABLE copied ADD b int;
+ALTER TABLE split ADD b int;
+COMMENT ON COLUMN log.c IS 'third';
+SELECT table_name, column_name, ordinal_position FROM information_schema.columns WHERE table_schema = 'public' ORDER BY 1, 3;
+SELECT attname, attnum, col_description(attrelid, attnum) FROM pg_attribute WHERE attrelid = 'log'::regclass AND attnum > 0 ORDER BY 2;
+SELECT relname, relnatts FROM pg_class WHERE relnamespace = 'public'::regnamespace ORDER BY 1;
+SELECT conkey FROM pg_constraint WHERE conrelid = 'log'::regclass;
+SELECT DISTINCT refobjsubid FROM pg_depend WHERE refobjid = 'log'::regclass ORDER BY 1;

@@ -1,0 +1,53 @@
+-- Everything that calls a function follows CREATE OR REPLACE.
+\set VERBOSITY terse
+SET client_min_messages = error;
+CREATE FUNCTION clean(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT $1';
+CREATE FUNCTION norm(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT lower(public.clean($1))';
+CREATE TABLE tags (t text);
+CREATE UNIQUE INDEX ON tags (norm(t));
+CREATE TABLE slots (t text, EXCLUDE (clean(t) WITH =));
+CREATE TABLE flags (n int, t text) PARTITION BY LIST (n);
+CREATE UNIQUE INDEX ON flags (n) WHERE norm(t) = 'on';
+CREATE TABLE flags_rest PARTITION OF flags DEFAULT;
+CREATE TABLE copied (LIKE tags INCLUDING ALL);
+CREATE DOMAIN word AS text CHECK (norm(VALUE) <> 'bad');
+CREATE TABLE others (t word CHECK (norm(t) <> ''), d text DEFAULT norm(' D'), g text GENERATED ALWAYS AS (norm(t)) STORED);
+CREATE INDEX ON others (norm(t));
+CREATE VIEW normed AS SELECT norm(t) FROM tags;
+PREPARE normed AS SELECT norm(' P');
+EXECUTE normed;
+INSERT INTO tags VALUES ('b ');
+SELECT indexdef FROM pg_indexes WHERE schemaname = 'public' ORDER BY indexname;
+
+CREATE OR REPLACE FUNCTION clean(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT trim($1)';
+REINDEX TABLE tags;
+EXECUTE normed;
+-- A session of PostgreSQL caches the expressions of indexes.
+\connect
+SET client_min_messages = error;
+INSERT INTO tags VALUES ('a'), ('a ');
+INSERT INTO tags VALUES ('B') ON CONFLICT (norm(t)) DO NOTHING;
+INSERT INTO copied VALUES ('a'), ('a ');
+INSERT INTO slots VALUES ('a'), ('a ');
+INSERT INTO flags VALUES (1, 'on'), (1, 'on ');
+INSERT INTO others VALUES (' ');
+INSERT INTO others VALUES (' bad');
+INSERT INTO others VALUES (' X') RETURNING *;
+SELECT length(norm) FROM normed;
+
+-- Rows that conflict under the new definition fail REINDEX, and not the replacement.
+INSERT INTO tags VALUES ('bc');
+ALTER TABLE tags RENAME t TO tag;
+BEGIN;
+CREATE OR REPLACE FUNCTION norm(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT left($1, 1)';
+COMMIT;
+\connect
+SET client_min_messages = error;
+INSERT INTO copied VALUES ('xa'), ('xb');
+REINDEX INDEX tags_norm_idx;
+DELETE FROM tags WHERE tag = 'bc';
+REINDEX SCHEMA public;
+INSERT INTO tags VALUES ('bd');
+DROP FUNCTION clean;
+DROP FUNCTION norm CASCADE;
+SELECT indexname FROM pg_indexes WHERE schemaname = 'public';

@@ -1,0 +1,30 @@
+-- A query without ORDER BY keeps the order of a sorted subquery that comes first in its FROM.
+CREATE TABLE shops (id int PRIMARY KEY, name text);
+CREATE TABLE sales (id int PRIMARY KEY, shop int, amount int);
+CREATE INDEX ON sales (shop);
+INSERT INTO shops VALUES (0, 'a'), (1, 'b'), (2, 'c');
+INSERT INTO sales SELECT i, i % 3, i * 37 % 1009 FROM generate_series(1, 1000) i;
+ANALYZE shops, sales;
+CREATE VIEW best AS SELECT * FROM sales ORDER BY amount DESC;
+
+SELECT x.id FROM (SELECT * FROM sales ORDER BY amount DESC) x LEFT JOIN LATERAL (SELECT json_agg(s) FROM shops s WHERE s.id = x.shop) l ON true LIMIT 3;
+SELECT x.id, name FROM best x LEFT JOIN shops s ON s.id = shop LIMIT 4;
+SELECT x.id, name FROM best x JOIN shops s ON s.id = shop LIMIT 4;
+SELECT x.id, name FROM best x, shops s WHERE s.id = shop AND s.id = 1 LIMIT 4;
+SELECT x.id, n FROM best x, generate_series(0, shop) n WHERE x.id BETWEEN 26 AND 29;
+SELECT id, generate_series(1, 2) FROM best LIMIT 4;
+WITH x AS (SELECT * FROM best WHERE id > 9) SELECT x.id, name FROM x LEFT JOIN shops s ON s.id = shop LIMIT 4;
+WITH x AS MATERIALIZED (SELECT * FROM best) SELECT x.id, name FROM x JOIN shops s ON s.id = shop LIMIT 4;
+SELECT x.id FROM (SELECT id, shop FROM sales UNION ALL SELECT -id, shop FROM sales ORDER BY 1) x LEFT JOIN shops s ON s.id = shop LIMIT 3;
+SELECT (array_agg(x.id))[:4] FROM best x JOIN shops s ON s.id = shop;
+SELECT (ARRAY(SELECT x.id FROM best x JOIN shops s ON s.id = shop))[:4];
+SELECT x.id, row_number() OVER () FROM best x JOIN shops s ON s.id = shop ORDER BY 1 LIMIT 3;
+SELECT id, row_number() OVER () FROM best ORDER BY 1 LIMIT 3;
+SELECT id, count(*) OVER () FROM best LIMIT 3;
+SELECT shop, (array_agg(id))[:3] FROM (SELECT * FROM sales ORDER BY shop, amount) x GROUP BY shop ORDER BY shop;
+SELECT DISTINCT ON (shop) id FROM (SELECT * FROM sales ORDER BY shop, amount) x ORDER BY shop;
+SELECT id FROM best WHERE EXISTS (SELECT FROM shops s WHERE s.id = shop) LIMIT 3;
+SELECT id FROM best UNION ALL SELECT 0 LIMIT 3;
+CREATE TABLE ranks (place serial, sale int);
+INSERT INTO ranks (sale) SELECT x.id FROM best x JOIN shops s ON s.id = shop;
+SELECT * FROM ranks ORDER BY place LIMIT 3;
