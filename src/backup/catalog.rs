@@ -70,6 +70,9 @@ pub struct GroupDirectory {
     /// Whether the node that answers writes an archive.
     #[serde(default)]
     pub is_archived: bool,
+    /// The roles that users with CREATEROLE have created.
+    #[serde(default)]
+    pub created_by_users: BTreeSet<UserId>,
 }
 
 impl GroupDirectory {
@@ -79,6 +82,7 @@ impl GroupDirectory {
             .users
             .values()
             .filter(|it| it.kind != UserKind::Service);
+        let ids = roles.clone().map(|it| it.id);
         let databases = catalog.clusters.values();
         GroupDirectory {
             databases: databases
@@ -86,6 +90,7 @@ impl GroupDirectory {
                 .collect(),
             is_archived: dispatch.group.parts.log_retention.is_archived,
             time: Some(dispatch.group.log.node.clock.now()),
+            created_by_users: ids.filter(|it| catalog.creator_of(*it).is_some()).collect(),
             roles: roles.map(|it| (it.id, it.name.clone())).collect(),
             group: dispatch.group.log.node.group(),
             clusters: catalog
@@ -99,11 +104,14 @@ impl GroupDirectory {
     /// Gives the roles of an earlier catalog of a group the names that they have here, or are to get.
     ///
     /// A role of another group stands for the one with its name here. But a role that has only taken
-    /// over the name of a dropped or renamed one must not get that one's data.
+    /// over the name of a dropped or renamed one must not get that one's data, and neither must a role
+    /// whose name a user with CREATEROLE has chosen.
     pub fn rename_roles(&self, group: Uuid, old: &mut Catalog) {
         let by_name = BTreeMap::from_iter(self.roles.iter().map(|(id, name)| (name, id)));
         let before = old.users.clone();
-        let is_stranger = |id: &&UserId| group == self.group || before.contains_key(id);
+        let is_stranger = |id: &&UserId| {
+            group == self.group || before.contains_key(id) || self.created_by_users.contains(id)
+        };
         let users = Arc::make_mut(&mut old.users).values_mut();
         for user in users.filter(|it| it.kind != UserKind::Service) {
             let name = match self.roles.get(&user.id) {

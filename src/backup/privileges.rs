@@ -1,6 +1,6 @@
 //! The privilege checks for backups and restores, and the mapping of a backup's roles.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pyql_auth::account::is_admin;
@@ -138,7 +138,7 @@ pub fn check_name(name: &str) -> Result<()> {
 }
 
 /// Returns the schema with the roles of this group, and notes on what is left out. A role is
-/// found by its id, or else by its name.
+/// found by its id, or else by its name unless a stranger has chosen that name.
 ///
 /// Fails with 42501 if `user` could not give an object to its owner with ALTER: views and
 /// functions run with the privileges of their owners.
@@ -148,15 +148,9 @@ pub(super) fn with_own_roles(
     (user, owner): (&User, UserId),
     restore: &Restore,
 ) -> Result<(Schema, Vec<String>)> {
+    let own_ids = match_roles(definitions, catalog, (user, owner), restore)?;
     let find = |role: Role| match role {
-        Role::User(id) => {
-            let same = catalog
-                .users
-                .get(&id)
-                .filter(|it| it.kind != UserKind::Service);
-            let found = same.or_else(|| catalog.user_named(definitions.roles.get(&id)?));
-            found.map(|it| Role::User(it.id))
-        }
+        Role::User(id) => own_ids.get(&id).copied().map(Role::User),
         other => Some(other),
     };
     let missing = definitions
@@ -217,6 +211,48 @@ pub(super) fn with_own_roles(
         schema,
         Vec::from_iter((!missing.is_empty()).then_some(note)),
     ))
+}
+
+/// Returns the id that each role of a backup has in this group. A role whose name a stranger has
+/// taken (see [`Catalog::trusts_name`]) fails with 42501, or with `--no-owner` is left out.
+fn match_roles(
+    definitions: &Definitions,
+    catalog: &Catalog,
+    (user, owner): (&User, UserId),
+    restore: &Restore,
+) -> Result<BTreeMap<UserId, UserId>> {
+    let is_trusted = |role: UserId| {
+        let mut owned = catalog.clusters.values().filter(|it| it.owner == owner);
+        catalog.trusts_name(user.id, role)
+            || catalog.trusts_name(owner, role)
+            || owned.any(|it| Roles::of(catalog, it.id, owner).trusts_name(catalog, role))
+    };
+    let named = definitions
+        .schema
+        .named_roles()
+        .filter_map(|role| match role {
+            Role::User(id) => Some(id),
+            _ => None,
+        });
+    let mut own_ids = BTreeMap::new();
+    for id in BTreeSet::from_iter(named) {
+        let by_name = || catalog.user_named(definitions.roles.get(&id)?);
+        let by_id = catalog.users.get(&id);
+        let by_id = by_id.filter(|it| it.kind != UserKind::Service);
+        let Some(found) = by_id.or_else(by_name) else {
+            continue;
+        };
+        if found.id == id || is_trusted(found.id) {
+            own_ids.insert(id, found.id);
+        } else if !restore.no_owner {
+            let creator = catalog.describe_creator(found.id);
+            let message = format!("the backup may mean another role of the same name: {creator}");
+            return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message).hint(
+                "If you mean this role, grant it CONNECT on a database of the new owner. Or leave it out with --no-owner.",
+            ));
+        }
+    }
+    Ok(own_ids)
 }
 
 /// The objects of a data cluster's owner pass to the new owner. Fails if that would let the

@@ -4,14 +4,17 @@
 //! The users with whom the data cluster is shared have the privileges of its owner. An admin among
 //! these is a superuser in it; any other admin has what was granted, like everybody.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::id::{ClusterId, ColumnId, TableId, UserId};
 
+use super::account::lineage;
 use super::privilege::{Grants, Kind, Privileges, Role};
 use super::role::{READ_ALL, WRITE_ALL};
+use super::role_graph::RoleGraph;
 use super::schema::{Namespace, Schema};
 use super::{Catalog, Cluster, User, UserKind};
 
@@ -67,15 +70,41 @@ impl User {
     /// Whether the user may alter, grant and drop a role. With CREATEROLE these are the roles that
     /// it has created, unless an admin has given them more than it could, also by a membership.
     pub fn manages(&self, role: &User, users: &Users) -> bool {
-        let is_ordinary = |id: &UserId| {
-            users
-                .get(id)
-                .is_none_or(|it| it.kind != UserKind::Admin && !it.options.bypasses_row_security)
-        };
+        let is_ordinary = |id: &UserId| users.get(id).is_none_or(|it| !it.is_privileged());
         self.kind == UserKind::Admin
-            || self.options.creates_roles
-                && role.options.creator == Some(self.id)
-                && memberships(users, role.id, false).iter().all(is_ordinary)
+            || self.has_created(role) && memberships(users, role.id, false).iter().all(is_ordinary)
+    }
+
+    /// Returns the roles among `roles` that the user may grant and revoke: those that it manages,
+    /// and those on which it has ADMIN OPTION.
+    pub fn grantable(&self, roles: &[UserId], users: &Users) -> BTreeSet<UserId> {
+        let roles = roles.iter().filter_map(|id| users.get(id));
+        if self.kind == UserKind::Admin {
+            return roles.map(|role| role.id).collect();
+        }
+        let own = memberships(users, self.id, false).into_iter();
+        let own = own.filter_map(|id| users.get(&id));
+        let options = own.flat_map(|it| &it.options.member_of).filter(|it| *it.1);
+        let options = BTreeSet::from_iter(options.map(|it| *it.0));
+        let near_privileges = LazyCell::new(|| {
+            let privileged = users.values().filter(|it| it.is_privileged());
+            RoleGraph::new(users, false).members(privileged.map(|it| it.id))
+        });
+        let is_ordinary = |it: &User| !it.is_privileged() && !near_privileges.contains(&it.id);
+        let grantable = roles.filter(|role| {
+            role.kind != UserKind::Admin && options.contains(&role.id)
+                || self.has_created(role) && is_ordinary(role)
+        });
+        grantable.map(|role| role.id).collect()
+    }
+
+    fn has_created(&self, role: &User) -> bool {
+        self.options.creates_roles && role.options.creator == Some(self.id)
+    }
+
+    /// Whether the user has an attribute that only an admin can give.
+    fn is_privileged(&self) -> bool {
+        self.kind == UserKind::Admin || self.options.bypasses_row_security
     }
 }
 
@@ -102,6 +131,14 @@ impl Roles {
     /// Whether the user owns or shares the data cluster.
     pub fn is_sharer(&self, user: UserId) -> bool {
         user == self.owner || self.sharers.contains(&user)
+    }
+
+    /// Like [`Catalog::trusts_name`] for the users who own or share the data cluster. The owner also
+    /// vouches for a role by naming it in GRANT … ON DATABASE.
+    pub fn trusts_name(&self, catalog: &Catalog, role: UserId) -> bool {
+        catalog.trusts_name(self.owner, role)
+            || self.granted.contains_key(&role)
+            || lineage(&self.users, role).any(|it| self.is_sharer(it))
     }
 
     /// The role that a stored owner stands for.
@@ -242,16 +279,8 @@ impl Actor {
 
     /// Whether the actor may grant a role to others.
     pub fn administers(&self, role: &User) -> bool {
-        let users = &self.roles.users;
-        let has_option = |id: &UserId| {
-            let member = users.get(id);
-            member.is_some_and(|it| it.options.member_of.get(&role.id) == Some(&true))
-        };
-        self.user.as_ref().is_some_and(|user| {
-            user.manages(role, users)
-                || role.kind != UserKind::Admin
-                    && memberships(users, user.id, false).iter().any(has_option)
-        })
+        let mut own = self.user.iter();
+        own.any(|user| !user.grantable(&[role.id], &self.roles.users).is_empty())
     }
 
     pub fn owns(&self, schema: &Schema, oid: u32) -> bool {

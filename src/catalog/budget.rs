@@ -13,6 +13,10 @@ pub enum Limit {
     DefinitionBytesPerUser,
     /// The size of one replica of each data cluster.
     StorageBytesPerUser,
+    /// The [estimated size](super::footprint) of roles, their privileges on data clusters and their
+    /// settings.
+    CatalogBytes,
+    CatalogBytesPerUser,
 }
 
 /// The value that an admin has given a limit.
@@ -26,12 +30,14 @@ pub struct Setting {
 }
 
 impl Limit {
-    pub const ALL: [Limit; 5] = [
+    pub const ALL: [Limit; 7] = [
         Limit::Databases,
         Limit::DatabasesPerUser,
         Limit::DefinitionBytes,
         Limit::DefinitionBytesPerUser,
         Limit::StorageBytesPerUser,
+        Limit::CatalogBytes,
+        Limit::CatalogBytesPerUser,
     ];
 
     /// The name of the limit in `pyql.limits` and for `pyql.set_limit`.
@@ -42,10 +48,15 @@ impl Limit {
             Limit::DefinitionBytes => "definition_bytes",
             Limit::DefinitionBytesPerUser => "definition_bytes_per_user",
             Limit::StorageBytesPerUser => "storage_bytes_per_user",
+            Limit::CatalogBytes => "catalog_bytes",
+            Limit::CatalogBytesPerUser => "catalog_bytes_per_user",
         }
     }
 
     pub fn is_per_user(self) -> bool {
-        !matches!(self, Limit::Databases | Limit::DefinitionBytes)
+        !matches!(
+            self,
+            Limit::Databases | Limit::DefinitionBytes | Limit::CatalogBytes
+        )
     }
 }

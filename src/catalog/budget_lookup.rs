@@ -6,6 +6,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::id::UserId;
 
+use super::account::lineage;
 use super::budget::{Limit, Setting};
 use super::placement::Placement;
 use super::{Catalog, Cluster, User, UserKind};
@@ -27,11 +28,29 @@ const DEFINITION_BYTES_MAX: u64 = 256 << 20;
 /// The default limits of one user are the group's limits divided by this number.
 const USER_PART: u64 = 4;
 
+/// The default size of the catalog, and of one user's part. Every node goes through the catalog at
+/// each change of users, so these bound time rather than memory, and do not grow with the nodes.
+const CATALOG_BYTES: u64 = 32 << 20;
+const CATALOG_BYTES_PER_USER: u64 = 2 << 20;
+
 impl Catalog {
+    /// The user whose quota a role uses: its [account](super::account), unless an admin has set the
+    /// limit by name for the role or for one of its creators.
+    pub fn quota_holder(&self, limit: Limit, role: UserId) -> UserId {
+        let has_own = |user| {
+            let mut settings = self.limits.iter();
+            settings.any(|it| it.limit == limit && it.user == Some(user))
+        };
+        let lineage = lineage(&self.users, role);
+        let holder = lineage.reduce(|it, creator| if has_own(it) { it } else { creator });
+        holder.unwrap_or(role)
+    }
+
     /// The value of a limit for the data clusters of an owner; `None` if there is no limit.
     /// `disk` is the size of this node's disk in bytes. Admins have only the limits of the group
     /// and those that were set for them by name.
     pub fn limit(&self, limit: Limit, owner: UserId, disk: Option<u64>) -> Option<u64> {
+        let owner = self.quota_holder(limit, owner);
         let set_for = |user| {
             let mut settings = self.limits.iter();
             let found = settings.find(|it| it.limit == limit && it.user == user);
@@ -57,6 +76,8 @@ impl Catalog {
                 let bytes = nodes.map(|node| node.memory).min()? / DEFINITIONS_PART;
                 Some(bytes.clamp(DEFINITION_BYTES_MIN, DEFINITION_BYTES_MAX))
             }
+            Limit::CatalogBytes => Some(CATALOG_BYTES),
+            Limit::CatalogBytesPerUser => Some(CATALOG_BYTES_PER_USER),
             Limit::DatabasesPerUser => share(Limit::Databases),
             Limit::DefinitionBytesPerUser => share(Limit::DefinitionBytes),
             Limit::StorageBytesPerUser => {
@@ -68,8 +89,10 @@ impl Catalog {
 
     /// The data clusters that count towards a limit for an owner.
     pub fn counted(&self, limit: Limit, owner: UserId) -> impl Iterator<Item = &Arc<Cluster>> {
+        let holder = self.quota_holder(limit, owner);
         let clusters = self.clusters.values();
-        clusters.filter(move |cluster| !limit.is_per_user() || cluster.owner == owner)
+        clusters
+            .filter(move |it| !limit.is_per_user() || self.quota_holder(limit, it.owner) == holder)
     }
 
     pub fn set_limit(&mut self, limit: Limit, user: Option<UserId>, value: Option<u64>) {

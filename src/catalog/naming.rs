@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use pyql_types::id::{ClusterId, UserId};
 
-use super::actor::memberships;
+use super::role_graph::RoleGraph;
 use super::{Catalog, Cluster, NameBinding, SYSTEM_NAMES, User, UserKind};
 
 /// For each owner, the number of names that stay bound after their data clusters are gone.
@@ -55,7 +55,8 @@ impl Catalog {
 
     /// Binds the names of the data clusters that have become visible to users, and removes the
     /// oldest bindings of dropped ones. Called after each change of users or data clusters.
-    pub fn bind_names(&mut self) {
+    /// `graph` has the inherited memberships.
+    pub fn bind_names(&mut self, graph: &mut RoleGraph) {
         let mut clusters: Vec<_> = self.clusters.values().cloned().collect();
         clusters.sort_by_key(|cluster| cluster.created_at);
         let users = self.users.clone();
@@ -63,53 +64,16 @@ impl Catalog {
         let admins: Vec<UserId> = admins.map(|user| user.id).collect();
         // The names of the system's database work for everybody, so only an admin may take them.
         clusters.retain(|it| !SYSTEM_NAMES.contains(&&*it.name) || admins.contains(&it.owner));
-        self.inherit_bindings();
+        let mut bindings = BindingIndex::new(Arc::make_mut(&mut self.names));
+        bindings.inherit(graph);
         for cluster in &clusters {
             let admitted = cluster.access.iter().chain(&cluster.guests).copied();
-            self.bind(cluster, admitted.chain([cluster.owner]));
+            bindings.bind(cluster, admitted.chain([cluster.owner]));
         }
         for cluster in &clusters {
-            self.bind(cluster, admins.iter().copied());
+            bindings.bind(cluster, admins.iter().copied());
         }
         self.forget_retired_names();
-    }
-
-    /// Gives users the bindings of their roles for the names for which they have none.
-    fn inherit_bindings(&mut self) {
-        let users = self.users.clone();
-        for user in users
-            .values()
-            .filter(|user| !user.options.member_of.is_empty())
-        {
-            let roles = memberships(&users, user.id, true);
-            for at in 0..self.names.len() {
-                let binding = &self.names[at];
-                if roles[1..].iter().any(|role| binding.users.contains(role))
-                    && self.bound_owner(&binding.name, user.id).is_none()
-                {
-                    Arc::make_mut(&mut self.names)[at].users.insert(user.id);
-                }
-            }
-        }
-    }
-
-    /// Binds the name of a data cluster for those of these users who have no binding for it.
-    fn bind(&mut self, cluster: &Cluster, users: impl Iterator<Item = UserId>) {
-        let unbound = users.filter(|user| self.bound_owner(&cluster.name, *user).is_none());
-        let users: BTreeSet<UserId> = unbound.collect();
-        if users.is_empty() {
-            return;
-        }
-        let names = Arc::make_mut(&mut self.names);
-        let mut known = names.iter_mut();
-        match known.find(|it| it.name == cluster.name && it.owner == cluster.owner) {
-            Some(binding) => binding.users.extend(users),
-            None => names.push(NameBinding {
-                name: cluster.name.clone(),
-                owner: cluster.owner,
-                users,
-            }),
-        }
     }
 
     /// Whether a user can connect to any data cluster by a name.
@@ -127,11 +91,12 @@ impl Catalog {
         grantees: &[UserId],
         by_admin: bool,
     ) -> NameOffer<'_> {
+        let mut offered = RoleGraph::new(&self.users, true).members(grantees.iter().copied());
+        offered.extend(grantees);
         let lacks_name = |user: &&User| {
-            let mut roles = memberships(&self.users, user.id, true).into_iter();
             let is_named = |other: &&Arc<Cluster>| other.id == cluster.id;
-            cluster.admits(user.id)
-                && roles.any(|role| grantees.contains(&role))
+            offered.contains(&user.id)
+                && cluster.admits(user.id)
                 && !self
                     .clusters_named(&cluster.name, user)
                     .iter()
@@ -149,11 +114,12 @@ impl Catalog {
         let Some(cluster) = self.cluster(cluster).cloned() else {
             return;
         };
-        let names = Arc::make_mut(&mut self.names).iter_mut();
-        for binding in names.filter(|binding| binding.name == cluster.name) {
+        let users = BTreeSet::from_iter(users.iter().copied());
+        let names = Arc::make_mut(&mut self.names);
+        for binding in names.iter_mut().filter(|it| it.name == cluster.name) {
             binding.users.retain(|user| !users.contains(user));
         }
-        self.bind(&cluster, users.iter().copied());
+        BindingIndex::new(names).bind(&cluster, users.into_iter());
     }
 
     /// Updates the bindings of a name after its data cluster has changed its owner.
@@ -227,6 +193,64 @@ impl Catalog {
         self.clusters
             .values()
             .find(|cluster| cluster.id.oid() == oid)
+    }
+}
+
+/// The bindings with an index by name, so that binding all names takes one pass.
+struct BindingIndex<'a> {
+    bindings: &'a mut Vec<NameBinding>,
+    by_name: BTreeMap<String, IndexedName>,
+}
+
+#[derive(Default)]
+struct IndexedName {
+    /// The positions of the name's bindings, the oldest first.
+    positions: Vec<usize>,
+    /// The position of the oldest binding to each owner.
+    by_owner: BTreeMap<UserId, usize>,
+    /// The users in any of these bindings.
+    bound: BTreeSet<UserId>,
+}
+
+impl<'a> BindingIndex<'a> {
+    fn new(bindings: &'a mut Vec<NameBinding>) -> Self {
+        let mut by_name = BTreeMap::<String, IndexedName>::new();
+        for (position, binding) in bindings.iter().enumerate() {
+            let name = by_name.entry(binding.name.clone()).or_default();
+            name.positions.push(position);
+            name.by_owner.entry(binding.owner).or_insert(position);
+            name.bound.extend(&binding.users);
+        }
+        BindingIndex { bindings, by_name }
+    }
+
+    /// Gives users the oldest binding of their roles, for the names for which they have none.
+    fn inherit(&mut self, graph: &mut RoleGraph) {
+        for name in self.by_name.values_mut() {
+            graph.begin_search();
+            for position in &name.positions {
+                let users = &mut self.bindings[*position].users;
+                let members = graph.more_members(users.iter().copied());
+                users.extend(members.into_iter().filter(|it| name.bound.insert(*it)));
+            }
+        }
+    }
+
+    /// Binds the name of a data cluster for those of these users who have no binding for it.
+    fn bind(&mut self, cluster: &Cluster, users: impl Iterator<Item = UserId>) {
+        let name = self.by_name.entry(cluster.name.clone()).or_default();
+        let users = BTreeSet::from_iter(users.filter(|it| name.bound.insert(*it)));
+        if let Some(position) = name.by_owner.get(&cluster.owner) {
+            self.bindings[*position].users.extend(users);
+        } else if !users.is_empty() {
+            name.positions.push(self.bindings.len());
+            name.by_owner.insert(cluster.owner, self.bindings.len());
+            self.bindings.push(NameBinding {
+                name: cluster.name.clone(),
+                owner: cluster.owner,
+                users,
+            });
+        }
     }
 }
 

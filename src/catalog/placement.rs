@@ -31,7 +31,7 @@ pub struct Placement {
 }
 
 /// The parts of a [`Placement`] that a client sets, in the form in which it gives them.
-#[derive(Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlacementChange {
     pub voters: Option<i64>,

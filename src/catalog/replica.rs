@@ -30,6 +30,14 @@ impl Replica {
     /// The highest weight.
     pub const WEIGHT_MAX: u32 = 1000;
 
+    /// Cuts a reason to a length that fits into a log entry. It may quote the error of an external
+    /// database, which can have any length.
+    pub fn short_reason(mut reason: String) -> String {
+        const REASON_BYTES_MAX: usize = 4 << 10;
+        reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+        reason
+    }
+
     /// The weight of a new replica, unless its database has brought its own tables.
     pub fn default_weight() -> u32 {
         1

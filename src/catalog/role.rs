@@ -1,6 +1,6 @@
 //! The attributes and memberships of roles, and their privileges on data clusters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pyql_types::id::{ClusterId, UserId};
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,9 @@ pub struct RoleOptions {
     /// The role that has created this one, unless that was an admin.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub creator: Option<UserId>,
+    /// The role whose quotas this role shares since its creator was dropped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub charged_to: Option<UserId>,
     /// When the password expires, in microseconds since 2000-01-01 UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub valid_until: Option<i64>,
@@ -71,6 +74,30 @@ pub enum Granted {
     OnCluster(ClusterId, Privileges),
 }
 
+/// How a list of users changes the sharing of a data cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Sharing {
+    Grant,
+    Revoke,
+    /// Shares it with exactly these users, whoever shares it now.
+    Replace,
+}
+
+impl Sharing {
+    /// Returns who shares a data cluster after the change. The result never lists the `owner`.
+    pub fn apply(self, before: &[UserId], users: &[UserId], owner: UserId) -> Vec<UserId> {
+        let mut named = BTreeSet::from_iter(users);
+        let mut after = Vec::new();
+        if self != Sharing::Replace {
+            after.extend(before.iter().filter(|it| !named.contains(it)));
+        }
+        if self != Sharing::Revoke {
+            after.extend(users.iter().filter(|it| named.remove(it) && **it != owner));
+        }
+        after
+    }
+}
+
 impl RoleOptions {
     pub fn is_default(&self) -> bool {
         *self == RoleOptions::default()
@@ -98,7 +125,9 @@ impl RoleOptions {
     /// The oldest format whose nodes observe these options.
     pub fn format(&self) -> Format {
         let is_limited = self.valid_until.is_some() || self.connection_limit.is_some();
-        if is_limited || self.creates_roles || self.creator.is_some() {
+        if self.charged_to.is_some() {
+            Format::V0_5
+        } else if is_limited || self.creates_roles || self.creator.is_some() {
             Format::MORE_DEFINITIONS
         } else {
             Format::OLDEST

@@ -445,6 +445,8 @@ impl Groups {
 
     /// Has the tombstones of deleted members removed from the directory. Never returns.
     async fn forget_members(self: Arc<Self>) {
+        /// The maximum number of members in one command, so that it fits into a log entry.
+        const FORGOTTEN_MAX: usize = 10_000;
         let NodeParts { logs, runtime, .. } = &**self.parts();
         let node = logs.node.id();
         loop {
@@ -458,7 +460,8 @@ impl Groups {
             let numbers = Vec::from_iter(
                 tombstones
                     .map(|it| it.number)
-                    .filter(|it| logs.was_deleted(*it)),
+                    .filter(|it| logs.was_deleted(*it))
+                    .take(FORGOTTEN_MAX),
             );
             if !numbers.is_empty() {
                 let command = CatalogCommand::ForgetMembers { node, numbers };

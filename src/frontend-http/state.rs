@@ -97,7 +97,9 @@ impl Http {
     pub(crate) fn admin(&self, user: &User) -> Result<CatalogAdmin, Failure> {
         let admin = self.dispatch.admin().on_behalf_of(vec![user.id]);
         let now = self.dispatch.catalog().users.get(&user.id).cloned();
-        let is_same = now.is_some_and(|it| (it.kind, &it.options) == (user.kind, &user.options));
+        // Memberships do not count: no route depends on them, and other users can change them.
+        let rights = |it: &User| (it.kind, it.options.no_login, it.options.no_createdb);
+        let is_same = now.is_some_and(|it| rights(&it) == rights(user));
         is_same.then_some(admin).ok_or_else(Failure::unauthorized)
     }
 

@@ -1,4 +1,5 @@
-//! Checks a command against the [limits](pyql_catalog::budget) before it is proposed.
+//! Checks a command of a data cluster against the [limits](pyql_catalog::budget) before it is
+//! proposed.
 //!
 //! Only the leader checks. The state machine accepts whatever is in the log, so a node whose state
 //! exceeds the limits still starts, and commands that make the state smaller always pass.
@@ -6,21 +7,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::Result;
 use pyql_catalog::budget::Limit;
-use pyql_catalog::defaults::DefaultChange;
 use pyql_catalog::{Catalog, ClusterState};
 use pyql_types::id::{ClusterId, SchemaVersion};
-use serde::Serialize;
 
-use super::apply::preview;
-use super::command::{CatalogCommand, Command, SchemaEntry};
-
-/// The maximum encoded size of a command that describes a user, a data cluster or a replica.
-const RECORD_BYTES_MAX: usize = 16 << 10;
-
-/// The maximum size of the names and values of the settings for the same sessions.
-const DEFAULTS_BYTES_MAX: usize = 16 << 10;
+use super::bounds::{check_schema_work, encoded_size, too_large};
+use super::command::{Command, SchemaEntry};
 
 /// The maximum number of joined databases in a data cluster.
 const JOINED_MAX: usize = 32;
@@ -42,37 +35,27 @@ struct SchemaSize {
     is_exact: bool,
 }
 
-/// Whether a command can make the replicated state larger.
+/// Whether a command can make the replicated state larger, or can change the effect of such a
+/// command. These commands are checked and logged one at a time.
 pub(super) fn concerns(command: &Command) -> bool {
-    use CatalogCommand as C;
     match command {
         Command::Schema(_) | Command::AddReplica { .. } => true,
-        Command::Catalog(change) => matches!(
-            change.command,
-            C::CreateUser { .. }
-                | C::AlterUser { .. }
-                | C::RenameUser { .. }
-                | C::Defaults(_, DefaultChange::Set(..))
-                | C::CreateCluster { .. }
-                | C::RenameCluster { .. }
-        ),
+        Command::Catalog(change) => change.command.concerns_clients(),
         _ => false,
     }
 }
 
 impl SchemaSizes {
-    /// Fails with 53400 or 54000 if a command of `bytes` bytes would exceed a limit. `state`
+    /// Fails with 53400 or 54000 if a command would exceed a limit. `state`
     /// returns the state of a data cluster that has a member on this node.
     pub(super) fn check(
         &mut self,
         catalog: &Arc<Catalog>,
         state: impl Fn(ClusterId) -> Option<Arc<ClusterState>>,
         command: &Command,
-        bytes: usize,
     ) -> Result<()> {
         match command {
             Command::Schema(entry) => return self.check_schema(catalog, state, entry),
-            Command::Catalog(change) => check_catalog(catalog, &change.command)?,
             Command::AddReplica {
                 cluster,
                 endpoint,
@@ -84,17 +67,12 @@ impl SchemaSizes {
                 let others =
                     replicas.filter(|it| it.location.is_remote() && it.endpoint != *endpoint);
                 if others.count() >= JOINED_MAX {
-                    return too_large(format!(
+                    return Err(too_large(format!(
                         "at most {JOINED_MAX} databases can join a data cluster"
-                    ));
+                    )));
                 }
             }
             _ => {}
-        }
-        if bytes > RECORD_BYTES_MAX {
-            return too_large(format!(
-                "a user, a database or an endpoint is described by at most {RECORD_BYTES_MAX} bytes"
-            ));
         }
         Ok(())
     }
@@ -125,6 +103,7 @@ impl SchemaSizes {
         };
         self.settle(cluster.id, Some(entry.before));
         let changes = entry.all_changes();
+        check_schema_work(&cluster.schema, &changes)?;
         let growth = encoded_size(&changes) + STEP_BYTES * changes.len() as u64;
         let mut after = SchemaSize {
             version: SchemaVersion(entry.before.0 + 1),
@@ -178,41 +157,4 @@ impl SchemaSizes {
         );
         bytes
     }
-}
-
-fn check_catalog(catalog: &Arc<Catalog>, command: &CatalogCommand) -> Result<()> {
-    match command {
-        // A repeated command gets its first answer.
-        CatalogCommand::CreateCluster { id, owner, .. } if catalog.cluster(*id).is_none() => {
-            for limit in [Limit::DatabasesPerUser, Limit::Databases] {
-                let count = catalog.counted(limit, *owner).count() as u64;
-                if let Some(value) = catalog.limit(limit, *owner, None)
-                    && count >= value
-                {
-                    return Err(limit.exceeded(value));
-                }
-            }
-        }
-        CatalogCommand::Defaults(of, _) => {
-            let after = preview(catalog.clone(), [command])?;
-            let settings = after.defaults_of(*of).iter();
-            let sizes = settings.map(|(name, value)| name.len() + value.len());
-            if sizes.sum::<usize>() > DEFAULTS_BYTES_MAX {
-                return too_large(format!(
-                    "the settings of a role or database have at most {DEFAULTS_BYTES_MAX} bytes"
-                ));
-            }
-        }
-        _ => {}
-    }
-    Ok(())
-}
-
-fn too_large(message: String) -> Result<()> {
-    Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message))
-}
-
-/// The size in bytes with which definitions count towards the limits.
-pub fn encoded_size(value: &impl Serialize) -> u64 {
-    super::codec::encode(value).map_or(0, |bytes| bytes.len() as u64)
 }

@@ -2,18 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::archive::ArchiveChange;
 use pyql_catalog::budget::Limit;
 use pyql_catalog::collation::Definition;
 use pyql_catalog::defaults::{DefaultChange, DefaultScope};
 use pyql_catalog::group::{Format, Version};
 use pyql_catalog::joins::JoinChange;
-use pyql_catalog::placement::{GroupReport, Labels, MemberId, MemberRole, Placement};
-use pyql_catalog::role::{Attributes, RoleChange, RoleOptions};
-use pyql_catalog::{PeerAddress, ScramVerifier, TokenKey, UserKind};
+use pyql_catalog::placement::{
+    GroupReport, Labels, MemberId, MemberRole, Placement, PlacementChange,
+};
+use pyql_catalog::role::{Attributes, RoleChange, RoleOptions, Sharing};
+use pyql_catalog::{Catalog, PeerAddress, ScramVerifier, TokenKey, UserKind};
 use pyql_types::id::{ClusterId, Index, NodeId, UserId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+
+use super::condition::Condition;
 
 /// In debug builds, creating a data cluster with this name simulates a feature of
 /// [`Format::SIMULATED`].
@@ -24,10 +29,44 @@ const SIMULATED_FEATURE: &str = "next_format";
 pub struct CatalogChange {
     /// A random number by which a repetition is recognised. That gets the first answer again.
     pub id: Option<u64>,
-    /// The index up to which the sender had applied the system log when it checked the rights of
-    /// its user. The command is refused with 40001 if a right was taken away since.
+    /// The index up to which the sender had applied the system log when it sent the change. If any
+    /// privilege was revoked since, the change is *outdated*: it is refused, and a sender that still
+    /// waits sends it again. So a change that its sender has given up does not undo a later REVOKE.
     pub checked_at: Option<Index>,
     pub command: CatalogCommand,
+    /// The command is refused with 40001 unless all of these hold.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<Condition>,
+    /// Whether only [`CatalogCommand::BarChanges`] makes the change outdated. A sender sets this
+    /// after some refusals, so that other users cannot starve it with revocations.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ignores_revocations: bool,
+}
+
+impl CatalogChange {
+    /// A change that is sent once and has no conditions.
+    pub fn new(command: CatalogCommand) -> CatalogChange {
+        CatalogChange {
+            id: None,
+            checked_at: None,
+            command,
+            conditions: Vec::new(),
+            ignores_revocations: false,
+        }
+    }
+
+    /// Whether a revocation in this catalog has made the change outdated, which is final.
+    pub fn is_outdated_in(&self, catalog: &Catalog) -> bool {
+        !self.ignores_revocations && self.checked_at.is_some_and(|at| at < catalog.revoked_at)
+    }
+
+    pub(super) fn format(&self) -> Format {
+        if self.conditions.is_empty() && !self.ignores_revocations {
+            self.command.format()
+        } else {
+            self.command.format().max(Format::V0_5)
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -100,6 +139,14 @@ pub enum CatalogCommand {
         /// The time, in microseconds since 1970.
         at: i64,
     },
+    /// Changes who shares a data cluster.
+    Share {
+        cluster: ClusterId,
+        change: Sharing,
+        users: Vec<UserId>,
+    },
+    /// Replaces the list of users that the sender has read. Unlike [`CatalogCommand::Share`], it
+    /// conflicts with concurrent changes of the list.
     SetAccess {
         cluster: ClusterId,
         access: Vec<UserId>,
@@ -128,6 +175,12 @@ pub enum CatalogCommand {
         clusters: Vec<ClusterId>,
         owner: UserId,
     },
+    /// Changes the given parts of a placement.
+    ChangePlacement {
+        cluster: ClusterId,
+        change: PlacementChange,
+    },
+    /// Replaces the placement that the sender has read.
     SetPlacement {
         cluster: ClusterId,
         placement: Placement,
@@ -214,8 +267,38 @@ impl CatalogCommand {
             CatalogCommand::AlterUser { attributes, .. } => {
                 RoleOptions::default().with(*attributes).format()
             }
+            CatalogCommand::Share { .. }
+            | CatalogCommand::ChangePlacement { .. }
+            | CatalogCommand::SetLimit {
+                limit: Limit::CatalogBytes | Limit::CatalogBytesPerUser,
+                ..
+            } => Format::V0_5,
             _ => Format::OLDEST,
         }
+    }
+
+    /// Returns a command that has the same effect on `catalog` in formats before [`Format::V0_5`].
+    /// It must be computed again for each attempt.
+    pub fn for_older_nodes(&self, catalog: &Catalog) -> Result<CatalogCommand> {
+        let entry = |id: &ClusterId| catalog.cluster(*id).ok_or_else(no_cluster);
+        Ok(match self {
+            CatalogCommand::Share {
+                cluster,
+                change,
+                users,
+            } => {
+                let entry = entry(cluster)?;
+                CatalogCommand::SetAccess {
+                    cluster: *cluster,
+                    access: change.apply(&entry.access, users, entry.owner),
+                }
+            }
+            CatalogCommand::ChangePlacement { cluster, change } => CatalogCommand::SetPlacement {
+                cluster: *cluster,
+                placement: entry(cluster)?.placement.with(change)?,
+            },
+            other => other.clone(),
+        })
     }
 
     pub(super) fn adds_data(&self) -> bool {
@@ -259,10 +342,18 @@ impl CatalogCommand {
             C::Roles(change) => change.is_revoke,
             C::AlterUser { .. }
             | C::DropUser { .. }
+            | C::Share { .. }
             | C::SetAccess { .. }
             | C::SetOwner { .. }
             | C::BarChanges => true,
             _ => false,
         }
     }
+}
+
+pub(super) fn no_cluster() -> Error {
+    Error::new(
+        SqlState::INVALID_CATALOG_NAME,
+        "the database does not exist",
+    )
 }

@@ -17,6 +17,8 @@ use pyql_types::write::{Transaction, Write};
 use serde::{Deserialize, Serialize};
 
 pub use super::catalog_command::{CatalogChange, CatalogCommand};
+pub use super::checked_command::CheckedCommand;
+pub use super::condition::{Authority, Condition};
 
 /// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -123,7 +125,7 @@ impl Command {
     /// node has an older one.
     pub fn format(&self) -> Format {
         match self {
-            Command::Catalog(change) => change.command.format(),
+            Command::Catalog(change) => change.format(),
             Command::Schema(entry) => entry.format(),
             Command::Adopt { .. } => Format::SOURCES,
             _ => Format::OLDEST,
@@ -143,11 +145,7 @@ impl Command {
 impl From<CatalogCommand> for Command {
     /// A change that is proposed once, by the leader of the system group itself.
     fn from(command: CatalogCommand) -> Command {
-        Command::Catalog(Arc::new(CatalogChange {
-            id: None,
-            checked_at: None,
-            command,
-        }))
+        Command::Catalog(Arc::new(CatalogChange::new(command)))
     }
 }
 
@@ -246,6 +244,9 @@ pub struct Answer {
     pub refused: Option<([u8; 5], String)>,
     /// The result of [`CatalogCommand::AllocateReplica`].
     pub allocated: Option<ReplicaId>,
+    /// Whether a change was refused because of [`CatalogChange::checked_at`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_outdated: bool,
 }
 
 impl Answer {

@@ -24,12 +24,16 @@ pub mod fuzz;
 pub mod testing;
 
 mod apply;
+mod bounds;
 mod budget;
+mod catalog_budget;
 mod catalog_command;
 mod catalog_lease;
+mod checked_command;
 mod chunks;
 mod codec;
 mod commit_notice;
+mod condition;
 mod damage;
 mod damaged_members;
 mod demand;
@@ -88,8 +92,9 @@ use self::network::Network;
 use self::raft::{Group, Proposal, member_of};
 use self::state_machine::StateMachine;
 
-pub use apply::{FencingEntry, LoggedRecord, ReplicatedState, Signals, preview};
-pub use budget::encoded_size;
+pub use apply::{FencingEntry, LoggedRecord, ReplicatedState, Signals, preview, preview_checked};
+pub use bounds::{MAX_COMMAND_BYTES, check_bounds, encoded_size, entry_too_large};
+pub use catalog_budget::check_quota;
 pub use catalog_lease::CatalogLease;
 pub use damage::DamageSummary;
 pub use damaged_members::{Damage, DamagedMembers};
@@ -107,13 +112,6 @@ pub use network::{Call, PendingAnswer, Transport, no_transport};
 pub use recovery::{StoppedLog, StoppedLogs};
 pub use start::LogConfig;
 
-/// The maximum size of a command: far more than a sequencer puts into one
-/// entry, but small enough for the memory of all nodes.
-pub const MAX_COMMAND_BYTES: usize = 8 << 20;
-
-/// The maximum size of a chunk, which only exceeds that of other commands for a single large row.
-const MAX_CHUNK_BYTES: usize = 32 << 20;
-
 /// The number of entries that a closed member may have to replay when it is opened.
 const REPLAYED_MAX: u64 = 32;
 
@@ -123,12 +121,6 @@ const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
 /// The time without a call from the leader after which the leader ends the sessions of this node's
 /// clients.
 const UNREACHED_MAX: Scaled = Scaled::from_secs(2);
-
-/// The error 54000 for a command of more than `limit` bytes.
-pub fn entry_too_large(limit: usize) -> Error {
-    let message = format!("one log entry holds at most {limit} bytes");
-    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-}
 
 /// The log of one group on this node. Clones share everything except the fencing entry under which
 /// they propose.
@@ -231,20 +223,12 @@ impl Log {
             let time = Some(self.node.clock.stamp());
             let proposal = Proposal::new(command, self.fencing_index(), request, time);
             let proposal = proposal.map_err(|error| Error::internal(error.to_string()))?;
-            let is_chunk = matches!(*proposal.command, Command::Chunk(_));
-            let limit = if is_chunk {
-                MAX_CHUNK_BYTES
-            } else {
-                MAX_COMMAND_BYTES
-            };
-            if proposal.size() > limit {
-                return Err(entry_too_large(limit));
-            }
+            bounds::check(&proposal.command, proposal.size())?;
             let mut alone = None;
             if budget::concerns(&proposal.command) {
                 alone = Some(self.budget.lock().await);
                 self.check_leading()?;
-                self.check_budget(&proposal)?;
+                self.check_budget(&proposal.command).await?;
             }
             if proposal.command.adds_data() {
                 self.check_other_disks()?;
@@ -274,12 +258,17 @@ impl Log {
         })
     }
 
-    fn check_budget(&self, proposal: &Proposal) -> Result<()> {
+    async fn check_budget(&self, command: &Command) -> Result<()> {
         let catalog = self.node.catalog();
+        if let Command::Catalog(change) = command {
+            let change = change.clone();
+            let check = move || catalog_budget::check(&catalog, &change);
+            return self.runtime.blocking(check).await;
+        }
         let states = self.node.clusters.read();
         let state = |id| states.get(&id)?.with_state(|it| it.cluster.clone());
         let mut sizes = self.node.schema_sizes.lock();
-        sizes.check(&catalog, state, &proposal.command, proposal.size())
+        sizes.check(&catalog, state, command)
     }
 
     /// The state of the data cluster; `None` in the system group, before the data cluster is

@@ -1,8 +1,8 @@
 //! The state machine, which applies entries and publishes its state to the rest of the node.
 //!
 //! The state is in memory. The log and one snapshot, taken at the last
-//! compaction, are durable. At start the snapshot is loaded, and openraft
-//! applies the entries after it.
+//! compaction, are durable. At start the snapshot is loaded, and the entries
+//! after it are replayed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,6 +19,9 @@ use super::codec;
 use super::command::Answer;
 use super::raft::{Entry, LogId, Membership, SnapshotMeta, command};
 use super::store::Store;
+
+/// The size of the entries that are read at once when the log is replayed.
+const REPLAY_BYTES: usize = 4 << 20;
 
 /// A handle to the replicated state. Cheap to clone.
 #[derive(Clone)]
@@ -69,6 +72,20 @@ impl StateMachine {
             #[cfg(any(test, feature = "testing"))]
             system: std::sync::OnceLock::new(),
         })))
+    }
+
+    /// Applies the stored entries that are known to be committed. openraft would read 64 entries at
+    /// once whatever their size, which can take more memory than the node has.
+    pub(super) async fn replay(&self) -> Result<(), String> {
+        let store = self.store();
+        let end = store.committed().map_or(0, |it| it.index + 1);
+        let mut next = self.position().0.map_or(0, |it| it.index + 1);
+        while next < end {
+            let entries = store.entries(next, end - 1, REPLAY_BYTES).await?;
+            next += entries.len() as u64;
+            self.apply_entries(entries);
+        }
+        Ok(())
     }
 
     pub(super) fn set_running(&self) {

@@ -1,8 +1,8 @@
 //! Changes users, data clusters and privileges in the catalog, from any node.
 //!
 //! A session in a data cluster runs at that cluster's leader, which forwards its changes to the
-//! leader of the system group. Such a change applies only if no right was taken away since the
-//! session checked its own. If it is for a client of another node, the data cluster's log first
+//! leader of the system group. Such a change applies only while its [conditions](CheckedCommand)
+//! hold. If it is for a client of another node, the data cluster's log first
 //! records the intent, and the system log keeps an idempotency record with the change. A later
 //! leader that finds the intent [bars](CatalogAdmin::was_logged) the change, and then knows its outcome.
 
@@ -14,11 +14,14 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Scaled;
-use pyql_catalog::actor::memberships;
 use pyql_catalog::collation::Definition;
+use pyql_catalog::group::Format;
 use pyql_catalog::role::RoleOptions;
 use pyql_catalog::{Catalog, ScramVerifier, UserKind};
-use pyql_log::command::{Answer, CatalogChange, CatalogCommand, Command};
+use pyql_log::command::{
+    Answer, CatalogChange, CatalogCommand, CheckedCommand, Command, Condition,
+};
+use pyql_log::{check_bounds, preview};
 use pyql_types::datetime::format::write_date;
 use pyql_types::datetime::{MICROSECONDS_PER_DAY, UNIX_EPOCH_DAYS};
 use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId, UserId};
@@ -36,8 +39,11 @@ const CLUSTER_READY_MAX: Scaled = Scaled::from_secs(10);
 /// The time for which a client waits for the removal of a node to finish.
 const REMOVAL_MAX: Scaled = Scaled::from_secs(10);
 
-/// How often a change is sent again because the rights of others have changed meanwhile.
-const RECHECKS_MAX: u32 = 32;
+/// How often a change is sent if it is [outdated](CatalogChange::checked_at) each time.
+const ATTEMPTS_MAX: u32 = 32;
+
+/// The number of attempts after which a change [ignores revocations](CatalogChange::ignores_revocations).
+const STRICT_ATTEMPTS: u32 = 2;
 
 /// Changes the catalog on behalf of one statement or request. Each change returns when all nodes
 /// know it, or can no longer serve clients.
@@ -51,11 +57,13 @@ pub struct CatalogAdmin {
 
 /// The state in which some users had the right to a change.
 struct CheckedRights {
+    /// See [`CatalogChange::checked_at`].
     at: Index,
+    /// The catalog at the check, with the caller's own changes since then but nobody else's.
     catalog: Arc<Catalog>,
+    /// The caller's last change, which is added to `catalog` only if another change follows.
+    logged: Option<CatalogCommand>,
     users: Vec<UserId>,
-    /// Whether their rights have stayed the same since the first check.
-    are_same: bool,
 }
 
 impl CatalogAdmin {
@@ -69,7 +77,7 @@ impl CatalogAdmin {
     }
 
     /// Makes the changes depend on the rights that these users have now, which the caller is about
-    /// to check.
+    /// to check. The first user is the one who has logged in.
     pub fn on_behalf_of(self, users: Vec<UserId>) -> CatalogAdmin {
         let at = self.group.parts.logs.system.position().applied;
         let catalog = self.group.catalog();
@@ -77,7 +85,7 @@ impl CatalogAdmin {
             at,
             catalog,
             users,
-            are_same: true,
+            logged: None,
         };
         CatalogAdmin {
             checked: Some(Mutex::new(checked)),
@@ -92,12 +100,37 @@ impl CatalogAdmin {
 
     /// Logs a change. If the log refuses it, returns the reason as an error.
     pub async fn change(&self, command: CatalogCommand) -> Result<()> {
+        self.change_checked(self.with_conditions(command)).await
+    }
+
+    /// Like [`CatalogAdmin::change`], for a command that already has its conditions.
+    pub async fn change_checked(&self, command: CheckedCommand) -> Result<()> {
         self.send(command, self.request).await.map(drop)
+    }
+
+    /// Adds the conditions under which a command still means what the caller has checked.
+    pub fn with_conditions(&self, command: CatalogCommand) -> CheckedCommand {
+        let Some(mut checked) = self.checked.as_ref().map(Mutex::lock) else {
+            let conditions = Vec::new();
+            return CheckedCommand {
+                command,
+                conditions,
+            };
+        };
+        // The preview fails if the change was about an object that is newer than the check.
+        if let Some(logged) = checked.logged.take()
+            && let Ok(catalog) = preview(checked.catalog.clone(), [&logged])
+        {
+            checked.catalog = catalog;
+        }
+        CheckedCommand::new(command, &checked.catalog, &checked.users)
     }
 
     /// Like [`CatalogAdmin::change`], but the request does not count as done with it.
     pub async fn prepare(&self, command: CatalogCommand) -> Result<()> {
-        self.send(command, None).await.map(drop)
+        self.send(self.with_conditions(command), None)
+            .await
+            .map(drop)
     }
 
     /// Logs an idempotency record for a request that is about to change things in several steps.
@@ -114,7 +147,8 @@ impl CatalogAdmin {
         let link = &self.group.parts.link;
         if self.group.log.cluster_id().is_some() {
             let barred = async {
-                let (index, _) = self.send(CatalogCommand::BarChanges, None).await?;
+                let bar = self.with_conditions(CatalogCommand::BarChanges);
+                let (index, _) = self.send(bar, None).await?;
                 link.apply(index).await
             };
             let barred = barred.await;
@@ -138,26 +172,40 @@ impl CatalogAdmin {
 
     fn send(
         &self,
-        command: CatalogCommand,
+        command: CheckedCommand,
         request: Option<Relayed>,
     ) -> BoxFuture<'_, Result<(Index, Answer)>> {
         Box::pin(async move {
-            for _ in 0..RECHECKS_MAX {
-                let checked_at = self.checked.as_ref().map(|it| it.lock().at);
-                let change = CatalogChange {
-                    id: Some(self.group.runtime.random_u64()),
-                    checked_at,
-                    command: command.clone(),
+            check_bounds(&command.command)?;
+            let mut attempts_with_conditions = 0;
+            for _ in 0..ATTEMPTS_MAX {
+                let catalog = self.group.catalog();
+                let logs_conditions = catalog.common_format() >= Format::V0_5;
+                let mut change = if logs_conditions {
+                    attempts_with_conditions += 1;
+                    CatalogChange {
+                        conditions: command.conditions.clone(),
+                        ignores_revocations: attempts_with_conditions > STRICT_ATTEMPTS,
+                        ..CatalogChange::new(command.command.clone())
+                    }
+                } else {
+                    // During an upgrade this node checks the conditions itself. A revocation after
+                    // the check makes the change outdated, and the next attempt checks again.
+                    Condition::check_all(&command.conditions, &catalog)?;
+                    CatalogChange::new(command.command.for_older_nodes(&catalog)?)
                 };
-                let (index, answer) = self.log(change, request).await?;
+                change.id = Some(self.group.runtime.random_u64());
+                change.checked_at = self.checked.as_ref().map(|it| it.lock().at);
+                let (index, answer) = self.log(change.clone(), request).await?;
                 // A node that does not receive the entry loses its lease.
                 let _ = self.group.parts.link.apply(index).await;
                 let result = answer.check();
-                let is_outdated = |it: &Error| it.state() == SqlState::SERIALIZATION_FAILURE;
-                let is_outdated = result.as_ref().is_err_and(is_outdated)
-                    && checked_at.is_some_and(|at| at < self.group.catalog().revoked_at);
-                let has_same_rights = self.recheck(index);
-                if !(is_outdated && has_same_rights) {
+                self.advance(index, result.is_ok().then_some(&command.command));
+                // The answer of an older leader does not say whether the change was outdated.
+                let is_conflict = |it: &Error| it.state() == SqlState::SERIALIZATION_FAILURE;
+                let seems_outdated = result.as_ref().is_err_and(is_conflict)
+                    && change.is_outdated_in(&self.group.catalog());
+                if !answer.is_outdated && !seems_outdated {
                     return result.map(|()| (index, answer));
                 }
                 // The change may have been barred by a later leader of this group.
@@ -199,20 +247,12 @@ impl CatalogAdmin {
             .await
     }
 
-    /// Moves the check of the rights forward to an entry. Returns whether they are as before.
-    fn recheck(&self, index: Index) -> bool {
-        let Some(checked) = &self.checked else {
-            return false;
-        };
-        let mut checked = checked.lock();
-        let now = self.group.catalog();
-        let before = std::mem::replace(&mut checked.catalog, now.clone());
-        checked.at = index.min(self.group.parts.logs.system.position().applied);
-        checked.are_same &= checked
-            .users
-            .iter()
-            .all(|user| keeps_rights(*user, &before, &now));
-        checked.are_same
+    /// Notes the entry of an attempt, and its command if that has taken effect.
+    fn advance(&self, index: Index, logged: Option<&CatalogCommand>) {
+        if let Some(mut checked) = self.checked.as_ref().map(Mutex::lock) {
+            checked.at = index.min(self.group.parts.logs.system.position().applied);
+            checked.logged = logged.cloned();
+        }
     }
 
     pub(super) async fn allocate_replica(
@@ -220,9 +260,8 @@ impl CatalogAdmin {
         cluster: ClusterId,
         joined: Option<uuid::Uuid>,
     ) -> Result<ReplicaId> {
-        let (_, answer) = self
-            .send(CatalogCommand::AllocateReplica { cluster, joined }, None)
-            .await?;
+        let command = self.with_conditions(CatalogCommand::AllocateReplica { cluster, joined });
+        let (_, answer) = self.send(command, None).await?;
         answer
             .allocated
             .ok_or_else(|| Error::internal("no replica id was allocated"))
@@ -393,21 +432,6 @@ impl CatalogAdmin {
         self.change(CatalogCommand::RenameCluster { id, name })
             .await
     }
-}
-
-/// Whether a user has the same roles with the same attributes in a later catalog, and still owns
-/// the same data clusters.
-fn keeps_rights(user: UserId, before: &Catalog, now: &Catalog) -> bool {
-    let rights = |catalog: &Catalog, id| {
-        catalog
-            .users
-            .get(&id)
-            .map(|it| (it.kind, it.options.clone()))
-    };
-    let mut roles = memberships(&before.users, user, false).into_iter();
-    let mut owned = before.clusters.values().filter(|it| it.owner == user);
-    roles.all(|id| rights(before, id) == rights(now, id))
-        && owned.all(|it| now.cluster(it.id).is_none_or(|it| it.owner == user))
 }
 
 /// Role names that have a special meaning in GRANT and similar statements.

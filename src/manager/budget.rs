@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use pyql_catalog::Cluster;
 use pyql_catalog::budget::Limit;
+use pyql_catalog::footprint::Footprint;
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::storage::StorageAllowance;
 use pyql_types::id::UserId;
@@ -36,15 +37,22 @@ pub async fn keep_measuring(parts: &NodeParts) {
 pub fn usage(parts: &NodeParts, limit: Limit, owner: UserId) -> (Option<u64>, u64) {
     let node = &parts.logs.node;
     let catalog = node.catalog();
-    let used = catalog.counted(limit, owner).map(|cluster| match limit {
-        Limit::Databases | Limit::DatabasesPerUser => 1,
-        Limit::DefinitionBytes | Limit::DefinitionBytesPerUser => node.definition_bytes(cluster),
-        Limit::StorageBytesPerUser => match parts.led(cluster.id) {
-            Some(led) => led.sequencer.storage.measured().file_bytes,
-            None => cluster.group.report.storage_bytes,
-        },
-    });
-    (node.limit(limit, owner), used.sum())
+    let counted = catalog.counted(limit, owner);
+    let stored = |cluster: &Arc<Cluster>| match parts.led(cluster.id) {
+        Some(led) => led.sequencer.storage.measured().file_bytes,
+        None => cluster.group.report.storage_bytes,
+    };
+    let used = match limit {
+        Limit::Databases | Limit::DatabasesPerUser => counted.count() as u64,
+        Limit::DefinitionBytes | Limit::DefinitionBytesPerUser => {
+            counted.map(|it| node.definition_bytes(it)).sum()
+        }
+        Limit::StorageBytesPerUser => counted.map(stored).sum(),
+        Limit::CatalogBytes | Limit::CatalogBytesPerUser => {
+            Footprint::of(&catalog).used(limit, owner)
+        }
+    };
+    (node.limit(limit, owner), used)
 }
 
 /// Tells each sequencer on this node how much the data clusters of its owner have left.
@@ -52,11 +60,12 @@ pub async fn measure_storage(parts: &NodeParts) {
     // An older measurement must not replace the allowances of a newer one.
     let _alone = parts.measuring.lock().await;
     let catalog = parts.logs.node.catalog();
+    let holder = |entry: &Cluster| catalog.quota_holder(STORAGE, entry.owner);
     let mut by_owner = BTreeMap::<UserId, Vec<_>>::new();
     for cluster in parts.all_led() {
         if let Some(entry) = catalog.cluster(cluster.id) {
             cluster.measure_storage().await;
-            by_owner.entry(entry.owner).or_default().push(cluster);
+            by_owner.entry(holder(entry)).or_default().push(cluster);
         }
     }
     if by_owner.is_empty() {
@@ -64,7 +73,7 @@ pub async fn measure_storage(parts: &NodeParts) {
     }
     let mut used = BTreeMap::<UserId, u64>::new();
     for entry in catalog.clusters.values() {
-        *used.entry(entry.owner).or_default() += used_by(parts, entry);
+        *used.entry(holder(entry)).or_default() += used_by(parts, entry);
     }
     for (owner, clusters) in by_owner {
         let limit = parts.logs.node.limit(STORAGE, owner);

@@ -32,7 +32,7 @@ const WORTHWHILE_AT_CLOSING: CompactionThreshold = CompactionThreshold {
 };
 
 /// The number of entries that the system log keeps, so that a node that lags a little needs no
-/// snapshot.
+/// snapshot. It keeps fewer if they have more bytes than are worth a compaction.
 const SYSTEM_ENTRIES_KEPT: u64 = 256;
 
 /// The removable bytes of all logs of a node. Its groups share them, and also those that are kept
@@ -177,12 +177,11 @@ impl Compactor {
     /// Returns the last index that no replica needs any more, or `None` while this is unknown.
     async fn truncation_index(&self, last_scan: &mut Option<LogScan>) -> Result<Option<Index>> {
         let state = self.group.log.state();
-        let Some(replicas) = &self.replicas else {
-            return Ok(Some(Index(
-                state.applied.0.saturating_sub(SYSTEM_ENTRIES_KEPT),
-            )));
-        };
         let LogScan { reach, old } = self.scan(&state, last_scan).await?;
+        let Some(replicas) = &self.replicas else {
+            let by_count = Index(state.applied.0.saturating_sub(SYSTEM_ENTRIES_KEPT));
+            return Ok(Some(by_count.max(old).min(state.applied)));
+        };
         replicas.advance_past(old);
         Ok(replicas.truncation_index(reach))
     }

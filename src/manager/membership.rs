@@ -366,10 +366,15 @@ impl Membership {
     fn closure(&self, state: &ClusterState, known: Option<&Closure>) -> Option<Closure> {
         let index = self.group.log.position().applied;
         let known = known.filter(|it| it.index == index);
+        // Version 0.4 has stored reasons of any length.
+        let shortened = |replica: &Replica| Replica {
+            reason: replica.reason.clone().map(Replica::short_reason),
+            ..replica.clone()
+        };
         self.cluster.replicas.idle.is_closing().then(|| Closure {
             at: known.map_or_else(|| self.group.log.node.clock.now(), |it| it.at),
             index,
-            replicas: state.replicas.values().cloned().collect(),
+            replicas: state.replicas.values().map(shortened).collect(),
         })
     }
 

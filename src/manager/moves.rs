@@ -28,9 +28,9 @@ impl CatalogAdmin {
             return Err(refused("no node has these labels".to_owned()));
         }
         let voters = placement.voters as usize;
-        self.change(CatalogCommand::SetPlacement {
+        self.change(CatalogCommand::ChangePlacement {
             cluster: cluster.id,
-            placement,
+            change: change.clone(),
         })
         .await?;
         Ok((admitted < voters)

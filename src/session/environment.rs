@@ -23,6 +23,7 @@ use pyql_manager::admin::CatalogAdmin;
 use pyql_planner::Plan;
 use pyql_types::Type;
 use pyql_types::datetime::UNIX_EPOCH;
+use pyql_types::id::UserId;
 use pyql_types::packed::Kind;
 use pyql_types::settings::Io;
 
@@ -105,11 +106,18 @@ impl Environment {
     /// Returns the means to change the catalog as long as the session's roles keep the rights that
     /// they have now. [`Environment::check_access`] must follow.
     pub(crate) fn catalog_admin(&self) -> CatalogAdmin {
+        self.dispatch.admin().on_behalf_of(self.acting_users())
+    }
+
+    /// The users whose privileges a statement needs: the user who has logged in, followed by the
+    /// current role and the authors of the running code.
+    pub(crate) fn acting_users(&self) -> Vec<UserId> {
+        let login = self.identity.user().id;
         let current = self.identity.actor().user.as_ref().map(|it| it.id);
-        let users = self.identity.authors().iter().chain(current);
-        self.dispatch
-            .admin()
-            .on_behalf_of(users.chain([self.identity.user().id]).collect())
+        let others = current.into_iter().chain(self.identity.authors().iter());
+        let mut users = vec![login];
+        users.extend(others.filter(|it| *it != login));
+        users
     }
 
     /// Whether a plan is still valid: neither the schema nor the search path
@@ -315,7 +323,7 @@ impl Environment {
         }
         let own = self.identity.user();
         let roles = &mut self.block.roles;
-        roles.refresh(&self.dispatch, &self.effects, own)?;
+        roles.refresh(&self.dispatch, &self.effects)?;
         let id = self.database.cluster().id;
         let changed = self.database.cluster().log.node.with_catalog(|logged| {
             let catalog = roles.catalog().unwrap_or(logged);

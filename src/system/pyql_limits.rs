@@ -2,6 +2,7 @@
 
 use pyql_auth::account::is_admin;
 use pyql_catalog::budget::Limit;
+use pyql_catalog::footprint::Footprint;
 use pyql_catalog::schema::Namespace;
 use pyql_catalog::{User, UserKind};
 use pyql_types::{Type, Value};
@@ -22,8 +23,18 @@ pub(super) fn relation() -> Relation {
 
 /// The limits of the user; for an admin those of all users and of the group.
 fn limits(view: &CatalogView) -> SparseRows {
+    let footprint = Footprint::of(&view.catalog);
     let row = |limit: Limit, owner: Option<&User>| {
-        let (value, used) = view.live.usage(limit, owner.unwrap_or(&view.user).id);
+        let id = owner.unwrap_or(&view.user).id;
+        // Measuring the catalog again for each user would take quadratic time.
+        let (value, used) = if limit == Limit::CatalogBytesPerUser {
+            (
+                view.catalog.limit(limit, id, None),
+                footprint.used(limit, id),
+            )
+        } else {
+            view.live.usage(limit, id)
+        };
         vec![
             Value::text(limit.name()),
             optional(owner.map(|owner| owner.name.as_str())),

@@ -3,13 +3,15 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::actor::Roles;
 use pyql_catalog::privilege::Role;
+use pyql_types::id::UserId;
+use pyql_types::name::quote;
 
 use super::names::{DATABASE_OWNER_NAME, DATABASE_OWNER_ROLE};
 use crate::context::Context;
 
-/// The role that owns everything in most dumps of PostgreSQL. Unless a user has this name, it
-/// stands for the owner of the data cluster.
-const USUAL_OWNER: &str = "postgres";
+/// The role that owns everything in most dumps of PostgreSQL. Unless an admin has created a user
+/// with this name, it stands for the owner of the data cluster.
+pub const USUAL_OWNER: &str = "postgres";
 
 /// Finds a role other than PUBLIC by its name.
 pub fn named(name: &str, context: &Context) -> Result<Role> {
@@ -28,9 +30,39 @@ pub fn specified(name: &str, context: &Context) -> Result<Role> {
             .role()
             .ok_or_else(|| unknown(&context.actor.name)),
         "session_user" => named(&session_user(context), context),
-        USUAL_OWNER => Ok(named(name, context).unwrap_or(Role::User(context.actor.roles.owner))),
+        USUAL_OWNER => {
+            // Version 0.4 let any user with CREATEROLE take this name.
+            let user = context.catalog.user_named(name).map(|it| it.id);
+            let user = user.filter(|it| is_trusted(*it, context));
+            Ok(Role::User(user.unwrap_or(context.actor.roles.owner)))
+        }
         name => named(name, context),
     }
+}
+
+/// Like [`specified`], for a role that is to get an object or a privilege. Fails with 42501 if a
+/// stranger has chosen the name, since the statement may come from a dump that means another role.
+pub fn recipient(name: &str, context: &Context) -> Result<Role> {
+    match specified(name, context)? {
+        Role::User(id) if !is_trusted(id, context) => {
+            let creator = context.catalog.describe_creator(id);
+            let message =
+                format!("permission denied to give objects or privileges away: {creator}");
+            let (database, role) = (quote(&context.database), quote(name));
+            Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message).hint(format!(
+                "If you mean this role, first run GRANT CONNECT ON DATABASE {database} TO {role}."
+            )))
+        }
+        role => Ok(role),
+    }
+}
+
+fn is_trusted(role: UserId, context: &Context) -> bool {
+    let Context { catalog, actor, .. } = context;
+    let mut own = actor.user.iter();
+    actor.is_system()
+        || own.any(|user| catalog.trusts_name(user.id, role))
+        || actor.roles.trusts_name(catalog, role)
 }
 
 pub fn session_user(context: &Context) -> String {

@@ -3,8 +3,9 @@
 
 use axum::response::Response;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::Catalog;
-use pyql_log::command::CatalogCommand;
+use pyql_catalog::role::Sharing;
+use pyql_catalog::{Catalog, Cluster};
+use pyql_log::command::{CatalogCommand, Condition};
 use pyql_manager::admin::CatalogAdmin;
 use pyql_planner::pyql;
 use pyql_planner::pyql::{Json, Scope, WriteKind};
@@ -39,8 +40,16 @@ pub(crate) async fn write(
     let shared = sharing(&catalog, change, &input).map_err(|error| Failure::request(&error))?;
     for (cluster, access) in shared {
         audit::note(|| format!("shared={cluster} "));
+        let mut command = admin.with_conditions(CatalogCommand::Share {
+            cluster,
+            change: Sharing::Replace,
+            users: access,
+        });
+        if let Some((entry, filter)) = catalog.cluster(cluster).zip(input.get("where")) {
+            command.conditions.extend(selected_by(filter, entry));
+        }
         admin
-            .change(CatalogCommand::SetAccess { cluster, access })
+            .change_checked(command)
             .await
             .map_err(|error| Failure::request(&error))?;
         let offered = offer_name(http, &admin, cluster).await;
@@ -48,6 +57,33 @@ pub(crate) async fn write(
     }
     let nodes: Vec<String> = catalog.nodes.values().map(|it| it.name.clone()).collect();
     Ok(ok(&acknowledged(&nodes, "OK")))
+}
+
+/// The conditions under which a `where` still selects a data cluster. With a `where` on `access`, a
+/// client can replace the list that it has read without losing a concurrent change.
+fn selected_by(filter: &Json, cluster: &Cluster) -> Vec<Condition> {
+    let mut conditions = vec![Condition::Owner(cluster.id, cluster.owner)];
+    if mentions(filter, "name") {
+        conditions.push(Condition::ClusterName(cluster.id, cluster.name.clone()));
+    }
+    if mentions(filter, "access") {
+        conditions.push(Condition::Access(cluster.id, cluster.access.clone()));
+    }
+    conditions
+}
+
+/// Whether a `where` may refer to a column, with or without the name of its table.
+fn mentions(filter: &Json, column: &str) -> bool {
+    let is_column = |text: &str| {
+        text.rsplit('.')
+            .next()
+            .is_some_and(|it| it.eq_ignore_ascii_case(column))
+    };
+    match filter {
+        Json::Object(members) => members.iter().any(|(name, _)| is_column(name)),
+        Json::List(items) => items.iter().any(|it| mentions(it, column)),
+        other => other.as_text().is_some_and(is_column),
+    }
 }
 
 /// Binds the name of a data cluster for the users who share it and cannot connect by that name, as

@@ -581,7 +581,7 @@ impl Replicas {
             state,
             incarnation,
             diverged_at,
-            reason: reason.map(|it| self.public_reason(replica, it)),
+            reason: reason.map(|it| Replica::short_reason(self.public_reason(replica, it))),
         };
         match self.log.propose(command).await {
             Ok(proposed) => match proposed.answer.refused {

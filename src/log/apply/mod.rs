@@ -26,8 +26,8 @@ use pyql_types::id::{
 };
 use serde::{Deserialize, Serialize};
 
-pub use self::catalog::preview;
 use self::catalog::{CatalogMachine, no_cluster};
+pub use self::catalog::{preview, preview_checked};
 pub(super) use self::idempotency::IdempotencyTable;
 pub use self::idempotency::LoggedRecord;
 use self::recent::{Duplication, RecentTransactions};

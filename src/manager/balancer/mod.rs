@@ -15,7 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::runtime::Instant;
-use pyql_log::command::CatalogCommand;
+use pyql_catalog::Catalog;
+use pyql_catalog::group::Format;
+use pyql_log::command::{CatalogChange, CatalogCommand, Command, Condition};
 use pyql_types::id::{ClusterId, NodeId};
 
 use super::group::GroupHandle;
@@ -67,12 +69,28 @@ pub(super) async fn run(group: Arc<GroupHandle>) {
             };
             let database = catalog.cluster(cluster).map(|it| it.name.as_str());
             tracing::info!(database, ?command, "a data cluster moves");
+            let command = unless_changed(command, cluster, &catalog);
             if group.agree(command).await.is_ok() {
                 begun.entry(cluster).or_insert(now);
             }
         }
         planned = Some(facts);
     }
+}
+
+/// Makes a move depend on the wishes of users from which it was planned, so that it does not replace
+/// a newer wish. The balancer plans again after a refusal.
+fn unless_changed(command: CatalogCommand, id: ClusterId, catalog: &Catalog) -> Command {
+    let mut change = CatalogChange::new(command);
+    if let Some(cluster) = catalog.cluster(id)
+        && catalog.common_format() >= Format::V0_5
+    {
+        change.conditions = vec![
+            Condition::Placement(id, cluster.placement.clone()),
+            Condition::Successor(id, cluster.group.successor),
+        ];
+    }
+    Command::Catalog(Arc::new(change))
 }
 
 /// The health of each node, as this one sees it at the moment.

@@ -1,5 +1,7 @@
 //! GRANT and REVOKE on the objects of a data cluster, and ALTER DEFAULT PRIVILEGES.
 
+use std::collections::BTreeSet;
+
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::actor::denied;
 use pyql_catalog::change::SchemaChange;
@@ -145,7 +147,7 @@ impl DdlPlanner<'_> {
             let message = "grantor must be current user";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        let grantees = self.roles_or_public(&grant.grantees)?;
+        let grantees = self.roles_or_public(&grant.grantees, grant.is_revoke)?;
         if grant.is_option && !grant.is_revoke && grantees.contains(&Role::Public) {
             Err(invalid(
                 "grant options can only be granted to roles".to_owned(),
@@ -155,12 +157,15 @@ impl DdlPlanner<'_> {
         }
     }
 
-    pub(super) fn roles_or_public(&self, names: &[String]) -> Result<Vec<Role>> {
+    pub(super) fn roles_or_public(&self, names: &[String], is_revoke: bool) -> Result<Vec<Role>> {
         let role = |name: &String| match name.as_str() {
             "public" => Ok(Role::Public),
-            name => self.role(name),
+            name if is_revoke => self.role(name),
+            name => self.recipient(name),
         };
-        names.iter().map(role).collect()
+        let mut seen = BTreeSet::new();
+        let distinct = names.iter().filter(|name| seen.insert(*name));
+        distinct.map(role).collect()
     }
 
     /// Splits a grant into the privileges on the object, followed by those on each column.

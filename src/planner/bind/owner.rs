@@ -44,6 +44,17 @@ impl DdlPlanner<'_> {
         roles::specified(name, self.binding.context)
     }
 
+    /// Finds a role other than PUBLIC that is to get an object or a privilege.
+    pub(super) fn recipient(&self, name: &str) -> Result<Role> {
+        roles::recipient(name, self.binding.context)
+    }
+
+    /// Finds a role that is to own an object.
+    fn new_owner(&self, name: &str) -> Result<Role> {
+        self.own_role(name)?;
+        self.recipient(name)
+    }
+
     /// Finds a role of which the user must be a member.
     pub(super) fn own_role(&self, name: &str) -> Result<Role> {
         let role = self.role(name)?;
@@ -76,7 +87,7 @@ impl DdlPlanner<'_> {
         let storage = self.schema.namespace_named(large_object::STORAGE);
         let owner = match (owner, actor.role()) {
             _ if storage.is_some_and(|it| it.oid() == oid) => return Ok(()),
-            (Some(name), _) => actor.roles.as_owner(self.own_role(name)?),
+            (Some(name), _) => actor.roles.as_owner(self.new_owner(name)?),
             (None, Some(user)) => actor.roles.creator(user),
             (None, None) => return Ok(()),
         };
@@ -168,7 +179,7 @@ impl DdlPlanner<'_> {
             return Ok(());
         }
         self.expect_owner(oid)?;
-        self.own_role(name)?;
+        self.new_owner(name)?;
         let sequence = self.schema.sequences.get(&ObjectId(oid));
         if let Some((sequence, (table, _))) = sequence.and_then(|it| Some((&it.name, it.owner?))) {
             let message = format!("cannot change owner of sequence \"{sequence}\"");
@@ -223,11 +234,11 @@ impl DdlPlanner<'_> {
 
     fn reassign(&mut self, names: &[String], to: &str) -> Result<&'static str> {
         let roles = self.own_roles(names)?;
-        let to = self.own_role(to)?;
+        self.own_role(to)?;
         for oid in self.objects_of(&roles) {
             let sequence = self.schema.sequences.get(&ObjectId(oid));
             if sequence.is_none_or(|it| it.owner.is_none()) {
-                self.set_owner(oid, to)?;
+                self.set_owner(oid, self.recipient(to)?)?;
             }
         }
         Ok("REASSIGN OWNED")

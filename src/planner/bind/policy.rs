@@ -119,7 +119,7 @@ impl DdlPlanner<'_> {
             _ => {}
         }
         if let Some(names) = &clauses.roles {
-            policy.roles = self.roles_or_public(names)?;
+            policy.roles = self.roles_or_public(names, false)?;
             if policy.roles.contains(&Role::Public) {
                 policy.roles = vec![Role::Public];
             }

@@ -2,7 +2,7 @@
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::defaults::{DefaultChange, DefaultScope};
-use pyql_log::command::CatalogCommand;
+use pyql_log::command::{CatalogCommand, Condition};
 use pyql_manager::resolve_name;
 use pyql_parser::admin::NewDefault;
 
@@ -112,7 +112,10 @@ impl Administration<'_> {
         if concerns_log {
             self.need_admin()?;
         }
-        self.change_roles(CatalogCommand::Defaults(of, change))
+        // An admin may turn the log on before the change is applied.
+        let keeps_log = change == DefaultChange::ResetAll && self.need_admin().is_err();
+        let condition = keeps_log.then(|| Condition::NoDefault(of, LOG_STATEMENT.to_owned()));
+        self.change_roles_if(CatalogCommand::Defaults(of, change), condition)
             .await
     }
 }

@@ -11,10 +11,13 @@ mod placement;
 mod procedures;
 mod users;
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::User;
-use pyql_log::command::CatalogCommand;
+use pyql_catalog::{Catalog, User};
+use pyql_log::command::{CatalogCommand, CheckedCommand, Condition};
 use pyql_manager::admin::CatalogAdmin;
 use pyql_parser::admin::AdminStatement;
 use pyql_types::id::UserId;
@@ -27,19 +30,26 @@ use crate::settings::variables::AUTHORIZATION;
 pub(crate) struct Administration<'a> {
     env: &'a mut Environment,
     admin: CatalogAdmin,
+    /// The catalog at the start of the statement, with the changes of the open transaction.
+    seen: Arc<Catalog>,
 }
 
 impl<'a> Administration<'a> {
     /// `relayed` is the request whose idempotency record goes into the log with the change.
     pub(crate) fn new(env: &'a mut Environment, relayed: Option<Relayed>) -> Self {
         let admin = env.catalog_admin().for_request(relayed);
-        Administration { env, admin }
+        let seen = env.catalog();
+        Administration { env, admin, seen }
     }
 
     /// Changes the catalog. [`Administration::object_changes`] must have been applied before.
     pub(crate) async fn run(mut self, statement: &AdminStatement) -> Result<()> {
         use AdminStatement as A;
         self.env.check_access()?;
+        if let Some(draft) = self.env.block.roles.catalog() {
+            // The check has brought the draft up to date.
+            self.seen = draft.clone();
+        }
         match statement {
             A::CreateDatabase {
                 name,
@@ -88,18 +98,26 @@ impl<'a> Administration<'a> {
 
     /// Logs a command about roles, or keeps it until the open transaction commits.
     async fn change_roles(&mut self, command: CatalogCommand) -> Result<()> {
+        self.change_roles_if(command, None).await
+    }
+
+    /// Like [`Administration::change_roles`], with a condition beside those of every such command.
+    async fn change_roles_if(
+        &mut self,
+        command: CatalogCommand,
+        condition: Option<Condition>,
+    ) -> Result<()> {
         let env = &mut *self.env;
+        let mut command = CheckedCommand::new(command, &self.seen, &env.acting_users());
+        command.conditions.extend(condition);
         if !env.block.is_open() {
-            return self.admin.change(command).await;
+            return self.admin.change_checked(command).await;
         }
         if env.is_read_only() {
             let message = "cannot change roles in a read-only transaction";
             return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
         }
-        let user = env.identity.user();
-        env.block
-            .roles
-            .add(&env.dispatch, &env.effects, user, command)?;
+        env.block.roles.add(&env.dispatch, &env.effects, command)?;
         env.check_access()
     }
 
@@ -161,8 +179,23 @@ impl<'a> Administration<'a> {
         }
     }
 
+    /// Returns the users that a list names, without repetitions of a name.
     fn roles(&self, names: &[String]) -> Result<Vec<UserId>> {
-        names.iter().map(|name| self.role(name)).collect()
+        let mut seen = BTreeSet::new();
+        let distinct = names.iter().filter(|name| seen.insert(*name));
+        distinct.map(|name| self.role(name)).collect()
+    }
+
+    /// Warns about each role that receives something although a stranger has chosen its name; see
+    /// [`Catalog::trusts_name`].
+    fn warn_of_strangers(&mut self, recipients: &[UserId]) {
+        let (catalog, users) = (self.env.catalog(), self.env.acting_users());
+        for role in recipients {
+            if !users.iter().any(|user| catalog.trusts_name(*user, *role)) {
+                let message = catalog.describe_creator(*role);
+                self.env.warning(SqlState::WARNING, &message);
+            }
+        }
     }
 
     fn user_id(&self, name: &str) -> Result<UserId> {

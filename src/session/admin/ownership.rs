@@ -7,7 +7,7 @@ use futures::future::join_all;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::collation::Definition;
 use pyql_catalog::privilege::Privileges;
-use pyql_catalog::role::{Granted, RoleChange};
+use pyql_catalog::role::{Granted, RoleChange, Sharing};
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Catalog, Cluster, User};
 use pyql_expression::monitor::Interrupt;
@@ -21,7 +21,7 @@ use pyql_parser::syntax::PrivilegeStatement;
 use pyql_planner::bind;
 use pyql_planner::bind::Binding;
 use pyql_planner::statement::{SchemaStatement, Statement};
-use pyql_types::id::ClusterId;
+use pyql_types::id::{ClusterId, UserId};
 
 use super::Administration;
 use crate::environment::Environment;
@@ -69,29 +69,9 @@ impl Administration<'_> {
         })
     }
 
-    /// Runs GRANT or REVOKE … ON DATABASE, and makes the name work for new grantees.
+    /// Runs GRANT or REVOKE … ON DATABASE, and makes the name work for new grantees. Without
+    /// `privileges`, it starts or ends sharing the data cluster.
     pub(super) async fn grant(
-        &mut self,
-        database: &str,
-        privileges: Option<Privileges>,
-        users: &[String],
-        is_revoke: bool,
-    ) -> Result<()> {
-        let cluster = self.existing(&self.env.catalog(), database)?.id;
-        self.change_access(database, privileges, users, is_revoke)
-            .await?;
-        if is_revoke {
-            return Ok(());
-        }
-        let grantees: Vec<_> = users
-            .iter()
-            .filter_map(|name| self.role(name).ok())
-            .collect();
-        self.offer_name(cluster, &grantees).await
-    }
-
-    /// Changes the privileges on a data cluster. Without `privileges`, starts or ends sharing it.
-    async fn change_access(
         &mut self,
         database: &str,
         privileges: Option<Privileges>,
@@ -113,12 +93,28 @@ impl Administration<'_> {
         if !public.is_empty() && !is_revoke && privileges != Some(Privileges::NONE) {
             return Err(Error::unsupported("GRANT on a database to PUBLIC"));
         }
-        let mut users = self.roles(&named)?;
+        let grantees = self.roles(&named)?;
+        self.change_access(cluster, privileges, grantees.clone(), is_revoke)
+            .await?;
+        if is_revoke {
+            return Ok(());
+        }
+        self.warn_of_strangers(&grantees);
+        self.offer_name(cluster.id, &grantees).await
+    }
+
+    async fn change_access(
+        &mut self,
+        cluster: &Cluster,
+        privileges: Option<Privileges>,
+        mut users: Vec<UserId>,
+        is_revoke: bool,
+    ) -> Result<()> {
         users.retain(|it| *it != cluster.owner);
-        let is_granted = users.iter().any(|it| cluster.granted.contains_key(it));
-        if let Some(privileges) =
-            privileges.filter(|_| is_granted || !is_revoke && !users.is_empty())
-        {
+        if users.is_empty() {
+            return Ok(());
+        }
+        if let Some(privileges) = privileges {
             let change = RoleChange {
                 granted: Granted::OnCluster(cluster.id, privileges),
                 grantees: users,
@@ -126,27 +122,26 @@ impl Administration<'_> {
             };
             return self.change_roles(CatalogCommand::Roles(change)).await;
         }
-        let mut access = cluster.access.clone();
-        for user in users.into_iter().filter(|_| has_connect) {
-            access.retain(|other| *other != user);
-            access.extend((!is_revoke).then_some(user));
-        }
         if self.env.block.is_open() {
-            return if access == cluster.access {
-                Ok(())
-            } else {
-                Err(Error::new(
-                    SqlState::ACTIVE_SQL_TRANSACTION,
-                    "the sharing of a database cannot change inside a transaction block",
-                ))
-            };
+            if users
+                .iter()
+                .all(|it| cluster.is_shared_with(*it) != is_revoke)
+            {
+                return Ok(());
+            }
+            let message = "the sharing of a database cannot change inside a transaction block";
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
-        self.admin
-            .change(CatalogCommand::SetAccess {
-                cluster: cluster.id,
-                access,
-            })
-            .await
+        let command = CatalogCommand::Share {
+            cluster: cluster.id,
+            change: if is_revoke {
+                Sharing::Revoke
+            } else {
+                Sharing::Grant
+            },
+            users,
+        };
+        self.admin.change(command).await
     }
 
     /// Returns the part of REASSIGN OWNED or DROP OWNED that concerns the objects in the session's
@@ -192,6 +187,7 @@ impl Administration<'_> {
             ));
         }
         check_user_name(to)?;
+        self.check_may_name_role(to)?;
         let id = user;
         let name = to.to_owned();
         self.change_roles(CatalogCommand::RenameUser { id, name })
@@ -211,6 +207,7 @@ impl Administration<'_> {
             .current_user()?
             .check_creates_databases()?;
         let id = self.admin.create_cluster(name, owner, None, locale).await?;
+        self.warn_of_strangers(&[owner]);
         self.reuse_name(id).await
     }
 
@@ -330,6 +327,7 @@ impl Administration<'_> {
         let owner = self.role(owner)?;
         if owner != cluster.owner {
             self.need_admin()?;
+            self.warn_of_strangers(&[owner]);
             self.admin
                 .change(CatalogCommand::SetOwner {
                     clusters: vec![cluster.id],
@@ -350,6 +348,7 @@ impl Administration<'_> {
         let owned = owned.filter(|cluster| cluster.owner != owner && from.contains(&cluster.owner));
         let owned: Vec<ClusterId> = owned.map(|cluster| cluster.id).collect();
         if !owned.is_empty() {
+            self.warn_of_strangers(&[owner]);
             self.admin
                 .change(CatalogCommand::SetOwner {
                     clusters: owned,
@@ -368,7 +367,9 @@ impl Administration<'_> {
         let catalog = self.env.dispatch.catalog();
         self.admin.note_request().await?;
         for cluster in catalog.clusters.values() {
-            if users.iter().any(|it| cluster.granted.contains_key(it)) {
+            let has_access = |it| cluster.granted.contains_key(it) || cluster.access.contains(it);
+            if users.iter().any(has_access) {
+                // Revoking CONNECT also ends the sharing.
                 let change = RoleChange {
                     granted: Granted::OnCluster(cluster.id, Privileges::OF_DATABASE),
                     grantees: users.clone(),
@@ -376,16 +377,6 @@ impl Administration<'_> {
                 };
                 let command = CatalogCommand::Roles(change);
                 self.admin.prepare(command).await?;
-            }
-            let mut access = cluster.access.clone();
-            access.retain(|user| !users.contains(user));
-            if access.len() < cluster.access.len() {
-                self.admin
-                    .prepare(CatalogCommand::SetAccess {
-                        cluster: cluster.id,
-                        access,
-                    })
-                    .await?;
             }
         }
         Ok(())

@@ -3,12 +3,13 @@
 use pyql_auth::password;
 use pyql_auth::password::{MAX_ITERATIONS, PasswordForm};
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::actor::Actor;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::role::{Attributes, Granted, PREDEFINED, RoleChange, RoleOptions};
 use pyql_catalog::schema::Schema;
-use pyql_catalog::{ScramVerifier, User, UserKind};
+use pyql_catalog::{SYSTEM_CLUSTER, ScramVerifier, User, UserKind};
 use pyql_dispatch::Dispatch;
+use pyql_expression::function::roles::USUAL_OWNER;
+use pyql_log::check_bounds;
 use pyql_log::command::CatalogCommand;
 use pyql_parser::admin::{NewPassword, UserOptions};
 use pyql_types::Type;
@@ -18,16 +19,16 @@ use pyql_types::id::UserId;
 use super::Administration;
 use crate::transaction::role_changes;
 
-/// The maximum number of roles that stem from one role with CREATEROLE.
-const CREATED_ROLES_MAX: usize = 1000;
+/// The roles that dumps name as the owners of PostgreSQL's and of pyql's own objects.
+const NAMES_FOR_ADMINS: [&str; 2] = [USUAL_OWNER, SYSTEM_CLUSTER];
 
 impl Administration<'_> {
     pub(super) async fn create_user(&mut self, name: &str, given: &UserOptions) -> Result<()> {
         self.need_right("create role", User::creates_roles)?;
+        self.check_may_name_role(name)?;
         let mut options = RoleOptions::default().with(self.attributes(given)?);
         if self.need_admin().is_err() {
             let creator = self.env.identity.current_user()?;
-            self.check_room_for_role(creator.id)?;
             options.creator = Some(creator.id);
             options.no_createdb |= creator.options.no_createdb;
         }
@@ -37,9 +38,7 @@ impl Administration<'_> {
         };
         self.ensure_predefined(&given.member_of).await?;
         let roles = self.roles(&given.member_of)?;
-        roles
-            .iter()
-            .try_for_each(|it| self.need_admin_option(*it))?;
+        self.need_admin_option(&roles)?;
         options
             .member_of
             .extend(roles.into_iter().map(|it| (it, false)));
@@ -69,34 +68,32 @@ impl Administration<'_> {
         })
     }
 
-    /// Fails with 53400 if a role has created too many. Those of its roles count for it, too.
-    fn check_room_for_role(&self, creator: UserId) -> Result<()> {
-        let catalog = self.env.catalog();
-        let first_creator = |id: UserId| {
-            let creator_of = |id: &UserId| catalog.users.get(id)?.options.creator;
-            std::iter::successors(Some(id), creator_of).last()
-        };
-        let own = first_creator(creator);
-        let related = catalog.users.keys().filter(|it| first_creator(**it) == own);
-        if related.count() > CREATED_ROLES_MAX {
-            let message = format!("a role can create at most {CREATED_ROLES_MAX} roles");
-            return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
+    /// Fails with 42939 if only an admin may give a role this name.
+    pub(super) fn check_may_name_role(&self, name: &str) -> Result<()> {
+        if NAMES_FOR_ADMINS.contains(&name) && self.need_admin().is_err() {
+            let message = format!("role name \"{name}\" is reserved");
+            return Err(Error::new(SqlState::RESERVED_NAME, message)
+                .detail("The dumps of other users give objects to a role of this name.")
+                .hint("Choose another name, or ask an admin to create the role."));
         }
         Ok(())
     }
 
-    /// Fails with 42501 unless the current role and all authors may grant a role.
-    fn need_admin_option(&self, role: UserId) -> Result<()> {
-        let catalog = self.env.catalog();
-        let Some(role) = catalog.users.get(&role) else {
-            return Ok(());
+    /// Fails with 42501 unless the current role and all authors may grant these roles.
+    fn need_admin_option(&self, roles: &[UserId]) -> Result<()> {
+        let users = &self.env.catalog().users;
+        let lacking = |user: Option<&User>| {
+            let grantable = user
+                .map(|it| it.grantable(roles, users))
+                .unwrap_or_default();
+            let mut others = roles.iter().filter(|it| !grantable.contains(it));
+            others.find_map(|id| users.get(id))
         };
-        let actor = self.env.identity.actor();
-        if !actor.administers(role) {
+        if let Some(role) = lacking(self.env.identity.actor().user.as_deref()) {
             let message = format!("must have admin option on role \"{}\"", role.name);
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         }
-        self.check_authors(|it| Actor::new(&actor.roles, Role::User(it.id), true).administers(role))
+        self.check_authors(|author| lacking(Some(author)).is_none())
     }
 
     /// Runs ALTER ROLE. Users can change their own password, and the roles that they manage.
@@ -203,11 +200,21 @@ impl Administration<'_> {
         self.ensure_predefined(roles).await?;
         let roles = self.roles(roles)?;
         let grantees = self.roles(members)?;
+        self.need_admin_option(&roles)?;
+        let command = CatalogCommand::Roles(RoleChange {
+            granted: Granted::Roles(roles.clone(), is_option),
+            grantees: grantees.clone(),
+            is_revoke,
+        });
+        // Each pair of a role and a member can cause a notice.
+        check_bounds(&command)?;
+        if !is_revoke {
+            self.warn_of_strangers(&grantees);
+        }
         let catalog = self.env.catalog();
         let found =
             |ids: &[UserId]| Vec::from_iter(ids.iter().filter_map(|it| catalog.users.get(it)));
         for role in found(&roles) {
-            self.need_admin_option(role.id)?;
             for member in found(&grantees) {
                 let text = |verb| {
                     format!(
@@ -224,12 +231,7 @@ impl Administration<'_> {
                 }
             }
         }
-        let change = RoleChange {
-            granted: Granted::Roles(roles, is_option),
-            grantees,
-            is_revoke,
-        };
-        self.change_roles(CatalogCommand::Roles(change)).await
+        self.change_roles(command).await
     }
 
     /// Creates the predefined roles among `names` that do not exist yet. Only an admin may do so.

@@ -32,7 +32,7 @@ impl Session {
         let result = match (operation, arguments.as_slice()) {
             (Operation::SetOwner, [Value::Int(oid), Value::Text(name)]) => {
                 store
-                    .set_owner(*oid, roles::specified(name, &context)?)
+                    .set_owner(*oid, roles::recipient(name, &context)?)
                     .await?;
                 Value::text("")
             }

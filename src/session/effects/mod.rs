@@ -24,7 +24,7 @@ use pyql_expression::monitor::{Interrupt, Monitor};
 use pyql_leader::cluster::DataCluster;
 use pyql_leader::lock::Owner;
 use pyql_leader::logged_locks;
-use pyql_log::command::CatalogCommand;
+use pyql_log::command::CheckedCommand;
 use pyql_parser::command::ChannelStatement;
 use pyql_parser::parse::MAX_IDENTIFIER_BYTES;
 use pyql_types::signal::{HeldLock, Notification, Turn};
@@ -114,7 +114,7 @@ pub(crate) enum LockStep {
 enum PendingAction {
     Unlock(AdvisoryLock),
     /// A change of roles, which is logged if the transaction commits.
-    Roles(Arc<CatalogCommand>),
+    Roles(Arc<CheckedCommand>),
     /// An action to run at the commit. Until then its memory is charged to the session.
     Commit {
         action: ChannelAction,
@@ -349,14 +349,14 @@ impl SessionEffects {
         self.state.lock().pending.iter().any(passes)
     }
 
-    pub(crate) fn add_role_change(&self, command: Arc<CatalogCommand>) {
+    pub(crate) fn add_role_change(&self, command: Arc<CheckedCommand>) {
         self.state
             .lock()
             .pending
             .push(PendingAction::Roles(command));
     }
 
-    pub(crate) fn role_changes(&self) -> Vec<Arc<CatalogCommand>> {
+    pub(crate) fn role_changes(&self) -> Vec<Arc<CheckedCommand>> {
         let state = self.state.lock();
         let commands = state.pending.iter().filter_map(|pending| match pending {
             PendingAction::Roles(command) => Some(command.clone()),

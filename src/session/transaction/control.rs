@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_leader::refused::Refused;
-use pyql_log::command::CatalogCommand;
+use pyql_log::command::{CatalogCommand, CheckedCommand};
 use pyql_parser::command::{TransactionModes, TransactionStatement};
 use pyql_types::signal::{Notification, Signal};
 
@@ -190,8 +190,8 @@ impl TransactionControl<'_> {
         self.request.end_part();
         let admin = admin.for_request(self.request.relayed());
         for (done, command) in commands.iter().enumerate() {
-            let command = CatalogCommand::clone(command);
-            if let Err(error) = admin.change(command).await {
+            let command = CheckedCommand::clone(command);
+            if let Err(error) = admin.change_checked(command).await {
                 self.undo_roles(&commands[..done], &error).await;
                 self.roll_back();
                 return Err(error);
@@ -206,15 +206,14 @@ impl TransactionControl<'_> {
 
     /// Runs every check that can fail the commit, before any role change is logged. Returns the
     /// role changes.
-    async fn complete_with_roles(&mut self) -> Result<Vec<Arc<CatalogCommand>>> {
+    async fn complete_with_roles(&mut self) -> Result<Vec<Arc<CheckedCommand>>> {
         self.complete().await?;
         let env = &mut *self.env;
-        let user = env.identity.user();
-        env.block.roles.refresh(&env.dispatch, &env.effects, user)?;
+        env.block.roles.refresh(&env.dispatch, &env.effects)?;
         let commands = env.effects.role_changes();
         for command in &commands {
             // Others may have granted something to the role since the statement.
-            if let CatalogCommand::DropUser { id } = **command {
+            if let CatalogCommand::DropUser { id } = command.command {
                 role_changes::check_unnamed(&env.dispatch, id).await?;
             }
         }
@@ -235,7 +234,7 @@ impl TransactionControl<'_> {
     }
 
     /// Reverts the `logged` role changes after the commit has failed, as far as possible.
-    async fn undo_roles(&mut self, logged: &[Arc<CatalogCommand>], error: &Error) {
+    async fn undo_roles(&mut self, logged: &[Arc<CheckedCommand>], error: &Error) {
         if error.state() != SqlState::OUTCOME_UNKNOWN
             && !role_changes::undo(&self.env.dispatch, logged).await
         {

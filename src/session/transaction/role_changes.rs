@@ -10,12 +10,11 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::actor::memberships;
+use pyql_catalog::Catalog;
 use pyql_catalog::role::Granted;
-use pyql_catalog::{Catalog, User};
 use pyql_dispatch::Dispatch;
-use pyql_log::command::CatalogCommand;
-use pyql_log::preview;
+use pyql_log::command::{CatalogCommand, CheckedCommand};
+use pyql_log::{check_bounds, check_quota, preview_checked};
 use pyql_types::id::UserId;
 
 use crate::effects::SessionEffects;
@@ -32,7 +31,7 @@ struct CatalogPreview {
     /// The logged catalog to which the commands were applied.
     base: Arc<Catalog>,
     /// The last command that was applied.
-    last: Arc<CatalogCommand>,
+    last: Arc<CheckedCommand>,
     catalog: Arc<Catalog>,
 }
 
@@ -42,23 +41,25 @@ impl RoleDraft {
         self.0.as_ref().map(|draft| &draft.catalog)
     }
 
-    /// Keeps a command of the session's `user` until the transaction commits.
+    /// Keeps a command until the transaction commits.
     pub(crate) fn add(
         &mut self,
         dispatch: &Dispatch,
         effects: &SessionEffects,
-        user: &User,
-        command: CatalogCommand,
+        command: CheckedCommand,
     ) -> Result<()> {
         if effects.role_changes().len() >= CHANGES_MAX {
             let message = format!("a transaction can change roles at most {CHANGES_MAX} times");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        self.refresh(dispatch, effects, user)?;
+        check_bounds(&command.command)?;
+        self.refresh(dispatch, effects)?;
         let draft = self.0.as_ref();
         let base = draft.map_or_else(|| dispatch.catalog(), |draft| draft.base.clone());
         let before = self.catalog().unwrap_or(&base).clone();
-        let catalog = preview(before, [&command])?;
+        let catalog = preview_checked(before.clone(), [&command])?;
+        // The log checks the quota at COMMIT. Until then, the draft takes this node's memory.
+        check_quota(&before, &catalog, &command.command, &command.conditions)?;
         let last = Arc::new(command);
         effects.add_role_change(last.clone());
         self.0 = Some(CatalogPreview {
@@ -70,12 +71,7 @@ impl RoleDraft {
     }
 
     /// Updates the draft after changes by other sessions and after rollbacks to savepoints.
-    pub(crate) fn refresh(
-        &mut self,
-        dispatch: &Dispatch,
-        effects: &SessionEffects,
-        user: &User,
-    ) -> Result<()> {
+    pub(crate) fn refresh(&mut self, dispatch: &Dispatch, effects: &SessionEffects) -> Result<()> {
         let Some(draft) = &self.0 else {
             return Ok(());
         };
@@ -88,13 +84,7 @@ impl RoleDraft {
         if Arc::ptr_eq(&last, &draft.last) && Arc::ptr_eq(&base, &draft.base) {
             return Ok(());
         }
-        // Otherwise users could give themselves back what was taken from them meanwhile.
-        if !keeps_privileges(user, &draft.base, &base) {
-            let message =
-                "could not serialize access due to a concurrent change of the session's role";
-            return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message));
-        }
-        let mut catalog = preview(base.clone(), commands.iter().map(|command| &**command))?;
+        let mut catalog = preview_checked(base.clone(), commands.iter().map(|command| &**command))?;
         if catalog.users == draft.catalog.users {
             // Plans stay valid as long as this pointer is the same.
             Arc::make_mut(&mut catalog).users = draft.catalog.users.clone();
@@ -144,15 +134,15 @@ pub(crate) async fn check_unnamed(dispatch: &Dispatch, id: UserId) -> Result<Vec
 
 /// Drops the roles that a transaction has created before it failed. Returns whether nothing
 /// remains of the `logged` commands.
-pub(super) async fn undo(dispatch: &Dispatch, logged: &[Arc<CatalogCommand>]) -> bool {
-    let created = logged.iter().filter_map(|command| match &**command {
+pub(super) async fn undo(dispatch: &Dispatch, logged: &[Arc<CheckedCommand>]) -> bool {
+    let created = logged.iter().filter_map(|checked| match &checked.command {
         CatalogCommand::CreateUser { id, .. } => Some(*id),
         _ => None,
     });
     let created: Vec<_> = created.collect();
     let mut is_undone = logged
         .iter()
-        .all(|command| concerns_only(command, &created));
+        .all(|checked| concerns_only(&checked.command, &created));
     for id in created {
         if dispatch.catalog().users.contains_key(&id) {
             is_undone &= dispatch
@@ -163,16 +153,6 @@ pub(super) async fn undo(dispatch: &Dispatch, logged: &[Arc<CatalogCommand>]) ->
         }
     }
     is_undone
-}
-
-/// Whether a user has the same roles in a later catalog, and administers the same data clusters.
-fn keeps_privileges(user: &User, before: &Catalog, now: &Catalog) -> bool {
-    let is_same = |id: UserId| before.users.get(&id) == now.users.get(&id);
-    let mut owned = before.clusters.values().filter(|it| it.owner == user.id);
-    memberships(&before.users, user.id, false)
-        .into_iter()
-        .all(is_same)
-        && owned.all(|it| now.cluster(it.id).is_none_or(|it| it.owner == user.id))
 }
 
 /// Whether nothing remains of a command once these users are dropped.

@@ -24,6 +24,10 @@ impl CatalogMachine {
                 placement.check()?;
                 self.cluster_mut(*cluster).ok_or_else(no_cluster)?.placement = placement.clone();
             }
+            CatalogCommand::ChangePlacement { cluster, change } => {
+                let cluster = self.cluster_mut(*cluster).ok_or_else(no_cluster)?;
+                cluster.placement = cluster.placement.with(change)?;
+            }
             CatalogCommand::Assign {
                 cluster,
                 replaces,
@@ -49,6 +53,7 @@ impl CatalogMachine {
                 cluster.joined.remove(joined);
             }
             CatalogCommand::ForgetMembers { node, numbers } => {
+                let numbers = BTreeSet::from_iter(numbers);
                 let tombstones = &mut self.node_mut(*node)?.tombstones;
                 tombstones.retain(|it| !numbers.contains(&it.number));
             }

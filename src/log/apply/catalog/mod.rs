@@ -12,11 +12,13 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::joins::Joins;
 use pyql_catalog::placement::Placement;
+use pyql_catalog::role_graph::RoleGraph;
 use pyql_catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User, UserKind};
 use pyql_types::id::{ClusterId, Index, UserId};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Answer, CatalogChange, CatalogCommand};
+pub(super) use crate::catalog_command::no_cluster;
+use crate::command::{Answer, CatalogChange, CatalogCommand, CheckedCommand, Condition};
 
 /// The number of answers that are kept for changes that may be repeated. A sender repeats a change
 /// for some seconds.
@@ -28,6 +30,10 @@ pub(super) struct CatalogMachine {
     pub(super) catalog: Arc<Catalog>,
     /// The answers to the last changes that had an id, the oldest first.
     answers: VecDeque<(u64, Answer)>,
+    /// The index of the last [`CatalogCommand::BarChanges`]. Version 0.4 does not store it, so nodes
+    /// agree on it only from the entry on with which the last of them was upgraded.
+    #[serde(default)]
+    barred_at: Index,
 }
 
 /// Returns the catalog as it would be after commands, or the error with which the log would refuse
@@ -38,11 +44,29 @@ pub fn preview<'a>(
 ) -> Result<Arc<Catalog>> {
     let mut machine = CatalogMachine {
         catalog,
-        answers: VecDeque::new(),
+        ..CatalogMachine::default()
     };
     for command in commands {
         machine.run(Index(0), command)?;
     }
+    Ok(machine.catalog)
+}
+
+/// Like [`preview`], but also checks the conditions. The guests and names of data clusters are
+/// updated only after the last command, since a transaction can have many commands.
+pub fn preview_checked<'a>(
+    catalog: Arc<Catalog>,
+    commands: impl IntoIterator<Item = &'a CheckedCommand>,
+) -> Result<Arc<Catalog>> {
+    let mut machine = CatalogMachine {
+        catalog,
+        ..CatalogMachine::default()
+    };
+    for checked in commands {
+        Condition::check_all(&checked.conditions, &machine.catalog)?;
+        machine.change(Index(0), &checked.command)?;
+    }
+    machine.update_derived();
     Ok(machine.catalog)
 }
 
@@ -52,22 +76,34 @@ impl CatalogMachine {
         if let Some((_, answer)) = change.id.and_then(|id| answers.find(|it| it.0 == id)) {
             return answer.clone();
         }
-        let checked_at = change.checked_at;
-        #[cfg(any(test, feature = "testing"))]
-        let checked_at = checked_at.filter(|_| !pyql_base::runtime::Rule::CheckedRights.is_off());
-        let result = if checked_at.is_some_and(|at| at < self.catalog.revoked_at) {
-            let message = "could not serialize access due to a concurrent change of roles";
-            Err(Error::new(SqlState::SERIALIZATION_FAILURE, message))
-        } else {
-            self.run(index, &change.command)
-        };
-        let answer = result.unwrap_or_else(|error| Answer::refuse(&error));
+        let answer = self.refusal(change).unwrap_or_else(|| {
+            let result = self.run(index, &change.command);
+            result.unwrap_or_else(|error| Answer::refuse(&error))
+        });
         self.answers
             .extend(change.id.map(|id| (id, answer.clone())));
         if self.answers.len() > ANSWERS_MAX {
             self.answers.pop_front();
         }
         answer
+    }
+
+    /// The answer to a change that is outdated, or whose conditions no longer hold.
+    fn refusal(&self, change: &CatalogChange) -> Option<Answer> {
+        #[cfg(any(test, feature = "testing"))]
+        if pyql_base::runtime::Rule::CheckedRights.is_off() {
+            return None;
+        }
+        let is_barred = change.checked_at.is_some_and(|at| at < self.barred_at);
+        if is_barred || change.is_outdated_in(&self.catalog) {
+            let message = "could not serialize access due to a concurrent change of roles";
+            return Some(Answer {
+                is_outdated: true,
+                ..Answer::refuse(&Error::new(SqlState::SERIALIZATION_FAILURE, message))
+            });
+        }
+        let broken = Condition::check_all(&change.conditions, &self.catalog).err();
+        broken.map(|error| Answer::refuse(&error))
     }
 
     fn run(&mut self, index: Index, command: &CatalogCommand) -> Result<Answer> {
@@ -80,15 +116,24 @@ impl CatalogMachine {
         self.change(index, command)?;
         if command.may_revoke() {
             Arc::make_mut(&mut self.catalog).revoked_at = index;
+            if matches!(command, CatalogCommand::BarChanges) {
+                self.barred_at = index;
+            }
         }
         if command.concerns_clients() {
-            self.admit_guests();
-            let catalog = Arc::make_mut(&mut self.catalog);
-            catalog.defined_at = index;
-            catalog.forget_defaults();
-            catalog.bind_names();
+            Arc::make_mut(&mut self.catalog).defined_at = index;
+            self.update_derived();
         }
         Ok(Answer::default())
+    }
+
+    /// Updates the parts of the catalog that follow from users and data clusters.
+    fn update_derived(&mut self) {
+        let mut graph = RoleGraph::new(&self.catalog.users, true);
+        self.admit_guests(&mut graph);
+        let catalog = Arc::make_mut(&mut self.catalog);
+        catalog.forget_defaults();
+        catalog.bind_names(&mut graph);
     }
 
     fn change(&mut self, index: Index, command: &CatalogCommand) -> Result<()> {
@@ -120,6 +165,15 @@ impl CatalogMachine {
             CatalogCommand::DropUser { id } => self.drop_user(*id)?,
             CatalogCommand::CreateCluster { .. } => self.create_cluster(index, command)?,
             CatalogCommand::DropCluster { id, at } => self.drop_cluster(*id, *at)?,
+            CatalogCommand::Share {
+                cluster,
+                change,
+                users,
+            } => {
+                self.expect_users(users)?;
+                let cluster = self.cluster_mut(*cluster).ok_or_else(no_cluster)?;
+                cluster.access = change.apply(&cluster.access, users, cluster.owner);
+            }
             CatalogCommand::SetAccess { cluster, access } => {
                 let cluster = self.cluster_mut(*cluster).ok_or_else(no_cluster)?;
                 cluster.access = access.clone();
@@ -364,13 +418,6 @@ impl CatalogMachine {
         catalog.clusters.insert(*id, Arc::new(cluster));
         Ok(())
     }
-}
-
-pub(super) fn no_cluster() -> Error {
-    Error::new(
-        SqlState::INVALID_CATALOG_NAME,
-        "the database does not exist",
-    )
 }
 
 fn duplicate_database(name: &str) -> Error {

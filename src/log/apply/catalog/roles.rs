@@ -5,18 +5,25 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::actor::memberships;
+use pyql_catalog::group::Format;
 use pyql_catalog::privilege::Privileges;
-use pyql_catalog::role::{Granted, RoleChange};
+use pyql_catalog::role::{Granted, RoleChange, Sharing};
+use pyql_catalog::role_graph::RoleGraph;
 use pyql_types::id::{ClusterId, UserId};
 
 use super::{CatalogMachine, no_cluster};
 
 impl CatalogMachine {
     pub(super) fn change_roles(&mut self, change: &RoleChange) -> Result<()> {
-        self.expect_users(&change.grantees)?;
+        let (grantees, is_revoke) = (&distinct(&change.grantees), change.is_revoke);
+        self.expect_users(grantees)?;
         match &change.granted {
-            Granted::Roles(roles, option) => self.change_memberships(roles, *option, change),
-            Granted::OnCluster(id, privileges) => self.grant_on(*id, *privileges, change),
+            Granted::Roles(roles, option) => {
+                self.change_memberships(&distinct(roles), *option, grantees, is_revoke)
+            }
+            Granted::OnCluster(id, privileges) => {
+                self.grant_on(*id, *privileges, grantees, is_revoke)
+            }
         }
     }
 
@@ -34,50 +41,68 @@ impl CatalogMachine {
         &mut self,
         roles: &[UserId],
         option: bool,
-        change: &RoleChange,
+        grantees: &[UserId],
+        is_revoke: bool,
     ) -> Result<()> {
         self.expect_users(roles)?;
-        let mut users = (*self.catalog.users).clone();
-        for (role, member) in roles
-            .iter()
-            .flat_map(|role| change.grantees.iter().map(move |it| (role, it)))
-        {
-            if !change.is_revoke && memberships(&users, *role, false).contains(member) {
-                let [role, member] = [role, member].map(|it| &users[it].name);
-                let message = format!("role \"{role}\" is a member of role \"{member}\"");
-                return Err(Error::new(SqlState::INVALID_GRANT_OPERATION, message));
-            }
+        if !is_revoke {
+            self.refuse_cycle(roles, grantees)?;
+        }
+        let users = Arc::make_mut(&mut Arc::make_mut(&mut self.catalog).users);
+        for member in grantees {
             let Some(member) = users.get_mut(member).map(Arc::make_mut) else {
                 continue;
             };
             let own = &mut member.options.member_of;
-            match (change.is_revoke, option) {
-                (false, _) => *own.entry(*role).or_default() |= option,
-                (true, true) => own.get_mut(role).into_iter().for_each(|it| *it = false),
-                (true, false) => drop(own.remove(role)),
+            for role in roles {
+                match (is_revoke, option) {
+                    (false, _) => *own.entry(*role).or_default() |= option,
+                    (true, true) => own.get_mut(role).into_iter().for_each(|it| *it = false),
+                    (true, false) => drop(own.remove(role)),
+                }
             }
         }
-        Arc::make_mut(&mut self.catalog).users = Arc::new(users);
         Ok(())
+    }
+
+    /// Fails with 0LP01 if a role would become a member of itself. Each new membership leads from a
+    /// grantee to a role, so a cycle needs an existing path from one of the roles to a grantee.
+    fn refuse_cycle(&self, roles: &[UserId], grantees: &[UserId]) -> Result<()> {
+        let users = &self.catalog.users;
+        let mut members = RoleGraph::new(users, false).members(grantees.iter().copied());
+        members.extend(grantees);
+        let cycle = roles
+            .iter()
+            .find(|it| members.contains(it))
+            .and_then(|role| {
+                let reached = BTreeSet::from_iter(memberships(users, *role, false));
+                Some([role, grantees.iter().find(|it| reached.contains(it))?])
+            });
+        let Some([role, member]) = cycle.map(|ids| ids.map(|it| &users[it].name)) else {
+            return Ok(());
+        };
+        let message = format!("role \"{role}\" is a member of role \"{member}\"");
+        Err(Error::new(SqlState::INVALID_GRANT_OPERATION, message))
     }
 
     fn grant_on(
         &mut self,
         id: ClusterId,
         privileges: Privileges,
-        change: &RoleChange,
+        grantees: &[UserId],
+        is_revoke: bool,
     ) -> Result<()> {
         let cluster = self.cluster_mut(id).ok_or_else(no_cluster)?;
-        for user in &change.grantees {
+        for user in grantees {
             let own = cluster.granted.entry(*user).or_default();
-            *own = if change.is_revoke {
+            *own = if is_revoke {
                 *own - privileges
             } else {
                 *own | privileges
             };
-            if change.is_revoke && privileges.contains(Privileges::CONNECT) {
-                cluster.access.retain(|it| it != user);
-            }
+        }
+        if is_revoke && privileges.contains(Privileges::CONNECT) {
+            cluster.access = Sharing::Revoke.apply(&cluster.access, grantees, cluster.owner);
         }
         let owner = cluster.owner;
         cluster
@@ -89,7 +114,14 @@ impl CatalogMachine {
     /// Removes the memberships in a user who was dropped, and its privileges on data clusters.
     pub(super) fn forget_role(&mut self, id: UserId) {
         let catalog = Arc::make_mut(&mut self.catalog);
+        // The roles that the user has created stay in its account, or they would get new quotas.
+        // Older nodes do not do this, and all nodes must have the same result.
+        let is_known = catalog.common_format() >= Format::V0_5;
+        let heir = catalog.creator_of(id).filter(|_| is_known);
         for user in Arc::make_mut(&mut catalog.users).values_mut() {
+            if heir.is_some() && user.options.charged_to.or(user.options.creator) == Some(id) {
+                Arc::make_mut(user).options.charged_to = heir;
+            }
             if user.options.member_of.contains_key(&id) {
                 Arc::make_mut(user).options.member_of.remove(&id);
             }
@@ -102,18 +134,15 @@ impl CatalogMachine {
     }
 
     /// Computes [`pyql_catalog::Cluster::guests`] again.
-    pub(super) fn admit_guests(&mut self) {
-        let users = self.catalog.users.clone();
-        let members = users.values().filter(|it| !it.options.member_of.is_empty());
-        let members: Vec<_> = members.map(|it| memberships(&users, it.id, true)).collect();
+    pub(super) fn admit_guests(&mut self, graph: &mut RoleGraph) {
         let mut changed = Vec::new();
         for cluster in self.catalog.clusters.values() {
             let granted = cluster.granted.iter();
             let granted = granted.filter(|it| it.1.contains(Privileges::CONNECT));
-            let direct: BTreeSet<UserId> = granted.map(|it| *it.0).collect();
-            let connects = |it: &UserId| direct.contains(it) || cluster.is_shared_with(*it);
-            let heirs = members.iter().filter(|it| it[1..].iter().any(connects));
-            let guests: BTreeSet<_> = heirs.map(|it| it[0]).chain(direct.clone()).collect();
+            let direct = granted.map(|it| *it.0);
+            let sharers = cluster.access.iter().copied().chain([cluster.owner]);
+            let mut guests = graph.members(direct.clone().chain(sharers));
+            guests.extend(direct);
             if guests != cluster.guests {
                 changed.push((cluster.id, guests));
             }
@@ -124,4 +153,10 @@ impl CatalogMachine {
             }
         }
     }
+}
+
+/// Removes repetitions, of which an entry of version 0.4 can have hundreds of thousands.
+fn distinct(ids: &[UserId]) -> Vec<UserId> {
+    let mut seen = BTreeSet::new();
+    ids.iter().copied().filter(|it| seen.insert(*it)).collect()
 }

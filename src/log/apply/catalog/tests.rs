@@ -1,6 +1,9 @@
 //! The effect of the commands of the system group.
 
+mod role_model;
+
 use pyql_catalog::placement::{GroupReport, MemberRole};
+use pyql_catalog::role::Sharing;
 use pyql_types::id::NodeId;
 
 use super::*;
@@ -57,7 +60,7 @@ impl Run {
             &CatalogChange {
                 id,
                 checked_at,
-                command,
+                ..CatalogChange::new(command)
             },
         )
     }
@@ -221,4 +224,43 @@ fn a_change_applies_once_and_only_to_the_rights_that_were_checked() {
         Err(SqlState::SERIALIZATION_FAILURE)
     );
     assert!(!run.machine.catalog.users.contains_key(&user(2)));
+}
+
+#[test]
+fn a_change_that_ignores_revocations_still_obeys_barriers_and_conditions() {
+    let mut run = Run::ready();
+    run.apply(&create_user(2, "other", None));
+    let (cluster, seen) = (CLUSTER, run.machine.catalog.clone());
+    let send = |run: &mut Run, command: &CatalogCommand, checked_at| {
+        let checked = CheckedCommand::new(command.clone(), &seen, &[OWNER]);
+        let change = CatalogChange {
+            checked_at: Some(Index(checked_at)),
+            conditions: checked.conditions,
+            ignores_revocations: true,
+            ..CatalogChange::new(checked.command)
+        };
+        run.applied += 1;
+        let answer = run.machine.apply(Index(run.applied), &change);
+        (answer.refused.is_some(), answer.is_outdated)
+    };
+    let share = CatalogCommand::Share {
+        cluster,
+        change: Sharing::Grant,
+        users: vec![user(2)],
+    };
+    run.apply(&share);
+    assert_eq!(send(&mut run, &share, 0), (false, false));
+    let stale_list = CatalogCommand::SetAccess {
+        cluster,
+        access: Vec::new(),
+    };
+    assert_eq!(send(&mut run, &stale_list, 0), (true, false));
+    run.apply(&CatalogCommand::BarChanges);
+    assert_eq!(send(&mut run, &share, 0), (true, true));
+    let after_barrier = run.applied;
+    run.apply(&CatalogCommand::SetOwner {
+        clusters: vec![cluster],
+        owner: user(2),
+    });
+    assert_eq!(send(&mut run, &share, after_barrier), (true, false));
 }
