@@ -2,7 +2,10 @@
 //! sessions.
 
 pub(crate) mod budgets;
+pub(crate) mod concurrent;
+pub(crate) mod created_roles;
 mod guests;
+pub(crate) mod large_commands;
 mod large_objects;
 mod names;
 mod role_options;
@@ -68,6 +71,15 @@ impl Checks<'_> {
             http: crate::cluster::http(),
             admin: admin.expect("the admin gets in"),
             wrong: Vec::new(),
+        }
+    }
+
+    /// Creates users, each given as its name and its attributes, for [`Checks::client`].
+    async fn create_users(&mut self, users: &[&str]) {
+        for user in users {
+            let name = user.split(' ').next().unwrap_or(user);
+            self.admin(&format!("CREATE USER {user} PASSWORD '{name}-one'"))
+                .await;
         }
     }
 

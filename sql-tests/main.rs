@@ -241,6 +241,15 @@ tests! {
 tests! {
     privileges_that_change_hold_at_once: access::run(&Sandbox::start()).await,
     users_are_safe_from_each_other: access::tenants(&Sandbox::start()).await,
+    concurrent_catalog_changes_all_take_effect:
+        access::concurrent::no_lost_updates(&Sandbox::start()).await,
+    catalog_changes_of_others_cause_no_conflicts:
+        access::concurrent::no_false_conflicts(&Sandbox::start()).await,
+    catalog_commands_are_bounded: access::large_commands::run(directory().path()).await,
+    created_roles_share_the_quotas_of_their_creator:
+        access::created_roles::quotas(&Sandbox::start()).await,
+    created_roles_receive_nothing_from_dumps_of_others:
+        access::created_roles::names(&Sandbox::start()).await,
     replicated_state_has_a_budget: access::budgets::run(directory().path()).await,
     #[ignore = "long; runs with ./test all"]
     large_transactions_use_little_memory: bulk::large_transactions(directory().path()).await,

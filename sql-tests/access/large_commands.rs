@@ -53,7 +53,7 @@ impl Checks<'_> {
             )
             .await;
         }
-        let repeated = |name, count| vec![name; count].join(",");
+        let repeated = |name: &str, count: usize| vec![name; count].join(",");
         let long_name = "a.".repeat(10_000);
         for (sql, state) in [
             // These two would exceed the limits if the repetitions were logged.
