@@ -25,6 +25,10 @@ async fn init_on_an_empty_disk_founds_no_second_cluster_unnoticed() {
     let first = Sandbox::node(&data("first"), &flags("--init"));
     let others = ["2", "3"].map(|it| Sandbox::node(&data(it), &join_flags(&first.url())));
     shows(&first, VOTERS, "1 2 3").await;
+    // A change of the voters takes two log entries, and the view shows it from the first one on.
+    for statement in ["CREATE USER ann", "DROP USER ann"] {
+        shows(&first, statement, "").await;
+    }
     drop(first);
 
     // The node listens for a second, and for longer with a scale, which suits a busy machine.

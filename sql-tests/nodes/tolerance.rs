@@ -19,6 +19,7 @@ async fn doctor_names_the_weakest_database_and_its_advice_works() {
     for statement in [
         "CREATE USER \"o'neil\"",
         "CREATE DATABASE a OWNER \"o'neil\"",
+        "GRANT SHARE ON DATABASE \"o'neil/a\" TO admin",
         "CALL pyql.set_placement(voters => 1, labels => '{id=2}', database => 'o''neil/a')",
     ] {
         nodes.admin(statement).await;
@@ -37,6 +38,8 @@ async fn doctor_names_the_weakest_database_and_its_advice_works() {
     }
     reports(&url, &["the group survives the loss of 2"]);
 
+    let moves = "SELECT count(*) FROM pyql.jobs WHERE kind = 'move'";
+    shows(&nodes.all[0], moves, "0").await;
     nodes.all[1..3].iter_mut().for_each(|it| it.kill());
     let led = "SELECT count(*) FROM pyql.members WHERE state = 'leader'";
     shows(&nodes.all[0], led, "2").await;

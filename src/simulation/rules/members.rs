@@ -87,6 +87,38 @@ fn a_deleted_member_never_returns() {
     });
 }
 
+/// A call of the leader may wait while the data cluster leaves the node and returns. A file for its
+/// former replica could be ahead of the new member's log, and look like lost entries after a crash.
+#[test]
+fn a_delayed_call_creates_no_file_for_a_former_replica() {
+    let run = simulate(0, None, |world| async move {
+        world.found_on(4, 3).await?;
+        write(&world, 1).await?;
+        let (parts, former) = (world.groups(3).parts().clone(), world.definition(3));
+        let replica = parts.host.files_of(world.cluster)[0];
+        world.move_replica(1, 3, 4).await;
+        world
+            .until("the deletion", || parts.logs.stored().is_empty())
+            .await?;
+        world.move_replica(3, 4, 3).await;
+        world
+            .until("the return", || world.serving(3).is_some())
+            .await?;
+        let opened = async move {
+            parts
+                .host
+                .open(&former, &former.replicas[&replica])
+                .await
+                .is_ok()
+        };
+        require(
+            world.process(3).run(opened).await == Some(false),
+            "a former replica is opened",
+        )
+    });
+    assert_eq!(run.verdict, Ok(()));
+}
+
 /// It is closed, loses its last leader, is written without that one, and is closed again.
 #[test]
 fn a_closed_data_cluster_is_repaired_and_moved() {
