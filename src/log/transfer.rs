@@ -132,11 +132,13 @@ impl Log {
             .map_or(GroupKind::System, |_| GroupKind::Data)
     }
 
-    /// Whether the other voters that answer are a majority.
+    /// Whether the other voters that answer and are not damaged are a majority.
     pub fn is_dispensable(&self) -> bool {
         let voters = self.voters();
         let answers = |it: &&NodeId| **it != self.node() && !self.node.neighbours.is_quiet(**it);
-        voters.iter().filter(answers).count() > voters.len() / 2
+        let damaged = self.damaged_others();
+        let is_intact = |node: &&NodeId| damaged.iter().all(|it| it.node != **node);
+        voters.iter().filter(answers).filter(is_intact).count() > voters.len() / 2
     }
 }
 
