@@ -8,7 +8,7 @@ use pyql_expression::query::{Query, RelationId};
 use pyql_expression::visit;
 use pyql_types::Type;
 
-use crate::native::{NativeCast, aggregate_class, comparison, native_cast};
+use crate::native::{NativeCast, StorageClass, aggregate_class, class, comparison, native_cast};
 
 /// The operands of AND, which must all be true.
 pub fn conjuncts(condition: &Expression) -> Vec<&Expression> {
@@ -41,6 +41,12 @@ pub fn mentioned(expression: &Expression) -> BTreeSet<RelationId> {
     found
 }
 
+/// Whether a comparison of these operands connects different relations.
+pub fn joins(left: &Expression, right: &Expression) -> bool {
+    let (left, right) = (mentioned(left), mentioned(right));
+    !left.is_empty() && !right.is_empty() && left != right
+}
+
 /// Whether a query uses a column of an outer one.
 pub fn is_correlated(query: &Query) -> bool {
     let own = visit::relations_within(query);
@@ -71,17 +77,20 @@ pub fn hash_key(term: &Expression, relation: RelationId) -> Option<[&Expression;
 
 /// Whether equal values of both types have the same key in a hash table.
 fn hash_alike(one: &Type, other: &Type) -> bool {
-    let is_text = |it: &Type| matches!(it, Type::Text | Type::Varchar(_));
-    one.is_integer() && other.is_integer()
+    let is_text = |it: &Type| matches!(it, Type::Text | Type::Varchar(_) | Type::Name);
+    matches!(
+        class(one),
+        Some(StorageClass::Integer | StorageClass::Float)
+    ) && class(one) == class(other)
         || is_text(one) && is_text(other)
         || one.same_base(other) && aggregate_class(one)
 }
 
 /// A relation, and a position in its rows.
-pub(crate) type ColumnRef = (RelationId, usize);
+pub type ColumnRef = (RelationId, usize);
 
 /// The column that an expression is, apart from casts that keep its stored form.
-pub(crate) fn as_column(expression: &Expression) -> Option<ColumnRef> {
+pub fn as_column(expression: &Expression) -> Option<ColumnRef> {
     match &expression.kind {
         ExpressionKind::Column { relation, column } => Some((*relation, *column)),
         ExpressionKind::Cast { operand, .. } => match native_cast(&operand.ty, &expression.ty)? {

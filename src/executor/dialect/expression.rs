@@ -12,6 +12,7 @@ use pyql_expression::visit;
 use pyql_optimizer::native::{
     NativeCast, class, comparison, is_same_integer, is_text_ordered, keeps_blanks, native_cast,
 };
+use pyql_optimizer::terms::joins;
 use pyql_types::{Type, Value};
 
 use super::volatility::has_volatile_subquery;
@@ -229,7 +230,9 @@ impl Renderer<'_> {
     ) -> Result<String> {
         if let [left, right] = arguments
             && let Some(symbol) = comparison(function, &left.ty, &right.ty)
-            && !(collation(&left.ty).is_some() && self.is_worth_computing(arguments))
+            && (collation(&left.ty).is_none()
+                || !self.is_worth_computing(arguments)
+                || symbol == "=" && is_join_key(left, right))
         {
             return self.compared(left, symbol, right);
         }
@@ -541,4 +544,9 @@ fn is_plain(expression: &Expression) -> bool {
         expression.kind,
         K::Constant(_) | K::Parameter(_) | K::Column { .. }
     ) || walk::is_fixed(expression)
+}
+
+/// Whether SQLite could use or build an index for the equality of these operands.
+fn is_join_key(left: &Expression, right: &Expression) -> bool {
+    (is_column(left) || is_column(right)) && joins(left, right)
 }

@@ -21,7 +21,7 @@ use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select};
 use pyql_expression::visit;
 use pyql_optimizer::join::{all_terms, null_extended, relation_of};
 use pyql_optimizer::subquery_order::first_item;
-use pyql_optimizer::terms::{conjuncts, nulled_by, relations, sides};
+use pyql_optimizer::terms::{as_column, conjuncts, nulled_by, relations, sides};
 use pyql_parser::keywords::JoinKind;
 use pyql_planner::evaluation::{of_select, plain};
 use pyql_types::{Type, Value};
@@ -68,6 +68,9 @@ impl Renderer<'_> {
             leaf.columns.iter_mut().for_each(|it| it.stored = false);
         }
         let equalities = equalities(&select);
+        if self.plans.is_some() {
+            ignore_preserved_columns(&equalities, &mut leaves);
+        }
         let slow: Vec<&Expression> = equalities
             .iter()
             .copied()
@@ -279,6 +282,26 @@ fn is_join(select: &Select) -> bool {
 fn both_ways<'e>(equalities: &[&'e Expression]) -> Vec<[&'e Expression; 2]> {
     let pairs = equalities.iter().filter_map(|it| sides(it));
     Vec::from_iter(pairs.flat_map(|[a, b]| [[a, b], [b, a]]))
+}
+
+/// In `a LEFT JOIN b ON a.x = f(b.y)` an index over `a.x` is useless, since `a` is read first. Marks
+/// such columns as computed, so that `b` is stored with its key, unless one of its columns is searched.
+fn ignore_preserved_columns(equalities: &[&Expression], leaves: &mut [JoinLeaf]) {
+    let pairs = both_ways(equalities);
+    let stored = pairs.iter().filter(|[side, _]| is_stored(side, leaves));
+    let searched =
+        BTreeSet::from_iter(stored.filter_map(|[side, _]| Some(leaf_of(side, leaves)?.0)));
+    for [side, other] in pairs {
+        if let ExpressionKind::Column { column, .. } = side.kind
+            && let Some((first, _)) = leaf_of(side, leaves)
+            && leaf_of(other, leaves).is_some_and(|(at, leaf)| {
+                at > first && !leaf.inner && !searched.contains(&at) && as_column(other).is_none()
+            })
+            && let Some(column) = leaves[first].columns.get_mut(column)
+        {
+            column.stored = false;
+        }
+    }
 }
 
 /// Whether WHERE compares a column of an outer query.

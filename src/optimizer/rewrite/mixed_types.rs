@@ -10,7 +10,7 @@ use pyql_expression::visit;
 use pyql_planner::evaluation::{of_select, plain};
 use pyql_types::Type;
 
-use crate::terms::mentioned;
+use crate::terms::joins;
 
 /// Rewrites the joins and the IN subqueries of a query at all depths.
 pub(crate) fn unify(query: &mut Query) {
@@ -20,6 +20,7 @@ pub(crate) fn unify(query: &mut Query) {
             function,
             arguments,
         } => {
+            // A comparison with a known value is left to `bounds`, which keeps the column as it is.
             if let [left, right] = &mut arguments[..]
                 && is_mixed(*function, &left.ty, &right.ty)
                 && joins(left, right)
@@ -53,12 +54,6 @@ fn is_mixed(function: FunctionRef, left: &Type, right: &Type) -> bool {
             function.operator,
             Some("=" | "<>" | "<" | "<=" | ">" | ">=")
         )
-}
-
-/// A comparison with a known value is left to [`super::bounds`], which keeps the column as it is.
-fn joins(left: &Expression, right: &Expression) -> bool {
-    let (left, right) = (mentioned(left), mentioned(right));
-    !left.is_empty() && !right.is_empty() && left != right
 }
 
 /// Converts the narrower operand, and replaces the operator. Changes nothing if it returns `None`.
