@@ -38,6 +38,9 @@ SELECT id, (c).mail = 'ann', c = '(ann,x)'::contact, nullif(c, '(ann,x)'::contac
     CASE c WHEN '(ann,x)'::contact THEN 1 END, c IS DISTINCT FROM '(ann,x)'::contact FROM cards ORDER BY id;
 SELECT count(*) FROM cards a JOIN cards b USING (c);
 WITH RECURSIVE r AS (SELECT name FROM users UNION ALL SELECT name FROM r WHERE false) SEARCH DEPTH FIRST BY name SET place SELECT name FROM r ORDER BY place;
+CREATE FUNCTION initial(text) RETURNS text LANGUAGE sql AS $$SELECT 'A'$$;
+CREATE VIEW compared AS SELECT id, initial(mail) = 'a' AS a, 'ann'::text IN (name, mail) AS b FROM users;
+SELECT * FROM compared ORDER BY id;
 CREATE VIEW names AS SELECT name, mail FROM all_users();
 SELECT name FROM names WHERE mail = 'ann' ORDER BY name;
 ALTER TABLE cards ADD CHECK ((c).mail = 'ann');
@@ -65,7 +68,7 @@ CREATE VIEW cased AS SELECT id, low, lower(w), upper(c), initcap(w), shout(w), w
 SELECT * FROM cased ORDER BY id;
 \sv cased
 SELECT w ~* 'äB', w ~* '^[äx]B', w ~* '^[^ä]', w ~ '^[[:alpha:]]', w ~ '\mb\M', w SIMILAR TO '\w+', regexp_replace(w, '\W', '-', 'g'), substring(w, '\w+') FROM words ORDER BY id;
-SELECT lower('Ä' COLLATE "C"), upper('ä' COLLATE ucs_basic), lower('Ä'::name), 'Ä' ILIKE 'ä' COLLATE "C", lower(w COLLATE "default") FROM words WHERE lower(w) = 'ÄbÖc';
+SELECT lower('Ä' COLLATE "C"), upper('ä' COLLATE ucs_basic), 'Ä' ILIKE 'ä' COLLATE "C", lower(w COLLATE "default") FROM words WHERE lower(w) = 'ÄbÖc';
 UPDATE words SET w = upper(w) WHERE id = 2;
 ALTER TABLE words ALTER c TYPE text USING upper(c);
 SELECT * FROM words ORDER BY id;

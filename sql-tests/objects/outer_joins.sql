@@ -42,7 +42,6 @@ SELECT row_number() OVER (ORDER BY s.n, c.n, i.n, one.kind, other.kind) AS n,
     || format(shape, one.kind, other.kind, item, condition) || ') q' AS query
 FROM shapes s, conditions c, items i, kinds one, kinds other;
 \pset tuples_only on
-\pset format unaligned
 SELECT query FROM queries WHERE n % 11 = 0 ORDER BY n \gexec
 SET enable_nestloop = off;
 SELECT query FROM queries WHERE n % 23 = 1 ORDER BY n \gexec

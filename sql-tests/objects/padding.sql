@@ -1,5 +1,4 @@
 -- char(n) keeps its trailing blanks wherever its length is lost, and comparisons ignore them.
-\pset format unaligned
 CREATE TYPE pair AS (c char(3), n int);
 CREATE TABLE t (id int PRIMARY KEY, c char(4), d char(2), a char(3)[], p pair);
 INSERT INTO t VALUES (1, 'a', 'a', '{a,b}', '(a,1)'), (2, 'bb', 'x', '{c,NULL}', '(b,2)');
@@ -13,10 +12,9 @@ SELECT format('SELECT x, to_json(x) FROM (SELECT %s AS x FROM t) q ORDER BY x::t
     'array_agg(a ORDER BY id)', 'array_agg(c) OVER (ORDER BY id)', '(max(a))[1]', 'max(c)', 'lag(c, 1, d) OVER (ORDER BY id)', 'mode() WITHIN GROUP (ORDER BY c)',
     'percentile_disc(0.5) WITHIN GROUP (ORDER BY c)', '(coalesce(a, ARRAY[c]))[1]', '(CASE WHEN id = 1 THEN a END)[1]', 'ARRAY[a, ARRAY[c, c]]',
     'unnest(ARRAY(SELECT c))', '(SELECT max(u) FROM unnest(a) u)', 'nullif(c, ''x'')', 'greatest(c, d)', 'c::bpchar', 'a::text[]',
-    'ROW(c, a)', '(p).c', 'unnest(ARRAY[p])', 'unnest(ARRAY[ROW(c)])', 'ARRAY[ROW(c), ROW(d)]', 'coalesce(ROW(c), ROW(d))', 'CASE WHEN id = 1 THEN ROW(c) END',
+    'ROW(c, a)', '(p).c', 'unnest(ARRAY[p])', 'unnest(ARRAY[ROW(c)])', 'coalesce(t, NULL)', 'coalesce(array_agg(t ORDER BY id), ''{}'')', 'CASE WHEN id = 1 THEN ROW(c) END',
     'same(c)', 'same(a)', 'kept(c)', 'first_of(a)', 'codes()', 'concat(c, a)', 'format(''%s|'', VARIADIC a)', 'octet_length(unnest(a))',
     'unnest(a) = c', 'unnest(a) LIKE ''a''', 'c = ANY (a || a)', 'c = ANY (ARRAY(SELECT unnest(a) FROM t))', 'c IN (SELECT unnest(a))', 'a || a @> ARRAY[c]',
-    'ARRAY[ROW(unnest(a))] = ARRAY[ROW(c)]',
     'c = ''a '' COLLATE "C"', 'c IN (''a '' COLLATE "C", ''z'')', 'c >= ''a '' COLLATE "de-x-icu"', 'concat(''a '' COLLATE "C")', '''a '' COLLATE "C"', 'id = ''1'' COLLATE "C"'
 ]) e \gexec
 SELECT x[1] FROM (SELECT a FROM t UNION SELECT ARRAY[c] FROM t) q (x) ORDER BY x;

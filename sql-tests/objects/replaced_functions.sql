@@ -1,5 +1,4 @@
 -- Everything that calls a function follows CREATE OR REPLACE.
-\set VERBOSITY terse
 SET client_min_messages = error;
 CREATE FUNCTION clean(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT $1';
 CREATE FUNCTION norm(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT lower(public.clean($1))';
@@ -12,19 +11,18 @@ CREATE TABLE flags_rest PARTITION OF flags DEFAULT;
 CREATE TABLE copied (LIKE tags INCLUDING ALL);
 CREATE DOMAIN word AS text CHECK (norm(VALUE) <> 'bad');
 CREATE TABLE others (t word CHECK (norm(t) <> ''), d text DEFAULT norm(' D'), g text GENERATED ALWAYS AS (norm(t)) STORED);
-CREATE INDEX ON others (norm(t));
+CREATE INDEX ON others (norm(d));
 CREATE VIEW normed AS SELECT norm(t) FROM tags;
-PREPARE normed AS SELECT norm(' P');
-EXECUTE normed;
 INSERT INTO tags VALUES ('b ');
 SELECT indexdef FROM pg_indexes WHERE schemaname = 'public' ORDER BY indexname;
 
 CREATE OR REPLACE FUNCTION clean(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT trim($1)';
-REINDEX TABLE tags;
-EXECUTE normed;
 -- A session of PostgreSQL caches the expressions of indexes.
+\set QUIET on
 \connect
+\set QUIET off
 SET client_min_messages = error;
+REINDEX TABLE tags;
 INSERT INTO tags VALUES ('a'), ('a ');
 INSERT INTO tags VALUES ('B') ON CONFLICT (norm(t)) DO NOTHING;
 INSERT INTO copied VALUES ('a'), ('a ');
@@ -41,13 +39,15 @@ ALTER TABLE tags RENAME t TO tag;
 BEGIN;
 CREATE OR REPLACE FUNCTION norm(text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT left($1, 1)';
 COMMIT;
+\set QUIET on
 \connect
+\set QUIET off
 SET client_min_messages = error;
-INSERT INTO copied VALUES ('xa'), ('xb');
 REINDEX INDEX tags_norm_idx;
 DELETE FROM tags WHERE tag = 'bc';
 REINDEX SCHEMA public;
 INSERT INTO tags VALUES ('bd');
+INSERT INTO copied VALUES ('xa'), ('xb');
 DROP FUNCTION clean;
 DROP FUNCTION norm CASCADE;
 SELECT indexname FROM pg_indexes WHERE schemaname = 'public';

@@ -343,7 +343,12 @@ pub fn common_type(types: &[Type], what: &str) -> Result<Type> {
     let Some(first) = known.next() else {
         return Ok(Type::Text);
     };
-    if types.iter().all(|ty| ty == first) {
+    // A NULL removes a modifier, but the fields of a row stay known.
+    let is_row = matches!(first.element(), Type::Row(_));
+    if types
+        .iter()
+        .all(|ty| ty == first || is_row && *ty == Type::Unknown)
+    {
         return Ok(first.clone());
     }
     let mut chosen = first.without_modifier();

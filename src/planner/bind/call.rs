@@ -160,6 +160,14 @@ impl Binder<'_> {
         arguments.into_iter().map(|it| self.padded(it)).collect()
     }
 
+    /// Pads one of several alternatives, if their common type has no length.
+    pub(super) fn padded_to(&self, common: &Type, value: Expression) -> Expression {
+        match common.element() {
+            Type::Char(None) => self.padded(value),
+            _ => value,
+        }
+    }
+
     /// See [`coerce::padded`].
     pub(super) fn padded(&self, value: Expression) -> Expression {
         match value.ty {

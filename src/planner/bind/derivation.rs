@@ -158,6 +158,15 @@ impl Binder<'_> {
         Ok(columns)
     }
 
+    /// Whether the body of a routine has the collation that a call gets from these arguments.
+    pub(super) fn has_collation_of(&self, body: &Expression, arguments: &[Expression]) -> bool {
+        let texts = arguments.iter().filter(|it| is_collatable(&it.ty));
+        let wanted = self.common_derivation(texts).unwrap_or_default();
+        wanted.is_default()
+            || !is_collatable(&body.ty)
+            || self.derive(body).is_ok_and(|it| it == wanted)
+    }
+
     /// The collation of a routine's result, if its declaration decides that and not its arguments.
     fn declared_result(&self, call: &Expression) -> Result<Option<Derivation>> {
         let schema = self.binding.schema;

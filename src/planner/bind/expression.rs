@@ -341,10 +341,7 @@ impl Binder<'_> {
         let unified = pairs
             .map(|(item, location)| {
                 let item = self.coerce(item, &ty, Strength::Implicit, *location)?;
-                Ok(match ty.element() {
-                    Type::Char(None) => self.padded(item),
-                    _ => item,
-                })
+                Ok(self.padded_to(&ty, item))
             })
             .collect::<Result<_>>()?;
         Ok((unified, ty))
@@ -393,7 +390,7 @@ impl Binder<'_> {
             locations.insert(0, start(otherwise));
         }
         let (mut results, mut ty) = self.unify(results, &locations, "CASE", location)?;
-        if !has_else {
+        if !has_else && !ty.element().is_record() {
             // A missing ELSE is a NULL without a type modifier, which removes that
             // of the other branches.
             ty = ty.without_modifier();

@@ -480,6 +480,7 @@ impl Binder<'_> {
             let right = self.using_column(name, right, "right")?;
             self.collations.note_column(&left);
             self.collations.note_column(&right);
+            self.note_collations_of(&left.expression.ty);
             let types = [left.expression.ty.clone(), right.expression.ty.clone()];
             let ty = coerce::common_type(&types, "JOIN/USING")
                 .map_err(|error| error.with_position(self.position(name.location)))?;
@@ -496,11 +497,14 @@ impl Binder<'_> {
             equal.push(self.apply("=", l, r, name.location)?);
             let l = self.coerce(left.expression, &ty, implicit, name.location)?;
             let r = self.coerce(right.expression, &ty, implicit, name.location)?;
+
             let (expression, origin) = match kind {
                 JoinKind::Right => (r, right.origin),
                 JoinKind::Full => (
                     Expression {
-                        kind: ExpressionKind::Coalesce(vec![l, r]),
+                        kind: ExpressionKind::Coalesce(
+                            [l, r].map(|it| self.padded_to(&ty, it)).into(),
+                        ),
                         ty,
                     },
                     None,

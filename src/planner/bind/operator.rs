@@ -346,9 +346,11 @@ impl Binder<'_> {
         let value = self.expression(operand)?;
         let items = self.expressions(list)?;
         let items = Vec::from_iter(items.into_iter().zip(list.iter().map(|it| it.location)));
-        if self.semantics < Semantics::V0_5
-            || items.iter().all(|it| compares_alike(&value.ty, &it.0.ty))
-        {
+        let is_alike = |item: &Expression| {
+            compares_alike(&value.ty, &item.ty)
+                && self.derivation(item).is_ok_and(|it| it.is_default())
+        };
+        if self.semantics < Semantics::V0_5 || items.iter().all(|it| is_alike(&it.0)) {
             return self.in_values(value, items, negated, location);
         }
         // PostgreSQL finds a common type only for two or more items without columns of this query.

@@ -301,6 +301,7 @@ impl<'a> Binder<'a> {
             && (is_key && routine.is_immutable() || !is_kept || self.inlined > 0)
             && let Some(inlined) = self.inlined(routine, &arguments, &ty)
             && (!is_key || is_same_everywhere(&inlined))
+            && (is_key || self.inlined > 0 || self.has_collation_of(&inlined, &arguments))
         {
             return Ok(inlined);
         }
