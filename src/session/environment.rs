@@ -323,7 +323,7 @@ impl Environment {
         }
         let own = self.identity.user();
         let roles = &mut self.block.roles;
-        roles.refresh(&self.dispatch, &self.effects)?;
+        roles.refresh(&self.dispatch, &self.effects, self.control.limits())?;
         let id = self.database.cluster().id;
         let changed = self.database.cluster().log.node.with_catalog(|logged| {
             let catalog = roles.catalog().unwrap_or(logged);

@@ -117,7 +117,9 @@ impl<'a> Administration<'a> {
             let message = "cannot change roles in a read-only transaction";
             return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
         }
-        env.block.roles.add(&env.dispatch, &env.effects, command)?;
+        env.block
+            .roles
+            .add(&env.dispatch, &env.effects, env.control.limits(), command)?;
         env.check_access()
     }
 

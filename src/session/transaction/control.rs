@@ -209,7 +209,9 @@ impl TransactionControl<'_> {
     async fn complete_with_roles(&mut self) -> Result<Vec<Arc<CheckedCommand>>> {
         self.complete().await?;
         let env = &mut *self.env;
-        env.block.roles.refresh(&env.dispatch, &env.effects)?;
+        env.block
+            .roles
+            .refresh(&env.dispatch, &env.effects, env.control.limits())?;
         let commands = env.effects.role_changes();
         for command in &commands {
             // Others may have granted something to the role since the statement.

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{Limits, offload_if_large};
 use pyql_catalog::Catalog;
 use pyql_catalog::role::Granted;
 use pyql_dispatch::Dispatch;
@@ -21,6 +22,10 @@ use crate::effects::SessionEffects;
 
 /// The maximum number of changes of roles in a transaction.
 const CHANGES_MAX: usize = 1000;
+
+/// Applying a command takes about as long as handling this many bytes, for each user and each name
+/// of a data cluster in the catalog.
+const WORK_BYTES: usize = 8 << 10;
 
 /// The catalog with the uncommitted role changes of a transaction. The commands themselves are
 /// stored with the session's effects, where savepoints apply to them.
@@ -46,6 +51,7 @@ impl RoleDraft {
         &mut self,
         dispatch: &Dispatch,
         effects: &SessionEffects,
+        limits: &Limits,
         command: CheckedCommand,
     ) -> Result<()> {
         if effects.role_changes().len() >= CHANGES_MAX {
@@ -53,13 +59,16 @@ impl RoleDraft {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
         check_bounds(&command.command)?;
-        self.refresh(dispatch, effects)?;
+        self.refresh(dispatch, effects, limits)?;
         let draft = self.0.as_ref();
         let base = draft.map_or_else(|| dispatch.catalog(), |draft| draft.base.clone());
         let before = self.catalog().unwrap_or(&base).clone();
-        let catalog = preview_checked(before.clone(), [&command])?;
-        // The log checks the quota at COMMIT. Until then, the draft takes this node's memory.
-        check_quota(&before, &catalog, &command.command, &command.conditions)?;
+        let catalog = run_preview(limits, &before, 1, || {
+            let catalog = preview_checked(before.clone(), [&command])?;
+            // The log checks the quota at COMMIT. Until then, the draft takes this node's memory.
+            check_quota(&before, &catalog, &command.command, &command.conditions)?;
+            Ok(catalog)
+        })?;
         let last = Arc::new(command);
         effects.add_role_change(last.clone());
         self.0 = Some(CatalogPreview {
@@ -71,7 +80,12 @@ impl RoleDraft {
     }
 
     /// Updates the draft after changes by other sessions and after rollbacks to savepoints.
-    pub(crate) fn refresh(&mut self, dispatch: &Dispatch, effects: &SessionEffects) -> Result<()> {
+    pub(crate) fn refresh(
+        &mut self,
+        dispatch: &Dispatch,
+        effects: &SessionEffects,
+        limits: &Limits,
+    ) -> Result<()> {
         let Some(draft) = &self.0 else {
             return Ok(());
         };
@@ -84,7 +98,9 @@ impl RoleDraft {
         if Arc::ptr_eq(&last, &draft.last) && Arc::ptr_eq(&base, &draft.base) {
             return Ok(());
         }
-        let mut catalog = preview_checked(base.clone(), commands.iter().map(|command| &**command))?;
+        let mut catalog = run_preview(limits, &base, commands.len(), || {
+            preview_checked(base.clone(), commands.iter().map(|command| &**command))
+        })?;
         if catalog.users == draft.catalog.users {
             // Plans stay valid as long as this pointer is the same.
             Arc::make_mut(&mut catalog).users = draft.catalog.users.clone();
@@ -96,6 +112,18 @@ impl RoleDraft {
         });
         Ok(())
     }
+}
+
+/// Runs the preview of a number of commands. A long preview gets a thread of its own, so that it does
+/// not stall the other sessions of this worker thread.
+fn run_preview(
+    limits: &Limits,
+    catalog: &Catalog,
+    commands: usize,
+    preview: impl FnOnce() -> Result<Arc<Catalog>> + Send,
+) -> Result<Arc<Catalog>> {
+    let items = (catalog.users.len() + catalog.names.len()).saturating_mul(commands);
+    offload_if_large(limits.user_key(), items.saturating_mul(WORK_BYTES), preview)?
 }
 
 /// Fails with 2BP01 if the definitions of a data cluster name a role. Returns a warning for each
