@@ -192,7 +192,10 @@ impl CatalogAdmin {
                     // During an upgrade this node checks the conditions itself. A revocation after
                     // the check makes the change outdated, and the next attempt checks again.
                     Condition::check_all(&command.conditions, &catalog)?;
-                    CatalogChange::new(command.command.for_older_nodes(&catalog)?)
+                    let older = command.command.for_older_nodes(&catalog)?;
+                    // An older leader could not even decode a newer command in order to refuse it.
+                    catalog.require_format(older.format())?;
+                    CatalogChange::new(older)
                 };
                 change.id = Some(self.group.runtime.random_u64());
                 change.checked_at = self.checked.as_ref().map(|it| it.lock().at);
