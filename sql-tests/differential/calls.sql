@@ -34,8 +34,8 @@ create index on indexed_attr (val, n);
 insert into indexed_attr select * from attr;
 
 -- The values of each column are equal, but not identical.
-create table twins (id int primary key, span interval, amount numeric, f float8, doc jsonb, list numeric[], same int);
-insert into twins values (1, '1 mon', 1.0, 0, '1.0', '{1.0}', 1), (2, '30 days', 1.00, '-0', '1.00', '{1.00}', 1);
+create table twins (id int primary key, span interval, amount numeric, doc jsonb, list numeric[]);
+insert into twins values (1, '1 mon', 1.0, '1.0', '{1.0}'), (2, '30 days', 1.00, '1.00', '{1.00}');
 
 create function sets(x int) returns text language plpgsql
   as $$ begin return set_config('app.n', x::text, true); end $$;

@@ -151,7 +151,7 @@ pub(crate) fn compare(left: &Expression, symbol: &str, right: Expression) -> Opt
 }
 
 /// Builds `(operands) IN (query)` of values that need no cast.
-pub(crate) fn is_among(operands: Vec<Expression>, query: Query) -> Option<Expression> {
+pub fn is_among(operands: Vec<Expression>, query: Query) -> Option<Expression> {
     let equal = |it: &Expression| {
         Some(
             resolve::operator("=", &[it.ty.clone(), it.ty.clone()])

@@ -4,7 +4,7 @@
 use pyql_base::error::{Error, Result};
 use pyql_base::limits::scope;
 use pyql_expression::evaluate::is_evaluable;
-use pyql_expression::evaluate::walk::each_child;
+use pyql_expression::evaluate::walk::{each_child, names_column};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::FunctionRef;
 use pyql_expression::query::RelationId;
@@ -15,7 +15,7 @@ use pyql_optimizer::native::{
 use pyql_optimizer::terms::joins;
 use pyql_types::{Type, Value};
 
-use super::volatility::has_volatile_subquery;
+use super::volatility::{has_volatile_subquery, is_row_filter};
 use super::{BoundParameter, ColumnNaming, FunctionSource, Renderer, alias, quoted, walk};
 use crate::values::collation;
 
@@ -410,6 +410,11 @@ impl Renderer<'_> {
         equal: FunctionRef,
         negated: bool,
     ) -> Result<String> {
+        if self.is_volatile
+            && let Some(search) = as_array_search(operand, list, equal)
+        {
+            return Ok(format!("({} {})", not(negated), self.computed(&search)?));
+        }
         let native = list
             .iter()
             .all(|item| comparison(equal, &operand.ty, &item.ty) == Some("="));
@@ -458,6 +463,31 @@ impl Renderer<'_> {
             not(negated)
         ))
     }
+}
+
+/// Rewrites IN as a search in an array if its list has side effects and no columns. PostgreSQL then
+/// evaluates the whole list, where SQLite would stop at the first match.
+fn as_array_search(
+    operand: &Expression,
+    list: &[Expression],
+    equal: FunctionRef,
+) -> Option<Expression> {
+    let element = list.first()?.ty.without_modifier();
+    let is_needed = list.iter().any(is_row_filter)
+        && !list.iter().any(names_column)
+        && !matches!(element, Type::Array(_));
+    is_needed.then(|| Expression {
+        kind: ExpressionKind::AnyArray {
+            operand: Box::new(operand.clone()),
+            array: Box::new(Expression {
+                kind: ExpressionKind::Array(list.to_vec()),
+                ty: Type::Array(Box::new(element)),
+            }),
+            operator: equal,
+            all: false,
+        },
+        ty: Type::Bool,
+    })
 }
 
 /// Whether an expression is a subquery that SQLite runs only once.

@@ -15,7 +15,7 @@ use pyql_parser::keywords::JoinKind;
 use pyql_types::Type;
 
 use super::compute::{Leaves, call};
-use super::placement::needs_own_loops;
+use super::placement::needs_fence;
 use super::{
     AggregateCall, AggregateKind, ColumnNaming, FunctionSource, Renderer, Schedule, alias, quoted,
     stored_name, walk,
@@ -90,9 +90,9 @@ impl Renderer<'_> {
                     _ if self.hashed.contains(relation) => self.hashed_rows(query)?,
                     true => self.lateral(query)?,
                     false if self.is_merged(*relation) => {
-                        self.at(Schedule::Later, |it| it.derived(query))?
+                        self.at(Schedule::Later, |it| it.derived(*relation, query))?
                     }
-                    false => self.derived(query)?,
+                    false => self.derived(*relation, query)?,
                 };
                 self.relations.insert(*relation, ColumnNaming::Derived);
                 format!("{rows} AS {}", alias(*relation))
@@ -143,13 +143,16 @@ impl Renderer<'_> {
 
     /// Renders a subquery in FROM. SQLite merges many subqueries into the outer
     /// query, and would then evaluate a volatile column wherever it is used.
-    fn derived(&mut self, query: &Query) -> Result<String> {
+    fn derived(&mut self, relation: RelationId, query: &Query) -> Result<String> {
         let query = &*self.with_inner_groups(query);
         let query = &*self.layered(query);
+        let is_rescanned = self.rescanned.contains(&relation);
+        let is_fenced = self.is_volatile && needs_fence(query, is_rescanned);
+        if is_rescanned && !is_fenced {
+            self.note_merged(query);
+        }
         let sql = self.query(query)?;
-        if !(self.is_volatile
-            && (walk::columns_call(query, visit::is_volatile_call) || needs_own_loops(query)))
-        {
+        if !is_fenced {
             return Ok(format!("({sql})"));
         }
         let fence = match (&query.limit, &query.offset) {
@@ -161,7 +164,14 @@ impl Renderer<'_> {
         // subqueries in them. If such a copy contains a CTE, SQLite
         // still evaluates that only once.
         let sql = format!("{sql}{fence}");
-        Ok(self.fenced(&sql, "NOT MATERIALIZED ", query.columns.len()))
+        // Unless its rows are stored, SQLite runs the subquery again for each scan.
+        let is_stored = is_rescanned && (query.limit.is_some() || !self.endless.is_read_by(query));
+        let materialized = if is_stored {
+            "MATERIALIZED "
+        } else {
+            "NOT MATERIALIZED "
+        };
+        Ok(self.fenced(&sql, materialized, query.columns.len()))
     }
 
     /// Renders a subquery as an optimization fence. SQLite never flattens a subquery with OFFSET,

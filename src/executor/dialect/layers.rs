@@ -10,7 +10,7 @@
 //! - A volatile column is selected with ORDER BY. PostgreSQL evaluates it after
 //!   sorting, so that `nextval` numbers the rows in their order.
 //! - A volatile column is selected with OFFSET. PostgreSQL evaluates it for the skipped rows too.
-//! - FROM or WHERE has a volatile call; see [`super::placement`].
+//! - FROM or WHERE has a volatile call; see `placement.rs`.
 //! - A set-returning function is selected with DISTINCT ON and ORDER BY, and none is among their
 //!   keys. PostgreSQL calls it for the rows that DISTINCT ON keeps.
 
@@ -83,7 +83,8 @@ impl Renderer<'_> {
         if has(&compares_window_with_query) || (has(&Expression::is_set_call) && has(&is_window)) {
             return Some(self.split_at(query, select, InnerClauses::Windows, Vec::new()));
         }
-        let keys: Vec<Expression> = volatile(select.group_by.iter());
+        let mut keys = volatile(select.group_by.iter());
+        keys.extend(sorted_arguments(select, query));
         if !keys.is_empty() {
             return Some(self.split_at(query, select, InnerClauses::Source, keys));
         }
@@ -495,6 +496,23 @@ fn is_volatile_after_grouping(part: &Expression) -> bool {
     visit::children(part, &mut |child| {
         found = found || is_volatile_after_grouping(child)
     });
+    found
+}
+
+/// The volatile arguments by which aggregates also sort their rows, as all ordered-set aggregates do.
+fn sorted_arguments(select: &Select, query: &Query) -> Vec<Expression> {
+    let mut found = Vec::new();
+    for part in parts_above(select, query).filter(|_| select.grouped) {
+        visit::any(part, &mut |part| {
+            if let ExpressionKind::Aggregate(aggregate) = &part.kind {
+                let keys = aggregate.order_by.iter().map(|(key, ..)| key);
+                found.extend(volatile(
+                    keys.filter(|it| aggregate.arguments.contains(*it)),
+                ));
+            }
+            false
+        });
+    }
     found
 }
 

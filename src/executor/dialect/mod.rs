@@ -320,6 +320,7 @@ fn render_as(
         is_volatile,
         postpones: conditions::depends_on_order(query),
         filtered_once: BTreeSet::new(),
+        rescanned: BTreeSet::new(),
         common_uses: walk::common_uses(query),
         common_columns: HashMap::new(),
         endless: endless::Endless::default(),
@@ -385,6 +386,8 @@ struct Renderer<'a> {
     postpones: bool,
     /// The joined tables whose volatile terms remember their result for each row.
     filtered_once: BTreeSet<RelationId>,
+    /// In a volatile query, the items that SQLite may read again for each row of another item.
+    rescanned: BTreeSet<RelationId>,
     /// How often the query refers to each CTE.
     common_uses: HashMap<CommonTableId, usize>,
     /// The columns of the CTEs rendered so far.

@@ -3,7 +3,8 @@
 //!
 //! - A term that uses no column runs for each row of the join at which it is written.
 //! - A term that uses one item runs once for a row of that item.
-//! - A LATERAL item runs once for each row of the items that it uses and of those joined to them.
+//! - A LATERAL item runs once for each row of the items that it uses, if the joins before it keep
+//!   that row.
 //! - A subquery computes its columns only for the rows that pass the outer terms on its other columns.
 //!
 //! Each rule moves a part of the join into a subquery. The rules apply again to what remains, and to
@@ -13,11 +14,15 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select};
 use pyql_expression::visit;
 use pyql_optimizer::join::{leaves, relation_of};
-use pyql_optimizer::terms::{all_of, is_correlated, relations};
+use pyql_optimizer::terms::{all_of, is_among, is_correlated, relations};
 use pyql_parser::keywords::{JoinKind, SetOperator};
+use pyql_planner::evaluation::{from_table, of_select, plain};
 
+use super::layers::is_membership;
 use super::loops::{InnerLoops, Loops, Positions};
-use super::volatility::{is_join_filter, is_observable_lateral, is_row_filter, item_calls};
+use super::volatility::{
+    is_join_filter, is_observable, is_observable_lateral, is_row_filter, item_calls,
+};
 use super::{Renderer, walk};
 
 /// SQLite's maximum number of items in a join. Larger joins are not worth rewriting.
@@ -40,10 +45,129 @@ impl Renderer<'_> {
         }
         let inner = nested_join(&mut loops)
             .or_else(|| self.filtered_item(&mut loops, query))
-            .or_else(|| lateral_source(&mut loops))
+            .or_else(|| self.lateral_source(&mut loops))
             .or_else(|| filtered_join(&mut loops, select))?;
         self.made += 1;
         Some(loops.around(inner, self.last_made(), query.clone()))
+    }
+
+    /// Separates the first volatile LATERAL item from the items that would multiply its calls, and then
+    /// makes the items before it one loop.
+    fn lateral_source(&mut self, loops: &mut Loops) -> Option<InnerLoops> {
+        let own = loops.relations();
+        let lateral = loops
+            .items
+            .iter()
+            .position(|it| is_observable_lateral(&it.from, &own))?;
+        let mut group = lateral_group(loops, lateral);
+        let required = loops.with_required(Positions::from([lateral]));
+        if let Some(has_match) = self.semi_join(loops, &required, &group, lateral) {
+            loops.terms.push(has_match);
+            group = required;
+        }
+        if group.len() == loops.items.len() {
+            group.remove(&lateral);
+            if group.len() == 1 && is_one_loop(&loops.items[0].from) {
+                return None;
+            }
+        }
+        Some(loops.take_group(&group))
+    }
+
+    /// A term that keeps the rows of the `required` tables that have a match in the other tables of
+    /// the group. Unlike the join itself, it repeats no row. `None` if the group cannot be read twice.
+    fn semi_join(
+        &mut self,
+        loops: &Loops,
+        required: &Positions,
+        group: &Positions,
+        lateral: usize,
+    ) -> Option<Expression> {
+        let tables = group - &Positions::from([lateral]);
+        let terms = loops
+            .terms
+            .iter()
+            .filter(|it| loops.used_by(it).is_subset(&tables));
+        let mut filter = all_of(terms.cloned());
+        if group == required || relations(&filter).is_none() {
+            return None;
+        }
+        let (mut from, mut keys, mut copied_keys) = (Vec::new(), Vec::new(), Vec::new());
+        for position in &tables {
+            let item = &loops.items[*position];
+            let (
+                From::Table {
+                    relation, table, ..
+                },
+                None,
+            ) = (&item.from, &item.on)
+            else {
+                return None;
+            };
+            self.made += 1;
+            let copy = self.last_made();
+            visit::rename_relation(&mut filter, *relation, copy);
+            from.push(from_table(table, copy));
+            if required.contains(position) {
+                for column in Some(table.key_positions()).filter(|it| !it.is_empty())? {
+                    let ty = &table.columns[column].ty;
+                    keys.push(Expression::column(*relation, column, ty.clone()));
+                    copied_keys.push(Expression::column(copy, column, ty.clone()));
+                }
+            }
+        }
+        is_among(keys, of_select(plain(copied_keys, from, Some(filter)))).filter(is_membership)
+    }
+
+    /// Notes which items of a join SQLite may scan more than once. A volatile subquery that is the
+    /// first of two items becomes the outer loop instead, so that LIMIT can end it early.
+    pub(super) fn note_rescans(&mut self, select: &Select) {
+        if !self.is_volatile {
+            return;
+        }
+        let mut items = leaves(&select.from);
+        items.retain(|it| relation_of(it).is_some_and(|it| !self.side_by_side.contains_key(&it)));
+        if items.len() < 2 {
+            return;
+        }
+        if let [
+            From::Subquery {
+                relation, query, ..
+            },
+            second,
+        ] = items[..]
+        {
+            let is_dependent = walk::named_relations(second).contains(relation);
+            let stays_first = match &select.from[0] {
+                // SQLite may turn it into an inner join, and then swap the sides.
+                From::Join {
+                    kind: JoinKind::Left,
+                    ..
+                } => is_dependent || select.filter.is_none(),
+                From::Join { kind, .. } => matches!(kind, JoinKind::Cross | JoinKind::Inner),
+                _ => true,
+            };
+            if stays_first && needs_fence(query, true) {
+                self.sorted.insert(*relation);
+                items.remove(0);
+            }
+        }
+        self.rescanned
+            .extend(items.into_iter().filter_map(relation_of));
+    }
+
+    /// Notes that the items of a subquery may become inner loops of the join around it.
+    pub(super) fn note_merged(&mut self, query: &Query) {
+        match &query.body {
+            Body::Select(select) => self
+                .rescanned
+                .extend(leaves(&select.from).into_iter().filter_map(relation_of)),
+            Body::SetOperation { left, right, .. } => {
+                self.note_merged(left);
+                self.note_merged(right);
+            }
+            Body::Values(_) => {}
+        }
     }
 
     /// Takes an item of a join that has a volatile term of its own.
@@ -78,8 +202,34 @@ impl Renderer<'_> {
     }
 }
 
+/// Whether a subquery in FROM must be kept apart from the query around it.
+pub(super) fn needs_fence(query: &Query, is_rescanned: bool) -> bool {
+    // A subquery that SQLite can merge is left to it, since the join may then search its indexes.
+    let can_merge = query.limit.is_none()
+        && query.offset.is_none()
+        && query.order_by.is_empty()
+        && match &query.body {
+            Body::Select(select) => {
+                !select.grouped && select.distinct == Distinct::No && !has_window(query)
+            }
+            Body::SetOperation { operator, all, .. } => *all && *operator == SetOperator::Union,
+            Body::Values(_) => false,
+        };
+    walk::columns_call(query, visit::is_volatile_call)
+        || needs_own_loops(query)
+        || is_rescanned && !can_merge && visit::any_within(query, &mut is_observable)
+}
+
+fn has_window(query: &Query) -> bool {
+    let mut found = false;
+    visit::own_expressions(query, &mut |it| {
+        found |= walk::any(it, &|part| matches!(part.kind, ExpressionKind::Window(_)));
+    });
+    found
+}
+
 /// Whether a subquery would make other calls if SQLite merged its loops with those around it.
-pub(super) fn needs_own_loops(query: &Query) -> bool {
+fn needs_own_loops(query: &Query) -> bool {
     match &query.body {
         Body::Select(select) if has_volatile_source(select) => {
             let loops = Loops::of(select);
@@ -144,24 +294,6 @@ fn may_be_searched(loops: &Loops, position: usize) -> bool {
         }
     }
     found
-}
-
-/// Separates the first volatile LATERAL item from the items that would multiply its calls, and then
-/// makes the items before it one loop.
-fn lateral_source(loops: &mut Loops) -> Option<InnerLoops> {
-    let own = loops.relations();
-    let lateral = loops
-        .items
-        .iter()
-        .position(|it| is_observable_lateral(&it.from, &own))?;
-    let mut group = lateral_group(loops, lateral);
-    if group.len() == loops.items.len() {
-        group.remove(&lateral);
-        if group.len() == 1 && is_one_loop(&loops.items[0].from) {
-            return None;
-        }
-    }
-    Some(loops.take_group(&group))
 }
 
 /// A LATERAL item, the items that it uses, and the items that a term joins to these. An item that is
@@ -249,11 +381,9 @@ fn accepts(query: &Query, subquery: RelationId, term: &Expression) -> bool {
         Body::SetOperation { .. } | Body::Values(_) => return false,
         Body::Select(select) => select,
     };
-    let mut needs_all_rows =
-        select.distinct != Distinct::No || select.grouped && select.group_by.is_empty();
-    visit::own_expressions(query, &mut |it| {
-        needs_all_rows |= walk::any(it, &|part| matches!(part.kind, ExpressionKind::Window(_)));
-    });
+    let needs_all_rows = select.distinct != Distinct::No
+        || select.grouped && select.group_by.is_empty()
+        || has_window(query);
     let room = PASSED_PARTS_MAX / visit::size(term);
     let is_late =
         |it: &Expression| walk::needs_engine(it) || visit::is_volatile_call(it) || it.is_set_call();

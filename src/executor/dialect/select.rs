@@ -255,6 +255,7 @@ impl Renderer<'_> {
         }
         let select = &*self.with_one_condition(select);
         let select = &*self.with_stored_items(select);
+        self.note_rescans(select);
         if let [item] = &select.from[..]
             && let Some(join) = self.hashed_full_join(item)?
         {
