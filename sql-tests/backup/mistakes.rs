@@ -143,9 +143,8 @@ async fn a_second_cluster_in_a_store_raises_an_alert() {
     let first = start("first");
     is_archived(&first).await;
     let second = start("second");
-    is_archived(&second).await;
-    tool(&directory, &second[0]).fails("doctor", "may be a second cluster");
     flag_becomes(&second[0], "other_cluster", 1).await;
+    tool(&directory, &second[0]).fails("doctor", "may be a second cluster");
     flag_becomes(&first[0], "other_cluster", 0).await;
     run(
         &as_admin(&second[0], "pyql").await,

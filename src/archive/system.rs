@@ -43,6 +43,9 @@ pub(crate) fn run(
     progress: Arc<ArchiveProgress>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
+        // A new cluster has no format until its founder is registered, and could remember nothing.
+        let mut applied = group.log.node.catalog_applied();
+        while group.catalog().nodes.is_empty() && applied.changed().await.is_ok() {}
         loop {
             let catalogs = CatalogArchiver::new(&archiver, &group, &progress);
             let until_lost = async {
