@@ -187,10 +187,8 @@ async fn replace(
     let old = cluster.definition()?.schema.clone();
     let ids = Renumbering::new(schema, &old)?;
     let mut entry = entry(&cluster, &old, &ids.schema(schema))?;
-    cluster
-        .replicas
-        .check_names(&old, &[], &entry.all_changes())
-        .await?;
+    let changes = entry.all_changes();
+    cluster.replicas.check_names(&old, &[], &changes).await?;
     let growth = growth(job, &cluster, staged).await?;
     let of = cluster.ids.next();
     let prepared = async {
