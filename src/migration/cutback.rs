@@ -4,8 +4,9 @@
 //! decided when the log ends the source's replica. Its guard opens after that.
 
 use pyql_catalog::ReplicaState;
+use pyql_catalog::schema::Schema;
 use pyql_catalog::source::Phase;
-use pyql_source::message::{Position, Setback, SourceRequest, SwitchStep};
+use pyql_source::message::{Conflict, ObjectName, Position, Setback, SourceRequest, SwitchStep};
 
 use crate::failure::{Failure, Result};
 use crate::migration::Migration;
@@ -20,14 +21,7 @@ impl Migration {
         }
         self.check_cutback(discards)?;
         let (agent, schema) = (self.agent()?, self.site.schema()?);
-        let mut chosen = self.site.source()?.chosen.clone();
-        if !chosen.is_empty() {
-            let tables = schema
-                .tables
-                .values()
-                .filter(|it| !schema.views.contains_key(&it.id));
-            chosen = tables.map(|it| it.flat_name().into_owned()).collect();
-        }
+        let chosen = self.tables_to_follow(&schema).await?;
         // Schema changes through pyql have changed both sides alike.
         let definitions = agent
             .examine(self.site.scope(&chosen, schema.clone())?)
@@ -62,6 +56,37 @@ impl Migration {
             notices.push("its changes cannot be followed, so the data cluster shows no tables until the next cutover".to_owned());
         }
         Ok(notices)
+    }
+
+    /// Updates the list of `--tables` with the tables that were created, renamed or dropped through
+    /// pyql. Fails if that would add a table of the source's owner.
+    async fn tables_to_follow(&self, schema: &Schema) -> Result<Vec<String>> {
+        let chosen = self.site.source()?.chosen.clone();
+        let tables = Vec::from_iter(
+            schema
+                .tables
+                .values()
+                .filter(|it| !schema.views.contains_key(&it.id)),
+        );
+        // An empty list means all tables of the source, so a list must not become empty.
+        if chosen.is_empty() || tables.is_empty() {
+            return Ok(chosen);
+        }
+        let (mut names, mut added) = (Vec::new(), Vec::new());
+        for table in tables {
+            let name = table.flat_name().into_owned();
+            if !chosen.contains(&name) {
+                added.push(ObjectName::relation(table.namespace, &table.name));
+            }
+            names.push(name);
+        }
+        let member = self.member()?;
+        if let Some(found) = member.endpoint.inventory(added.clone()).await
+            && let Some(name) = added.into_iter().find(|it| found.check_table(it).is_err())
+        {
+            return Err(Failure::refused(Conflict::Taken(name).to_string()));
+        }
+        Ok(names)
     }
 
     fn check_cutback(&self, discards: bool) -> Result<()> {

@@ -8,7 +8,7 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
 use pyql_existing::definitions::Definitions;
 use pyql_sqlite::StorageError;
-use pyql_sqlite::ownership::{Inventory, ObjectName};
+pub use pyql_sqlite::ownership::{Conflict, Inventory, ObjectName};
 use pyql_types::digest::Digest;
 use pyql_types::id::{Index, SchemaVersion, TableId};
 use pyql_types::{Row, row_bytes};

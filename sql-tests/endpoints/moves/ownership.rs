@@ -10,10 +10,6 @@ use crate::endpoints::{LOOK_EVERY, REACH_MAX, answer, becomes, run};
 const USERS: &str = "CREATE TABLE users (id int PRIMARY KEY)";
 const ORDERS: &str = "CREATE TABLE orders (id int PRIMARY KEY); INSERT INTO orders VALUES (7)";
 
-/// The owner puts a table of their own in the place of pyql's.
-const REPLACE_USERS: &str = "CREATE TABLE mine (id int PRIMARY KEY); INSERT INTO mine VALUES (7);
-    DROP TABLE users; ALTER TABLE mine RENAME TO users";
-
 /// The words that all errors and reasons about the owner's objects have.
 const NOT_OWNED: &str = "did not import or create";
 
@@ -48,6 +44,9 @@ pub(crate) async fn ownership(kind: Kind) -> Vec<String> {
     }
     late_clash_waits_for_the_owner(&moved, &client).await;
     repair_spares_a_replaced_table(&moved, &client).await;
+    if kind == Kind::Mysql {
+        cutback_without_tables_imports_nothing(&moved, &client).await;
+    }
     moved.remove().await;
     assert_untouched(&moved, "orders").await;
 
@@ -73,6 +72,20 @@ async fn in_sync(moved: &Move) {
         .is_in_sync(moved.name)
         .await
         .expect("all replicas are in sync");
+}
+
+/// The owner puts a table of their own in the place of pyql's, in one atomic step.
+async fn replace_users(moved: &Move) {
+    let mut owner = moved.direct().await;
+    owner
+        .run("CREATE TABLE mine (id int PRIMARY KEY); INSERT INTO mine VALUES (7)")
+        .await;
+    let exchange = match moved.kind {
+        Kind::Postgres => "DROP TABLE users; ALTER TABLE mine RENAME TO users",
+        Kind::Mysql => "RENAME TABLE users TO former, mine TO users; DROP TABLE former",
+        Kind::File => "BEGIN IMMEDIATE; DROP TABLE users; ALTER TABLE mine RENAME TO users; COMMIT",
+    };
+    owner.run(exchange).await;
 }
 
 /// Checks that a table still has the owner's row, and no write fence.
@@ -157,6 +170,7 @@ async fn late_clash_waits_for_the_owner(moved: &Move, client: &Client) {
     conflict_is_reported(client, "late").await;
     if moved.name == "source" {
         refused(moved.step(&["repair"]), NOT_OWNED);
+        refused(moved.step(&["cutback", "--discard"]), NOT_OWNED);
     }
     assert_untouched(moved, "late").await;
     owner.run("ALTER TABLE late RENAME TO renamed").await;
@@ -171,9 +185,8 @@ async fn repair_spares_a_replaced_table(moved: &Move, client: &Client) {
         .run("CREATE TABLE child (id int, FOREIGN KEY (id) REFERENCES users (id))")
         .await;
     refused(failure(client, "DROP TABLE users CASCADE").await, NOT_OWNED);
-    owner
-        .run(&format!("DROP TABLE child; {REPLACE_USERS}"))
-        .await;
+    owner.run("DROP TABLE child").await;
+    replace_users(moved).await;
     run(client, "TRUNCATE users; INSERT INTO users VALUES (1)").await;
     becomes(client, STATE, "quarantined").await;
     conflict_is_reported(client, "users").await;
@@ -186,6 +199,12 @@ async fn repair_spares_a_replaced_table(moved: &Move, client: &Client) {
     in_sync(moved).await;
     assert_eq!(owner.run("SELECT id FROM users").await, "1");
     assert_untouched(moved, "saved").await;
+}
+
+async fn cutback_without_tables_imports_nothing(moved: &Move, client: &Client) {
+    run(client, "DROP TABLE users, late").await;
+    run(client, "CALL pyql.cutback()").await;
+    assert_eq!(moved.followed("TABLE orders").await, "42P01");
 }
 
 async fn copy_and_release_spare_a_replaced_table(moved: &Move, client: &Client) {
@@ -207,7 +226,7 @@ async fn copy_and_release_spare_a_replaced_table(moved: &Move, client: &Client) 
     )
     .await;
     in_sync(moved).await;
-    owner.run(REPLACE_USERS).await;
+    replace_users(moved).await;
     run(client, "INSERT INTO users VALUES (1)").await;
     becomes(
         client,
