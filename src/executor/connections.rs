@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pyql_base::limits::caches::{self, SharedCache};
 use pyql_base::limits::scope;
 use pyql_types::id::{Index, SchemaVersion};
 use pyql_vfs::temporary;
@@ -56,6 +57,8 @@ pub struct ReadConnection {
     position: Cell<Option<(DataVersion, SnapshotPosition)>>,
     /// The snapshot that an open transaction keeps for the next read.
     cached_snapshot: Cell<Option<SnapshotPosition>>,
+    /// The value of [`caches::clearings`] when the cache of statements was last empty.
+    clearings: Cell<u64>,
 }
 
 /// SQLite's counter of the changes that a connection has found in the file.
@@ -110,6 +113,7 @@ impl ReadConnection {
             bound,
             position: Cell::new(None),
             cached_snapshot: Cell::new(None),
+            clearings: Cell::new(caches::clearings()),
         })
     }
 
@@ -117,10 +121,20 @@ impl ReadConnection {
         &self.connection
     }
 
+    /// Drops the cached statements if memory has been short since the last call.
+    fn clear_statements_if_due(&self) {
+        let clearings = caches::clearings();
+        if self.clearings.replace(clearings) != clearings {
+            self.connection.flush_prepared_statement_cache();
+        }
+    }
+
     /// Sets the limits for the following queries. Without `ticks`, their number
     /// is not limited.
     pub(super) fn limit(&self, ticks: Option<usize>, stop: Option<StopCheck>) {
         let ticks = ticks.unwrap_or(usize::MAX);
+        // Queries pass here on pooled connections and on held snapshots alike.
+        self.clear_statements_if_due();
         self.bound.ticks.store(ticks, Ordering::Relaxed);
         *self.bound.stop.lock() = stop;
     }
@@ -278,7 +292,7 @@ pub struct Borrowed {
 
 impl Connections {
     pub fn new(path: PathBuf) -> Arc<Connections> {
-        Arc::new(Connections {
+        caches::register(Connections {
             path,
             idle: Mutex::new(Vec::new()),
             open: AtomicUsize::new(0),
@@ -352,6 +366,14 @@ impl Connections {
             std::mem::take(&mut *idle)
         };
         self.open.fetch_sub(closed.len(), Ordering::Relaxed);
+    }
+}
+
+impl SharedCache for Connections {
+    fn clear(&self) {
+        for connection in self.idle.lock().iter() {
+            connection.clear_statements_if_due();
+        }
     }
 }
 

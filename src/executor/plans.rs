@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use pyql_base::error::Result;
+use pyql_base::limits::caches::{self, SharedCache};
 use pyql_expression::query::Query;
 use pyql_types::overlay::Overlay;
 use quick_cache::sync::Cache;
@@ -37,13 +38,19 @@ struct CachedPlan {
     rendered: Arc<Rendered>,
 }
 
+impl SharedCache for Plans {
+    fn clear(&self) {
+        self.cache.clear();
+    }
+}
+
 impl Plans {
-    pub(crate) fn new() -> Plans {
-        Plans {
+    pub(crate) fn new() -> Arc<Plans> {
+        caches::register(Plans {
             cache: Cache::new(MAX_PLANS),
             marks: Mutex::new(HashMap::new()),
             marked: AtomicUsize::new(0),
-        }
+        })
     }
 
     pub(crate) fn get(

@@ -148,7 +148,7 @@ impl SlowReads {
 /// Reads from one replica's file.
 pub struct Reader {
     connections: Arc<Connections>,
-    plans: Plans,
+    plans: Arc<Plans>,
     samples: Arc<Samples>,
     slow: Option<SlowThreads>,
     held: HeldSnapshots,

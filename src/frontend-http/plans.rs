@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use pyql_base::limits::caches::{self, SharedCache};
 use pyql_planner::Plan;
 use pyql_planner::pyql::Translation;
 use pyql_types::id::{ClusterId, UserId};
@@ -20,9 +21,15 @@ type PlanKey = (ClusterId, UserId, String, Vec<u32>);
 /// The cached plans. A session checks whether a plan is still valid.
 pub(super) struct PlanCache(Cache<PlanKey, Arc<Plan>>);
 
+impl SharedCache for PlanCache {
+    fn clear(&self) {
+        self.0.clear();
+    }
+}
+
 impl PlanCache {
-    pub(super) fn new() -> PlanCache {
-        PlanCache(Cache::new(CACHED_PLANS))
+    pub(super) fn new() -> Arc<PlanCache> {
+        caches::register(PlanCache(Cache::new(CACHED_PLANS)))
     }
 
     /// Returns the cache key of a statement, or `None` if it is too long to be

@@ -37,7 +37,7 @@ pub(crate) struct NodeState {
     pub(crate) logins: Arc<Logins>,
     /// Signs this process's own service token. No other process has this key.
     pub(crate) local_key: [u8; 32],
-    pub(crate) plans: PlanCache,
+    pub(crate) plans: Arc<PlanCache>,
     pub(crate) history: History,
     /// The last examination for the console.
     pub(crate) health: tokio::sync::Mutex<Option<Arc<Health>>>,

@@ -14,6 +14,7 @@
 //! of a gigabyte, is not interrupted.
 
 mod attribution;
+pub mod caches;
 pub(crate) mod machine;
 pub mod memory;
 pub mod network;
@@ -135,6 +136,10 @@ impl NodeLimits {
     /// Fails if allocating `more` bytes would exceed the memory limit of the process.
     pub fn check_available(&self, more: usize) -> Result<()> {
         if memory::of_process().saturating_add(more) > self.process_bytes {
+            // Asking for an absurd amount must not be a way to stop other users.
+            if more <= self.statement_bytes {
+                watchdog::note_denied();
+            }
             Err(out_of_memory(
                 "All clients together need more memory than the server gives them.".to_owned(),
                 "Try again when fewer large statements run.",

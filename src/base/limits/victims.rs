@@ -26,6 +26,12 @@ const ANONYMOUS_BYTES_MIN: usize = 48 << 20;
 /// The watchdog wakes when the heap has grown by `--memory` divided by this number.
 const GROWTH_PART: usize = 32;
 
+/// The shared caches are emptied above this percentage of `--memory`, before statements fail.
+const CACHES_PERCENT_MAX: usize = 75;
+
+/// While others are denied memory, one user may hold `--memory` divided by this number.
+const USER_PART: usize = 2;
+
 /// The memory of an ordinary session. A user is not blamed for having many such sessions.
 const ORDINARY_BYTES: usize = 256 << 10;
 
@@ -69,6 +75,26 @@ impl Thresholds {
 
     pub(super) fn growth_bytes(self) -> usize {
         self.process_bytes.min(self.machine_bytes) / GROWTH_PART
+    }
+
+    /// Whether to empty the caches. `lowest` is the least allocated memory since the last time.
+    pub(super) fn must_clear_caches(self, allocated: usize, lowest: usize) -> bool {
+        let limit = self.process_bytes.min(self.machine_bytes) / 100 * CACHES_PERCENT_MAX;
+        allocated > limit && allocated.saturating_sub(lowest) > 2 * self.growth_bytes()
+    }
+
+    /// The bytes that one user must release because other users were `denied` memory. Otherwise a
+    /// user could keep the process just at its limit, and all large statements of others would fail.
+    pub(super) fn unfair_excess(self, holdings: &[Holding], denied: &[Option<Arc<str>>]) -> usize {
+        let mut users: BTreeMap<_, usize> = BTreeMap::new();
+        for holding in holdings {
+            if denied.iter().any(|user| *user != holding.user) {
+                *users.entry(&holding.user).or_default() +=
+                    holding.bytes.saturating_sub(ORDINARY_BYTES);
+            }
+        }
+        let most = users.into_values().max().unwrap_or(0);
+        most.saturating_sub(self.process_bytes / USER_PART)
     }
 
     /// The bytes to release when the process has allocated this much.

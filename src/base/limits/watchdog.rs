@@ -1,8 +1,9 @@
 //! Keeps clients from using up the memory of the process, even where no other limit counts it.
 //!
-//! Every connection is a [`WatchedClient`]. A thread compares the allocator's count and the resident
-//! memory with their limits. If either is too high, the thread chooses the clients that hold the
-//! most. Their work then fails with 53200 ([`check`]), and they are disconnected unless that frees
+//! Every connection is a client ([`watch`]). A thread compares the allocator's count and the resident
+//! memory with their limits. If either is too high, the thread empties the [`caches`] and chooses
+//! the clients that hold the most.
+//! Their work then fails with 53200 ([`check`]), and they are disconnected unless that frees
 //! their memory. The log and the replicas are not clients, so they are never affected.
 //!
 //! The state is global, because the memory of a process is.
@@ -16,7 +17,7 @@ use parking_lot::Mutex;
 
 use super::attribution::{CLIENTS_MAX, ClientId};
 use super::victims::{Holding, Thresholds, Verdict};
-use super::{machine, memory};
+use super::{caches, machine, memory};
 use crate::error::{Error, Result, SqlState};
 
 /// The range of the time between two inspections. Fast growth of the heap wakes the thread early.
@@ -29,6 +30,9 @@ const IDLE_GRACE: Duration = Duration::from_millis(100);
 /// The time for the running statement of a chosen client to fail and to free its memory.
 const RUNNING_GRACE: Duration = Duration::from_secs(10);
 
+/// For how long after a denied allocation another user cannot keep most of the memory.
+const DENIAL_EFFECT: Duration = Duration::from_secs(1);
+
 static THRESHOLDS: OnceLock<Thresholds> = OnceLock::new();
 static REGISTRY: LazyLock<Mutex<Registry>> = LazyLock::new(Mutex::default);
 
@@ -39,6 +43,8 @@ struct Registry {
     clients: HashMap<ClientId, ClientState>,
     /// The ids for the counters of clients that have left.
     free: Vec<ClientId>,
+    /// When each user was last denied memory, within [`DENIAL_EFFECT`]. `None` is the process itself.
+    denied: HashMap<Option<Arc<str>>, Instant>,
 }
 
 #[derive(Default)]
@@ -116,6 +122,12 @@ pub fn check() -> Result<()> {
     Ok(())
 }
 
+/// Records that the current client was denied memory because the process holds too much.
+pub(super) fn note_denied() {
+    let user = with_current(|client| client.user.clone()).flatten();
+    REGISTRY.lock().denied.insert(user, Instant::now());
+}
+
 /// The error for the current client if the watchdog has disconnected it.
 pub fn disconnect_reason() -> Option<Error> {
     let is_disconnected = with_current(|client| client.is_disconnected)?;
@@ -157,7 +169,13 @@ impl Drop for WatchedClient {
 }
 
 fn run(thresholds: Thresholds) {
+    // The lowest allocated memory since the caches were emptied. Without growth they are still empty.
+    let mut lowest = 0;
     loop {
+        if thresholds.must_clear_caches(memory::of_process(), lowest) {
+            caches::clear_all();
+            lowest = usize::MAX;
+        }
         let resident = || machine::resident_bytes().unwrap_or(0) as usize;
         let mut resident_excess = thresholds.resident_excess(resident());
         if resident_excess > 0 {
@@ -167,7 +185,10 @@ fn run(thresholds: Thresholds) {
         }
         let allocated = memory::of_process();
         let excess = thresholds.allocated_excess(allocated).max(resident_excess);
-        let verdicts = thresholds.choose(holdings(), excess);
+        lowest = lowest.min(allocated);
+        let holdings = holdings();
+        let excess = excess.max(thresholds.unfair_excess(&holdings, &denied_users()));
+        let verdicts = thresholds.choose(holdings, excess);
         for (disconnect, user, bytes) in enforce(&verdicts) {
             disconnect();
             // Anyone can open connections, and must not be able to flood the log with them.
@@ -180,6 +201,12 @@ fn run(thresholds: Thresholds) {
             memory::wait_until_above(allocated + thresholds.growth_bytes(), PAUSE_MAX);
         }
     }
+}
+
+fn denied_users() -> Vec<Option<Arc<str>>> {
+    let mut registry = REGISTRY.lock();
+    registry.denied.retain(|_, at| at.elapsed() < DENIAL_EFFECT);
+    registry.denied.keys().cloned().collect()
 }
 
 fn holdings() -> Vec<Holding> {

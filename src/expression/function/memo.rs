@@ -2,12 +2,13 @@
 //! usually the same for all rows.
 
 use std::borrow::Borrow;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::rc::Rc;
 
 use pyql_base::error::Result;
+use pyql_base::limits::caches;
 
 /// The maximum number of cached values. When it is reached, the cache is
 /// cleared.
@@ -16,12 +17,12 @@ const KEPT_MAX: usize = 64;
 /// The values of longer keys are not cached, since they take much memory.
 const KEY_BYTES_MAX: usize = 4096;
 
-/// A cache for values that are computed from a key.
-pub(super) struct Memo<K, V>(RefCell<HashMap<K, Rc<V>>>);
+/// A cache for values that are computed from a key, and the [`caches::clearings`] that it has seen.
+pub(super) struct Memo<K, V>(RefCell<HashMap<K, Rc<V>>>, Cell<u64>);
 
 impl<K: Hash + Eq, V> Memo<K, V> {
     pub(super) fn new() -> Memo<K, V> {
-        Memo(RefCell::default())
+        Memo(RefCell::default(), Cell::new(0))
     }
 
     /// Returns the cached value for a key, or computes it. Stores it unless the
@@ -44,7 +45,8 @@ impl<K: Hash + Eq, V> Memo<K, V> {
             return Ok(made);
         }
         let mut kept = self.0.borrow_mut();
-        if kept.len() >= KEPT_MAX {
+        let clearings = caches::clearings();
+        if self.1.replace(clearings) != clearings || kept.len() >= KEPT_MAX {
             kept.clear();
         }
         kept.insert(key.to_owned(), made.clone());
