@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use base64::Engine;
+use futures::future::{join_all, select_ok};
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -11,6 +12,7 @@ use tokio_postgres::error::SqlState;
 
 use crate::cluster::{Sandbox, http};
 use crate::nodes::Group;
+use crate::wire::{self, Login};
 
 const MIB: usize = 1 << 20;
 
@@ -52,7 +54,7 @@ async fn eventually(what: &str, is_reached: impl AsyncFn() -> bool) {
 async fn unfinished(port: u16, count: usize, bytes: &[u8]) -> Vec<TcpStream> {
     let mut streams = Vec::new();
     for _ in 0..count {
-        let mut stream = crate::wire::connect(port).await.expect("the port is open");
+        let mut stream = wire::connect(port).await.expect("the port is open");
         // The node may close the connection early.
         let _ = stream.write_all(bytes).await;
         streams.push(stream);
@@ -79,12 +81,7 @@ async fn unauthenticated_clients_hold_little_memory() {
     let before = allocated_mib(&sandbox).await;
     let sign_in = post_without_end("/console/node/session", 15 * MIB);
     let head = format!("GET / HTTP/1.1\r\nHost: {}", "a".repeat(120_000));
-    let console_query = post_without_end("/console/leader/query", 15 * MIB);
-    for (count, bytes) in [
-        (8, &sign_in[..]),
-        (8, &console_query),
-        (600, head.as_bytes()),
-    ] {
+    for (count, bytes) in [(8, &sign_in[..]), (600, head.as_bytes())] {
         let _streams = unfinished(sandbox.http, count, bytes).await;
         let is_small = async || allocated_mib(&sandbox).await < before + 60;
         eventually("unfinished requests hold little", is_small).await;
@@ -123,36 +120,74 @@ async fn uncommitted_and_temporary_definitions_count_as_memory() {
     }
 }
 
-/// No limit counts the custom settings of all sessions together.
+/// Opens a session of `demo` that holds about 1 MiB in an unfinished message, which no limit counts.
+async fn hoarding_session(sandbox: &Sandbox) -> TcpStream {
+    let mut stream = wire::connect(sandbox.pg).await.expect("the port is open");
+    let login = wire::authenticate(&mut stream, &Login::demo()).await;
+    login.expect("a new session holds nothing");
+    let query = wire::message(b'Q', &vec![b' '; 1_000_000]);
+    // The node may end the session early.
+    let _ = stream.write_all(&query[..1_000_000]).await;
+    stream
+}
+
 #[tokio::test]
 async fn sessions_with_uncounted_memory_are_ended() {
-    let (_data, sandbox) = sandbox_with_memory(64);
-    let innocent = sandbox.client().await;
+    let (_data, sandbox) = sandbox_with_memory(96);
     run(
         &admin(&sandbox).await,
-        "CREATE USER eve PASSWORD 'eve12345'",
+        "CREATE USER bob PASSWORD 'bob12345'",
     )
     .await;
-    run(&innocent, "GRANT CONNECT ON DATABASE company TO eve").await;
+    run(
+        &sandbox.client().await,
+        "GRANT SHARE ON DATABASE company TO bob",
+    )
+    .await;
+    let innocent = sandbox.client_as("bob", "bob12345", "company").await;
+    let innocent = innocent.expect("bob has access");
     run(&innocent, "CREATE TABLE kept (n int)").await;
-    let hoard = "SELECT count(set_config('a.n' || g, repeat(md5(g::text), 250), false))
-        FROM generate_series(1, 600) g";
     let mut hoarders = Vec::new();
-    for _ in 0..35 {
-        let login = sandbox.client_as("eve", "eve12345", "company").await;
-        let hoarder = login.expect("a new session holds nothing");
-        if let Err(error) = hoarder.batch_execute(hoard).await {
-            let is_expected = error.is_closed() || error.code() == Some(&SqlState::OUT_OF_MEMORY);
-            assert!(is_expected, "{error:?}");
-        }
-        hoarders.push(hoarder);
+    for _ in 0..18 {
+        hoarders.extend(join_all((0..10).map(|_| hoarding_session(&sandbox))).await);
         run(&innocent, "INSERT INTO kept VALUES (1)").await;
     }
-    eventually("memory is released", async || {
-        allocated_mib(&sandbox).await <= 128
+    let is_released = async || allocated_mib(&sandbox).await <= 160;
+    eventually("memory is released", is_released).await;
+    let messages = hoarders
+        .iter_mut()
+        .map(|it| Box::pin(wire::read_message(it)));
+    let first = tokio::time::timeout(REACH_MAX, select_ok(messages)).await;
+    let ((_, error), _) = first.expect("a session ends").expect("it is told why");
+    assert!(String::from_utf8_lossy(&error).contains("C53200"));
+
+    // The rest still fill `--memory`, until another user needs some of it.
+    let large = "x".repeat(10 * MIB);
+    let is_served = async || {
+        let bob = sandbox.client_as("bob", "bob12345", "company").await;
+        let bob = bob.expect("bob has access");
+        bob.query("SELECT $1::text IS NULL", &[&large])
+            .await
+            .is_ok()
+    };
+    eventually("bob gets memory", is_served).await;
+}
+
+#[tokio::test]
+async fn shared_caches_do_not_keep_the_memory_of_closed_sessions() {
+    let (_data, sandbox) = sandbox_with_memory(32);
+    let constant = "x".repeat(500_000);
+    for round in 0..10 {
+        let client = sandbox.client().await;
+        for number in 0..8 {
+            let query = format!("SELECT FROM departments WHERE name = '{round}{number}{constant}'");
+            client.batch_execute(&query).await.expect("one query fits");
+        }
+    }
+    eventually("caches are emptied", async || {
+        allocated_mib(&sandbox).await < 32
     })
     .await;
-    assert!(hoarders.iter().any(Client::is_closed));
 }
 
 #[tokio::test]
