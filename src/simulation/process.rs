@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::scheduler::Pid;
-use pyql_base::runtime::{Runtime, TaskSet};
+use pyql_base::runtime::{Rule, Runtime, TaskSet};
 use pyql_dispatch::groups::Groups;
 use pyql_endpoint::agent::AgentReplica;
 use pyql_endpoint::embedded::found;
@@ -125,11 +125,12 @@ impl Process {
         self.node
             .get_or_init(|| Groups::start(parts, &self.tasks, |_| Box::pin(async { Ok(()) })));
         self.tasks.spawn("watch the log", async move {
-            // No fault of the simulation damages a log.
+            // No fault of the simulation damages a log, but without this rule a log is deleted.
+            let keeps_logs = !Rule::Tombstone.is_off();
             tokio::select! {
                 biased;
                 error = logs.node.failed() => panic!("{error}"),
-                damage = logs.node.damaged.wait_for(|_| true) => panic!("{}", damage.reason),
+                damage = logs.node.damaged.wait_for(|_| true), if keeps_logs => panic!("{}", damage.reason),
             }
         });
     }

@@ -56,10 +56,12 @@ fn a_member_that_the_directory_lacks_is_kept() {
     needs(Rule::Tombstone, "a member is deleted", |world| async move {
         world.found(3).await?;
         write(&world, 1).await?;
+        let member = || world.serving(3).map(|it| it.log.member());
+        let before = member().expect("node 3 is a founder");
         world.crash(3);
         world.start(3).await;
         world.sleep(1000).await;
-        require(world.serving(3).is_some(), "a member is deleted")?;
+        require(member() == Some(before), "a member is deleted")?;
         world.judge().await
     });
 }
