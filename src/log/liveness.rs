@@ -120,10 +120,16 @@ impl Logs {
             return false;
         }
         let catalog = self.node.catalog();
-        let groups = catalog.clusters.values().map(|it| &it.group);
         // A hibernating data cluster has no leader, and moves to a better node when it wakes up.
-        let open = groups.filter(|it| it.closure().is_none());
-        let leaders = open.filter_map(|it| it.report.leader);
+        let open = catalog
+            .clusters
+            .values()
+            .filter(|it| it.group.closure().is_none());
+        // The fault may keep the directory's changes from this node, so a member knows better.
+        let leaders = open.filter_map(|it| {
+            self.get(it.id)
+                .map_or(it.group.report.leader, |log| log.leader())
+        });
         let leaders = BTreeSet::from_iter(leaders.chain(self.system.leader()));
         health.lock().misses_leaders(&leaders)
     }

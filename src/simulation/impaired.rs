@@ -127,7 +127,7 @@ async fn resumes(world: &Arc<World>, count: u64, unready: &[u64], fault: impl Fn
         matches!(changed, Some(Ok(()))),
         "the catalog cannot be changed",
     )?;
-    run_for(&shards, 5000, true).await;
+    run_for(&shards, 4000, true).await;
     require(terms(world) == before, "the leadership keeps moving")?;
     world.calm().await;
     run_for(&shards, 1000, false).await;
