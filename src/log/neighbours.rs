@@ -140,6 +140,14 @@ impl Neighbours {
         self.read(node, Neighbour::loses_calls)
     }
 
+    /// Whether the link to some node delivers large calls, but too late.
+    pub fn has_slow_link(&self) -> bool {
+        self.nodes
+            .lock()
+            .values()
+            .any(|it| it.probe.is_merely_slow())
+    }
+
     /// The nodes to which the link works in both directions.
     pub(super) fn linked(&self) -> BTreeSet<NodeId> {
         let nodes = self.nodes.lock();

@@ -173,8 +173,9 @@ impl Network {
             let poll = Request::Questions(Vec::new());
             if let Some(reply) = network.exchange(target, poll, bytes).await {
                 neighbours.note_health(target, reply.health);
-                if padding.is_some() && runtime.now() <= deadline {
-                    neighbours.with_probe(target, |it| it.note_success(bytes));
+                if padding.is_some() {
+                    let is_timely = runtime.now() <= deadline;
+                    neighbours.with_probe(target, |it| it.note_answer(bytes, is_timely));
                 }
             }
         });

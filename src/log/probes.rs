@@ -30,12 +30,15 @@ const DISK_PAUSE_MAX: Scaled = Scaled::from_secs(10);
 #[derive(Default)]
 pub(super) struct LinkProbe {
     rounds_since_success: u32,
+    /// Unlike a success, an answer may have been late.
+    rounds_since_answer: u32,
     /// The size of the largest call that was lost, until a probe of that size has succeeded.
     lost_bytes: usize,
 }
 
 impl LinkProbe {
     pub(super) fn begin_round(&mut self) {
+        self.rounds_since_answer = self.rounds_since_answer.saturating_add(1);
         self.rounds_since_success += 1;
         if self.rounds_since_success >= BROKEN_ROUNDS + PROBE_ROUNDS {
             self.rounds_since_success = BROKEN_ROUNDS;
@@ -55,8 +58,12 @@ impl LinkProbe {
             .then_some(self.lost_bytes.max(PADDING_BYTES))
     }
 
-    pub(super) fn note_success(&mut self, padding: usize) {
-        if padding >= self.lost_bytes {
+    pub(super) fn note_answer(&mut self, padding: usize, is_timely: bool) {
+        if padding < self.lost_bytes {
+            return;
+        }
+        self.rounds_since_answer = 0;
+        if is_timely {
             *self = LinkProbe::default();
         }
     }
@@ -69,6 +76,11 @@ impl LinkProbe {
     pub(super) fn note_return(&mut self) {
         self.rounds_since_success = self.rounds_since_success.min(PROBE_ROUNDS);
         self.lost_bytes = 0;
+    }
+
+    /// Whether the link is broken only because the answers are late.
+    pub(super) fn is_merely_slow(&self) -> bool {
+        self.is_broken() && self.rounds_since_answer < BROKEN_ROUNDS
     }
 
     pub(super) fn is_broken(&self) -> bool {

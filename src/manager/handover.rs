@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::runtime::Scaled;
-use pyql_catalog::{Catalog, ClusterState};
+use pyql_catalog::{Catalog, ClusterState, ReplicaState};
 use pyql_leader::replica::Replicas;
 use pyql_log::Weakness;
 use pyql_types::id::NodeId;
@@ -92,7 +92,15 @@ fn healthier_voter(group: &GroupHandle) -> Option<(NodeId, Weakness)> {
     };
     let can_serve = group.log.can_be_led_by(group.node);
     // A restore or import would have to begin again, while clients can use another node.
-    if can_serve && best.1 == Weakness::BrokenLinks && group.is_lead_kept() {
+    let can_finish = can_serve && group.is_lead_kept();
+    // A copy may itself fill the link. It would do so under each leader, and never finish.
+    let copies = group.is_lead_kept()
+        || state
+            .replicas
+            .values()
+            .any(|it| it.state == ReplicaState::Copying);
+    let may_fill_link = copies && group.log.node.neighbours.has_slow_link();
+    if best.1 == Weakness::BrokenLinks && (can_finish || may_fill_link) {
         return None;
     }
     // A voter that is being removed would have to transfer the leadership back.
