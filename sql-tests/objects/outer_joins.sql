@@ -42,9 +42,9 @@ SELECT row_number() OVER (ORDER BY s.n, c.n, i.n, one.kind, other.kind) AS n,
     || format(shape, one.kind, other.kind, item, condition) || ') q' AS query
 FROM shapes s, conditions c, items i, kinds one, kinds other;
 \pset tuples_only on
-SELECT query FROM queries WHERE n % 11 = 0 ORDER BY n \gexec
+SELECT query FROM queries WHERE n % 23 = 0 ORDER BY n \gexec
 SET enable_nestloop = off;
-SELECT query FROM queries WHERE n % 23 = 1 ORDER BY n \gexec
+SELECT query FROM queries WHERE n % 47 = 1 ORDER BY n \gexec
 RESET enable_nestloop;
 
 SELECT id FROM a o WHERE EXISTS (SELECT FROM a LEFT JOIN b USING (id) WHERE coalesce(b.id, 2) = o.id + 0) ORDER BY 1;

@@ -255,7 +255,9 @@ impl Renderer<'_> {
             kind: ExpressionKind::And(own),
             ty: Type::Bool,
         });
-        if matches!(item, From::Table { table, .. } if self.overlaid.contains_key(&table.id)) {
+        if !wanted.keys.is_empty()
+            || matches!(item, From::Table { table, .. } if self.overlaid.contains_key(&table.id))
+        {
             self.untyped.insert(inside);
         }
         let mut from = item.clone();

@@ -364,8 +364,8 @@ struct Renderer<'a> {
     side_by_side: HashMap<RelationId, Vec<Expression>>,
     /// The subqueries whose groups are kept in a hash table.
     hashed: BTreeSet<RelationId>,
-    /// The written tables that are stored for a join. Their integers need a declared type, without
-    /// which SQLite makes no index for a comparison with a stored integer.
+    /// The items that are stored for a join and have written rows or computed keys. Their integers need
+    /// a declared type, without which SQLite makes no index for a comparison with a stored integer.
     untyped: BTreeSet<RelationId>,
     /// The items whose order their joins keep; see [`sorted_items`].
     sorted: BTreeSet<RelationId>,

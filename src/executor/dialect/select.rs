@@ -7,6 +7,7 @@ use pyql_expression::query::{Body, CommonTable, Distinct, From, Query, Select, S
 use pyql_expression::visit;
 use pyql_optimizer::reads_first;
 use pyql_optimizer::terms::all_of;
+use pyql_optimizer::terms::mentioned;
 use pyql_parser::keywords::{JoinKind, SetOperator};
 use pyql_types::{Type, Value};
 
@@ -216,7 +217,8 @@ impl Renderer<'_> {
             } else {
                 render(self)?
             };
-            if matches!(column.kind, ExpressionKind::Column { relation, .. } if self.untyped.contains(&relation))
+            if !self.untyped.is_empty()
+                && !self.untyped.is_disjoint(&mentioned(column))
                 && storage_type(&column.ty) == "INTEGER"
             {
                 sql = format!("CAST({sql} AS INTEGER)");
