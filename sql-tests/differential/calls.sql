@@ -45,4 +45,10 @@ create function gets() returns int language plpgsql stable
   as $$ begin return current_setting('app.n')::int; end $$;
 create function counts() returns bigint language sql stable
   as $$ select count(*) from b where id <= current_setting('app.n')::int $$;
+
+-- The plans of PostgreSQL must not depend on when its statistics are updated.
+alter table a set (autovacuum_enabled = off);
+alter table b set (autovacuum_enabled = off);
+alter table c set (autovacuum_enabled = off);
+alter table target set (autovacuum_enabled = off);
 analyze;
