@@ -15,7 +15,7 @@ use super::routine_effects::RoutineEffects;
 /// Returns the query with volatile calls wherever it reads a setting, or `None` unless it both
 /// changes and reads settings. The routines of the returned query must run one at a time.
 pub fn with_volatile_reads(query: &Query, schema: &Schema) -> Option<Query> {
-    let changes = |it: &Expression| match &it.kind {
+    let mut changes = |it: &Expression| match &it.kind {
         ExpressionKind::Call { function, .. } if function.changes_state => {
             function.is(Intrinsic::SetConfig)
                 || effects_of(it, schema).is_some_and(|it| it.changes_settings || it.is_opaque)
@@ -25,7 +25,7 @@ pub fn with_volatile_reads(query: &Query, schema: &Schema) -> Option<Query> {
     // The first test is cheap. The others parse the bodies of routines.
     let is_needed = visit::is_volatile_query(query)
         && visit::any_within(query, &mut |it| volatile_reader(it, schema).is_some())
-        && visit::any_within(query, &mut |it| changes(it));
+        && visit::any_within(query, &mut changes);
     is_needed.then(|| {
         let mut query = query.clone();
         visit::each_expression_mut(&mut query, &mut |part| {

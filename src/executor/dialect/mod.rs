@@ -25,6 +25,7 @@ mod endless;
 mod exists;
 mod expression;
 pub(crate) mod from;
+mod guards;
 mod hashed;
 mod joins;
 mod layers;
@@ -318,7 +319,7 @@ fn render_as(
         lazy: changes_settings.into(),
         changes_settings,
         is_volatile,
-        postpones: conditions::depends_on_order(query),
+        postpones: guards::depends_on_order(query),
         filtered_once: BTreeSet::new(),
         rescanned: BTreeSet::new(),
         common_uses: walk::common_uses(query),

@@ -75,7 +75,7 @@ fn table_of(item: &From, wanted: RelationId) -> Option<&Table> {
 
 /// Whether the select list of a query has such a call.
 pub(super) fn columns_call(query: &Query, is_call: fn(&Expression) -> bool) -> bool {
-    let has_call = |column| part_within(column, &mut |it| is_call(it));
+    let has_call = |column| part_within(column, &mut { is_call });
     match &query.body {
         Body::Select(select) => select.projection.iter().any(has_call),
         Body::Values(rows) => rows.iter().flatten().any(has_call),
