@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use pyql_base::runtime::Scaled;
 use pyql_types::id::NodeId;
 
 use super::disk_space::CHECK_INTERVAL;
@@ -13,6 +14,9 @@ use super::health::{HANGING_DISK, NodeHealth};
 use super::logs::Logs;
 use super::neighbours::ROUND;
 use super::state_machine::StateMachine;
+
+/// The time that a starting node may need until it accepts calls.
+const START_MAX: Scaled = Scaled::from_secs(10);
 
 /// The shortest pause between two probes of the disk.
 const PROBE_EVERY: Duration = Duration::from_millis(200);
@@ -29,8 +33,9 @@ impl Logs {
     /// Starts the tasks of the node.
     pub(super) fn watch_node(self: &Arc<Self>) {
         let mut was_rolled_back = self.node.is_rolled_back();
+        let start_deadline = self.node.runtime.now() + START_MAX.get();
         self.repeat("log-liveness", ROUND.get(), move |logs| {
-            logs.poll_nodes();
+            logs.poll_nodes(logs.node.runtime.now() < start_deadline);
             let nodes = logs.system.members().into_keys().map(|it| it.node);
             logs.node.clock.tick(nodes.eq([logs.node.id()]));
             let is_rolled_back = logs.node.is_rolled_back();
@@ -64,7 +69,7 @@ impl Logs {
         });
     }
 
-    fn poll_nodes(&self) {
+    fn poll_nodes(&self, may_be_starting: bool) {
         let members = self.system.members().into_keys().map(|it| it.node);
         let is_removed = self.node.removed().is_cancelled();
         let others = members.filter(|it| *it != self.node.id() && !is_removed);
@@ -74,7 +79,11 @@ impl Logs {
             .neighbours
             .note_removed(catalog.removed.iter().map(|it| it.id));
         self.node.neighbours.begin_round(&others);
-        self.compare_health(&others);
+        // A starting node polls before it accepts calls, which would look like one-way links.
+        let has_called = |it: &NodeId| self.node.neighbours.last_call(*it).is_some();
+        if !may_be_starting || others.iter().any(has_called) {
+            self.compare_health(&others);
+        }
         for node in others {
             self.network.poll_node(node);
         }
