@@ -34,6 +34,7 @@ pub(crate) async fn no_lost_updates(sandbox: &Sandbox) -> Vec<String> {
     checks.parts_of_a_placement(&clients).await;
     checks.privileges_on_a_table().await;
     checks.stale_checks().await;
+    checks.grant_during_a_statement().await;
     checks.wrong
 }
 
@@ -135,6 +136,26 @@ impl Checks<'_> {
             )
             .await;
             self.expect_text(&clients[0], reading, count).await;
+        }
+    }
+
+    /// A REVOKE also stops a pending change whose privilege was granted while its statement ran.
+    async fn grant_during_a_statement(&mut self) {
+        self.create_users(&["late CREATEROLE"]).await;
+        self.admin("CREATE ROLE staff").await;
+        let late = self.client("late", "pyql").await;
+        let admin = self.client("admin", "pyql").await;
+        for round in 0..ROUNDS {
+            self.expect(&late, "BEGIN", "").await;
+            // Hashing the password leaves time for the GRANT.
+            let create = format!("CREATE USER kept{round} PASSWORD 'mine-now' IN ROLE staff");
+            let (created, ()) = tokio::join!(
+                late.batch_execute(&create),
+                self.expect(&admin, "GRANT staff TO late WITH ADMIN OPTION", "")
+            );
+            self.expect(&admin, "REVOKE staff FROM late", "").await;
+            let state = if created.is_ok() { "40001" } else { "" };
+            self.expect(&late, "COMMIT", state).await;
         }
     }
 

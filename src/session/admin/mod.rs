@@ -50,6 +50,11 @@ impl<'a> Administration<'a> {
             // The check has brought the draft up to date.
             self.seen = draft.clone();
         }
+        let users = &self.env.identity.actor().roles.users;
+        if !Arc::ptr_eq(users, &self.seen.users) {
+            // The check has found newer roles. Only a privilege in `seen` becomes a condition.
+            Arc::make_mut(&mut self.seen).users = users.clone();
+        }
         match statement {
             A::CreateDatabase {
                 name,

@@ -6,7 +6,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::privilege::Role;
 use pyql_catalog::role::{Attributes, Granted, PREDEFINED, RoleChange, RoleOptions};
 use pyql_catalog::schema::Schema;
-use pyql_catalog::{SYSTEM_CLUSTER, ScramVerifier, User, UserKind};
+use pyql_catalog::{Catalog, SYSTEM_CLUSTER, ScramVerifier, User, UserKind};
 use pyql_dispatch::Dispatch;
 use pyql_expression::function::roles::USUAL_OWNER;
 use pyql_log::check_bounds;
@@ -81,7 +81,15 @@ impl Administration<'_> {
 
     /// Fails with 42501 unless the current role and all authors may grant these roles.
     fn need_admin_option(&self, roles: &[UserId]) -> Result<()> {
-        let users = &self.env.catalog().users;
+        // An option that was granted while the statement ran would not become a condition of the
+        // command, which could then commit after a REVOKE.
+        self.need_admin_option_in(&self.seen, roles)?;
+        // This covers the roles that are newer than the statement.
+        self.need_admin_option_in(&self.env.catalog(), roles)
+    }
+
+    fn need_admin_option_in(&self, catalog: &Catalog, roles: &[UserId]) -> Result<()> {
+        let users = &catalog.users;
         let lacking = |user: Option<&User>| {
             let grantable = user
                 .map(|it| it.grantable(roles, users))
