@@ -25,7 +25,7 @@ const CHANGES_MAX: usize = 1000;
 
 /// Applying a command takes about as long as handling this many bytes, for each user and each name
 /// of a data cluster in the catalog.
-const WORK_BYTES: usize = 8 << 10;
+const WORK_BYTES: usize = 1 << 10;
 
 /// The catalog with the uncommitted role changes of a transaction. The commands themselves are
 /// stored with the session's effects, where savepoints apply to them.
