@@ -120,6 +120,36 @@ async fn uncommitted_and_temporary_definitions_count_as_memory() {
     }
 }
 
+#[tokio::test]
+async fn short_statements_cannot_expand_without_limit() {
+    let (_data, sandbox) = sandbox_with_memory(128);
+    let client = sandbox.client().await;
+    let columns = |suffix: &str| {
+        let names = (0..1000).map(|number| format!("c{number}{suffix},"));
+        names.collect::<String>()
+    };
+    let create = format!("CREATE TEMP TABLE wide ({} z int)", columns(" int"));
+    run(&client, &create).await;
+    run(&client, "SET work_mem = '16MB'").await;
+    // Each statement has another error at its end, which the planner must not reach.
+    for sql in [
+        format!("SELECT {} * FROM wide", "*,".repeat(1000)),
+        format!("SELECT ROW({} missing.*) FROM wide w", "w.*,".repeat(1000)),
+        format!(
+            "INSERT INTO wide VALUES {} (1, 2)",
+            "(DEFAULT),".repeat(1000)
+        ),
+        format!(
+            "UPDATE wide SET ({} missing) = (SELECT * FROM wide)",
+            columns("")
+        ),
+    ] {
+        let start = &sql[..30];
+        let refused = client.batch_execute(&sql).await.expect_err(start);
+        assert_eq!(refused.code(), Some(&SqlState::OUT_OF_MEMORY), "{start}");
+    }
+}
+
 /// Opens a session of `demo` that holds about 1 MiB in an unfinished message, which no limit counts.
 async fn hoarding_session(sandbox: &Sandbox) -> TcpStream {
     let mut stream = wire::connect(sandbox.pg).await.expect("the port is open");

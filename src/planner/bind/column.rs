@@ -1,6 +1,7 @@
 //! Resolves column names.
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::spend;
 use pyql_catalog::schema::Namespace;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_parser::syntax::{Location, Name, Path};
@@ -289,6 +290,8 @@ impl Binder<'_> {
 
     /// Returns the columns that `*` or `t.*` stands for, in order.
     pub(super) fn star(&mut self, path: &Path, location: Location) -> Result<Vec<ItemColumn>> {
+        // Two bytes of text can stand for thousands of columns, so the memory must be checked.
+        spend(1)?;
         if let Some(fields) = self.variable_fields(path) {
             return Ok(fields);
         }

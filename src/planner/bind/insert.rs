@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Result, SqlState};
+use pyql_base::limits::spend;
 use pyql_catalog::schema::{Index, IndexKey, PrimaryKey, Table};
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::coerce::Strength;
@@ -164,6 +165,8 @@ impl Binder<'_> {
             let last = row.get(targets.len()).or(row.last());
             let location = last.map_or(Location(0), |expr| expr.location);
             self.check_width(insert, targets.len(), row.len(), location)?;
+            // A row of DEFAULTs binds no expression, which would check the memory.
+            spend(1)?;
             let mut full = defaults.clone();
             for (at, (target, expr)) in targets.iter().zip(row).enumerate() {
                 let column = &table.columns[*target];

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::spend;
 use pyql_catalog::privilege::Privileges;
 use pyql_catalog::schema::Table;
 use pyql_expression::coerce::Strength;
@@ -203,6 +204,8 @@ impl Binder<'_> {
                 };
                 let mut values = Vec::with_capacity(assignment.columns.len());
                 for (at, name) in assignment.columns.iter().enumerate() {
+                    // Each column may get a copy of the query.
+                    spend(1)?;
                     let position = self.written_column(table, name)?;
                     let value = match &row {
                         Some(row) => {
