@@ -3,11 +3,16 @@
 use pyql_expression::evaluate::walk::children;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::Intrinsic;
-use pyql_expression::query::{Body, Query};
+use pyql_expression::query::{Body, Distinct, From, Query};
 use pyql_expression::visit;
+use pyql_optimizer::join::{all_terms, leaves};
 use pyql_optimizer::native::native_cast;
+use pyql_optimizer::terms::relations;
+use pyql_parser::keywords::SetOperator;
 use pyql_types::{Type, Value};
 
+use super::expression::may_fail;
+use super::placement::has_window;
 use super::walk;
 
 /// Whether the order of the terms of a query can be observed, so that all computed terms must be
@@ -20,6 +25,64 @@ pub(super) fn depends_on_order(query: &Query) -> bool {
     let mut found = false;
     visit::expressions(query, &mut |it| {
         found = found || has_guarded_part(it, results.contains(&std::ptr::from_ref(it)));
+    });
+    found
+}
+
+/// Whether SQLite may have to copy a computed term into a subquery that it cannot merge. It copies
+/// no postponed term, so the subquery would compute its columns for rows that the term excludes.
+pub(super) fn needs_pushdown(query: &Query) -> bool {
+    any_inner(query, accepts_only_copies)
+        && (filters_subquery(query) || any_inner(query, filters_subquery))
+}
+
+/// Whether the terms around a subquery can reach its rows, but not by merging the two queries.
+fn accepts_only_copies(query: &Query) -> bool {
+    let has_guarded_column = |it: &Query| walk::columns_call(it, needs_guard);
+    query.limit.is_none()
+        && query.offset.is_none()
+        && match &query.body {
+            Body::Select(select) => {
+                !select.group_by.is_empty() || select.distinct != Distinct::No || has_window(query)
+            }
+            // Plain columns, such as those of partitions, cost little and cannot fail.
+            Body::SetOperation {
+                operator: SetOperator::Union,
+                all: true,
+                left,
+                right,
+            } => has_guarded_column(left) || has_guarded_column(right),
+            Body::SetOperation { .. } => true,
+            Body::Values(_) => false,
+        }
+}
+
+/// Whether a query has a computed term that uses only one subquery or CTE of its FROM.
+fn filters_subquery(query: &Query) -> bool {
+    let Body::Select(select) = &query.body else {
+        return false;
+    };
+    let computed = all_terms(select).into_iter().filter(|it| may_fail(it));
+    let used = Vec::from_iter(computed.filter_map(relations).filter(|it| it.len() == 1));
+    leaves(&select.from).into_iter().any(|item| {
+        matches!(item, From::Subquery { relation, .. } | From::Common { relation, .. }
+            if used.iter().any(|it| it.contains(relation)))
+    })
+}
+
+/// Whether a query inside this one, at any depth, passes the test.
+fn any_inner(query: &Query, test: fn(&Query) -> bool) -> bool {
+    let passes = |it: &Query| test(it) || any_inner(it, test);
+    let mut found = query.with.iter().any(|it| passes(&it.query))
+        || match &query.body {
+            Body::Select(select) => leaves(&select.from)
+                .into_iter()
+                .any(|it| matches!(it, From::Subquery { query, .. } if passes(query))),
+            Body::SetOperation { left, right, .. } => passes(left) || passes(right),
+            Body::Values(_) => false,
+        };
+    visit::own_expressions(query, &mut |it| {
+        found = found || visit::any(it, &mut |part| visit::subquery(part).is_some_and(passes));
     });
     found
 }

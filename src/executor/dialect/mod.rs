@@ -319,7 +319,7 @@ fn render_as(
         lazy: changes_settings.into(),
         changes_settings,
         is_volatile,
-        postpones: guards::depends_on_order(query),
+        postpones: guards::depends_on_order(query) && !guards::needs_pushdown(query),
         filtered_once: BTreeSet::new(),
         rescanned: BTreeSet::new(),
         common_uses: walk::common_uses(query),

@@ -220,7 +220,7 @@ pub(super) fn needs_fence(query: &Query, is_rescanned: bool) -> bool {
         || is_rescanned && !can_merge && visit::any_within(query, &mut is_observable)
 }
 
-fn has_window(query: &Query) -> bool {
+pub(super) fn has_window(query: &Query) -> bool {
     let mut found = false;
     visit::own_expressions(query, &mut |it| {
         found |= walk::any(it, &|part| matches!(part.kind, ExpressionKind::Window(_)));
