@@ -45,6 +45,19 @@ create function gets() returns int language plpgsql stable
   as $$ begin return current_setting('app.n')::int; end $$;
 create function counts() returns bigint language sql stable
   as $$ select count(*) from b where id <= current_setting('app.n')::int $$;
+create function tenant() returns int language sql
+  as $$ select current_setting('app.n')::int $$;
+create view of_tenant as select * from b where a = tenant();
+create function executes_draw() returns int language plpgsql stable
+  as $$ declare x int; begin execute 'select draws(1)' into x; return x; end $$;
+create function searches_index(query text) returns bool language plpgsql as $$
+  declare line text;
+  begin
+    for line in execute 'explain ' || query loop
+      if line like '%Cond:%' then return true; end if;
+    end loop;
+    return false;
+  end $$;
 
 -- The plans of PostgreSQL must not depend on when its statistics are updated.
 alter table a set (autovacuum_enabled = off);

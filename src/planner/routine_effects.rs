@@ -38,6 +38,12 @@ impl RoutineEffects {
         RoutineEffects::of_all(vec![routine.id], schema)
     }
 
+    /// Whether the body of the routine may replace a call. It may read settings, as any query may.
+    pub(crate) fn allows_inlining(mut self) -> bool {
+        self.reads_settings = false;
+        self == RoutineEffects::default()
+    }
+
     /// The effects of the routines that the triggers of a table call.
     pub(crate) fn of_triggers(table: TableId, schema: &Schema) -> RoutineEffects {
         let triggers = schema

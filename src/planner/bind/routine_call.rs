@@ -13,6 +13,7 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve::Chosen;
 use pyql_expression::function::{Parameter, RoutineCall, names, registry, resolve};
 use pyql_expression::replay::Repetition;
+use pyql_expression::visit;
 use pyql_parser::syntax::{Call, Expr, Location, Name, Node};
 use pyql_types::{Type, Value};
 
@@ -297,7 +298,7 @@ impl<'a> Binder<'a> {
             || self.notes.is_some()
             || is_in_index
             || clause == Some(Clause::From);
-        if effects == RoutineEffects::default()
+        if effects.allows_inlining()
             && (is_key && routine.is_immutable() || !is_kept || self.inlined > 0)
             && let Some(inlined) = self.inlined(routine, &arguments, &ty)
             && (!is_key || is_same_everywhere(&inlined))
@@ -311,7 +312,20 @@ impl<'a> Binder<'a> {
                 location,
             );
         }
-        let function = kind_of_call(routine, effects).function();
+        // Views and policies keep the call. PostgreSQL inlines it, and so can search an index for
+        // a function that is VOLATILE only because its author has declared nothing else.
+        let has_stable_body = self.stored
+            && self.inlined == 0
+            && routine.is_volatile()
+            && effects.allows_inlining()
+            && self
+                .inlined(routine, &arguments, &ty)
+                .is_some_and(|it| !visit::is_volatile(&it));
+        let function = if has_stable_body {
+            RoutineCall::Direct { is_volatile: false }.function()
+        } else {
+            kind_of_call(routine, effects).function()
+        };
         let target = CallTarget {
             routine: routine.id.0,
             collation: self.input_collation(routine, &arguments)?,
