@@ -18,7 +18,8 @@ fn may_vary(part: &Expression) -> bool {
 }
 
 /// Whether the number of runs of a call can be observed. Volatile functions that only read are left
-/// out, so that `id = currval('s')` or `id = find_user('ann')` can search an index.
+/// out, so that `id = currval('s')` or `id = find_user('ann')` can search an index. So are STABLE
+/// routines with EXECUTE, for which PostgreSQL promises no number of calls.
 pub(super) fn is_observable(part: &Expression) -> bool {
     let ExpressionKind::Call { function, .. } = &part.kind else {
         return false;
@@ -26,7 +27,10 @@ pub(super) fn is_observable(part: &Expression) -> bool {
     may_vary(part)
         && !function.is(Intrinsic::CurrentValue)
         && !function.is(Intrinsic::CurrentSetting)
-        && function.repetition() != Some(Repetition::Harmless)
+        && !matches!(
+            function.repetition(),
+            Some(Repetition::Harmless | Repetition::StableChanging)
+        )
 }
 
 /// Whether each evaluation of an expression makes such a call. An uncorrelated subquery does not
