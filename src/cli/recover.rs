@@ -83,52 +83,29 @@ impl Recover {
         let nodes = Nodes::new(&self.url, self.trust.roots()?, runtime)?;
         let encoded = utf8_percent_encode(name, NON_ALPHANUMERIC);
         let path = format!("/cluster/{encoded}/placement/recover");
-        let body = serde_json::json!({"dry_run": self.dry_run});
-        let answer = nodes.post(&path, &self.login.required()?, &body).await?;
-        let recovery: ClusterRecovery = serde_json::from_str(&answer)
-            .map_err(|error| Error::internal(format!("another answer than expected: {error}")))?;
-        let survivor = recovery.survivor;
-        for id in recovery.removed {
+        let login = self.login.required()?;
+        let body = |dry_run: bool| serde_json::json!({"dry_run": dry_run});
+        let planned = describe_cluster(name, &nodes.post(&path, &login, &body(true)).await?)?;
+        print(&format!("{planned}{COSTS}{CLUSTER_COSTS}"));
+        if self.dry_run {
+            print(UNCHANGED);
+            return Ok(());
+        }
+        let done = describe_cluster(name, &nodes.post(&path, &login, &body(false)).await?)?;
+        if done != planned {
             print(&format!(
-                "The member on node {id} is given up; if that node runs, it may get a new one.\n"
+                "\nThe members have changed meanwhile, so this was done instead:\n{done}"
             ));
         }
-        let source = explained(recovery.source);
-        print(&format!("On node {survivor}, database {name} {source}.\n"));
-        print(&format!("{COSTS}{CLUSTER_COSTS}"));
-        print(if self.dry_run {
-            UNCHANGED
-        } else {
-            "\nThe database is served again in a moment, and then gets new members.\n"
-        });
+        print("\nThe database is served again in a moment, and then gets new members.\n");
         Ok(())
     }
 
     async fn recover_group(self, runtime: &Runtime) -> Result<()> {
         let data = self.data.unwrap_or_default();
         let Recovery {
-            survivor,
-            epoch,
-            end: (term, end),
-            kept,
-            removed,
-            clusters,
-        } = recover(&data, self.dry_run, runtime).await?;
-        print(&format!(
-            "The log of node {survivor} ends in term {term} at entry {end}.\n"
-        ));
-        for id in kept {
-            print(&format!("Node {id} answers, and stays.\n"));
-        }
-        for (id, address) in removed {
-            print(&format!(
-                "Node {id} at {address} does not answer, and is given up.\n"
-            ));
-        }
-        for (name, source) in clusters {
-            print(&format!("Database {name} {}.\n", explained(source)));
-        }
-        print(&format!("{COSTS}{GROUP_COSTS}"));
+            survivor, epoch, ..
+        } = recover(&data, self.dry_run, show_group, runtime).await?;
         print(&if self.dry_run {
             UNCHANGED.to_owned()
         } else {
@@ -138,6 +115,44 @@ impl Recover {
         });
         Ok(())
     }
+}
+
+/// Turns a node's answer about the recovery of one database into lines of text.
+fn describe_cluster(name: &str, answer: &str) -> Result<String> {
+    let recovery: ClusterRecovery = serde_json::from_str(answer)
+        .map_err(|error| Error::internal(format!("another answer than expected: {error}")))?;
+    let removed = recovery.removed.iter().map(|id| {
+        format!("The member on node {id} is given up; if that node runs, it may get a new one.\n")
+    });
+    let (survivor, source) = (recovery.survivor, explained(recovery.source));
+    let continued = format!("On node {survivor}, database {name} {source}.\n");
+    Ok(removed.chain([continued]).collect())
+}
+
+fn show_group(recovery: &Recovery) {
+    let Recovery {
+        survivor,
+        end: (term, end),
+        kept,
+        removed,
+        clusters,
+        ..
+    } = recovery;
+    print(&format!(
+        "The log of node {survivor} ends in term {term} at entry {end}.\n"
+    ));
+    for id in kept {
+        print(&format!("Node {id} answers, and stays.\n"));
+    }
+    for (id, address) in removed {
+        print(&format!(
+            "Node {id} at {address} does not answer, and is given up.\n"
+        ));
+    }
+    for (name, source) in clusters {
+        print(&format!("Database {name} {}.\n", explained(*source)));
+    }
+    print(&format!("{COSTS}{GROUP_COSTS}"));
 }
 
 fn explained(source: RecoverySource) -> &'static str {

@@ -39,8 +39,13 @@ pub struct Recovery {
 
 /// Makes the node in a directory the only voter of the system group, or only tells what that would
 /// do. Fails if the node runs, if it would have a majority with the nodes that answer, or if one of
-/// these has a later log.
-pub async fn recover(data: &Path, is_dry_run: bool, runtime: &Runtime) -> Result<Recovery> {
+/// these has a later log. `show` gets the report before anything is changed.
+pub async fn recover(
+    data: &Path,
+    is_dry_run: bool,
+    show: fn(&Recovery),
+    runtime: &Runtime,
+) -> Result<Recovery> {
     memory::install();
     let group_file = GroupFile::read(runtime, data)?;
     let group_file = group_file
@@ -57,7 +62,7 @@ pub async fn recover(data: &Path, is_dry_run: bool, runtime: &Runtime) -> Result
         logs,
         runtime,
     };
-    let recovered = survivor.recover(is_dry_run).await;
+    let recovered = survivor.recover(is_dry_run, show).await;
     survivor.logs.close().await;
     recovered
 }
@@ -70,29 +75,25 @@ struct Survivor<'a> {
 }
 
 impl Survivor<'_> {
-    async fn recover(&self, is_dry_run: bool) -> Result<Recovery> {
+    async fn recover(&self, is_dry_run: bool, show: fn(&Recovery)) -> Result<Recovery> {
         let system = self.logs.load(0).await?;
         let (state, catalog) = (system.state(), system.catalog());
         let survivor = self.group_file.id;
         if !catalog.nodes.contains_key(&survivor) {
-            return Err(refused(format!(
-                "node {survivor} is not a member according to its own log"
-            )));
+            let message = format!("node {survivor} is not a member according to its own log");
+            return Err(refused(message));
         }
         let kept = self.kept_nodes(&system).await?;
         let epoch = catalog.recoveries + 1;
-        let mut clusters = Vec::new();
+        let (mut clusters, mut groups) = (Vec::new(), Vec::new());
         let mut next_replica = catalog.next_replica;
-        let mut groups = Vec::new();
         for cluster in catalog.clusters.values() {
             if let Some(source) = source_among(&catalog, cluster, survivor, &kept) {
                 clusters.push((cluster.name.clone(), source));
                 continue;
             }
-            let member = catalog
-                .member_on(cluster, survivor)
-                .filter(|it| self.logs.has(it.number));
-            let log = match member {
+            let member = catalog.member_on(cluster, survivor);
+            let log = match member.filter(|it| self.logs.has(it.number)) {
                 Some(member) => Some(self.logs.load(member.number).await),
                 None => None,
             };
@@ -121,26 +122,28 @@ impl Survivor<'_> {
             next_replica += 1;
             groups.push((remains.command(recovery, self.runtime), log));
         }
-        if !is_dry_run {
-            let command = CatalogCommand::Recover {
-                survivor,
-                kept: kept.clone(),
-                next_replica,
-            };
-            // The system group is last, so that an interrupted recovery can be repeated.
-            groups.push((command.into(), system));
-            self.write(&catalog, groups).await?;
-        }
         let mut others = catalog.nodes.clone();
         others.retain(|id, _| *id != survivor && !kept.contains(id));
-        Ok(Recovery {
+        let recovery = Recovery {
             survivor,
             epoch,
             end: (state.term, state.applied),
             removed: others.into_values().map(|it| (it.id, it.address)).collect(),
             kept,
             clusters,
-        })
+        };
+        show(&recovery);
+        if !is_dry_run {
+            let command = CatalogCommand::Recover {
+                survivor,
+                kept: recovery.kept.clone(),
+                next_replica,
+            };
+            // The system group is last, so that an interrupted recovery can be repeated.
+            groups.push((command.into(), system));
+            self.write(&catalog, groups).await?;
+        }
+        Ok(recovery)
     }
 
     async fn write(&self, catalog: &Catalog, groups: Vec<(Command, StoppedLog)>) -> Result<()> {
