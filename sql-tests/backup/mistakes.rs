@@ -5,6 +5,8 @@ use super::archive::{ARCHIVE, as_admin, directory, flags, founder, is_archived, 
 use crate::cluster::Sandbox;
 use crate::endpoints::{answer, run};
 
+const DROP_SHOP: &str = "DROP DATABASE shop WITH (FORCE)";
+
 async fn flag_becomes(node: &Sandbox, name: &str, value: u8) {
     let line = format!("\npyql_archive_{name} {value}.0\n");
     until(&line, async || node.metrics().await.contains(&line)).await;
@@ -18,6 +20,12 @@ async fn create_shop(nodes: &[Sandbox]) {
     )
     .await;
     is_archived(nodes).await;
+}
+
+/// Finds the time that an error advises.
+fn advised_time(printed: &str) -> &str {
+    let (_, rest) = printed.split_once("--at '").expect("a time is advised");
+    rest.split('\'').next().unwrap_or_default()
 }
 
 /// Finds the id in the text `group ID (WHICH cluster)`.
@@ -152,6 +160,46 @@ async fn a_second_cluster_in_a_store_raises_an_alert() {
     )
     .await;
     flag_becomes(&second[0], "other_cluster", 0).await;
+
+    // The empty archive of the second cluster does not hide the archive of the first cluster.
+    is_archived(&second).await;
+    create_shop(&first).await;
+    let restore = format!("archive restore {ARCHIVE} --replace --dry-run");
+    tool(&directory, &first[0]).says(&restore, "will overwrite admin/shop");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dropped_database_does_not_come_back_from_a_lost_cluster() {
+    let directory = directory();
+    let flags = flags(directory.path(), &[]);
+    let start = |name| [founder(&directory.path().join(name), &flags)];
+    create_shop(&start("old")).await;
+    let nodes = start("new");
+    create_shop(&nodes).await;
+    run(&as_admin(&nodes[0], "shop").await, "UPDATE t SET a = 2").await;
+    run(&as_admin(&nodes[0], "pyql").await, DROP_SHOP).await;
+    let tool = tool(&directory, &nodes[0]);
+    let all = format!("archive restore {ARCHIVE}");
+    until("the drop", async || {
+        tool.run(&format!("{all} --dry-run")).is_err()
+    })
+    .await;
+
+    tool.fails(&all, "choose one with --group");
+    let choices = tool.fails(&format!("{all} --cluster shop"), "choose one with --group");
+    let own = format!(
+        "{all} --cluster shop --group {}",
+        group_in(&choices, "this")
+    );
+    let advice = tool.fails(&own, "has no database shop");
+    tool.says(
+        &format!("{own} --at '{}'", advised_time(&advice)),
+        "admin/shop has",
+    );
+    assert_eq!(
+        answer(&as_admin(&nodes[0], "shop").await, "TABLE t").await,
+        "2"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

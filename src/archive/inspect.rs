@@ -11,7 +11,7 @@ use pyql_catalog::Catalog;
 use pyql_types::id::{ClusterId, Index};
 use uuid::Uuid;
 
-use crate::archive::Archive;
+use crate::archive::{Archive, unless_damaged};
 use crate::generations::{Listing, listings};
 use crate::key::damaged;
 use crate::layout::{CATALOGS, File, NODES, cluster_folder};
@@ -20,6 +20,9 @@ use crate::route::Route;
 
 /// The time that a group which has just begun its archive gets for its first catalog.
 const FIRST_CATALOG_MAX: Duration = Duration::from_secs(3);
+
+/// The maximum number of catalogs that are searched for a dropped database.
+const SEARCHED_CATALOGS_MAX: usize = 1000;
 
 /// The catalog as of a moment.
 pub struct ArchivedCatalog {
@@ -96,6 +99,25 @@ pub async fn catalog(archive: &Archive, at: PointInTime) -> Result<Option<Archiv
         with_later_roles,
         uncertain_until,
     }))
+}
+
+/// Finds the newest catalog that matches, and returns the last time at which it was current. The
+/// last catalog is not searched, since it is still current.
+pub async fn last_time_with(
+    archive: &Archive,
+    matches: impl Fn(&Catalog) -> bool,
+) -> Result<Option<i64>> {
+    let files = archive.files(CATALOGS).await?;
+    for pair in files.windows(2).rev().take(SEARCHED_CATALOGS_MAX) {
+        if let [file, File::Catalog { time }] = *pair
+            && let Some(record) =
+                unless_damaged(archive.get::<CatalogRecord>(CATALOGS, file).await)?
+            && matches(&record.catalog)
+        {
+            return Ok(Some(time - 1));
+        }
+    }
+    Ok(None)
 }
 
 pub async fn extent(archive: &Archive, cluster: ClusterId) -> Result<Extent> {

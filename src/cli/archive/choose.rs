@@ -28,11 +28,25 @@ pub(super) async fn choose(
             Err(error) => return Err(error),
         }
     }
+    // After a disaster recovery, the lost cluster still has the databases that were dropped since.
+    if found.len() > 1
+        && let Some((own, old)) = found.iter().find(|it| it.0.group == target)
+        && at.is_end()
+        && last_time_before_drop(own, &old.catalog, name)
+            .await?
+            .is_some()
+    {
+        return Err(ambiguous(archives, target).await);
+    }
     if found.len() > 1 {
-        found.retain(|(archive, old)| match name {
+        found.retain(|(_, old)| match name {
             Some(name) => !named(&old.catalog, name).is_empty(),
-            None => archive.group != target && !old.catalog.clusters.is_empty(),
+            None => !old.catalog.clusters.is_empty(),
         });
+    }
+    // The target may have archived the first databases of a restore that has broken off.
+    if found.len() > 1 && name.is_none() {
+        found.retain(|(archive, _)| archive.group != target);
     }
     if found.len() > 1 {
         return Err(ambiguous(archives, target).await);
@@ -42,6 +56,26 @@ pub(super) async fn choose(
             .hint("pyql archive list shows what it has.")
     };
     found.pop().ok_or_else(|| failure.unwrap_or_else(missing))
+}
+
+/// The last time at which the archive had a database that `catalog` lacks: the database `name`, or
+/// else any.
+pub(super) async fn last_time_before_drop(
+    archive: &Archive,
+    catalog: &Catalog,
+    name: Option<&str>,
+) -> Result<Option<i64>> {
+    if name.is_some_and(|it| !named(catalog, it).is_empty()) {
+        return Ok(None);
+    }
+    let has_it = |other: &Catalog| match name {
+        Some(name) => !named(other, name).is_empty(),
+        None => other
+            .clusters
+            .keys()
+            .any(|id| catalog.cluster(*id).is_none()),
+    };
+    inspect::last_time_with(archive, has_it).await
 }
 
 /// The error that asks for `--group`, with what the operator needs to choose.

@@ -24,7 +24,7 @@ use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::{Catalog, Cluster};
 use pyql_store::transport::wrong;
 
-use super::choose::{ambiguous, choose, describe, named};
+use super::choose::{ambiguous, choose, describe, last_time_before_drop, named};
 use super::flags::SourceFlags;
 use crate::backup::meter::{Meter, say};
 use crate::backup::node::{BackupClient, NodeFlags};
@@ -119,6 +119,16 @@ impl Restore {
                 "that moment is still to come: the cluster time is {now}"
             )));
         }
+        if let Some(name) = name
+            && let Some(time) = last_time_before_drop(&archive, &old.catalog, Some(name)).await?
+            && time < at.time
+        {
+            let time = shown_time(time);
+            let hint = format!(
+                "A database that was dropped needs --at. For its last state, choose --at '{time}'."
+            );
+            return Err(no_database(name).hint(hint));
+        }
         // They are chosen by the names that their owners had then.
         let clusters = self.wanted.clusters(&old.catalog)?;
         for catalog in [&mut old.catalog, &mut old.with_later_roles] {
@@ -162,10 +172,8 @@ impl Wanted {
                     ..Cluster::clone(found)
                 })])
             }
-            [] => Err(
-                wrong(format!("the archive has no database {name} at that moment"))
-                    .hint("A database that was dropped needs --at with a moment before that."),
-            ),
+            [] => Err(no_database(name)
+                .hint("A database that was dropped needs --at with a moment before that.")),
             _ => Err(wrong(format!(
                 "several users had a database {name}; name it OWNER/{name}"
             ))),
@@ -175,6 +183,10 @@ impl Wanted {
     fn point_in_time(&self) -> PointInTime {
         PointInTime::new(self.at, self.occurrence)
     }
+}
+
+fn no_database(name: &str) -> Error {
+    wrong(format!("the archive has no database {name} at that moment"))
 }
 
 /// A database with the plan to restore it, or with the reason why it cannot be restored.
