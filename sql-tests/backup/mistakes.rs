@@ -216,3 +216,28 @@ async fn the_archive_covers_a_hibernating_database() {
     let restore = format!("archive restore {ARCHIVE} --replace --dry-run --at '{at}'");
     tool(&directory, &nodes[0]).says(&restore, "will overwrite admin/shop");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_that_was_dropped_without_the_archive_is_not_complete() {
+    let directory = directory();
+    let (data, flags) = (directory.path().join("data"), flags(directory.path(), &[]));
+    create_shop(&[founder(&data, &flags)]).await;
+    let node = founder(&data, &[]);
+    let shop = as_admin(&node, "shop").await;
+    run(&shop, "UPDATE t SET a = 2").await;
+    let at = now(&shop).await;
+    run(&as_admin(&node, "pyql").await, DROP_SHOP).await;
+    drop(node);
+
+    let nodes = [founder(&data, &flags)];
+    as_admin(&nodes[0], "pyql").await;
+    is_archived(&nodes).await;
+    let tool = tool(&directory, &nodes[0]);
+    let restore = |at: &str| format!("archive restore {ARCHIVE} --cluster shop --at '{at}'");
+    let advice = tool.fails(&restore(&at), "is complete only up to");
+    tool.says(&restore(advised_time(&advice)), "admin/shop has");
+    assert_eq!(
+        answer(&as_admin(&nodes[0], "shop").await, "TABLE t").await,
+        "1"
+    );
+}

@@ -34,6 +34,8 @@ pub struct ArchivedCatalog {
     pub with_later_roles: Catalog,
     /// The time of the next catalog, if its changes may have been made long before that.
     pub uncertain_until: Option<i64>,
+    /// The databases that were dropped before the next catalog, while nothing was archived.
+    pub dropped_unobserved: BTreeSet<ClusterId>,
 }
 
 /// What the archive has of a data cluster. Times are in microseconds since 1970.
@@ -81,10 +83,16 @@ pub async fn catalog(archive: &Archive, at: PointInTime) -> Result<Option<Archiv
     let record: CatalogRecord = archive.get(CATALOGS, file).await?;
     let catalog = Arc::unwrap_or_clone(record.catalog);
     let mut with_later_roles = catalog.clone();
-    let mut uncertain_until = None;
+    let (mut uncertain_until, mut dropped_unobserved) = (None, BTreeSet::new());
     if let Some(&next @ File::Catalog { time: until }) = later.first() {
         let next: CatalogRecord = archive.get(CATALOGS, next).await?;
         uncertain_until = (next.follows_gap && *next.catalog != catalog).then_some(until);
+        if next.follows_gap {
+            let ids = catalog.clusters.keys().copied();
+            dropped_unobserved = ids
+                .filter(|id| next.catalog.cluster(*id).is_none())
+                .collect();
+        }
         if let Some(time) = next.previous.filter(|it| *it > time) {
             return Err(missing(CATALOGS, File::Catalog { time }));
         }
@@ -98,6 +106,7 @@ pub async fn catalog(archive: &Archive, at: PointInTime) -> Result<Option<Archiv
         catalog,
         with_later_roles,
         uncertain_until,
+        dropped_unobserved,
     }))
 }
 

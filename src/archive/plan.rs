@@ -74,6 +74,14 @@ impl RestorePlan {
         })
     }
 
+    /// Stops assuming that the log of a dropped database is whole, because no leader may have marked
+    /// its gap. `seen` is the last time at which the archive has recorded the database.
+    pub fn distrust_end(&mut self, seen: i64) {
+        if self.complete_until == i64::MAX {
+            self.complete_until = self.time.max(seen);
+        }
+    }
+
     /// Fails with 55000 unless the archive is known to have all writes up to a time.
     pub fn check_covers(&self, time: i64) -> Result<()> {
         if time <= self.complete_until {

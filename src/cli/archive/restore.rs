@@ -301,10 +301,15 @@ impl Restoring<'_> {
             .flags
             .at
             .or(self.target.time.filter(|_| is_own && overwrites));
+        let is_dropped = self.old.dropped_unobserved.contains(&cluster.id);
+        let may_catch_up = is_own && self.target.is_archived && !is_dropped;
         loop {
-            let plan = RestorePlan::new(&self.archive, coverage, cluster.id, at).await?;
+            let mut plan = RestorePlan::new(&self.archive, coverage, cluster.id, at).await?;
+            if is_dropped {
+                plan.distrust_end(self.old.time);
+            }
             let covered = needed.map_or(Ok(()), |it| plan.check_covers(it));
-            if covered.is_ok() || !is_own || !self.target.is_archived || runtime.now() >= deadline {
+            if covered.is_ok() || !may_catch_up || runtime.now() >= deadline {
                 return covered.map(|()| plan);
             }
             runtime.sleep(CATCH_UP_PAUSE).await;
