@@ -132,7 +132,8 @@ fn indexes_of_every_kind() -> Vec<TableIndex> {
 fn an_index_that_is_built_under_writes_equals_one_that_is_built_at_once() {
     for key in [&[1][..], &[2, 1]] {
         let mut file = File::large(key, ROWS);
-        let mut next = 1..ROWS;
+        // A slow build takes more writes than there are rows, which then replace the new rows.
+        let mut next = 1..;
         let mut write = |file: &mut File| {
             let old = next.next().unwrap();
             file.replace(old, numbered_row(old + ROWS));
