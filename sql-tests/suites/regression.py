@@ -2,8 +2,9 @@
 
     regression.py SOURCE POSTGRES_URL PYQL_URL
 
-Fails if too few statements have the same answer, or if a file has more wrong answers than
-`wrong_answers.txt` allows. Both users must be superusers with the same name.
+Fails if too few statements have the same answer, or if the statements with wrong answers are not
+those in `wrong_answers.txt`. With PYQL_TEST_UPDATE=1 it rewrites that list, and still reports the
+changes. Both users must be superusers with the same name.
 
 PostgreSQL runs the suite three times. The first run has all statements, and the second only those that
 are not left out. It gives the expected answers, and what differs between the two is not compared. The
@@ -13,6 +14,8 @@ that one too, and so is not a consequence of a refusal.
 
 import collections
 import dataclasses
+import hashlib
+import os
 import pathlib
 import re
 import sys
@@ -222,15 +225,31 @@ def run_in_step(step, tested, mirror):
     return answer, mirrored
 
 
+def statement_id(sql, occurrence):
+    """Identifies a statement within its file, also after other statements were added to the file."""
+    return hashlib.sha256(f"{occurrence} {sql}".encode(errors="replace")).hexdigest()[:10]
+
+
+def changes_of_wrong_answers(wrong):
+    """Compares descriptions of wrong answers, keyed by file and statement id, with the list."""
+    listed = {tuple(it) for it in settings("wrong_answers.txt")}
+    if os.environ.get("PYQL_TEST_UPDATE"):
+        path = pathlib.Path(__file__).parent / "wrong_answers.txt"
+        head = [line for line in path.read_text().splitlines() if line.startswith("#")]
+        path.write_text("\n".join(head + [" ".join(key) for key in wrong]) + "\n")
+    new = [f"{' '.join(key)} has a wrong answer: {text}" for key, text in wrong.items() if key not in listed]
+    return new + [f"{' '.join(key)} is no longer wrong: remove it from wrong_answers.txt" for key in sorted(listed - wrong.keys())]
+
+
 def main(source, postgres, pyql):
     directory = pathlib.Path(source) / "src/test/regress"
     files = expectations(directory, postgres)
     tested, mirror = Client(pyql, directory), Client(postgres, directory)
-    allowed = {name: int(count) for name, count in settings("wrong_answers.txt")}
-    counted, agreed, failures = 0, 0, []
+    counted, agreed, failures, wrong = 0, 0, [], {}
     for name, steps in files.items():
-        wrong = []
+        occurrences = collections.Counter()
         for step in statements(steps, tested, mirror):
+            occurrences[step.sql] += 1
             answer, mirrored = run_in_step(step, tested, mirror)
             if (answer.state or "").startswith(("08", "XX")) and answer.state != step.expected.state:
                 failures.append(f"{name}: {step.sql}\n{answer.message}")
@@ -238,11 +257,9 @@ def main(source, postgres, pyql):
                 is_same = agree(step, step.expected, answer)
                 counted, agreed = counted + 1, agreed + is_same
                 if not (is_same or answer.state or agree(step, mirrored, answer)):
-                    wrong.append(f"{step.sql}\n    {answer.rows!s:.300}, not {mirrored.message or mirrored.rows!s:.300}")
-        if wrong:
-            print(name, len(wrong), flush=True)
-        if len(wrong) > allowed.get(name, 0):
-            failures.append(f"{name} has {len(wrong)} wrong answers:\n" + "\n".join(wrong))
+                    wrong[name, statement_id(step.sql, occurrences[step.sql])] = (
+                        f"{step.sql}\n    {answer.rows!s:.300}, not {mirrored.message or mirrored.rows!s:.300}")
+    failures += changes_of_wrong_answers(wrong)
     print(f"{agreed} of {counted} statements have PostgreSQL's answer")
     if agreed < SHARE_MIN * counted:
         failures.append(f"that is less than {SHARE_MIN:.0%}")
