@@ -21,7 +21,6 @@ use pyql_optimizer::native::{NativeCast, native_cast};
 use pyql_optimizer::terms::{all_of, conjuncts, is_correlated};
 use pyql_parser::keywords::JoinKind;
 
-use super::expression::may_fail;
 use super::volatility::{is_join_filter, is_observable, is_row_filter, item_calls};
 use super::{Renderer, walk};
 
@@ -201,7 +200,7 @@ pub(super) fn by_cost(condition: &Expression) -> Vec<&Expression> {
     let mut terms = conjuncts(condition);
     terms.sort_by_cached_key(|term| {
         let has_subquery = walk::any(term, &|it| visit::subquery(it).is_some());
-        if has_subquery || may_fail(term) {
+        if has_subquery || walk::may_fail(term) {
             cost(term)
         } else {
             0

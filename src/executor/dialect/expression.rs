@@ -122,7 +122,7 @@ impl Renderer<'_> {
                 let sql = this.lazily(|it| it.expression(item))?;
                 Ok(format!("(CASE WHEN 0 THEN (SELECT 0) ELSE {sql} END)"))
             })
-        } else if visit::is_volatile(expression) || items.iter().skip(1).any(may_fail) {
+        } else if visit::is_volatile(expression) || items.iter().skip(1).any(walk::may_fail) {
             self.computed(expression)
         } else {
             self.joined(items, word, &Self::expression)
@@ -519,24 +519,6 @@ fn compared_value<'a>(operand: &Expression, condition: &'a Expression) -> Option
 fn is_native_equality(function: FunctionRef, left: &Type, right: &Type) -> bool {
     let blanks = matches!(left, Type::Char(_)) || matches!(right, Type::Char(_));
     !blanks && comparison(function, left, right) == Some("=")
-}
-
-/// Whether the evaluation for some row may end with an error. Subqueries are
-/// not examined.
-pub(super) fn may_fail(expression: &Expression) -> bool {
-    !walk::is_fixed(expression)
-        && walk::any(expression, &|part| match &part.kind {
-            ExpressionKind::Call {
-                function,
-                arguments,
-            } => match arguments.as_slice() {
-                [left, right] => comparison(*function, &left.ty, &right.ty).is_none(),
-                _ => true,
-            },
-            ExpressionKind::Checked { .. } => true,
-            ExpressionKind::Cast { operand, .. } => native_cast(&operand.ty, &part.ty).is_none(),
-            _ => false,
-        })
 }
 
 /// Replaces [`ExpressionKind::CaseOperand`] in a condition with the operand.

@@ -11,9 +11,7 @@ use pyql_optimizer::terms::relations;
 use pyql_parser::keywords::SetOperator;
 use pyql_types::{Type, Value};
 
-use super::expression::may_fail;
-use super::placement::has_window;
-use super::walk;
+use super::walk::{self, has_window, may_fail};
 
 /// Whether the order of the terms of a query can be observed, so that all computed terms must be
 /// postponed. The select lists of subqueries count, because SQLite copies them into conditions.

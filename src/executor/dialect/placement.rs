@@ -210,7 +210,7 @@ pub(super) fn needs_fence(query: &Query, is_rescanned: bool) -> bool {
         && query.order_by.is_empty()
         && match &query.body {
             Body::Select(select) => {
-                !select.grouped && select.distinct == Distinct::No && !has_window(query)
+                !select.grouped && select.distinct == Distinct::No && !walk::has_window(query)
             }
             Body::SetOperation { operator, all, .. } => *all && *operator == SetOperator::Union,
             Body::Values(_) => false,
@@ -218,14 +218,6 @@ pub(super) fn needs_fence(query: &Query, is_rescanned: bool) -> bool {
     walk::columns_call(query, visit::is_volatile_call)
         || needs_own_loops(query)
         || is_rescanned && !can_merge && visit::any_within(query, &mut is_observable)
-}
-
-pub(super) fn has_window(query: &Query) -> bool {
-    let mut found = false;
-    visit::own_expressions(query, &mut |it| {
-        found |= walk::any(it, &|part| matches!(part.kind, ExpressionKind::Window(_)));
-    });
-    found
 }
 
 /// Whether a subquery would make other calls if SQLite merged its loops with those around it.
@@ -383,7 +375,7 @@ fn accepts(query: &Query, subquery: RelationId, term: &Expression) -> bool {
     };
     let needs_all_rows = select.distinct != Distinct::No
         || select.grouped && select.group_by.is_empty()
-        || has_window(query);
+        || walk::has_window(query);
     let room = PASSED_PARTS_MAX / visit::size(term);
     let is_late =
         |it: &Expression| walk::needs_engine(it) || visit::is_volatile_call(it) || it.is_set_call();

@@ -7,7 +7,8 @@ use pyql_catalog::schema::Table;
 use pyql_expression::evaluate::walk::children;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, CommonTableId, Distinct, From, Query, RelationId, SortBy};
-use pyql_expression::visit::{is_volatile_call, part_within};
+use pyql_expression::visit::{is_volatile_call, own_expressions, part_within};
+use pyql_optimizer::native::{comparison, native_cast};
 use pyql_types::id::TableId;
 
 /// Whether the condition is true for this expression or any expression in it.
@@ -231,5 +232,32 @@ pub(super) fn names_common(query: &Query, id: CommonTableId) -> bool {
         from: &mut |item| found |= matches!(item, From::Common { common, .. } if *common == id),
     }
     .query(query);
+    found
+}
+
+/// Whether the evaluation for some row may end with an error. Subqueries are
+/// not examined.
+pub(super) fn may_fail(expression: &Expression) -> bool {
+    !is_fixed(expression)
+        && any(expression, &|part| match &part.kind {
+            ExpressionKind::Call {
+                function,
+                arguments,
+            } => match arguments.as_slice() {
+                [left, right] => comparison(*function, &left.ty, &right.ty).is_none(),
+                _ => true,
+            },
+            ExpressionKind::Checked { .. } => true,
+            ExpressionKind::Cast { operand, .. } => native_cast(&operand.ty, &part.ty).is_none(),
+            _ => false,
+        })
+}
+
+/// Whether the query itself calls a window function.
+pub(super) fn has_window(query: &Query) -> bool {
+    let mut found = false;
+    own_expressions(query, &mut |it| {
+        found |= any(it, &|part| matches!(part.kind, ExpressionKind::Window(_)));
+    });
     found
 }
