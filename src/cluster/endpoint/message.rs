@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use pyql_base::msgpack;
 use pyql_catalog::group::{Format, Version};
+use pyql_catalog::native::ServerProfile;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_engine::index_build::{BuildRequest, BuildState};
@@ -426,6 +427,9 @@ pub struct DatabaseDescription {
     /// The location of the database without the password.
     #[serde(default)]
     pub location: String,
+    /// What the answers of a PostgreSQL database depend on; `None` for other engines.
+    #[serde(default)]
+    pub profile: Option<ServerProfile>,
 }
 
 /// The disk space that a node needs for tables of these sizes: in its log and in its replica.

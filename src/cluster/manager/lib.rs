@@ -38,6 +38,7 @@ mod leases;
 mod members;
 mod membership;
 pub mod monitoring;
+pub mod native;
 mod nodes;
 mod open_cluster;
 mod placement;

@@ -34,6 +34,8 @@ pub enum Order {
     Reimport(Vec<String>),
     /// Overwrites the rows in which the source differs.
     Repair,
+    /// Begins or ends native mode. The data cluster need not have a source.
+    SetNativeMode(bool),
     /// Gives the source back, and keeps the data cluster's tables if their import is complete.
     Detach,
     /// Drops the hidden tables that version 0.3.0 left behind when its import of the database with

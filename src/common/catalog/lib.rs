@@ -31,6 +31,7 @@ pub mod key_rotation;
 pub mod named;
 mod namespace;
 mod naming;
+pub mod native;
 pub mod object_privileges;
 mod orphans;
 pub mod partition;

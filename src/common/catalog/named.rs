@@ -9,6 +9,7 @@ use pyql_types::packed::analyzer::Method;
 use serde::{Deserialize, Serialize};
 
 use super::collation::Definition;
+use super::native::NativeMode;
 use super::schema::{Namespace, Schema};
 use super::stored_sql::{Fragment, StoredSql};
 
@@ -105,6 +106,8 @@ pub enum ObjectChange {
     Drop(ObjectId),
     /// Defines the collation `default` of a data cluster that has no tables; `None` stands for `C`.
     Locale(Option<Arc<Definition>>),
+    /// Begins or ends native mode. Needs the format of release 0.5.
+    Native(NativeMode),
 }
 
 impl NamedObject {
@@ -253,7 +256,14 @@ impl Schema {
                 self.objects.insert(object.id, Arc::new((**object).clone()));
             }
             ObjectChange::Drop(id) => drop(self.objects.remove(id)),
-            ObjectChange::Locale(locale) => self.locale.clone_from(locale),
+            ObjectChange::Locale(locale) => {
+                self.locale.clone_from(locale);
+                // The replicas have qualified for the previous locale.
+                if self.native.is_on() {
+                    self.native = NativeMode::Undecided;
+                }
+            }
+            ObjectChange::Native(mode) => self.native.clone_from(mode),
         }
     }
 }

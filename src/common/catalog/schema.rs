@@ -17,6 +17,7 @@ use super::collation::{Collation, Definition};
 use super::extension::{AVAILABLE, Available, Extension};
 use super::indexed::Indexed;
 use super::named::NamedObject;
+use super::native::NativeMode;
 use super::object_privileges::{DefaultGrants, ObjectPrivileges};
 use super::partition::Partitioning;
 use super::properties::Properties;
@@ -76,6 +77,9 @@ pub struct Schema {
     /// What the collation `default` stands for; `None` for `C`, unless the schema [is new](Schema::is_new).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locale: Option<Arc<Definition>>,
+    /// Whether the PostgreSQL replicas define the order of text.
+    #[serde(default, skip_serializing_if = "NativeMode::is_undecided")]
+    pub native: NativeMode,
     /// The collations, statistics objects and text search objects.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(rename = "collations")]

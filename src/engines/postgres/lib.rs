@@ -30,6 +30,7 @@ mod ownership;
 mod pooler;
 mod position;
 mod privileges;
+mod profile;
 mod reading;
 mod release;
 mod release_collations;

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::future::{BoxFuture, FutureExt, maybe_done, try_join};
 use pyql_base::runtime::Runtime;
+use pyql_catalog::native::ServerProfile;
 use pyql_db_server::query::Cancellation;
 use pyql_engine::StorageError;
 use pyql_parser::parse::literal;
@@ -101,8 +102,7 @@ const SOCKET_BYTES: usize = 1 << 20;
 /// A connection with its prepared and queued statements.
 pub struct Session {
     connection: WatchedConnection,
-    /// The server's major version.
-    version: i32,
+    profile: ServerProfile,
     /// Whether `temp_file_limit` is set for each query: the user may, and the owner has not set it.
     limits_files: bool,
     statements: HashMap<String, Statement>,
@@ -145,7 +145,7 @@ impl Session {
             let mut session = Session {
                 connection: opened
                     .map_err(|_| StorageError::failed("PostgreSQL does not answer"))??,
-                version: 0,
+                profile: ServerProfile::default(),
                 limits_files: false,
                 statements: HashMap::new(),
                 queue: Vec::new(),
@@ -166,21 +166,27 @@ impl Session {
                 )));
             }
             session.limits_files = found.field(2)?;
-            session.version = version / 10_000;
+            session.profile.version = version / 10_000;
+            session.profile = super::profile::read(&mut session).await?;
             Ok(session)
         })
     }
 
     /// The server's major version.
     pub(super) fn version(&self) -> i32 {
-        self.version
+        self.profile.version
+    }
+
+    /// The version and the locale that the database had when this connection was opened.
+    pub fn profile(&self) -> &ServerProfile {
+        &self.profile
     }
 
     /// Makes the server end a running query when the connection closes. Versions before 14 and
     /// some operating systems notice that only when they send rows.
     pub(super) async fn end_queries_with_connection(&mut self) {
         let sql = "SET client_connection_check_interval = '1s'";
-        if self.version >= 14
+        if self.version() >= 14
             && let Err(error) = self.run(sql).await
         {
             tracing::debug!(%error, "PostgreSQL cannot watch the connection during a query");

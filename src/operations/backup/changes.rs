@@ -108,6 +108,7 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
         extends: _,
         imports: _,
         source: _,
+        native: _,
     } = schema;
     let mut changes = Vec::from_iter(
         created_namespaces

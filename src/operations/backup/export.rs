@@ -144,6 +144,8 @@ impl Export {
             sequence_values,
         } = snapshot;
         let mut schema = schema.without_imports();
+        // The mode belongs to the replicas, which a backup does not have.
+        schema.native = Default::default();
         if schema.is_new() {
             schema.locale.clone_from(&cluster.locale);
         }

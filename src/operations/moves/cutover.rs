@@ -276,6 +276,7 @@ impl Migration {
         self.follower = None;
         let mut work = Work::begin(&self.site).await?;
         work.drop_progress_table().await?;
+        Box::pin(self.adjust_native_mode(&mut work.statements)).await?;
         let source = work.source_mut();
         (source.phase, source.automatic) = (Phase::Serving, None);
         work.commit().await

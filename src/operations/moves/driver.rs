@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, SqlState};
+use pyql_base::runtime::Instant;
 use pyql_catalog::source::{CutoverOptions, Phase, Source};
 use pyql_catalog::{EngineKind, ReplicaState, SequenceValue};
 use pyql_engine::source::message::{Counter, SourceError, SwitchStep};
@@ -18,6 +19,7 @@ use crate::define::row_tables;
 use crate::failure::{Failure, Result};
 use crate::import::is_fenced;
 use crate::migration::Migration;
+use crate::native::has_only_postgres;
 use crate::verify::verdict;
 use crate::work::{Site, Statements, Work};
 
@@ -37,6 +39,9 @@ const REPEATS_MAX: u32 = 8;
 /// The interval at which a source that is a replica gets the positions of sequences.
 const COUNTERS_PAUSE: Duration = Duration::from_secs(2);
 
+/// The interval at which unchanged replicas that did not qualify for native mode are examined again.
+const EXAMINE_EVERY: Duration = Duration::from_secs(60);
+
 /// Starts the driver of a data cluster's term, unless it has one.
 pub(crate) fn start(services: &GroupServices) {
     let (Ok(manager), Ok(site)) = (services.manager(), Site::of(services)) else {
@@ -50,6 +55,7 @@ pub(crate) fn start(services: &GroupServices) {
             awaiting: Vec::new(),
             verifying: Arc::default(),
             told_counters: Vec::new(),
+            examined: None,
         };
         services
             .group
@@ -67,6 +73,8 @@ struct Driver {
     /// Shared with a verification that runs.
     verifying: Arc<()>,
     told_counters: Vec<(Counter, SequenceValue)>,
+    /// When the replicas were last examined for native mode, and how many there were.
+    examined: Option<(Instant, usize)>,
 }
 
 impl Driver {
@@ -125,6 +133,7 @@ impl Driver {
             (_, None, _) => migration.forget_source(false).await?,
             (Phase::Serving, ..) => {
                 self.answer_awaiting(&Ok(()));
+                self.keep_native_mode().await?;
                 self.serve(source).await?;
                 return Ok(Some(COUNTERS_PAUSE));
             }
@@ -149,6 +158,27 @@ impl Driver {
             }
         }
         Ok(Some(Duration::ZERO))
+    }
+
+    /// Makes native mode follow the kinds of the replicas.
+    async fn keep_native_mode(&mut self) -> Result<()> {
+        let definition = self.migration.site.cluster.definition()?;
+        let (now, replicas) = (self.migration.now(), definition.replicas.len());
+        let mode = &definition.schema.native;
+        let is_due = if has_only_postgres(&definition) {
+            let is_outdated =
+                |(at, count): (Instant, usize)| count != replicas || now.since(at) >= EXAMINE_EVERY;
+            mode.is_undecided() && self.examined.is_none_or(is_outdated)
+        } else {
+            mode.is_on()
+        };
+        if is_due {
+            let mut statements = Statements::begin(&self.migration.site)?;
+            Box::pin(self.migration.adjust_native_mode(&mut statements)).await?;
+            statements.commit().await?;
+            self.examined = Some((now, replicas));
+        }
+        Ok(())
     }
 
     /// Keeps the sequences of a PostgreSQL source near those of the data cluster, in case that is lost.
@@ -305,6 +335,7 @@ impl Driver {
                 sets_aside,
             } => self.migration.release_to(database, sets_aside).await,
             Order::Cutback { discards } => self.migration.cut_back(discards).await,
+            Order::SetNativeMode(is_on) => self.migration.set_native_mode(is_on).await,
             Order::Repair => self.migration.repair_source().await,
             Order::Record(verification) => {
                 let result = verdict(&verification).map(|it| vec![it]);

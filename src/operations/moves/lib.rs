@@ -36,6 +36,7 @@ mod lag;
 mod load;
 mod losses;
 mod migration;
+mod native;
 mod pipeline;
 mod verify;
 mod work;

@@ -118,6 +118,7 @@ impl Statements {
             limits: self.limits.clone(),
             calling: Calling {
                 routines: Some(self.routines.clone()),
+                text_order: pyql_dispatch::text_order(&self.site.cluster, &self.schema),
                 ..Calling::default()
             },
             ..definition_context(&self.schema)

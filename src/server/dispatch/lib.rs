@@ -23,6 +23,7 @@ mod relations;
 mod route;
 mod run;
 mod snapshots;
+mod text_sorter;
 
 // Links the binder of stored expressions; see `pyql_expression::binding`.
 #[cfg(test)]
@@ -43,6 +44,7 @@ pub use run::{
     schema_change_result,
 };
 pub use snapshots::adopt_snapshot;
+pub use text_sorter::text_order;
 
 /// What a running plan needs from its node.
 pub trait NodeState: Sync {

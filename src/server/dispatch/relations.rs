@@ -6,6 +6,7 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result};
 use pyql_endpoint::RowStream;
 use pyql_expression::query::Query;
+use pyql_expression::text_order::TextOrder;
 use pyql_expression::visit::is_volatile_query;
 use pyql_plan::statement::Statement;
 use pyql_plan::{Derived, Plan};
@@ -62,7 +63,9 @@ impl Dispatch<'_> {
         query: &Query,
     ) -> Result<RunResult, StatementError> {
         let view = self.view(cluster, call)?;
-        let context = Arc::new(call.context.repeatable());
+        let mut context = call.context.repeatable();
+        context.calling.text_order = TextOrder::Collator;
+        let context = Arc::new(context);
         let restart = context.restart_point();
         let read = || {
             restart();

@@ -237,7 +237,7 @@ impl Routing<'_> {
         });
     }
 
-    fn in_sync(&self, definition: &ClusterState, mode: QueryMode) -> Vec<Attempt> {
+    pub(super) fn in_sync(&self, definition: &ClusterState, mode: QueryMode) -> Vec<Attempt> {
         let attempts = definition.in_sync().filter_map(|it| self.attempt(it));
         attempts
             .filter(|it| it.handle.endpoint.queries() == mode)

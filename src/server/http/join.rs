@@ -217,11 +217,7 @@ async fn set_embedded(
     let embedded = embedded(&body.json_of(&["embedded"])?)?;
     let missing = || Failure::error(StatusCode::BAD_REQUEST, "missing embedded");
     let embedded = embedded.ok_or_else(missing)?;
-    let set = http
-        .manager()?
-        .joins
-        .set_embedded(&cluster.state, embedded)
-        .await;
+    let set = http.manager()?.set_embedded(&cluster.state, embedded).await;
     set.map_err(|error| Failure::request(&error))?;
     let message = if embedded {
         format!("the nodes keep replicas of cluster {name}")

@@ -58,6 +58,7 @@ impl CallStack {
     ) -> Calling {
         Calling {
             measured: None,
+            text_order: Default::default(),
             routines: Some(self.routine_cache.clone()),
             replay: None,
             is_replica,

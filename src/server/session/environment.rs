@@ -144,6 +144,8 @@ impl Environment {
         let sequences = self.database.sequences(schema, own, self.is_read_only());
         let authors = self.identity.authors().clone();
         let is_replica = self.settings.parsed().is_replica;
+        let mut calling = self.calls.calling(authors, is_replica, || self.now());
+        calling.text_order = pyql_dispatch::text_order(self.database.cluster(), schema);
         Arc::new(Context {
             settings: self.settings.formats().clone(),
             transaction_time: self.block.time().unwrap_or(statement_time),
@@ -158,7 +160,7 @@ impl Environment {
             sequences: Some(Arc::new(sequences)),
             variables: self.with_modes().shared(),
             effects: Some(self.effects.shared()),
-            calling: self.calls.calling(authors, is_replica, || self.now()),
+            calling,
             limits: self.control.limits().clone(),
             folding_units: AtomicUsize::new(FOLDING_UNITS),
             clock_read: AtomicBool::new(false),

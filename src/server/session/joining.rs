@@ -31,7 +31,7 @@ pub struct JoinOptions {
     pub embedded: Option<bool>,
     /// Whether the database stays the writer after its import.
     pub follow: bool,
-    /// See [`CutoverOptions::sets_aside`].
+    /// See [`CutoverOptions::sets_aside`]. For a mirror, the consent to end native mode.
     pub set_aside: bool,
     /// Ends the import, and gives the database back.
     pub cancel: CancellationToken,
@@ -73,14 +73,17 @@ pub fn join<'a>(
                 .order(Order::Attach(Box::new(attachment)))
                 .await?;
         }
+        let mut notes = Vec::new();
+        if is_new {
+            notes = manager.prepare_mode_for(&found, joining.set_aside).await?;
+        }
         let cluster = manager.cluster.definition()?;
         joins.add_agent(&cluster, applicant, &found).await?;
-        let mut notes = Vec::new();
         if cluster.schema.is_source(found.database) {
             notes = await_import(manager, &joining.cancel, is_new).await?;
         }
         if let Some(embedded) = joining.embedded {
-            joins
+            manager
                 .set_embedded(&*manager.cluster.definition()?, embedded)
                 .await?;
         }

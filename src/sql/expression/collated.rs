@@ -3,16 +3,21 @@
 //! The binder replaces the operands of such a comparison by their [keys](pyql_types::collation), so
 //! everything after it compares bytes. The functions here build and recognise these calls.
 
+use std::sync::Arc;
+
 use pyql_base::error::Result;
 use pyql_catalog::collation::Collation;
-use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::schema::{Index, Schema, Table};
 use pyql_types::collation::Collator;
 use pyql_types::{Type, Value};
 
-use super::context::Context;
+use super::binding::{Binding, table_expression};
+use super::context::{Context, constant_context};
 use super::evaluate::{NoScope, evaluate};
 use super::expression::{Expression, ExpressionKind};
 use super::function::{CollationCall, FunctionRef, Intrinsic, registry};
+use super::query::Derivation;
+use super::text_order::cannot_order;
 use super::visit;
 
 /// Whether COLLATE applies to a type.
@@ -35,6 +40,8 @@ pub fn has_texts(ty: &Type) -> bool {
 pub enum Comparer {
     /// All texts in a value have this collator.
     Texts(Collator),
+    /// In native mode, the replicas sort all texts in a value by this deterministic collation.
+    Server(Collator, Collation),
     /// The value is a row or an array of rows, and each field has its own.
     Fields(Vec<Option<Comparer>>),
 }
@@ -54,6 +61,10 @@ impl Comparer {
     pub fn key(&self, value: Expression) -> Expression {
         match self {
             Comparer::Texts(collator) => key(value, collator),
+            Comparer::Server(..) if value.ty.is_citext() => {
+                self.sort_key(call(lower(), vec![as_text(value)], Type::Text))
+            }
+            Comparer::Server(..) => self.sort_key(value),
             Comparer::Fields(_) => self.row_key(value, false),
         }
     }
@@ -62,18 +73,33 @@ impl Comparer {
     pub fn sort_key(&self, value: Expression) -> Expression {
         match self {
             Comparer::Texts(collator) => sort_key(value, collator),
+            Comparer::Server(collator, collation) => {
+                server_key(as_text(value), collator.locale.tag(), *collation)
+            }
             Comparer::Fields(_) => self.row_key(value, true),
         }
     }
 
     fn any(&self, test: fn(&Collator) -> bool) -> bool {
         match self {
-            Comparer::Texts(collator) => test(collator),
+            Comparer::Texts(collator) | Comparer::Server(collator, _) => test(collator),
             Comparer::Fields(fields) => fields.iter().flatten().any(|it| it.any(test)),
         }
     }
 
+    fn needs_server(&self) -> bool {
+        match self {
+            Comparer::Texts(_) => false,
+            Comparer::Server(..) => true,
+            Comparer::Fields(fields) => fields.iter().flatten().any(Comparer::needs_server),
+        }
+    }
+
     fn row_key(&self, value: Expression, keeps_texts: bool) -> Expression {
+        if self.needs_server() {
+            // Only a query over system views can evaluate this key.
+            return server_key(value, "und", Derivation::CONFLICT.collation);
+        }
         let ty = value.ty.clone();
         let rules = Expression::constant(self.rules(keeps_texts), Type::Record);
         call(function(CollationCall::RowKey), vec![value, rules], ty)
@@ -87,7 +113,7 @@ impl Comparer {
                 .map_or(Value::Null, |it| it.rules(keeps_texts))
         };
         Value::Record(match self {
-            Comparer::Texts(collator) => {
+            Comparer::Texts(collator) | Comparer::Server(collator, _) => {
                 let keeps_text = Value::Bool(keeps_texts || collator.is_deterministic);
                 vec![Value::text(collator.locale.tag()), keeps_text].into()
             }
@@ -111,8 +137,14 @@ pub fn key(value: Expression, collator: &Collator) -> Expression {
     }
 }
 
-/// Computes the [`key`] of a value.
+/// Computes the [`key`] by which a value is compared with the bounds of partitions. Fails with 0A000
+/// in native mode, where the server could choose another partition.
 pub fn key_of(value: &Value, ty: &Type, collator: &Collator, context: &Context) -> Result<Value> {
+    if context.schema.native.is_on() {
+        return Err(cannot_order(
+            "a table that is partitioned by ranges of text",
+        ));
+    }
     let value = Expression::constant(value.clone(), ty.clone());
     evaluate(&key(value, collator), &NoScope, context)
 }
@@ -120,6 +152,73 @@ pub fn key_of(value: &Value, ty: &Type, collator: &Collator, context: &Context) 
 /// A key in the order of the collation from which [`from_sort_key`] gets the value back.
 pub fn sort_key(value: Expression, collator: &Collator) -> Expression {
     with_locale(CollationCall::SortKey, as_text(value), collator)
+}
+
+/// Like [`sort_key`], in the order of the replicas. `tag` names the nearest locale of pyql's collator.
+pub fn server_key(value: Expression, tag: &str, collation: Collation) -> Expression {
+    let ty = value.ty.clone();
+    let tag = Expression::constant(Value::text(tag), Type::Text);
+    let oid = Expression::constant(Value::Int(collation.oid().into()), Type::Oid);
+    call(
+        function(CollationCall::ServerKey),
+        vec![value, tag, oid],
+        ty,
+    )
+}
+
+/// The value and the collation of a [`server_key`].
+pub fn as_server_key(expression: &Expression) -> Option<(&Expression, Collation)> {
+    let (CollationCall::ServerKey, value) = as_call(expression)? else {
+        return None;
+    };
+    let ExpressionKind::Call { arguments, .. } = &expression.kind else {
+        return None;
+    };
+    match arguments.get(2)?.kind {
+        ExpressionKind::Constant(Value::Int(oid)) => {
+            Some((value, Collation::with_oid(oid.try_into().ok()?)))
+        }
+        _ => None,
+    }
+}
+
+/// Replaces each [`server_key`] by the immutable key that it is outside native mode.
+pub fn remove_server_keys(expression: &mut Expression) {
+    visit::each_part_mut(expression, &mut |part| {
+        if as_server_key(part).is_some()
+            && let ExpressionKind::Call {
+                function: called,
+                arguments,
+            } = &mut part.kind
+        {
+            *called = function(CollationCall::SortKey);
+            arguments.truncate(2);
+        }
+    });
+}
+
+/// Fails with 0A000 if the expressions of a unique index need the server's order. Agents compute
+/// its entries while they apply the log, and cannot ask a server then.
+pub fn check_unique_index(index: &Index, table: &Arc<Table>, schema: &Arc<Schema>) -> Result<()> {
+    if !index.unique || !schema.native.is_on() {
+        return Ok(());
+    }
+    let context = constant_context(schema);
+    let binding = Binding {
+        schema,
+        system: &context.system,
+        context: &context,
+    };
+    for sql in index.computed_expressions() {
+        let (bound, _) = table_expression(sql, table, &binding)?;
+        if visit::any(&bound, &mut |part| as_server_key(part).is_some()) {
+            return Err(cannot_order(&format!(
+                "the unique index \"{}\"",
+                index.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// An operand of LIKE under a collation of MySQL.
@@ -169,7 +268,7 @@ pub fn clause(value: Expression, collation: Collation) -> Expression {
 }
 
 /// The kind and the first argument, if this is one of the calls of this module.
-pub(crate) fn as_call(expression: &Expression) -> Option<(CollationCall, &Expression)> {
+pub fn as_call(expression: &Expression) -> Option<(CollationCall, &Expression)> {
     match &expression.kind {
         ExpressionKind::Call {
             function,

@@ -90,6 +90,8 @@ pub struct Calling {
     pub frame: Option<Arc<Frame>>,
     /// Set under EXPLAIN ANALYZE.
     pub measured: Option<Arc<crate::measured::MeasuredPlan>>,
+    /// Who sorts text in native mode.
+    pub text_order: crate::text_order::TextOrder,
 }
 
 /// Runs routines that need no session.

@@ -218,6 +218,8 @@ fn bind(
     };
     let bound = |sql| {
         let (mut expression, _) = table_expression(sql, table, &binding)?;
+        // Entries outlast native mode. No query in that mode matches these keys.
+        collated::remove_server_keys(&mut expression);
         visit::each_part_mut(&mut expression, &mut |part| {
             // The constraints of a domain may change while the entries stay.
             while let ExpressionKind::Checked { operand, .. } = &part.kind {

@@ -28,5 +28,6 @@ pub mod query_builder;
 pub mod replay;
 pub mod sequences;
 pub mod stored;
+pub mod text_order;
 pub mod visit;
 pub mod write_folding;

@@ -52,6 +52,8 @@ pub enum Procedure {
     EndArchiving,
     /// Confirms that the nodes' store is the right one.
     AcceptArchive,
+    /// Begins or ends native mode.
+    SetNativeMode,
 }
 
 /// A parameter of a procedure.
@@ -69,7 +71,7 @@ const FIRST_OID: u32 = 14_001;
 
 impl Procedure {
     /// Every procedure of the schema `pyql`.
-    pub const ALL: [Procedure; 22] = [
+    pub const ALL: [Procedure; 23] = [
         Procedure::Join,
         Procedure::Remove,
         Procedure::SetEmbedded,
@@ -92,6 +94,7 @@ impl Procedure {
         Procedure::HandOver,
         Procedure::EndArchiving,
         Procedure::AcceptArchive,
+        Procedure::SetNativeMode,
     ];
 
     /// The name without the schema, such as `set_limit`.
@@ -119,6 +122,7 @@ impl Procedure {
             Procedure::HandOver => "hand_over",
             Procedure::EndArchiving => "end_archiving",
             Procedure::AcceptArchive => "accept_archive",
+            Procedure::SetNativeMode => "set_native_mode",
         }
     }
 
@@ -187,6 +191,7 @@ impl Procedure {
             Procedure::HandOver => {
                 vec![parameter("endpoint", Type::Uuid, None), option("set_aside")]
             }
+            Procedure::SetNativeMode => vec![parameter("enabled", Type::Bool, None)],
             Procedure::RemoveNode => vec![parameter("id", Type::Int8, None)],
             Procedure::SetEmbedded => vec![parameter("embedded", Type::Bool, None)],
         }

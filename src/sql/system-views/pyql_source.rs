@@ -1,4 +1,5 @@
-//! `pyql.source`, `pyql.source_notes` and `pyql.verification`: the state of a data cluster's source.
+//! `pyql.source`, `pyql.source_notes`, `pyql.verification` and `pyql.native_mode`: the state of a
+//! data cluster's source.
 
 use pyql_catalog::schema::Namespace;
 use pyql_types::datetime::UNIX_EPOCH;
@@ -8,7 +9,7 @@ use super::CatalogView;
 use super::relation::{Relation, SparseRows};
 use super::value::{int, optional};
 
-pub(super) fn relations() -> [Relation; 3] {
+pub(super) fn relations() -> [Relation; 4] {
     let source = [
         ("cluster", Type::Text),
         ("endpoint", Type::Uuid),
@@ -36,6 +37,13 @@ pub(super) fn relations() -> [Relation; 3] {
         ("differences", Type::Text),
         ("verified_at", Type::Timestamptz(None)),
     ];
+    let native = [
+        ("enabled", Type::Bool),
+        ("server_version", Type::Int4),
+        ("provider", Type::Text),
+        ("locale", Type::Text),
+        ("collation_version", Type::Text),
+    ];
     [
         Relation::new(9050, Namespace::Pyql, "source", &source, source_rows),
         Relation::new(9051, Namespace::Pyql, "source_notes", &notes, note_rows),
@@ -46,6 +54,7 @@ pub(super) fn relations() -> [Relation; 3] {
             &verification,
             verification_rows,
         ),
+        Relation::new(9059, Namespace::Pyql, "native_mode", &native, native_rows),
     ]
 }
 
@@ -124,4 +133,16 @@ fn verification_rows(view: &CatalogView) -> SparseRows {
         }));
     }
     SparseRows::new(&[], rows)
+}
+
+fn native_rows(view: &CatalogView) -> SparseRows {
+    let profile = view.schema.native.profile();
+    let row = vec![
+        Value::Bool(profile.is_some()),
+        profile.map_or(Value::Null, |it| Value::Int(it.version.into())),
+        optional(profile.map(|it| it.provider.as_str())),
+        optional(profile.map(|it| it.locale.as_str())),
+        optional(profile.map(|it| it.collation_version.as_str())),
+    ];
+    SparseRows::new(&[], vec![row])
 }

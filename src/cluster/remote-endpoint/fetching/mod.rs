@@ -31,7 +31,8 @@ use pyql_base::limits::{Limits, NodeLimits};
 use pyql_base::runtime::Runtime;
 use pyql_endpoint::{Gate, LocalEndpoint, QueryRows, Read, ReadError, ReadLevel, SnapshotId};
 use pyql_executor::dialect;
-use pyql_executor::read::{Admit, HeldId, ReadRequest};
+use pyql_executor::read::{Admit, Answer, HeldId, ReadRequest};
+use pyql_expression::text_order;
 use pyql_macros::boxed_async;
 use pyql_types::id::{ClusterId, Incarnation, Index, ReplicaId, SchemaVersion, UserId};
 use pyql_vfs::wal_index;
@@ -199,6 +200,7 @@ impl RowFetcher {
         read: ReadRequest,
         (level, index): (ReadLevel, Index),
     ) -> Result<QueryRows, ReadError> {
+        Box::pin(rehearse(cache, &read, &keep)).await;
         let query = read.query.clone();
         let losses = wal_index::losses();
         let (snapshot, answer) = cache.rows.reader().read(read, keep).await?;
@@ -362,6 +364,26 @@ impl RowFetcher {
         if current.as_ref().is_some_and(|it| Arc::ptr_eq(it, useless)) {
             *current = None;
         }
+    }
+}
+
+/// In native mode, collects the texts that a query compares, so that a server sorts them at once.
+/// A failure only makes the real run slower.
+async fn rehearse(cache: &SharedRowCache, read: &ReadRequest, keep: &Admit) {
+    let Some(context) = text_order::rehearsal(&read.query, &read.context) else {
+        return;
+    };
+    let request = ReadRequest {
+        query: read.query.clone(),
+        parameters: read.parameters.clone(),
+        context: Arc::new(context),
+        overlay: read.overlay.clone(),
+        snapshot: read.snapshot,
+        cancel: read.cancel.clone(),
+    };
+    let answer = cache.rows.reader().read(request, keep.clone()).await;
+    if let Ok((_, Answer::Flowing(mut batches))) = answer {
+        while let Some(Ok(_)) = batches.recv().await {}
     }
 }
 

@@ -66,6 +66,11 @@ pub fn sort_key(value: &Value, tag: &str) -> Result<Value> {
     map_texts(value, &|text| Ok(weights(text, tag)? + text))
 }
 
+/// Like [`sort_key`], for a text whose place in the order is given as printable characters.
+pub fn ranked_key(rank: &str, text: &str) -> String {
+    format!("{rank}{END}{text}")
+}
+
 /// Replaces the texts in a row, or in an array of rows, by the keys of their own collations.
 ///
 /// `rules` has the shape of the row. For a text it has a record of the locale's tag and whether the

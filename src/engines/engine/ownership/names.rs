@@ -283,7 +283,7 @@ impl Subject {
             | Change::DropRoutine(id)
             | Change::DropType(id)
             | Change::Objects(ObjectChange::Drop(id)) => object(*id),
-            Change::Objects(ObjectChange::Locale(_))
+            Change::Objects(ObjectChange::Locale(_) | ObjectChange::Native(_))
             | Change::Privileges(_)
             | Change::Comment { .. }
             | Change::Extension { .. }

@@ -405,6 +405,7 @@ impl AgentReplica {
                 .map_err(failed)?
                 .map(|it| it.cluster),
             location: self.source.location(),
+            profile: self.database.profile(&self.runtime).await.map_err(failed)?,
             engine: self.database.engine(),
             database: self.uuid,
             process: self.process,

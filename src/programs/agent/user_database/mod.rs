@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
+use pyql_catalog::native::ServerProfile;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::Fault;
 use pyql_engine::StorageError;
@@ -58,6 +59,11 @@ pub trait UserDatabase: Send + Sync {
         &self,
         runtime: &Runtime,
     ) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError>;
+
+    /// What the answers of a PostgreSQL database depend on; `None` for other engines.
+    async fn profile(&self, _runtime: &Runtime) -> Result<Option<ServerProfile>, StorageError> {
+        Ok(None)
+    }
 
     /// The database as a source.
     fn source(&self) -> Arc<dyn Engine>;

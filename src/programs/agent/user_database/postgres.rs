@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
+use pyql_catalog::native::ServerProfile;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::Fault;
 use pyql_engine::StorageError;
@@ -66,6 +67,11 @@ impl UserDatabase for PostgresServer {
     /// Whoever may create the tables may also create their triggers.
     async fn can_fence_writes(&self, _: &Runtime) -> Result<bool, StorageError> {
         Ok(true)
+    }
+
+    async fn profile(&self, runtime: &Runtime) -> Result<Option<ServerProfile>, StorageError> {
+        let session = Session::connect(&self.0, runtime).await?;
+        Ok(Some(session.profile().clone()))
     }
 
     fn source(&self) -> Arc<dyn Engine> {

@@ -75,6 +75,7 @@ impl Administration<'_> {
             (Procedure::Cutback, [Value::Bool(discards)]) => Order::Cutback {
                 discards: *discards,
             },
+            (Procedure::SetNativeMode, [Value::Bool(is_on)]) => Order::SetNativeMode(*is_on),
             (Procedure::Verify, []) => Order::Verify,
             (Procedure::CatchUp, []) => Order::CatchUp,
             (Procedure::Reimport, [tables]) => Order::Reimport(names(tables)?.unwrap_or_default()),
@@ -138,8 +139,8 @@ impl Administration<'_> {
                 }
             }
             (Procedure::SetEmbedded, [Value::Bool(embedded)]) => {
-                let joins = &self.env.services.manager()?.joins;
-                joins.set_embedded(&cluster, *embedded).await?;
+                let manager = self.env.services.manager()?;
+                manager.set_embedded(&cluster, *embedded).await?;
             }
             (Procedure::SetReplicaWeight, [Value::Int(id), Value::Int(weight)]) => {
                 let joins = &self.env.services.manager()?.joins;

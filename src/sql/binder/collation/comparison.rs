@@ -127,7 +127,9 @@ impl Binder<'_> {
             _ => return Ok(call),
         };
         Ok(match self.collator_of(&[&arguments[0]])? {
-            Some(Comparer::Texts(collator)) if collator.maps_case => {
+            Some(Comparer::Texts(collator) | Comparer::Server(collator, _))
+                if collator.maps_case =>
+            {
                 collated::with_locale(kind, arguments.remove(0), &collator)
             }
             _ => call,
@@ -147,6 +149,14 @@ impl Binder<'_> {
         else {
             return Ok(());
         };
+        // The empty text comes first in every order, so `CHECK (name > '')` needs no server.
+        let is_empty = |it: &Expression| matches!(&it.kind, ExpressionKind::Constant(Value::Text(text)) if text.is_empty());
+        if self.stored
+            && matches!(collator, Comparer::Server(..))
+            && matches!(&operands[..], [_, right] if is_empty(right))
+        {
+            return Ok(());
+        }
         let is_like = matches!(search_kind(*function), Some("LIKE" | "ILIKE"));
         if is_like
             && !collator.is_deterministic()
@@ -162,7 +172,7 @@ impl Binder<'_> {
                 .for_each(|it| **it = collator.key((**it).clone()));
             *function = over_keys(*function, &operands[0].ty)?;
         } else if matches!(function.operator, Some("~~*" | "!~~*"))
-            && let Comparer::Texts(collator) = collator
+            && let Comparer::Texts(collator) | Comparer::Server(collator, _) = collator
             && collator.locale.has_own_case()
         {
             for text in operands.into_iter().filter(|it| it.ty.is_string()) {

@@ -242,10 +242,13 @@ impl Binder<'_> {
             return Err(Error::new(SqlState::INDETERMINATE_COLLATION, message)
                 .hint("Use the COLLATE clause to set the collation explicitly."));
         }
-        Ok(self
-            .binding
-            .collator(derived.collation)?
-            .map(Comparer::Texts))
+        Ok(self.binding.collator(derived.collation)?.map(|collator| {
+            if self.binding.schema.native.is_on() && collator.is_deterministic {
+                Comparer::Server(collator, derived.collation)
+            } else {
+                Comparer::Texts(collator)
+            }
+        }))
     }
 
     /// How an operation compares these values, which have one type.

@@ -1,6 +1,7 @@
 //! Tells whether the expressions of an index are immutable.
 
 use pyql_catalog::schema::Schema;
+use pyql_expression::collated::remove_server_keys;
 use pyql_expression::evaluate::is_immutable;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::visit;
@@ -37,6 +38,7 @@ pub fn is_same_everywhere(expression: &Expression) -> bool {
 /// arguments.
 fn is_immutable_but(expression: &Expression, is_exempt: impl Fn(&Expression) -> bool) -> bool {
     let mut rest = expression.clone();
+    remove_server_keys(&mut rest);
     visit::each_part_mut(&mut rest, &mut |part| {
         if is_exempt(part)
             && let ExpressionKind::Call { arguments, .. } = &mut part.kind

@@ -15,7 +15,7 @@ use pyql_catalog::index_method::IndexMethod;
 use pyql_catalog::partition::KeyPart;
 use pyql_catalog::schema::{Index, IndexKey, PrimaryKey, Table};
 use pyql_expression::binding::Binding;
-use pyql_expression::collated::{is_collatable, key};
+use pyql_expression::collated::{check_unique_index, is_collatable, key};
 use pyql_expression::expression::Expression;
 use pyql_expression::query::Derivation;
 use pyql_parser::syntax::{Name, Path};
@@ -202,6 +202,9 @@ impl DdlPlanner<'_> {
             if let Some(table) = self.schema.table(id).cloned() {
                 self.verify_compared_keys(&table)?;
                 self.check_equal_texts(&table)?;
+                for index in &table.indexes {
+                    check_unique_index(index, &table, &self.schema)?;
+                }
             }
         }
         Ok(())

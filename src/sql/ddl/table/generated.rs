@@ -8,6 +8,7 @@ use pyql_binder::names::scope::Clause;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, Table};
 use pyql_catalog::stored_sql::StoredSql;
+use pyql_expression::collated::remove_server_keys;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::{evaluate, visit};
 use pyql_parser::syntax::{ColumnConstraintKind, ColumnDefinition, Expr, Location, Name};
@@ -54,6 +55,7 @@ impl DdlPlanner<'_> {
     /// leader computes it, so replicas agree even if a declaration is wrong.
     fn is_declared_immutable(&self, value: &Expression) -> bool {
         let mut value = value.clone();
+        remove_server_keys(&mut value);
         visit::each_part_mut(&mut value, &mut |part| {
             if let Some((oid, arguments)) = part.called_routine()
                 && self

@@ -8,7 +8,7 @@ use pyql_types::Value;
 use pyql_types::collation::{self, KEY_VERSION};
 use pyql_types::regex::ascii_pattern;
 
-use super::arguments::text;
+use super::arguments::{int, text};
 use super::definition::{Definition, scalar, untyped};
 use super::string::quote_identifier;
 use super::{CollationCall as Kind, Intrinsic, Visibility, names};
@@ -48,6 +48,10 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     internal(Kind::AsciiPattern, untyped!(Kind::AsciiPattern.name(), fn(anyelement) -> anyelement, |_, a| {
         map_texts(&a[0], ascii_pattern)
     })),
+    internal(Kind::ServerKey, untyped!(Kind::ServerKey.name(), fn(anyelement, text, oid) -> anyelement, |call, a| {
+        let collation = with_oid(int(&a[2])?).unwrap_or_default();
+        crate::text_order::key(&a[0], text(&a[1])?, collation, call.context)
+    })).stable(),
     scalar!("pg_collation_actual_version", fn(Call, oid) -> text, |call, oid| {
         Ok(version(call.context, oid))
     }).stable(),

@@ -144,6 +144,8 @@ pub enum CollationCall {
     AsciiInitcap,
     /// A regular expression under "C".
     AsciiPattern,
+    /// A key in the order of the PostgreSQL replicas; see [`crate::text_order`].
+    ServerKey,
 }
 
 impl CollationCall {
@@ -162,6 +164,7 @@ impl CollationCall {
             CollationCall::AsciiUpper => "pyql_ascii_upper",
             CollationCall::AsciiInitcap => "pyql_ascii_initcap",
             CollationCall::AsciiPattern => "pyql_ascii_pattern",
+            CollationCall::ServerKey => "pyql_server_key",
         }
     }
 }

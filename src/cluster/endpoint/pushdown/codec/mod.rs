@@ -16,7 +16,7 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::portable::is_portable;
 use pyql_expression::function::{FunctionRef, registry};
 use pyql_expression::query::{Body, From, Query};
-use pyql_expression::visit;
+use pyql_expression::{text_order, visit};
 use pyql_types::id::TableId;
 use pyql_types::{Value, row_bytes};
 use tokio_util::sync::CancellationToken;
@@ -62,7 +62,7 @@ pub fn encode(
         }
         layouts.insert(id, layout(&table)?);
     }
-    if layouts.is_empty() {
+    if layouts.is_empty() && !text_order::is_needed_by(query) {
         return Err("a query without tables".to_owned());
     }
     let bytes = msgpack::encode(&(layouts, query)).map_err(|_| "its form")?;

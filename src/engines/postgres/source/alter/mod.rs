@@ -159,7 +159,7 @@ fn named_object(change: &ObjectChange, before: &Schema, context: &Context) -> Ve
             format!("{} IF EXISTS {name}", it.kind().tags()[2])
         })),
         // It is that of the source.
-        ObjectChange::Locale(_) => Vec::new(),
+        ObjectChange::Locale(_) | ObjectChange::Native(_) => Vec::new(),
     }
 }
 
