@@ -111,7 +111,9 @@ pub(super) fn to_agent(
     id: (ClusterId, ReplicaId),
 ) -> Result<Remote> {
     let log = group.log.clone();
-    to_agent_with_keys(group, agent, database, id, move || log.node.catalog())
+    let engine = agent.engine;
+    let transport = agent_transport(group, agent, database, move || log.node.catalog())?;
+    Ok(behind_agent(group, transport, engine, id))
 }
 
 /// Calls an agent with only the current cluster key. Fails with [`Fault::PairedElsewhere`] if the
@@ -125,21 +127,24 @@ pub async fn check_agent_key(
         token_key: group.catalog().token_key.clone(),
         ..Catalog::default()
     });
-    let remote = to_agent_with_keys(group, agent, None, (cluster, NO_REPLICA), move || {
-        keys.clone()
-    });
-    let remote = remote.map_err(|error| Fault::Failed(error.to_string()))?;
+    let engine = agent.engine;
+    let transport = agent_transport(group, agent, None, move || keys.clone());
+    let transport = transport.map_err(|error| Fault::Failed(error.to_string()))?;
+    let remote = behind_agent(
+        group,
+        transport.over_network(),
+        engine,
+        (cluster, NO_REPLICA),
+    );
     remote.describe().await.map(drop)
 }
 
-fn to_agent_with_keys(
+fn agent_transport(
     group: &GroupHandle,
     agent: Agent,
     database: Option<uuid::Uuid>,
-    id: (ClusterId, ReplicaId),
     keys: impl Fn() -> Arc<Catalog> + Send + Sync + 'static,
-) -> Result<Remote> {
-    let engine = agent.engine;
+) -> Result<AgentTransport> {
     let log = group.log.clone();
     let has_joined = Box::new(move |agent: &Agent| {
         // Until a join is complete, the catalog may have an earlier token.
@@ -158,9 +163,17 @@ fn to_agent_with_keys(
         has_joined,
         admits,
     );
-    let transport = transport.map_err(|fault| Error::internal(fault.to_string()))?;
+    transport.map_err(|fault| Error::internal(fault.to_string()))
+}
+
+fn behind_agent(
+    group: &GroupHandle,
+    transport: AgentTransport,
+    engine: EngineKind,
+    id: (ClusterId, ReplicaId),
+) -> Remote {
     let transport = Transport::Agent(transport, AgentRoute::new(group.parts.peers.clone(), id));
-    Ok(remote(group, transport, engine, id).expecting(expectation(group, id.0)))
+    remote(group, transport, engine, id).expecting(expectation(group, id.0))
 }
 
 fn remote(

@@ -10,7 +10,7 @@ use pyql_endpoint::message::{
 use pyql_endpoint::{CopyProgress, Fault, message};
 use pyql_types::id::{ClusterId, ReplicaId, Term};
 
-use super::transport::Transport;
+use super::transport::{InProcessAgent, Transport, with_short_fault};
 
 /// The timeout for calls that the replica answers from memory.
 pub(crate) const SHORT_MAX: Scaled = Scaled::from_secs(2);
@@ -43,6 +43,13 @@ impl ReplicaClient {
         copy_progress: &CopyProgress,
     ) -> CallResult {
         let id = CallId(self.runtime.random_u64());
+        if let Some(agent) = self.transport.in_process() {
+            return tokio::select! {
+                biased;
+                outcome = self.call_directly(&*agent, request, Some(id)) => outcome,
+                fault = self.watch(id, SILENCE_MAX, copy_progress) => Err(fault),
+            };
+        }
         let answer_bytes = match request {
             EndpointRequest::ReadCopy { .. } | EndpointRequest::KeepDifferences(..) => PART_BYTES,
             EndpointRequest::Fetch(_)
@@ -60,6 +67,12 @@ impl ReplicaClient {
     }
 
     pub(super) async fn ask_within(&self, limit: Duration, request: EndpointRequest) -> CallResult {
+        if let Some(agent) = self.transport.in_process() {
+            let asked = self
+                .runtime
+                .timeout(limit, self.call_directly(&*agent, request, None));
+            return asked.await.map_err(|_| self.silent())?;
+        }
         let call = self.encode(request, None)?;
         let asked = self.runtime.timeout(limit, self.send(call)).await;
         asked.map_err(|_| self.silent())?
@@ -94,6 +107,12 @@ impl ReplicaClient {
         limit: Duration,
         request: EndpointRequest,
     ) -> CallResult {
+        if let Some(agent) = self.transport.in_process() {
+            let asked = self
+                .runtime
+                .timeout(limit, self.call_directly(&*agent, request, None));
+            return asked.await.map_err(|_| self.silent())?;
+        }
         let exchanged = self.transport.exchange(self.encode(request, None)?);
         let answer = self.runtime.timeout(limit, exchanged).await;
         self.transport.decode(&answer.map_err(|_| self.silent())??)
@@ -137,14 +156,27 @@ impl ReplicaClient {
         request: EndpointRequest,
         id: Option<CallId>,
     ) -> Result<Vec<u8>, Fault> {
-        message::encode(&EndpointCall {
+        message::encode(&self.call_of(request, id))
+    }
+
+    async fn call_directly(
+        &self,
+        agent: &dyn InProcessAgent,
+        request: EndpointRequest,
+        id: Option<CallId>,
+    ) -> CallResult {
+        with_short_fault(agent.call(self.call_of(request, id)).await)
+    }
+
+    fn call_of(&self, request: EndpointRequest, id: Option<CallId>) -> EndpointCall {
+        EndpointCall {
             cluster: self.cluster,
             replica: self.replica,
             database: self.transport.database(),
             request,
             id,
             term: self.term,
-        })
+        }
     }
 
     async fn send(&self, call: Vec<u8>) -> CallResult {

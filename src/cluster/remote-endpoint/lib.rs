@@ -19,4 +19,7 @@ use pyql_binder as _;
 
 pub use fetching::RowFetcher;
 pub use remote::{Expectation, ExpectedCopy, Remote};
-pub use transport::{AgentRoute, AgentTransport, CONNECT_MAX, IndirectCall, Transport, is_address};
+pub use transport::{
+    AgentRoute, AgentTransport, CONNECT_MAX, InProcessAgent, IndirectCall, Transport, is_address,
+    register_in_process,
+};

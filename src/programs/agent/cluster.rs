@@ -12,15 +12,17 @@ use axum::http::StatusCode;
 use axum::http::header::{CONNECTION, UPGRADE};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
+use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use pyql_base::error::{Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::client::Roots;
 use pyql_catalog::group::Format;
 use pyql_endpoint::channel::{Channel, PROTOCOL};
-use pyql_endpoint::message::{FORMAT_HEADER, PATH};
+use pyql_endpoint::message::{CallResult, EndpointCall, FORMAT_HEADER, PATH};
 use pyql_endpoint::rows_of_another;
 use pyql_http::error::Failure;
+use pyql_remote_endpoint::InProcessAgent;
 use pyql_rpc::joining;
 use pyql_rpc::joining::JoinCredentials;
 use serde_json::json;
@@ -141,13 +143,27 @@ async fn call(
     Ok(([(FORMAT_HEADER, Format::own().0)], Body::from(answer)).into_response())
 }
 
-/// Answers a call. Nodes that have released the replica give up their pairing.
 async fn receive(served: &ServedDatabase, call: &[u8]) -> Option<Vec<u8>> {
     let answer = served.replica.receive(call).await;
+    unpair_if_released(served).await;
+    answer
+}
+
+impl InProcessAgent for ServedDatabase {
+    fn call(&self, call: EndpointCall) -> BoxFuture<'_, CallResult> {
+        Box::pin(async move {
+            let answer = self.replica.receive_directly(call).await;
+            unpair_if_released(self).await;
+            answer
+        })
+    }
+}
+
+/// Nodes that have released the replica give up their pairing.
+async fn unpair_if_released(served: &ServedDatabase) {
     if served.replica.take_release() {
         served.access.pairing.end().await;
     }
-    answer
 }
 
 /// Joins a data cluster, or tells it the address of this agent. Waits until a

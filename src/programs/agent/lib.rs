@@ -186,6 +186,19 @@ impl RunningAgent {
         cluster::join(&self.served, joining, runtime).await
     }
 
+    /// Lets the node of this process call the agent without the network. Returns the token with
+    /// which the agent has to join.
+    pub fn serve_in_process(&self) -> String {
+        let token = self.served.access.pairing.token();
+        pyql_remote_endpoint::register_in_process(token.clone(), self.served.clone());
+        token
+    }
+
+    /// The permanent id of the database, which is the endpoint id of its replica.
+    pub fn uuid(&self) -> uuid::Uuid {
+        self.served.uuid
+    }
+
     /// Makes the tables of a replica ordinary ones and ends the pairing, without asking a node.
     #[boxed_async]
     pub async fn release(&self) -> Result<()> {

@@ -2,7 +2,8 @@
 //!
 //! They use mutual TLS; see [`pyql_rpc::keys`].
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -24,6 +25,7 @@ use reqwest::{Method, RequestBuilder, Response, StatusCode, Upgraded};
 use uuid::Uuid;
 
 use super::bounds;
+use super::in_process::{self, InProcessAgent};
 use super::resolver::{Admits, FORBIDDEN, Resolver, literal};
 
 /// The timeout for connecting to an agent, including the TLS handshake.
@@ -52,6 +54,8 @@ pub struct AgentTransport {
     limits: Arc<NodeLimits>,
     /// The idle channels: at most as many as were in use at once.
     channels: Mutex<Vec<Channel<Upgraded>>>,
+    /// Whether even an agent in this process is called over the network.
+    needs_network: bool,
 }
 
 /// An agent, and the client for its address and token.
@@ -64,6 +68,10 @@ struct Target {
     key_version: u64,
     /// The number of completed rotations at that version.
     rotations: u64,
+    /// The agent, once it was found in this process.
+    in_process: OnceLock<Arc<dyn InProcessAgent>>,
+    /// Whether the agent has answered a request with these keys.
+    has_sent_keys: AtomicBool,
 }
 
 impl Target {
@@ -87,6 +95,8 @@ impl Target {
             keys,
             key_version: catalog.key_rotation.version,
             rotations: catalog.key_rotation.completed,
+            in_process: OnceLock::new(),
+            has_sent_keys: AtomicBool::new(false),
         })
     }
 }
@@ -112,7 +122,29 @@ impl AgentTransport {
             database,
             limits: limits.clone(),
             channels: Mutex::default(),
+            needs_network: false,
         })
+    }
+
+    /// Makes all calls use the network, so that the agent checks the keys.
+    pub fn over_network(mut self) -> AgentTransport {
+        self.needs_network = true;
+        self
+    }
+
+    pub(super) fn in_process(&self) -> Option<Arc<dyn InProcessAgent>> {
+        let target = self.target.load();
+        if let Some(agent) = target.in_process.get() {
+            return Some(agent.clone());
+        }
+        let found = in_process::find(&target.agent.token).filter(|_| !self.needs_network)?;
+        Some(target.in_process.get_or_init(|| found).clone())
+    }
+
+    /// Whether the agent still has to get the cluster's current key, which only requests carry.
+    pub(super) fn lacks_keys(&self) -> bool {
+        let target = self.target.load();
+        !target.has_sent_keys.load(Ordering::Relaxed) || self.has_outdated_keys(&target)
     }
 
     pub(super) fn address(&self) -> String {
@@ -215,6 +247,7 @@ impl AgentTransport {
                 Err(error) => return Err(self.unreachable(&reason(&error))),
             };
             if answer.status() != StatusCode::MISDIRECTED_REQUEST {
+                target.has_sent_keys.store(true, Ordering::Relaxed);
                 return Ok(answer);
             }
             // The other connections of the client are as useless as this one.

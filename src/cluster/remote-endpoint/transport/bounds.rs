@@ -54,7 +54,11 @@ pub(super) fn decode(bytes: &[u8], limits: &NodeLimits) -> Result<CallResult, Ms
         let held = usize::try_from(memory::of_thread() - before).unwrap_or(0);
         held <= PLAIN_BYTES_MAX || held <= decoded_max(limits) && limits.check_available(0).is_ok()
     };
-    let mut outcome: CallResult = msgpack::decode_untrusted(bytes, &has_memory)?;
+    msgpack::decode_untrusted(bytes, &has_memory).map(with_short_fault)
+}
+
+/// Shortens the text of a fault, which may quote a database.
+pub(crate) fn with_short_fault(mut outcome: CallResult) -> CallResult {
     if let Err(
         Fault::Tampered(text)
         | Fault::Failed(text)
@@ -67,7 +71,7 @@ pub(super) fn decode(bytes: &[u8], limits: &NodeLimits) -> Result<CallResult, Ms
     {
         *text = shortened(text);
     }
-    Ok(outcome)
+    outcome
 }
 
 /// The beginning of a text from an agent, without NUL, which would end it in a client's protocol.

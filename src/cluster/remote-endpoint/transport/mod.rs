@@ -2,6 +2,7 @@
 
 mod agent;
 mod bounds;
+mod in_process;
 mod resolver;
 mod route;
 
@@ -14,7 +15,8 @@ use pyql_types::id::NodeId;
 use uuid::Uuid;
 
 pub use agent::{AgentTransport, CONNECT_MAX, is_address};
-pub(crate) use bounds::shortened;
+pub(crate) use bounds::{shortened, with_short_fault};
+pub use in_process::{InProcessAgent, register_in_process};
 pub use route::{AgentRoute, IndirectCall};
 
 /// The connection to the process that serves a replica.
@@ -43,6 +45,14 @@ impl Transport {
         match self {
             Transport::Node { .. } | Transport::Own(_) => None,
             Transport::Agent(transport, _) => transport.database,
+        }
+    }
+
+    /// The agent, if it runs in this process.
+    pub(super) fn in_process(&self) -> Option<Arc<dyn InProcessAgent>> {
+        match self {
+            Transport::Agent(transport, _) => transport.in_process(),
+            Transport::Node { .. } | Transport::Own(_) => None,
         }
     }
 

@@ -81,6 +81,14 @@ impl AgentRoute {
         if pyql_base::runtime::scheduler::carrier().is_some() {
             return;
         }
+        if transport.in_process().is_some() {
+            // It needs no route. But it also listens for other nodes, so it must be paired.
+            if transport.lacks_keys() {
+                let paired = Runtime::current().timeout(PROBE_MAX.get(), transport.post(probe));
+                let _ = paired.await;
+            }
+            return;
+        }
         let present = *self.through.borrow();
         if present.is_none()
             && (nodes.is_empty() || self.has_answered.swap(false, Ordering::Relaxed))

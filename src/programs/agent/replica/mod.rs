@@ -5,6 +5,7 @@
 //! The agent has no log. Large transactions come in chunks, which are stored
 //! in files until the delivery that needs them.
 
+mod calls;
 mod query;
 mod source;
 
@@ -23,8 +24,7 @@ use pyql_endpoint::message::{
     EndpointRequest, EntryChunk, EntryContent, OrderedEntry,
 };
 use pyql_endpoint::{
-    Apply, CallHandler, CopyProgress, Delivery, DeliveryContent, Fault, LocalEndpoint,
-    RunningCalls, message,
+    Apply, CallHandler, CopyProgress, Delivery, DeliveryContent, Fault, LocalEndpoint, RunningCalls,
 };
 use pyql_engine::StorageError;
 use pyql_engine::copy::remove_leftovers;
@@ -37,7 +37,7 @@ use pyql_types::chunk;
 use pyql_types::chunk::ChunkReader;
 use pyql_types::id::{ClusterId, Index};
 use pyql_types::write::Write;
-use tokio::sync::{Mutex, Semaphore, oneshot};
+use tokio::sync::{Mutex, Semaphore};
 
 use super::user_database::UserDatabase;
 
@@ -47,9 +47,6 @@ const CALLS_MAX: usize = 64;
 
 /// The maximum number of lookups of followers that run or wait. Each follower has four at a time.
 const LOOK_UPS_MAX: usize = 32;
-
-/// Calls larger than this are handled on a separate thread.
-const SHORT_CALL_BYTES: usize = 64 << 10;
 
 /// The size of the header that precedes a chunk in its file and holds its number of changes.
 const COUNT_BYTES: usize = 8;
@@ -171,49 +168,6 @@ impl AgentReplica {
     pub(crate) fn expect_leader(&self) {
         self.serves.store(true, Ordering::Relaxed);
         self.has_left.store(false, Ordering::Relaxed);
-    }
-
-    /// Answers a call of the leader. `None` if the bytes are not a valid call. Unless
-    /// it only fetches rows, the call is carried out even if the future is dropped: the
-    /// leader waits too briefly for a silent connection to the database to be noticed.
-    pub fn receive<'a>(self: &'a Arc<Self>, bytes: &'a [u8]) -> BoxFuture<'a, Option<Vec<u8>>> {
-        Box::pin(async move {
-            let call: EndpointCall = message::decode(bytes)
-                .inspect_err(|error| tracing::warn!(%error, "a call of the leader"))
-                .ok()?;
-            if let EndpointRequest::Query(..)
-            | EndpointRequest::LookUp(..)
-            | EndpointRequest::Pinned(..) = call.request
-            {
-                // They have their own bounds, and must not keep deliveries out.
-                return message::encode(&self.serve_read(call).await).ok();
-            }
-            let outcome: CallResult = match self.calls.clone().try_acquire_owned() {
-                Err(_) => Err(Fault::Unreachable("too many calls wait".to_owned())),
-                Ok(_permit) if matches!(call.request, EndpointRequest::Fetch(_)) => {
-                    self.serve(call).await
-                }
-                Ok(permit) => {
-                    let agent = self.clone();
-                    let name = "serve the leader";
-                    let is_long = bytes.len() > SHORT_CALL_BYTES || call.request.is_long();
-                    let (answer, answered) = oneshot::channel();
-                    let served = Box::pin(async move {
-                        let _ = answer.send(agent.serve(call).await);
-                        drop(permit);
-                    });
-                    if is_long {
-                        let long = self.runtime.spawn_long(name, served);
-                        self.tasks.spawn(name, async { drop(long.await) })
-                    } else {
-                        self.tasks.spawn(name, served)
-                    };
-                    let ended = |_| Fault::Failed("the call was not carried out".to_owned());
-                    answered.await.map_err(ended).and_then(|outcome| outcome)
-                }
-            };
-            message::encode(&outcome).ok()
-        })
     }
 
     fn check_database(&self, call: &EndpointCall) -> Result<(), Fault> {
@@ -571,7 +525,7 @@ mod tests {
 
     use super::*;
     use crate::user_database::SqliteFile;
-    use pyql_endpoint::message::CopyId;
+    use pyql_endpoint::message::{self, CopyId};
 
     #[tokio::test]
     async fn copies_of_an_earlier_process_are_removed() {
