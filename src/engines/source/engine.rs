@@ -217,6 +217,15 @@ pub trait WriteFence: Send {
     /// Makes the session's writes pass the write fence, and fire no trigger or foreign key of the user.
     async fn become_writer(&mut self, schema: &Schema) -> Result<()>;
 
+    /// Whether another session is open that has called [`WriteFence::become_writer`].
+    async fn has_writer(&mut self) -> Result<bool>;
+
+    /// Moves the counters of the fenced tables past the values in their rows. MySQL and SQLite have
+    /// done so with each row.
+    async fn raise_counters(&mut self) -> Result<()> {
+        Ok(())
+    }
+
     /// Remembers the triggers that [`WriteFence::become_writer`] cannot silence, and returns the statements
     /// that remove them.
     async fn set_aside(&mut self, schema: &Schema) -> Result<Vec<String>>;

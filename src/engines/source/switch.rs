@@ -292,10 +292,16 @@ impl Switch<'_> {
         {
             return Ok(self.connection.leave().await?);
         }
+        // From here on no delivery or step of the data cluster succeeds, so the rows are final.
+        let end = state::removal(self.connection.syntax(), entry::POSITION);
+        self.transaction(i64::MAX as u64, &end).await?;
         if let Some((_, schema)) = state::get::<Schema>(self.connection, entry::SCHEMA).await? {
             let known =
                 Counter::of(&schema).filter_map(|(id, counter)| Some((counter, *values.get(&id)?)));
             self.set_counters(&Vec::from_iter(known)).await?;
+            if values.is_empty() {
+                self.connection.raise_counters().await?;
+            }
         }
         state::put(
             self.connection,

@@ -1,12 +1,12 @@
 //! A connection to a source file. Its calls run on other threads.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pyql_base::runtime::{Runtime, Task};
+use pyql_base::runtime::{FileLock, Runtime, Task};
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
@@ -64,6 +64,9 @@ pub(super) struct FileConnection {
     query: Option<(Pages, Task<()>)>,
     /// Whether the triggers of virtual tables were copied for this connection.
     pub(super) is_writer: bool,
+    /// The file beside the database that a connection locks while it writes for a data cluster.
+    lock_path: PathBuf,
+    pub(super) writer_lock: Option<FileLock>,
     /// A version of the file's schema, and the tables that were found to be pyql's in it.
     pub(super) proven: (Option<i64>, BTreeSet<ObjectName>),
 }
@@ -95,6 +98,7 @@ pub(super) fn no_stream() -> StorageError {
 
 impl FileConnection {
     pub(super) async fn open(path: &Path, runtime: &Runtime) -> Result<FileConnection> {
+        let lock_path = pyql_sqlite::user_file::lock_path(path);
         let path = path.to_owned();
         let open = move || {
             let connection = Connection::open_with_flags(
@@ -118,8 +122,26 @@ impl FileConnection {
             runtime: runtime.clone(),
             query: None,
             is_writer: false,
+            lock_path,
+            writer_lock: None,
             proven: Default::default(),
         })
+    }
+
+    /// Takes the lock of the writer; `None` if another connection has it.
+    pub(super) fn lock(&self) -> Result<Option<FileLock>> {
+        match self.runtime.disk().lock_file(&self.lock_path) {
+            Ok(lock) => Ok(Some(lock)),
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => Ok(None),
+            Err(error) => Err(StorageError::failed(format!(
+                "{}: {error}",
+                self.lock_path.display()
+            ))),
+        }
+    }
+
+    pub(super) fn remove_lock(&self) {
+        let _ = self.runtime.disk().remove(&self.lock_path);
     }
 
     /// Ends the open query, and works with the connection.

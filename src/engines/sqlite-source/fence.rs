@@ -66,6 +66,7 @@ impl WriteFence for FileConnection {
     async fn leave(&mut self) -> Result<()> {
         let had_journal = state::get::<()>(self, HAD_JOURNAL).await?.is_some();
         state::drop_all(self).await?;
+        self.remove_lock();
         if had_journal && let Err(error) = self.run("PRAGMA journal_mode = DELETE").await {
             tracing::info!(%error, "the file keeps its write-ahead log, since it is open elsewhere");
         }
@@ -88,7 +89,9 @@ impl WriteFence for FileConnection {
             .await?
             .pop()
             .unwrap_or_default();
-        let message = text(&format!("this table is a replica: write to {write_to}"));
+        let message = text(&format!(
+            "this table is a replica: write to {write_to}; pyql proxy --release frees it"
+        ));
         for table in schema
             .tables
             .values()
@@ -144,6 +147,9 @@ impl WriteFence for FileConnection {
 
     /// Temporary triggers fire although those of the file are switched off.
     async fn become_writer(&mut self, _: &Schema) -> Result<()> {
+        if self.writer_lock.is_none() {
+            self.writer_lock = self.lock()?;
+        }
         if !self.is_writer {
             self.with(|connection| {
                 let kept = programs::of_virtual_tables(connection)?;
@@ -158,6 +164,10 @@ impl WriteFence for FileConnection {
             self.is_writer = true;
         }
         Ok(())
+    }
+
+    async fn has_writer(&mut self) -> Result<bool> {
+        Ok(self.lock()?.is_none())
     }
 
     async fn set_aside(&mut self, _: &Schema) -> Result<Vec<String>> {

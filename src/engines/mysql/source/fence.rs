@@ -24,6 +24,9 @@ const PREFIX: &str = "_pyql_guard_";
 /// The entry with the triggers that were set aside.
 const SET_ASIDE: &str = "triggers";
 
+/// The name of the lock that a session holds while it writes for a data cluster.
+const WRITER_LOCK: &str = "concat('pyql source ', left(sha2(database(), 256), 32))";
+
 const TRIGGERS: &str = "SELECT trigger_name, event_object_table, event_manipulation, action_timing, action_statement, definer \
     FROM information_schema.triggers WHERE event_object_schema = database() ORDER BY 2, 3, 4, action_order";
 
@@ -31,7 +34,7 @@ const TRIGGERS: &str = "SELECT trigger_name, event_object_table, event_manipulat
 const BODY: &str = "BEGIN \
     DECLARE closed, refusing BOOL; DECLARE refusal VARCHAR(128) CHARACTER SET utf8mb4; \
     IF @pyql_writer IS NULL THEN \
-        SELECT is_closed, refuses, left(concat('this table is a replica: write to ', write_to), 128) \
+        SELECT is_closed, refuses, concat('this table is a replica: write to ', left(write_to, 62), '; pyql proxy --release frees it') \
         INTO closed, refusing, refusal FROM _pyql_guard WHERE id = 0 LOCK IN SHARE MODE; \
         IF closed AND refusing THEN SIGNAL SQLSTATE '25006' SET MESSAGE_TEXT = refusal; \
         ELSEIF closed THEN INSERT IGNORE INTO _pyql_edits VALUES (connection_id()); END IF; \
@@ -143,9 +146,16 @@ impl WriteFence for SourceConnection {
     }
 
     async fn become_writer(&mut self, _: &Schema) -> Result<()> {
-        self.run("SET @pyql_writer = true, foreign_key_checks = 0")
-            .await
-            .map(drop)
+        self.run(&format!(
+            "SET @pyql_writer = true, foreign_key_checks = 0; DO get_lock({WRITER_LOCK}, 1)"
+        ))
+        .await
+        .map(drop)
+    }
+
+    async fn has_writer(&mut self) -> Result<bool> {
+        let sql = format!("SELECT is_used_lock({WRITER_LOCK})");
+        Ok(state::number(self, &sql).await?.is_some())
     }
 
     async fn set_aside(&mut self, schema: &Schema) -> Result<Vec<String>> {

@@ -35,7 +35,8 @@ const ENTER: &str = r#"
             SELECT * INTO STRICT state FROM pyql.guard FOR SHARE;
         END IF;
         IF state.is_closed AND state.refuses THEN
-            RAISE 'table "%" is a replica: write to %', TG_TABLE_NAME, state.write_to USING ERRCODE = '25006';
+            RAISE 'table "%" is a replica: write to %', TG_TABLE_NAME, state.write_to USING ERRCODE = '25006',
+                HINT = 'To use this database without pyql, run: pyql proxy --release --db URL (with --force if it is a restored copy).';
         ELSIF state.is_closed THEN
             INSERT INTO pyql.edits VALUES (pg_backend_pid()) ON CONFLICT DO NOTHING;
         END IF;
@@ -50,6 +51,24 @@ const TRIGGERS: &str = r#"
     FROM pg_trigger JOIN pg_class c ON c.oid = tgrelid JOIN pg_namespace n ON n.oid = relnamespace"#;
 
 const NAME: &str = "_pyql_guard";
+
+/// The keys of the advisory lock that a session holds while it writes for a data cluster.
+const WRITER_LOCK: &str = "1887007084, 9";
+
+/// Returns a statement for each column of a fenced table that a sequence numbers, also through the
+/// default of a domain. The statement moves the sequence past the column's values.
+const RAISE_SEQUENCES: &str = "
+WITH used (sequence, relation, number) AS (
+    SELECT objid, refobjid, refobjsubid FROM pg_depend WHERE classid = 'pg_class'::regclass AND refclassid = classid
+    UNION SELECT refobjid, adrelid, adnum FROM pg_depend JOIN pg_attrdef d ON d.oid = objid WHERE classid = 'pg_attrdef'::regclass
+    UNION SELECT refobjid, attrelid, attnum FROM pg_depend JOIN pg_attribute ON atttypid = objid WHERE classid = 'pg_type'::regclass)
+SELECT format('SELECT setval(%1$L, n::int8) FROM (SELECT %2$s(%3$I) AS n FROM %4$s WHERE %3$I BETWEEN %5$s AND %6$s) AS _pyql_rows, %1$s WHERE n %7$s last_value',
+    seqrelid::regclass, CASE WHEN seqincrement > 0 THEN 'max' ELSE 'min' END, attname, attrelid::regclass, seqmin, seqmax,
+    CASE WHEN seqincrement > 0 THEN '>=' ELSE '<=' END)
+FROM used JOIN pg_sequence ON seqrelid = sequence JOIN pg_attribute ON (attrelid, attnum) = (relation, number)
+    JOIN pg_type t ON t.oid = atttypid JOIN pg_trigger ON tgrelid = relation AND tgname = '_pyql_guard'
+WHERE NOT seqcycle AND has_sequence_privilege(seqrelid, 'UPDATE') AND has_sequence_privilege(seqrelid, 'SELECT')
+    AND typoutput::text IN ('int2out', 'int4out', 'int8out', 'numeric_out')";
 
 /// The quoted names of the source's tables. Materialized views cannot be written.
 fn tables(schema: &Schema) -> impl Iterator<Item = String> {
@@ -140,7 +159,10 @@ impl WriteFence for SourceConnection {
     }
 
     async fn become_writer(&mut self, _: &Schema) -> Result<()> {
-        self.run("SET pyql.writer = on").await?;
+        self.run(&format!(
+            "SET pyql.writer = on; SELECT pg_advisory_lock_shared({WRITER_LOCK})"
+        ))
+        .await?;
         // It is created here, because the sources of version 0.4.0 lack it.
         if self
             .list("SELECT to_regproc('pyql.expect_own') IS NULL")
@@ -165,6 +187,18 @@ impl WriteFence for SourceConnection {
                 "table {table} has foreign keys or triggers, and the user may not set session_replication_role"
             ))),
         }
+    }
+
+    async fn has_writer(&mut self) -> Result<bool> {
+        let sql = format!("SELECT 1 WHERE NOT pg_try_advisory_xact_lock({WRITER_LOCK})");
+        Ok(state::number(self, &sql).await?.is_some())
+    }
+
+    async fn raise_counters(&mut self) -> Result<()> {
+        for statement in self.list(RAISE_SEQUENCES).await? {
+            self.run(&statement).await?;
+        }
+        Ok(())
     }
 
     async fn set_aside(&mut self, schema: &Schema) -> Result<Vec<String>> {
