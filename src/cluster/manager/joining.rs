@@ -11,7 +11,7 @@ use pyql_endpoint::{AgentEndpoint, Fault};
 use pyql_raft::command::Command;
 use pyql_remote_endpoint::{CONNECT_MAX, Remote, is_address};
 use pyql_types::id::{ClusterId, ReplicaId, UserId};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 use super::endpoints::{NO_REPLICA, ask_agent, to_agent};
 use super::group::GroupHandle;
@@ -54,10 +54,15 @@ const JOINS_PER_USER_MAX: usize = 16;
 /// closed ports cannot be told from filtered ones. It equals the timeout for connecting.
 const UNREACHABLE_AFTER: Duration = CONNECT_MAX.saturating_add(Duration::from_millis(200));
 
+/// The timeout for a source to store the list of the other replicas.
+const LIST_MAX: Duration = Duration::from_secs(10);
+
 /// Examines the databases that ask to join, and adds them as replicas.
 pub struct JoinManager {
     group: Arc<GroupHandle>,
     open: Arc<OpenCluster>,
+    /// The replicas at the time when the source last stored its list of them.
+    listed: Mutex<Vec<ReplicaId>>,
 }
 
 impl JoinManager {
@@ -65,6 +70,7 @@ impl JoinManager {
         JoinManager {
             group: open.group.clone(),
             open: open.clone(),
+            listed: Mutex::default(),
         }
     }
 
@@ -113,7 +119,43 @@ impl JoinManager {
         let location = ReplicaLocation::Remote(agent);
         self.open
             .add_replica(location, Some(found.database), is_imported)
-            .await
+            .await?;
+        self.listed.lock().await.clear();
+        Ok(())
+    }
+
+    /// Updates the source's list of the other replicas, from which a release without the nodes
+    /// learns who may have later writes. After a failure, the next call tries again.
+    pub async fn list_replicas_in_source(&self) -> Result<()> {
+        let mut listed = self.listed.lock().await;
+        let cluster = self.open.get()?.definition()?;
+        let ids = Vec::from_iter(cluster.replicas.keys().copied());
+        let Some(source) = cluster.schema.source.as_ref().filter(|_| *listed != ids) else {
+            return Ok(());
+        };
+        let mut others = Vec::new();
+        for replica in cluster.replicas.values() {
+            let name = match &replica.location {
+                _ if replica.endpoint == source.database => continue,
+                ReplicaLocation::Embedded(node) => format!("the embedded replica on node {node}"),
+                ReplicaLocation::Remote(agent) => {
+                    format!("the {} mirror {}", agent.engine.name(), replica.endpoint)
+                }
+            };
+            others.push((replica.endpoint, name));
+        }
+        let remote = self.connect_to_replica(&cluster, source.database)?;
+        let stored = self.group.runtime.timeout(LIST_MAX, async {
+            let Ok(found) = remote.describe().await else {
+                return false;
+            };
+            // An older agent cannot store the list. It joins again when it is upgraded.
+            found.machine.version.format < Format::V0_5 || remote.list_replicas(others).await
+        });
+        if matches!(stored.await, Ok(true)) {
+            *listed = ids;
+        }
+        Ok(())
     }
 
     /// Where clients write, for the error with which a database refuses other programs.

@@ -22,6 +22,7 @@ mod ownership;
 pub mod service;
 pub mod sizes;
 mod snapshot;
+pub mod standing;
 pub mod state;
 mod stream;
 mod switch;

@@ -147,6 +147,12 @@ impl SourceService {
                 self.allow_replace(is_allowed).await?;
                 Ok(SourceAnswer::Done)
             }
+            SourceRequest::ListReplicas(replicas) => {
+                let mut connection = self.connection().await?;
+                expect_claim(&mut *connection, cluster).await?;
+                state::put(&mut *connection, state::entry::REPLICAS, &replicas).await?;
+                Ok(SourceAnswer::Done)
+            }
             SourceRequest::CheckRepair(schema) => {
                 let mut connection = self.connection().await?;
                 expect_claim(&mut *connection, cluster).await?;

@@ -31,6 +31,8 @@ pub(crate) mod entry {
     pub(crate) const POSITION: &str = "position";
     pub(crate) const SCHEMA: &str = "schema";
     pub(crate) const SHAPES: &str = "shapes";
+    /// The other replicas of the data cluster, which may have writes that the source lacks.
+    pub(crate) const REPLICAS: &str = "replicas";
     /// The progress of a schema change that is not transactional.
     pub(crate) const JOURNAL: &str = "journal";
 }

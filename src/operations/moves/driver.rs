@@ -188,6 +188,9 @@ impl Driver {
         migration.settle().await?;
         let counters = counters::for_source(&migration.site.cluster, &*migration.site.schema()?);
         let is_in_sync = migration.replica_state(source)? == Some(ReplicaState::InSync);
+        if is_in_sync {
+            migration.manager.joins.list_replicas_in_source().await?;
+        }
         if is_in_sync
             && migration.handle()?.endpoint.engine() == EngineKind::Postgres
             && counters != self.told_counters

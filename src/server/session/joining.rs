@@ -87,6 +87,7 @@ pub fn join<'a>(
                 .set_embedded(&*manager.cluster.definition()?, embedded)
                 .await?;
         }
+        joins.list_replicas_in_source().await?;
         Ok(notes)
     })
 }

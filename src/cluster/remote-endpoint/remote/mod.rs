@@ -163,6 +163,14 @@ impl Remote {
             .map(drop)
     }
 
+    /// Tells a source the other replicas of its data cluster. Returns whether it has stored them.
+    #[boxed_async]
+    pub async fn list_replicas(&self, replicas: Vec<(uuid::Uuid, String)>) -> bool {
+        self.ask_source(SourceRequest::ListReplicas(replicas))
+            .await
+            .is_ok()
+    }
+
     /// Records whether a mirror may move its owner's objects aside.
     #[boxed_async]
     pub async fn allow_replace(&self, is_allowed: bool) -> Result<(), Fault> {

@@ -62,6 +62,8 @@ pub enum SourceRequest {
     AllowReplace(bool),
     /// Fails with [`SourceError::Refused`] if a repair with this schema would touch a table of the owner.
     CheckRepair(Arc<Schema>),
+    /// Stores the endpoint id and a description of each other replica of the data cluster.
+    ListReplicas(Vec<(uuid::Uuid, String)>),
 }
 
 /// A step that moves the right to write between the source and the data cluster, or prepares that.

@@ -1,0 +1,49 @@
+//! What a source knows about its data cluster, for commands that cannot ask a node.
+
+use pyql_db_server::connection::Result;
+use pyql_engine::position::LogPosition;
+use pyql_types::id::ClusterId;
+use pyql_types::{Type, Value};
+use uuid::Uuid;
+
+use crate::engine::Connection;
+use crate::state::{self, entry};
+
+/// The state that pyql has stored in a source.
+pub struct Standing {
+    /// The data cluster whose source the database is.
+    pub cluster: ClusterId,
+    /// The last entry that the source has applied; `None` unless the source is a replica.
+    pub position: Option<LogPosition>,
+    /// The endpoint id and a description of each other replica; `None` if no leader has stored
+    /// the list.
+    pub replicas: Option<Vec<(Uuid, String)>>,
+}
+
+impl Standing {
+    /// Returns `None` if the database is no source. Changes nothing.
+    pub async fn read(connection: &mut dyn Connection) -> Result<Option<Standing>> {
+        let Some(claim) = state::claim_of(connection).await? else {
+            return Ok(None);
+        };
+        let position = state::get::<LogPosition>(connection, entry::POSITION).await?;
+        let replicas = state::get::<Vec<(Uuid, String)>>(connection, entry::REPLICAS).await?;
+        Ok(Some(Standing {
+            cluster: claim.cluster,
+            position: position.map(|it| it.1),
+            replicas: replicas.map(|it| it.1),
+        }))
+    }
+}
+
+/// Reads the endpoint id of a source or a mirror.
+pub async fn identity(connection: &mut dyn Connection) -> Result<Option<Uuid>> {
+    let sql = format!("SELECT uuid FROM {}", connection.syntax().own("identity"));
+    let rows = connection
+        .fetch(&sql, &state::columns([Type::Text]))
+        .await?;
+    Ok(match rows.first().and_then(|row| row.first()) {
+        Some(Value::Text(text)) => Uuid::parse_str(text).ok(),
+        _ => None,
+    })
+}
