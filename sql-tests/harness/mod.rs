@@ -3,6 +3,7 @@
 pub(crate) mod agent;
 pub(crate) mod grammar;
 pub(crate) mod group;
+pub(crate) mod proxied;
 pub(crate) mod proxy;
 pub(crate) mod query;
 pub(crate) mod replicas;

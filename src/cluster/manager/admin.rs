@@ -336,6 +336,18 @@ impl CatalogAdmin {
         Ok(id)
     }
 
+    /// Replaces the password of a user.
+    pub async fn set_password(&self, id: UserId, verifier: ScramVerifier) -> Result<()> {
+        let command = CatalogCommand::AlterUser {
+            id,
+            verifier: Some(verifier),
+            without_password: false,
+            kind: None,
+            attributes: Default::default(),
+        };
+        self.change(command).await
+    }
+
     /// The command that creates a user with attributes and memberships.
     pub fn role_creation(
         &self,

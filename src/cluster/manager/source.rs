@@ -15,7 +15,7 @@ const ORDERS_MAX: usize = 16;
 
 /// A command for the task that moves a database into pyql or out of it.
 pub enum Order {
-    /// Makes a database the source, and starts its import. Nothing happens if it has no tables.
+    /// Makes a database the source, and starts its import.
     Attach(Box<Attachment>),
     /// Fences the source against writes, catches up with it, and lets pyql accept writes.
     Cutover(CutoverOptions),
@@ -57,6 +57,8 @@ pub struct Attachment {
     pub applicant: Applicant,
     /// The engine and the tables, as the agent has described them.
     pub found: DatabaseDescription,
+    /// Whether the database becomes the source even if it has no tables.
+    pub imports_empty: bool,
     /// See [`pyql_catalog::source::Source`].
     pub chosen: Vec<String>,
     /// If set, a cutover with these options follows the import without another command.

@@ -176,6 +176,11 @@ impl Config {
         self.options.db_name().unwrap_or_default()
     }
 
+    /// The user and the password of the URL.
+    pub fn login(&self) -> (Option<&str>, Option<&str>) {
+        (self.options.user(), self.options.pass())
+    }
+
     /// The host and port, or the path of the socket.
     pub fn address(&self) -> String {
         match self.options.socket() {

@@ -35,6 +35,7 @@ impl Migration {
         let Attachment {
             applicant,
             found,
+            imports_empty,
             chosen,
             automatic,
         } = attachment;
@@ -50,7 +51,7 @@ impl Migration {
             .examine(self.site.scope(&chosen, Arc::new(Schema::empty()))?)
             .await?;
         let report = &definitions.forecast();
-        if definitions.tables.is_empty() && report.refusals.is_empty() {
+        if !imports_empty && definitions.tables.is_empty() && report.refusals.is_empty() {
             return Ok(());
         }
         refuse_any("the database cannot be imported", report.refusals.iter())

@@ -42,7 +42,7 @@ pub struct Config {
 }
 
 /// The location of a database. It may contain a password.
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 pub enum DatabaseLocation {
     /// The path of a SQLite file.
     Sqlite(PathBuf),
@@ -50,6 +50,16 @@ pub enum DatabaseLocation {
     Postgres(String),
     /// A URL such as `mysql://user@host:3306/name`, also for MariaDB.
     Mysql(String),
+}
+
+/// The names and the password with which an application connects to a database.
+pub struct DatabaseLogin {
+    /// The name of the database, or of the file without its extension.
+    pub database: String,
+    /// `None` for a SQLite file.
+    pub user: Option<String>,
+    /// The password in plain text, which must never be logged.
+    pub password: Option<String>,
 }
 
 impl Config {
@@ -141,6 +151,31 @@ impl DatabaseLocation {
                 Box::new(PostgresServer(postgres::Config::parse(url)?))
             }
             DatabaseLocation::Mysql(url) => Box::new(MysqlServer(mysql::Config::parse(url)?)),
+        })
+    }
+
+    /// Returns the login that the URL has.
+    pub fn login(&self) -> Result<DatabaseLogin> {
+        let login =
+            |database: Option<&str>, user: Option<&str>, password: Option<&str>| DatabaseLogin {
+                database: database.or(user).unwrap_or_default().to_owned(),
+                user: user.map(str::to_owned),
+                password: password.filter(|it| !it.is_empty()).map(str::to_owned),
+            };
+        Ok(match self {
+            DatabaseLocation::Sqlite(path) => {
+                login(path.file_stem().and_then(|it| it.to_str()), None, None)
+            }
+            DatabaseLocation::Postgres(url) => {
+                let server = postgres::Config::parse(url)?.driver;
+                let password = server.get_password().and_then(|it| str::from_utf8(it).ok());
+                login(server.get_dbname(), server.get_user(), password)
+            }
+            DatabaseLocation::Mysql(url) => {
+                let server = mysql::Config::parse(url)?;
+                let (user, password) = server.login();
+                login(Some(server.database()), user, password)
+            }
         })
     }
 

@@ -57,7 +57,7 @@ use local::Local;
 use served::ServedDatabase;
 
 pub use cluster::{JoinConfig, TablesToImport};
-pub use config::{Config, DatabaseLocation};
+pub use config::{Config, DatabaseLocation, DatabaseLogin};
 pub use replica::{AgentOptions, AgentReplica};
 pub use user_database::{DatabaseContents, Sizes, SqliteFile, UserDatabase};
 

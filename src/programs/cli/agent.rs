@@ -354,7 +354,7 @@ fn from_variables(variable: &impl Fn(&str) -> Option<String>) -> Result<Database
 }
 
 /// Encodes a part of a URL.
-fn encoded(text: &str) -> String {
+pub(super) fn encoded(text: &str) -> String {
     let bytes = text.bytes().map(|byte| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
             char::from(byte).to_string()

@@ -19,6 +19,7 @@ mod manual;
 mod moving;
 mod node;
 mod original;
+mod proxy;
 mod quantities;
 mod recover;
 pub mod run;
@@ -40,6 +41,9 @@ const EXAMPLES: &str = "\
 Examples:
   # Try pyql with sample data, until you press Ctrl-C
   pyql sandbox
+
+  # Put pyql in front of your database
+  pyql proxy --db postgres://ann@localhost/shop --data /var/lib/pyql
 
   # Create a cluster that keeps its data
   pyql node --init --data /var/lib/pyql
@@ -79,6 +83,15 @@ enum Command {
     /// The sandbox prints how to connect, and runs until you press Ctrl-C. With --nodes 3 you can
     /// kill a node and watch the failover. The passwords are public, so do not store real data.
     Sandbox(Box<sandbox::Sandbox>),
+    /// Runs pyql in front of your PostgreSQL, MariaDB, MySQL or SQLite database.
+    ///
+    /// Your tables stay where they are, and each --mirror gets a copy. A write goes to all
+    /// databases, and a read to one. Applications connect to pyql's port with the user, password
+    /// and database name of --db. Your database refuses direct writes until you run --release.
+    ///
+    /// The proxy is one node with its agents in one process, so it is not highly available until
+    /// you add nodes and run the agents separately.
+    Proxy(Box<proxy::Proxy>),
     /// Starts a node of a cluster.
     ///
     /// Start the first node with --init, and the other nodes with --join. Clients can connect to
@@ -142,7 +155,7 @@ pub fn run() -> ExitCode {
         Arguments::from_arg_matches(&settings.matches).unwrap_or_else(|error| error.exit());
     let serves = matches!(
         arguments.command,
-        Command::Sandbox(_) | Command::Node(_) | Command::Agent(_)
+        Command::Sandbox(_) | Command::Proxy(_) | Command::Node(_) | Command::Agent(_)
     );
     let logging = Logging::start(arguments.log_format, serves);
     config::warn_of_unknown_variables(&program);
@@ -156,6 +169,7 @@ pub fn run() -> ExitCode {
         async move {
             match arguments.command {
                 Command::Sandbox(sandbox) => sandbox.run(runtime).await,
+                Command::Proxy(proxy) => Box::pin(proxy.run(runtime)).await,
                 Command::Node(node) => node.run(runtime).await,
                 Command::Agent(agent) => agent.run(runtime).await,
                 Command::Doctor(doctor) => doctor.run(runtime).await,

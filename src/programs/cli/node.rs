@@ -27,7 +27,7 @@ use super::tls::{ClientFlags, Hangups};
 const LEADER_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The name of the first administrator.
-const ADMIN: &str = "admin";
+pub(super) const ADMIN: &str = "admin";
 
 /// The number of random bytes in a generated password.
 const PASSWORD_BYTES: usize = 15;
@@ -239,7 +239,7 @@ async fn greet(node: &Running, runtime: &Runtime, password: Option<String>) -> R
         NodeRole::Follows(leader) => format!("The last known leader is node {leader}."),
         _ => "It leads.".to_owned(),
     };
-    let generated = first_admin(node, runtime, password).await?;
+    let generated = first_admin(node, runtime, ADMIN, password).await?;
     let id = node.id();
     let pg = node.pg;
     let http = node.http;
@@ -257,9 +257,10 @@ async fn greet(node: &Running, runtime: &Runtime, password: Option<String>) -> R
 
 /// Creates the first administrator in a new group. Returns the password if it
 /// was generated.
-async fn first_admin(
+pub(super) async fn first_admin(
     node: &Running,
     runtime: &Runtime,
+    name: &str,
     password: Option<String>,
 ) -> Result<Option<String>> {
     let Some(services) = node.groups.system.services() else {
@@ -268,19 +269,18 @@ async fn first_admin(
     if !services.catalog().users.is_empty() {
         return Ok(None);
     }
-    let generated = match password {
-        Some(_) => None,
-        None => {
-            let mut bytes = [0; PASSWORD_BYTES];
-            runtime.random_bytes(&mut bytes);
-            Some(URL_SAFE_NO_PAD.encode(bytes))
-        }
-    };
+    let generated = password.is_none().then(|| random_password(runtime));
     let chosen = password.as_ref().or(generated.as_ref());
     let verifier = chosen.map(|chosen| random_verifier(chosen, services.runtime()));
     services
         .admin()
-        .create_user(ADMIN, None, UserKind::Admin, verifier)
+        .create_user(name, None, UserKind::Admin, verifier)
         .await?;
     Ok(generated)
+}
+
+pub(super) fn random_password(runtime: &Runtime) -> String {
+    let mut bytes = [0; PASSWORD_BYTES];
+    runtime.random_bytes(&mut bytes);
+    URL_SAFE_NO_PAD.encode(bytes)
 }

@@ -32,7 +32,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, OptionFuture, join, join_all};
 use pyql_archive::{ArchiveConfig, ArchiveStore};
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::NodeLimits;
+use pyql_base::limits::{NodeLimits, watchdog};
 use pyql_base::runtime::{DirectoryLock, Runtime, TaskSet, Threads};
 use pyql_base::tls::{ListenerTls, TlsError};
 use pyql_endpoint::Host;
@@ -76,6 +76,21 @@ pub const SESSIONS_MAX: usize = 2560;
 pub const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl NodeConfig {
+    /// Sets what applies to the whole process, for a program that opens databases before it starts
+    /// its node.
+    pub fn prepare_process(&self) -> Result<()> {
+        memory::install();
+        watchdog::start(NodeLimits::new(self.memory_bytes, &self.data).process_bytes)
+    }
+
+    /// Returns the address at which other nodes reach a listener of this process.
+    pub fn advertised(&self, address: SocketAddr) -> Result<String> {
+        match &self.group {
+            Some(config) => group::advertised(config, address),
+            None => Ok(address.to_string()),
+        }
+    }
+
     /// Checks the certificate and the advertised addresses, without opening a port or the data.
     pub fn check(&self) -> Result<()> {
         ListenerTls::load(&self.tls).map_err(refused_certificate)?;

@@ -280,6 +280,7 @@ async fn join(
     let uuid = field("database.uuid", database.and_then(|it| it.get("uuid")))?;
     let wrong = |_| Failure::error(StatusCode::BAD_REQUEST, "database.uuid is not a uuid");
     let joining = JoinOptions {
+        imports_empty: false,
         applicant: Applicant {
             address,
             token,

@@ -33,6 +33,8 @@ pub struct JoinOptions {
     pub follow: bool,
     /// See [`CutoverOptions::sets_aside`]. For a mirror, the consent to end native mode.
     pub set_aside: bool,
+    /// Whether a database without tables becomes the source, too, and not a mirror.
+    pub imports_empty: bool,
     /// Ends the import, and gives the database back.
     pub cancel: CancellationToken,
 }
@@ -62,6 +64,7 @@ pub fn join<'a>(
             let attachment = Attachment {
                 applicant: applicant.clone(),
                 found: found.clone(),
+                imports_empty: joining.imports_empty,
                 chosen: joining.tables.clone().unwrap_or_default(),
                 automatic: (!joining.follow).then_some(CutoverOptions {
                     sets_aside: joining.set_aside,

@@ -2,8 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
+use pyql_base::error::Error;
 use pyql_catalog::SequenceValues;
-use pyql_endpoint::Fault;
+use pyql_endpoint::{Fault, ReplicaPosition};
 use pyql_engine::source::message::{SourceAnswer, SourceError, SourceRequest, SwitchStep};
 use pyql_types::id::ClusterId;
 
@@ -77,6 +78,22 @@ impl AgentReplica {
                 );
                 Fault::Failed(setback.reason().to_owned())
             })
+    }
+
+    /// Opens a mirror of a data cluster for writing, and returns its position. Fails while another
+    /// agent writes to the mirror.
+    pub async fn position(&self, cluster: ClusterId) -> Result<ReplicaPosition, Fault> {
+        self.replica(cluster).await?.replica.position().await
+    }
+
+    /// Like [`AgentReplica::release`], but a mirror loses its endpoint id, too.
+    pub async fn release_without_trace(&self) -> Result<(), Error> {
+        let failed = |fault: Fault| Error::unavailable(fault.to_string());
+        if !self.is_source().await.map_err(failed)? {
+            self.release().await?;
+        }
+        let forgotten = self.forget_identity(&SequenceValues::default()).await;
+        forgotten.map_err(failed)
     }
 
     /// Lets a mirror move its owner's objects aside. A leader of version 0.4.0 does not pass the

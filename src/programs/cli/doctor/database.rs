@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use pyql_agent::DatabaseLocation;
+use pyql_agent::{DatabaseLocation, UserDatabase};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
@@ -12,6 +12,7 @@ use pyql_engine::StorageError;
 use pyql_engine::source::message::Scope;
 use pyql_introspection::definitions::Report;
 use pyql_introspection::generated::is_generated;
+use pyql_source::import::Examination;
 use pyql_source::sizes::refuse_large_rows;
 
 /// Prints the report, and fails if the database cannot be imported or cut over. `free` is the disk
@@ -48,27 +49,11 @@ pub(super) async fn examine(
         chosen: tables.to_vec(),
         ..Scope::default()
     };
-    let mut connection = database.source().connect(runtime).await.map_err(unread)?;
-    let examined = connection
-        .examine(&scope, pyql_planner::plan)
+    let (examined, mut report) = forecast(&*database, &scope, runtime)
         .await
         .map_err(unread)?;
-    let mut report = examined.definitions.forecast();
-    report.refusals.extend(
-        refuse_large_rows(&mut *connection, &examined.schema)
-            .await
-            .map_err(unread)?,
-    );
     let needed = room_needed(examined.definitions.tables.iter().map(|it| &it.bytes));
     check_room(needed, free, &mut report);
-    if let Err(unmet) = database.describe(runtime).await {
-        report.refusals.extend(
-            unmet
-                .to_string()
-                .lines()
-                .map(|it| format!("the database: {it}")),
-        );
-    }
     if examined.definitions.tables.is_empty() && report.refusals.is_empty() {
         if !database.can_fence_writes(runtime).await.map_err(unread)? {
             print("The user may not create triggers, so a join needs --allow-unguarded.\n");
@@ -78,7 +63,8 @@ pub(super) async fn examine(
         );
         return Ok(());
     }
-    print(&text(database.source().kind(), &examined.schema, &report));
+    print(&findings(database.engine(), &examined.schema, &report));
+    print(next_step(&report));
     match report.refusals.len() + report.cutover_obstacles.len() {
         0 => Ok(()),
         count => Err(Error::new(
@@ -86,6 +72,29 @@ pub(super) async fn examine(
             format!("the database cannot be moved as it is: {count} refused"),
         )),
     }
+}
+
+/// Examines a database without changing it, and reports what an import would do.
+pub(crate) async fn forecast(
+    database: &dyn UserDatabase,
+    scope: &Scope,
+    runtime: &Runtime,
+) -> std::result::Result<(Examination, Report), StorageError> {
+    let mut connection = database.source().connect(runtime).await?;
+    let examined = connection.examine(scope, pyql_planner::plan).await?;
+    let mut report = examined.definitions.forecast();
+    report
+        .refusals
+        .extend(refuse_large_rows(&mut *connection, &examined.schema).await?);
+    if let Err(unmet) = database.describe(runtime).await {
+        report.refusals.extend(
+            unmet
+                .to_string()
+                .lines()
+                .map(|it| format!("the database: {it}")),
+        );
+    }
+    Ok((examined, report))
 }
 
 fn check_room(needed: u64, free: Option<u64>, report: &mut Report) {
@@ -107,7 +116,8 @@ fn section(title: &str, lines: &[String]) -> String {
     }
 }
 
-fn text(engine: EngineKind, schema: &Schema, report: &Report) -> String {
+/// Lists what is carried, limited and refused.
+pub(crate) fn findings(engine: EngineKind, schema: &Schema, report: &Report) -> String {
     let tables = schema
         .visible_tables()
         .filter(|it| !schema.views.contains_key(&it.id));
@@ -152,7 +162,11 @@ fn text(engine: EngineKind, schema: &Schema, report: &Report) -> String {
         section("Refused at a cutover", &report.cutover_obstacles),
         section("Refused", &report.refusals),
     ];
-    let next = match (
+    sections.concat()
+}
+
+fn next_step(report: &Report) -> &'static str {
+    match (
         report.refusals.is_empty(),
         report.stream_obstacles.is_empty(),
         report.cutover_obstacles.is_empty(),
@@ -167,8 +181,7 @@ fn text(engine: EngineKind, schema: &Schema, report: &Report) -> String {
             "Nothing is refused. `pyql agent --action init` imports it; its writers are refused from then on.\n"
         }
         _ => "",
-    };
-    sections.concat() + next
+    }
 }
 
 /// A table with the types that its columns will have.

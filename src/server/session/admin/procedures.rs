@@ -108,6 +108,7 @@ impl Administration<'_> {
         match (call.procedure, values.as_slice()) {
             (Procedure::Join, [address, token, tables, replace, embedded, follow, set_aside]) => {
                 let joining = JoinOptions {
+                    imports_empty: false,
                     applicant: Applicant {
                         address: text(address)?,
                         token: text(token)?,

@@ -1,0 +1,202 @@
+//! Runs `pyql proxy` in front of databases, and kills it on drop.
+
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use tempfile::TempDir;
+use tokio_postgres::Client;
+
+use super::group::PASSWORD;
+use super::query::becomes;
+use super::sandbox::ServerLog;
+use super::wait::eventually;
+
+/// A running `pyql proxy`.
+pub(crate) struct Proxied {
+    child: Child,
+    pub(crate) log: ServerLog,
+    pub(crate) pg: u16,
+    pub(crate) http: u16,
+    /// The flags that name the databases. A restart uses them again.
+    pub(crate) databases: Vec<String>,
+    flags: Vec<String>,
+    /// The user, the password and the database of the application, encoded for a URL.
+    login: [String; 3],
+    directory: TempDir,
+}
+
+impl Proxied {
+    /// Starts a proxy on a new directory, and waits until all databases are in sync.
+    pub(crate) async fn start(database: &str, mirrors: &[&str]) -> Proxied {
+        let started = Proxied::try_start(database, mirrors, &[]).await;
+        started.unwrap_or_else(|said| panic!("the proxy has ended: {said}"))
+    }
+
+    /// Like [`Proxied::start`], with more flags. Returns the messages of a proxy that ends.
+    pub(crate) async fn try_start(
+        database: &str,
+        mirrors: &[&str],
+        flags: &[&str],
+    ) -> Result<Proxied, String> {
+        let mut databases = vec![format!("--db={database}")];
+        databases.extend(mirrors.iter().map(|it| format!("--mirror={it}")));
+        let directory = crate::directory();
+        let mut flags = Vec::from_iter(flags.iter().map(|it| it.to_string()));
+        flags.push(format!("--data={}/data", directory.path().display()));
+        let (child, log) = spawn(&databases, &flags);
+        let mut proxy = Proxied {
+            child,
+            log,
+            pg: 0,
+            http: 0,
+            databases,
+            flags,
+            login: Default::default(),
+            directory,
+        };
+        proxy.await_ready().await?;
+        proxy.await_sync().await;
+        Ok(proxy)
+    }
+
+    async fn await_ready(&mut self) -> Result<(), String> {
+        let ready = "not highly available";
+        eventually("the proxy is ready, or ends", async || {
+            self.log.text().contains(ready) || !matches!(self.child.try_wait(), Ok(None))
+        })
+        .await;
+        let said = self.log.text();
+        if !said.contains(ready) {
+            return Err(said);
+        }
+        let after =
+            |start: &str, end: char| Some(said.split_once(start)?.1.split_once(end)?.0.to_owned());
+        let url = |text: Option<String>| {
+            reqwest::Url::parse(&text.expect("it is printed")).expect("it is a URL")
+        };
+        let (pg, rest) = (url(after("  psql ", '\n')), url(after("REST: ", '\n')));
+        (self.pg, self.http) = pg.port().zip(rest.port()).expect("both have ports");
+        let given = url(self.databases[0].strip_prefix("--db=").map(str::to_owned));
+        let generated = after(&format!("The password of \"{}\" is ", pg.username()), ';');
+        let password = given.password().map(str::to_owned).or(generated);
+        let password = password.unwrap_or_else(|| self.login[1].clone());
+        self.login = [
+            pg.username().to_owned(),
+            password,
+            pg.path()[1..].to_owned(),
+        ];
+        Ok(())
+    }
+
+    /// Waits until all databases are in sync.
+    pub(crate) async fn await_sync(&self) {
+        let all = vec!["in_sync"; self.databases.len()].join(" ");
+        becomes(
+            &self.client().await,
+            "SELECT state FROM pyql.replicas",
+            &all,
+        )
+        .await;
+    }
+
+    /// The URL with which the application connects to the proxy.
+    pub(crate) fn url(&self) -> String {
+        let [user, password, database] = &self.login;
+        format!(
+            "postgres://{user}:{password}@127.0.0.1:{}/{database}",
+            self.pg
+        )
+    }
+
+    /// Connects as the application.
+    pub(crate) async fn client(&self) -> Client {
+        connect(&self.url()).await
+    }
+
+    /// Connects as the admin to the database `pyql`.
+    pub(crate) async fn admin(&self) -> Client {
+        connect(&format!(
+            "host=127.0.0.1 port={} user=admin password='{PASSWORD}' dbname=pyql",
+            self.pg
+        ))
+        .await
+    }
+
+    /// The data directory.
+    pub(crate) fn data(&self) -> PathBuf {
+        self.directory.path().join("data")
+    }
+
+    /// Kills the process with SIGKILL.
+    pub(crate) fn kill(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+
+    /// Kills the proxy, and starts it with the same flags.
+    pub(crate) async fn restart(&mut self) {
+        self.try_restart().await.expect("the proxy starts again");
+    }
+
+    /// Like [`Proxied::restart`]. Returns the messages of a proxy that ends.
+    pub(crate) async fn try_restart(&mut self) -> Result<(), String> {
+        self.kill();
+        (self.child, self.log) = spawn(&self.databases, &self.flags);
+        self.await_ready().await
+    }
+
+    /// Kills the proxy, and releases the databases without its directory. Returns what is printed.
+    pub(crate) fn release(&mut self, flags: &[&str]) -> Result<String, String> {
+        self.kill();
+        let databases = Vec::from_iter(self.databases.iter().map(String::as_str));
+        proxy_command(&[&["--release"], &databases[..], flags].concat())
+    }
+}
+
+impl Drop for Proxied {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.log.text());
+        }
+        self.kill();
+    }
+}
+
+/// Runs `pyql proxy` until it ends. Returns what it prints, as an error if it fails.
+pub(crate) fn proxy_command(flags: &[&str]) -> Result<String, String> {
+    let output = Command::new(crate::program())
+        .arg("proxy")
+        .args(flags)
+        .output()
+        .expect("pyql starts");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if output.status.success() {
+        Ok(text)
+    } else {
+        Err(text)
+    }
+}
+
+fn spawn(databases: &[String], flags: &[String]) -> (Child, ServerLog) {
+    let log = ServerLog::create();
+    let child = Command::new(crate::program())
+        .args(["proxy", "--yes", "--admin-password", PASSWORD])
+        .envs(["PYQL_PG", "PYQL_HTTP", "PYQL_PEER"].map(|it| (it, "127.0.0.1:0")))
+        .args(databases)
+        .args(flags)
+        .stdin(Stdio::null())
+        .stdout(log.writer())
+        .stderr(log.writer())
+        .spawn();
+    (child.expect("pyql starts"), log)
+}
+
+async fn connect(url: &str) -> Client {
+    let (client, connection) = eventually("a client can log in", async || {
+        let connected = tokio_postgres::connect(url, tokio_postgres::NoTls).await;
+        connected.map_err(|error| format!("{error:?}"))
+    })
+    .await;
+    tokio::spawn(connection);
+    client
+}

@@ -1,0 +1,164 @@
+//! What the proxy checks and asks before it changes any database.
+
+use std::time::Duration;
+
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::schema::Schema;
+use pyql_engine::source::message::Scope;
+
+use super::database::Database;
+use super::refused;
+use super::setup::{Progress, Setup};
+use crate::doctor::{findings, forecast};
+use crate::run::print;
+use crate::secret::{is_interactive, prompt};
+
+/// The time after which a restart goes on without an answer of the source.
+const SOURCE_WAIT: Duration = Duration::from_secs(10);
+
+/// Fails if two URLs name the same database.
+pub(super) fn refuse_repeated(all: &[&Database]) -> Result<()> {
+    for (position, database) in all.iter().enumerate() {
+        if all[..position].iter().any(|it| it.name == database.name) {
+            let message = format!("{} is given twice", database.name);
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        }
+    }
+    Ok(())
+}
+
+/// Fails unless the source belongs to the data directory, or is free and may be taken over.
+pub(super) async fn before_start(setup: &Setup<'_>) -> Result<()> {
+    let (source, runtime) = (setup.source, setup.runtime);
+    let progress = Progress::read(&setup.config.data)?;
+    let role = if progress.has_served {
+        // The mirrors serve while the source is down.
+        let Ok(Ok(role)) = runtime.timeout(SOURCE_WAIT, source.role(runtime)).await else {
+            return Ok(());
+        };
+        role
+    } else {
+        source.role(runtime).await?
+    };
+    match role.cluster() {
+        Some(cluster) if Some(cluster) == progress.cluster => Ok(()),
+        Some(_) => Err(of_another_cluster(source)),
+        None if !progress.has_served => {
+            let schema = report(setup).await?;
+            for mirror in setup.mirrors {
+                check_mirror(setup, mirror, &schema).await?;
+            }
+            ask(setup)
+        }
+        None if setup.consent.force => Ok(()),
+        None => {
+            let message = format!(
+                "{} was released, or is not the database that {} was used for",
+                source.name,
+                setup.config.data.display()
+            );
+            Err(refused(message).hint("To put pyql in front of it, use an empty --data directory. If it has lost its data, add --force to serve from the mirrors."))
+        }
+    }
+}
+
+pub(super) fn of_another_cluster(database: &Database) -> Error {
+    refused(format!("{} belongs to another pyql cluster", database.name)).hint(
+        "Start the proxy with its earlier --data directory. If that is lost, run `pyql proxy --release` first.",
+    )
+}
+
+/// Prints the doctor's report, and returns the schema that the import will have.
+async fn report(setup: &Setup<'_>) -> Result<Schema> {
+    let source = setup.source;
+    let scope = Scope {
+        lacks_embedded: true,
+        ..Scope::default()
+    };
+    let found = forecast(&*source.engine, &scope, setup.runtime).await;
+    let (examined, mut report) = found.map_err(|error| source.unread(&error))?;
+    // The proxy copies no rows, so it needs no change stream.
+    report.stream_obstacles.clear();
+    if let Some(user) = source.location.login()?.user {
+        report.notes.push(format!(
+            "role {user} can log in at once, as the owner of the pyql database"
+        ));
+    }
+    let text = findings(source.engine.engine(), &examined.schema, &report);
+    print(&text.replace(|it: char| it.is_control() && it != '\n', " "));
+    let count = report.refusals.len() + report.cutover_obstacles.len();
+    if count > 0 {
+        let message = format!(
+            "pyql cannot serve {} as it is: {count} refused",
+            source.name
+        );
+        let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
+        return Err(error.hint("Nothing was changed. The report says what to fix."));
+    }
+    if !report.set_aside.is_empty() && !setup.consent.set_aside {
+        let error = refused(format!(
+            "{} has objects that pyql would set aside",
+            source.name
+        ));
+        return Err(
+            error.hint("Nothing was changed. Read the report, and add --set-aside to accept that.")
+        );
+    }
+    Ok(Schema::clone(&examined.schema))
+}
+
+async fn check_mirror(setup: &Setup<'_>, mirror: &Database, schema: &Schema) -> Result<()> {
+    let runtime = setup.runtime;
+    if mirror.is_missing() {
+        return Ok(());
+    }
+    if mirror.role(runtime).await?.cluster().is_some() {
+        return Err(of_another_cluster(mirror));
+    }
+    let unread = |error| mirror.unread(&error);
+    if !mirror
+        .engine
+        .can_fence_writes(runtime)
+        .await
+        .map_err(unread)?
+    {
+        let error = refused(format!(
+            "the user of {} may not create triggers",
+            mirror.name
+        ));
+        return Err(error.hint(
+            "Grant TRIGGER, and set log_bin_trust_function_creators if the binary log is on.",
+        ));
+    }
+    let (_, mut tables) = mirror.engine.describe(runtime).await.map_err(unread)?;
+    tables.retain(|name| {
+        schema
+            .visible_tables()
+            .any(|it| it.flat_name() == name.as_str())
+    });
+    if tables.is_empty() || setup.consent.replace {
+        return Ok(());
+    }
+    let message = format!(
+        "{} already has tables named {}",
+        mirror.name,
+        tables.join(", ")
+    );
+    Err(Error::new(SqlState::DUPLICATE_TABLE, message)
+        .hint("Use an empty database as a mirror, or add --replace to move these tables aside."))
+}
+
+fn ask(setup: &Setup<'_>) -> Result<()> {
+    print(&format!(
+        "{} will refuse direct writes until you run `pyql proxy --release`.\n",
+        setup.source.name
+    ));
+    let is_yes = |answer: String| ["y", "yes"].contains(&answer.trim().to_lowercase().as_str());
+    if setup.consent.yes || is_interactive() && prompt("Continue? [y/N] ").is_ok_and(is_yes) {
+        return Ok(());
+    }
+    Err(
+        refused("the start was not confirmed, and nothing was changed")
+            .hint("In a script, add --yes."),
+    )
+}

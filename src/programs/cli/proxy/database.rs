@@ -1,0 +1,148 @@
+//! A database behind the proxy, and its agent.
+
+use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use pyql_agent::{AgentOptions, Config, DatabaseLocation, RunningAgent, UserDatabase};
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_endpoint::directory::keep;
+use pyql_engine::StorageError;
+use pyql_manager::joining::Applicant;
+use pyql_node::NodeConfig;
+use pyql_source::standing::Standing;
+use pyql_types::id::ClusterId;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The pause between two attempts to start the agent of a database that is down.
+const START_PAUSE: Duration = Duration::from_secs(2);
+
+/// The file in an agent's directory with its last port, at which other nodes keep calling it.
+const PORT_FILE: &str = "port";
+
+pub(super) struct Database {
+    pub(super) location: DatabaseLocation,
+    pub(super) engine: Box<dyn UserDatabase>,
+    /// Describes the database without its password.
+    pub(super) name: String,
+    agent: OnceLock<(RunningAgent, Applicant)>,
+}
+
+/// The part that a database has in a data cluster.
+pub(super) enum Role {
+    Free,
+    Source(Standing),
+    Mirror(ClusterId),
+}
+
+impl Database {
+    pub(super) fn new(url: &str) -> Result<Database> {
+        let location = DatabaseLocation::parse(url)?;
+        let engine = location.user_database()?;
+        Ok(Database {
+            name: engine.source().location(),
+            location,
+            engine,
+            agent: OnceLock::new(),
+        })
+    }
+
+    /// Whether the database is a SQLite file that does not exist.
+    pub(super) fn is_missing(&self) -> bool {
+        matches!(&self.location, DatabaseLocation::Sqlite(path) if !path.exists())
+    }
+
+    /// Reads what pyql has stored in the database. Changes nothing.
+    pub(super) async fn role(&self, runtime: &Runtime) -> Result<Role> {
+        let read = async {
+            self.engine.refuse_pooler(runtime).await?;
+            let mut connection = self.engine.source().connect(runtime).await?;
+            if let Some(standing) = Standing::read(&mut *connection).await? {
+                return Ok(Role::Source(standing));
+            }
+            let mirrored = self.engine.replica_schema(runtime).await?;
+            Ok::<_, StorageError>(mirrored.map_or(Role::Free, |it| Role::Mirror(it.0)))
+        };
+        read.await.map_err(|error| self.unread(&error))
+    }
+
+    pub(super) fn unread(&self, error: &StorageError) -> Error {
+        Error::new(
+            SqlState::CONNECTION_FAILURE,
+            format!("{} cannot be examined: {error}", self.name),
+        )
+    }
+
+    /// Starts the agent as soon as the database answers.
+    pub(super) async fn start_agent(
+        &self,
+        node: &NodeConfig,
+        host: IpAddr,
+        runtime: &Runtime,
+    ) -> Result<()> {
+        let data = node
+            .data
+            .join(format!("agents/{:016x}", xxh3_64(self.name.as_bytes())));
+        let port_file = data.join(PORT_FILE);
+        let last_port = std::fs::read_to_string(&port_file)
+            .ok()
+            .and_then(|it| it.parse::<u16>().ok());
+        let mut last_failure = String::new();
+        let agent = loop {
+            let port = last_port.filter(|it| TcpListener::bind((host, *it)).is_ok());
+            let config = Config {
+                location: self.location.clone(),
+                http: SocketAddr::new(host, port.unwrap_or(0)),
+                tls: node.tls.clone(),
+                data: data.clone(),
+                user: None,
+                options: AgentOptions::default(),
+            };
+            match RunningAgent::start(config, runtime).await {
+                Ok(agent) => break agent,
+                Err(error) if error.message() == last_failure => {}
+                Err(error) => {
+                    tracing::warn!(database = self.name, %error, "a database cannot be opened; the proxy keeps trying");
+                    last_failure = error.message().to_owned();
+                }
+            }
+            runtime.sleep(START_PAUSE).await;
+        };
+        keep(
+            runtime,
+            &port_file,
+            agent.http.port().to_string().as_bytes(),
+        )?;
+        let applicant = Applicant {
+            address: node.advertised(agent.http)?,
+            token: agent.serve_in_process(),
+            database: Some(agent.uuid()),
+            replace: false,
+            by_admin: true,
+        };
+        self.agent.get_or_init(|| (agent, applicant));
+        Ok(())
+    }
+
+    /// How the agent joins; `None` until it has started.
+    pub(super) fn applicant(&self) -> Option<&Applicant> {
+        self.agent.get().map(|it| &it.1)
+    }
+
+    pub(super) async fn stop_agent(&self) {
+        if let Some((agent, _)) = self.agent.get() {
+            agent.stop().await;
+        }
+    }
+}
+
+impl Role {
+    pub(super) fn cluster(&self) -> Option<ClusterId> {
+        match self {
+            Role::Free => None,
+            Role::Source(standing) => Some(standing.cluster),
+            Role::Mirror(cluster) => Some(*cluster),
+        }
+    }
+}

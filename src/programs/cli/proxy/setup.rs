@@ -1,0 +1,370 @@
+//! Creates the users and the data cluster, and lets the databases join. Each step can be repeated,
+//! so a start continues where an earlier one was interrupted.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use pyql_auth::password::{self, random_verifier};
+use pyql_base::error::{Error, Result};
+use pyql_base::runtime::Runtime;
+use pyql_catalog::source::Phase;
+use pyql_catalog::{Cluster, ReplicaLocation, ScramVerifier, UserKind};
+use pyql_endpoint::directory::{failed, keep};
+use pyql_manager::GroupServices;
+use pyql_manager::joining::{Applicant, known_replica};
+use pyql_manager::source::Order;
+use pyql_node::{Node, NodeConfig};
+use pyql_session::joining::{self, JoinOptions};
+use pyql_types::id::ClusterId;
+use serde::{Deserialize, Serialize};
+
+use super::checks::of_another_cluster;
+use super::database::Database;
+use super::{Consent, refused};
+use crate::agent::encoded;
+use crate::explained;
+use crate::node::{ADMIN, first_admin, random_password};
+use crate::run::print;
+
+/// The file in the data directory with the [`Progress`].
+const PROGRESS_FILE: &str = "proxy";
+
+/// The user of the application if the URL names none.
+const DEFAULT_USER: &str = "app";
+
+/// The name of the admin if the application has the usual name.
+const OTHER_ADMIN: &str = "pyql_admin";
+
+/// The interval at which a join looks whether its agent has started.
+const AGENT_POLL: Duration = Duration::from_millis(100);
+
+/// The pause after a failed join. It doubles with each failure, up to the second value.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// How far the first start has come.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Progress {
+    /// The data cluster. It is stored before any database joins.
+    pub(super) cluster: Option<ClusterId>,
+    /// Whether the data cluster has taken over the writes of the source.
+    pub(super) has_served: bool,
+    /// The last password of the URL, so that a restart does not undo an ALTER USER.
+    password: Option<ScramVerifier>,
+}
+
+impl Progress {
+    pub(super) fn read(data: &Path) -> Result<Progress> {
+        let path = data.join(PROGRESS_FILE);
+        match std::fs::read(&path) {
+            Ok(text) => {
+                serde_json::from_slice(&text).map_err(|error| failed("read", &path, &error.into()))
+            }
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Progress::default()),
+            Err(error) => Err(failed("read", &path, &error)),
+        }
+    }
+}
+
+pub(super) struct Setup<'a> {
+    pub(super) source: &'a Database,
+    pub(super) mirrors: &'a [Database],
+    pub(super) config: &'a NodeConfig,
+    pub(super) consent: Consent,
+    pub(super) runtime: &'a Runtime,
+}
+
+impl Setup<'_> {
+    /// Returns when all databases have joined. Once the data cluster serves, a database that cannot
+    /// join does not stop the proxy.
+    pub(super) async fn run(&self, node: &Node, admin_password: Option<String>) -> Result<()> {
+        node.groups.system.leader().await;
+        // A follower may not have applied the system log yet.
+        while let Err(error) = node.groups.parts().logs.node.lease.confirm().await {
+            tracing::warn!(%error, "the proxy waits for the other nodes");
+            self.runtime.sleep(RETRY_PAUSE).await;
+        }
+        let progress = Progress::read(&self.config.data)?;
+        let id = match progress.cluster {
+            Some(id) => id,
+            None => self.create(node, admin_password).await?,
+        };
+        if !progress.has_served {
+            self.store_progress(id, false)?;
+            self.take_over(node, id).await?;
+            self.store_progress(id, true)?;
+        }
+        if let Err(error) = self.update_password(node, id).await {
+            tracing::warn!(%error, "the user and password of --db may not work on pyql's port");
+        }
+        self.greet(node, id)?;
+        let mirrors = join_all(
+            self.mirrors
+                .iter()
+                .map(|it| self.keep_joining(node, id, it)),
+        );
+        tokio::join!(self.keep_joining(node, id, self.source), mirrors);
+        Ok(())
+    }
+
+    fn store_progress(&self, id: ClusterId, has_served: bool) -> Result<()> {
+        self.store(&Progress {
+            cluster: Some(id),
+            has_served,
+            password: None,
+        })
+    }
+
+    fn store(&self, progress: &Progress) -> Result<()> {
+        let text = serde_json::to_vec(progress);
+        let text = text.map_err(|error| Error::internal(error.to_string()))?;
+        keep(self.runtime, &self.config.data.join(PROGRESS_FILE), &text)
+    }
+
+    /// Creates the admin, the application's user, and the data cluster of that user.
+    async fn create(&self, node: &Node, admin_password: Option<String>) -> Result<ClusterId> {
+        let login = self.source.location.login()?;
+        let user = login.user.as_deref().unwrap_or(DEFAULT_USER);
+        let admin = if user == ADMIN { OTHER_ADMIN } else { ADMIN };
+        if let Some(password) = first_admin(node, self.runtime, admin, admin_password).await? {
+            show_password(admin, &password);
+        }
+        let services = node.services()?;
+        let catalog = services.catalog();
+        let owner = match catalog.user_named(user) {
+            Some(known) => known.id,
+            None => {
+                let password = login
+                    .password
+                    .clone()
+                    .unwrap_or_else(|| random_password(self.runtime));
+                if login.password.is_none() {
+                    show_password(user, &password);
+                }
+                let verifier = Some(random_verifier(&password, self.runtime));
+                services
+                    .admin()
+                    .create_user(user, None, UserKind::User, verifier)
+                    .await?
+            }
+        };
+        if let Some(known) = catalog
+            .clusters
+            .values()
+            .find(|it| it.owner == owner && it.name == login.database)
+        {
+            return Ok(known.id);
+        }
+        services
+            .admin()
+            .create_cluster(&login.database, owner, Some(node.id()), None)
+            .await
+    }
+
+    /// Fences the source, and makes it the only replica.
+    async fn take_over(&self, node: &Node, id: ClusterId) -> Result<()> {
+        let applicant = self.applicant(self.source).await;
+        let endpoint = applicant.database.unwrap_or_default();
+        let services = lead(node, id).await?;
+        let manager = services.manager()?;
+        let schema = manager.cluster.definition()?.schema.clone();
+        if !schema.is_source(endpoint) && (schema.source.is_some() || !schema.tables.is_empty()) {
+            let message = format!(
+                "{} was used for another database",
+                self.config.data.display()
+            );
+            return Err(refused(message).hint("Use an empty --data directory."));
+        }
+        let options = JoinOptions {
+            tables: None,
+            embedded: Some(false),
+            imports_empty: true,
+            ..self.options(applicant)
+        };
+        let notes = join(node, id, options).await?;
+        let state = manager.cluster.definition()?;
+        let serves = state
+            .schema
+            .source
+            .as_ref()
+            .is_some_and(|it| it.phase == Phase::Serving);
+        match known_replica(&state, endpoint).filter(|_| serves) {
+            Some(replica) => manager.joins.set_weight(&state, replica.id, 1).await,
+            None => {
+                manager.source.order(Order::Detach).await?;
+                let error = refused(format!("{} was not taken over", self.source.name));
+                Err(error
+                    .detail(notes.join("\n"))
+                    .hint("It accepts direct writes. Start the proxy again."))
+            }
+        }
+    }
+
+    /// Follows a change of the password in the URL, once the database has accepted it.
+    async fn update_password(&self, node: &Node, id: ClusterId) -> Result<()> {
+        let login = self.source.location.login()?;
+        let Some((name, password)) = login
+            .user
+            .zip(login.password)
+            .filter(|_| self.source.applicant().is_some())
+        else {
+            return Ok(());
+        };
+        let progress = Progress::read(&self.config.data)?;
+        if progress
+            .password
+            .as_ref()
+            .is_some_and(|it| password::check(&password, it))
+        {
+            return Ok(());
+        }
+        let system = node.groups.system.following();
+        let (catalog, owner) = (system.catalog(), entry(node, id)?.owner);
+        let user = catalog.user_named(&name).filter(|it| it.id == owner);
+        let user =
+            user.ok_or_else(|| refused(format!("\"{name}\" does not own the pyql database")))?;
+        let verifier = random_verifier(&password, self.runtime);
+        if !user
+            .verifier
+            .as_ref()
+            .is_some_and(|it| password::check(&password, it))
+        {
+            system.admin().set_password(owner, verifier.clone()).await?;
+        }
+        self.store(&Progress {
+            password: Some(verifier),
+            ..progress
+        })
+    }
+
+    async fn keep_joining(&self, node: &Node, id: ClusterId, database: &Database) {
+        let mut pause = RETRY_PAUSE;
+        while let Err(error) = self.announce(node, id, database).await {
+            tracing::error!(
+                database = database.name,
+                reason = explained(&error),
+                "a database has not joined; the proxy keeps trying"
+            );
+            self.runtime.sleep(pause).await;
+            pause = RETRY_PAUSE_MAX.min(pause * 2);
+        }
+    }
+
+    /// Adds a new mirror, or tells the data cluster the new address of an agent.
+    async fn announce(&self, node: &Node, id: ClusterId, database: &Database) -> Result<()> {
+        let mut applicant = self.applicant(database).await;
+        let state = node.groups.parts().logs.get(id).and_then(|it| it.cluster());
+        let state =
+            state.ok_or_else(|| Error::unavailable("the pyql database is not on this node"))?;
+        let known = applicant.database.and_then(|it| known_replica(&state, it));
+        if let Some(ReplicaLocation::Remote(agent)) = known.map(|it| &it.location)
+            && agent.address == applicant.address
+            && agent.token == applicant.token
+        {
+            return Ok(());
+        }
+        // With --replace, the join would take the database from its cluster.
+        if database
+            .role(self.runtime)
+            .await?
+            .cluster()
+            .is_some_and(|it| it != id)
+        {
+            return Err(of_another_cluster(database));
+        }
+        applicant.replace = self.consent.replace && database.name != self.source.name;
+        let is_new = !entry(node, id)?
+            .joined
+            .contains(&applicant.database.unwrap_or_default());
+        join(node, id, self.options(applicant)).await?;
+        if is_new {
+            print(&format!(
+                "{} has joined as a mirror. `pyql status` shows when it is in sync.\n",
+                database.name
+            ));
+        }
+        Ok(())
+    }
+
+    /// Waits until the agent of a database has started.
+    async fn applicant(&self, database: &Database) -> Applicant {
+        loop {
+            match database.applicant() {
+                Some(applicant) => return applicant.clone(),
+                None => self.runtime.sleep(AGENT_POLL).await,
+            }
+        }
+    }
+
+    /// The options of a join that imports nothing.
+    fn options(&self, applicant: Applicant) -> JoinOptions {
+        JoinOptions {
+            applicant,
+            tables: Some(Vec::new()),
+            embedded: None,
+            follow: false,
+            set_aside: self.consent.set_aside,
+            imports_empty: false,
+            cancel: Default::default(),
+        }
+    }
+
+    fn greet(&self, node: &Node, id: ClusterId) -> Result<()> {
+        let login = self.source.location.login()?;
+        print(&format!(
+            "pyql proxy is ready. PostgreSQL: {pg}. REST: {scheme}://{http}\n\n  psql postgres://{user}@{pg}/{database}\n\n\
+             One process is not highly available: while it is down, nobody can write. The guide \"Run a proxy\" shows how to add nodes.\n",
+            pg = node.pg,
+            scheme = node.tls.scheme(),
+            http = node.http,
+            user = encoded(login.user.as_deref().unwrap_or(DEFAULT_USER)),
+            database = encoded(&entry(node, id)?.name),
+        ));
+        Ok(())
+    }
+}
+
+fn show_password(user: &str, password: &str) {
+    print(&format!(
+        "The password of \"{user}\" is {password}; it is not shown again.\n"
+    ));
+}
+
+fn entry(node: &Node, id: ClusterId) -> Result<Arc<Cluster>> {
+    let catalog = node.groups.parts().logs.node.catalog();
+    let dropped =
+        || refused("the proxy's pyql database was dropped").hint("Use an empty --data directory.");
+    catalog.clusters.get(&id).cloned().ok_or_else(dropped)
+}
+
+/// Makes this node the leader of the data cluster, since only a leader lets databases join.
+async fn lead(node: &Node, id: ClusterId) -> Result<Arc<GroupServices>> {
+    let cluster = entry(node, id)?;
+    node.groups.parts().logs.demand.note(id);
+    if cluster
+        .group
+        .report
+        .leader
+        .is_some_and(|it| it != node.id())
+    {
+        node.groups
+            .system
+            .following()
+            .admin()
+            .move_leader(&cluster, node.id())
+            .await?;
+    }
+    node.groups.node_services.first_term(id).await
+}
+
+async fn join(node: &Node, id: ClusterId, options: JoinOptions) -> Result<Vec<String>> {
+    let services = lead(node, id).await?;
+    // The source's roles are created with the privileges of this user.
+    let catalog = services.catalog();
+    let admin = catalog.users.values().find(|it| it.kind == UserKind::Admin);
+    let admin = admin.ok_or_else(|| refused("the cluster has no admin"))?;
+    let state = services.manager()?.cluster.definition()?;
+    joining::join(&services, admin, &state, options).await
+}
