@@ -33,8 +33,8 @@ pub(super) const FENCE: (&str, &str) = (
 const REFUSE: &str = "CREATE TRIGGER _pyql_refuse BEFORE INSERT ON _pyql_edits FOR EACH ROW BEGIN \
     DECLARE refusal VARCHAR(128) CHARACTER SET utf8mb4; \
     IF NOT EXISTS (SELECT 1 FROM _pyql_guard WHERE NOT refuses) THEN \
-    SET refusal = left(concat('this table is a replica: write to ', \
-    coalesce((SELECT max(write_to) FROM _pyql_guard), 'the nodes of its pyql data cluster')), 128); \
+    SET refusal = concat(left(concat('this table is a replica: write to ', \
+    coalesce((SELECT max(write_to) FROM _pyql_guard), 'the nodes of its pyql data cluster')), 96), '; pyql proxy --release frees it'); \
     SIGNAL SQLSTATE '25006' SET MESSAGE_TEXT = refusal; END IF; END";
 
 /// Makes the triggers of all tables refuse writes, if the user may create triggers.
