@@ -4,12 +4,10 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 use pyql_macros::Msgpack;
 use pyql_types::name::quote;
 use serde::{Deserialize, Serialize};
-
-/// The maximum length of a name in bytes, as in PostgreSQL.
-const NAME_BYTES_MAX: usize = 63;
 
 /// A SQL schema. It includes its name, so that an engine can locate a table from its definition
 /// alone.
@@ -123,7 +121,7 @@ impl Namespace {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Msgpack)]
 #[serde(from = "String", into = "String")]
 pub struct ShortName {
-    bytes: [u8; NAME_BYTES_MAX],
+    bytes: [u8; MAX_IDENTIFIER_BYTES],
     length: u8,
 }
 
@@ -135,8 +133,8 @@ impl ShortName {
 
 impl From<String> for ShortName {
     fn from(text: String) -> ShortName {
-        let mut bytes = [0; NAME_BYTES_MAX];
-        let length = text.floor_char_boundary(NAME_BYTES_MAX);
+        let mut bytes = [0; MAX_IDENTIFIER_BYTES];
+        let length = text.floor_char_boundary(MAX_IDENTIFIER_BYTES);
         bytes[..length].copy_from_slice(&text.as_bytes()[..length]);
         ShortName {
             bytes,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 use pyql_catalog::actor::{Actor, Roles, denied, memberships};
 use pyql_catalog::object_privileges::ObjectPrivileges;
 use pyql_catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
@@ -17,9 +18,6 @@ use pyql_types::name::quote;
 
 use super::format::{Definitions, Head};
 use super::message::Restore;
-
-/// The maximum length of a data cluster's name in bytes.
-const NAME_BYTES_MAX: usize = 63;
 
 /// The maximum number of roles that an error names.
 const NAMED_ROLES_MAX: usize = 20;
@@ -130,7 +128,10 @@ impl RestoreTarget {
 pub fn check_name(name: &str) -> Result<()> {
     let is_forbidden = |it: char| it == '/' || it.is_control();
     let is_reserved = name == SYSTEM_CLUSTER || is_restoring(name);
-    if is_reserved || !(1..=NAME_BYTES_MAX).contains(&name.len()) || name.contains(is_forbidden) {
+    if is_reserved
+        || !(1..=MAX_IDENTIFIER_BYTES).contains(&name.len())
+        || name.contains(is_forbidden)
+    {
         let message = format!("a data cluster cannot have the name {name:?}");
         return Err(Error::new(SqlState::INVALID_NAME, message));
     }

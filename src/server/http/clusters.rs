@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
 use pyql_base::error::SqlState;
+use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 use pyql_catalog::SYSTEM_CLUSTER;
 use pyql_catalog::schema::Namespace;
 use pyql_types::id::{ClusterId, NodeId};
@@ -17,10 +18,6 @@ use super::error::{Failure, answer, ok};
 use super::request::{Creation, NamedCluster, RestCaller};
 use super::unused_input::NoBody;
 use super::{Http, views, write};
-
-/// The maximum length of a data cluster's name, which is PostgreSQL's limit for
-/// names.
-const MAX_CLUSTER_NAME_BYTES: usize = 63;
 
 pub(super) fn routes() -> Router {
     Router::new()
@@ -51,9 +48,9 @@ pub(super) async fn create_named(
 ) -> Result<ClusterId, Failure> {
     let wrong = |text: String| Failure::error(StatusCode::BAD_REQUEST, text);
     let forbidden = |c: char| c == '/' || c.is_control();
-    if name.trim().is_empty() || name.len() > MAX_CLUSTER_NAME_BYTES || name.contains(forbidden) {
+    if name.trim().is_empty() || name.len() > MAX_IDENTIFIER_BYTES || name.contains(forbidden) {
         return Err(wrong(format!(
-            "a cluster's name has up to {MAX_CLUSTER_NAME_BYTES} bytes and no '/'"
+            "a cluster's name has up to {MAX_IDENTIFIER_BYTES} bytes and no '/'"
         )));
     }
     if name == SYSTEM_CLUSTER {

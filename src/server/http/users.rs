@@ -10,6 +10,7 @@ use axum::routing::{get, post};
 use pyql_auth::password::{MAX_PASSWORD_BYTES, MIN_PASSWORD_CHARACTERS, random_verifier};
 use pyql_auth::{account, token};
 use pyql_base::error::{Error, SqlState};
+use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 use pyql_catalog::UserKind;
 use pyql_catalog::joins::{JoinChange, JoinToken};
 use pyql_json::Json;
@@ -24,8 +25,6 @@ use super::error::{Failure, answer, ok};
 use super::request::{Admin, AdminWithoutQuorum, Creation, RestCaller, token_key};
 use super::{Http, now};
 
-/// The maximum length of a user name, which is PostgreSQL's limit for names.
-const MAX_USER_NAME_BYTES: usize = 63;
 /// The maximum lifetime of a join token.
 const JOIN_TOKEN_SECONDS_MAX: u32 = 366 * 86_400;
 /// The fields of a registration. All are required, and no others are allowed.
@@ -118,9 +117,9 @@ fn check_name(name: &str) -> Result<(), String> {
     // In Basic credentials a colon ends the name, and in `owner/name` a slash
     // ends the owner.
     let forbidden = |c: char| c == ':' || c == '/' || c.is_control();
-    if name.trim().is_empty() || name.len() > MAX_USER_NAME_BYTES || name.contains(forbidden) {
+    if name.trim().is_empty() || name.len() > MAX_IDENTIFIER_BYTES || name.contains(forbidden) {
         return Err(format!(
-            "enter a valid username: up to {MAX_USER_NAME_BYTES} bytes without ':' and '/'"
+            "enter a valid username: up to {MAX_IDENTIFIER_BYTES} bytes without ':' and '/'"
         ));
     }
     Ok(())
@@ -160,7 +159,7 @@ async fn list_token(
         return Err(Failure::error(StatusCode::BAD_REQUEST, text));
     }
     // The name may have that of the owner and a slash before it.
-    let lengths = 1..=2 * MAX_USER_NAME_BYTES + 1;
+    let lengths = 1..=2 * MAX_IDENTIFIER_BYTES + 1;
     if scope
         .cluster
         .as_ref()

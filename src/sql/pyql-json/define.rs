@@ -5,13 +5,12 @@
 //! the statement is in quoted names and quoted constants.
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 use pyql_parser::parse::literal;
 
 use crate::json::Json;
 use crate::quote;
 
-/// The maximum length of a name, as in PostgreSQL.
-const MAX_NAME_BYTES: usize = 63;
 /// The prefix of this system's own names in the databases of users.
 pub const RESERVED_PREFIX: &str = "_pyql_";
 
@@ -283,10 +282,10 @@ fn new_name(name: &str) -> Result<String> {
             "a name is empty or not printable",
         ));
     }
-    if name.len() > MAX_NAME_BYTES {
+    if name.len() > MAX_IDENTIFIER_BYTES {
         return Err(Error::new(
             SqlState::NAME_TOO_LONG,
-            format!("name {name} is longer than {MAX_NAME_BYTES} bytes"),
+            format!("name {name} is longer than {MAX_IDENTIFIER_BYTES} bytes"),
         ));
     }
     if name.starts_with(RESERVED_PREFIX) {

@@ -41,6 +41,9 @@ pub use reservation::Reservation;
 pub use scope::{StopCondition, append, check_allocation, check_value, push, spend};
 pub use sort::sorted;
 
+/// The maximum length of an identifier: PostgreSQL's `NAMEDATALEN` without the terminator.
+pub const MAX_IDENTIFIER_BYTES: usize = 63;
+
 /// The memory that every statement may use, which includes SQLite's page cache.
 pub const STATEMENT_BYTES_MIN: usize = 16 << 20;
 

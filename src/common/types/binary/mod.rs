@@ -6,6 +6,7 @@
 use num_bigint::{BigInt, Sign};
 use num_traits::ToPrimitive;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 
 use super::hstore::{Hstore, pair};
 use super::numeric::Numeric;
@@ -64,7 +65,7 @@ fn receive_from(input: &mut &[u8], ty: &Type) -> Result<Value> {
         Type::Numeric(_) => Value::Numeric(receive_numeric(input)?),
         Type::Char(_) => Value::text(take_text(input)?.trim_end_matches(' ')),
         Type::InternalChar if **input == [0] => take::<1>(input).map(|_| Value::text(""))?,
-        Type::Name if input.len() > text::MAXIMUM_NAME_BYTES => {
+        Type::Name if input.len() > MAX_IDENTIFIER_BYTES => {
             return Err(Error::new(SqlState::NAME_TOO_LONG, "identifier too long"));
         }
         Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar | Type::Unknown => {

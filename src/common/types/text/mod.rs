@@ -8,15 +8,13 @@ use std::fmt::Write;
 use std::str::FromStr;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 
 use super::modifier::{fit, fit_text};
 use super::reading::invalid_syntax;
 use super::settings::Io;
 use super::ty::{Defined, Shape};
 use super::{Array, Interval, Numeric, Type, Value, array, datetime, float, json, packed};
-
-/// The maximum length of a `name` in bytes; longer ones are truncated.
-pub(super) const MAXIMUM_NAME_BYTES: usize = 63;
 
 /// Reads a value of a type and applies the type's modifier as an assignment
 /// does.
@@ -256,7 +254,7 @@ fn input_limited(text: &str, ty: &Type) -> Result<Value> {
     match ty {
         Type::Varchar(None) => Ok(Value::text(text)),
         Type::Name => {
-            let end = text.floor_char_boundary(MAXIMUM_NAME_BYTES);
+            let end = text.floor_char_boundary(MAX_IDENTIFIER_BYTES);
             Ok(Value::text(&text[..end]))
         }
         Type::InternalChar => Ok(Value::text(match single_byte(text) {

@@ -1,6 +1,7 @@
 //! Checks the names and types in a backup.
 
 use pyql_base::error::Result;
+use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::user_type::UserType;
 use pyql_ddl::is_small_enough;
@@ -11,9 +12,6 @@ use pyql_types::ty::{Defined, Shape};
 use pyql_types::{Type, label};
 
 use crate::format::damaged;
-
-/// The maximum length of a name in bytes.
-const NAME_BYTES_MAX: usize = 63;
 
 /// The maximum length of `varchar` and `char`.
 const CHARACTERS_MAX: u32 = 10_485_760;
@@ -28,7 +26,7 @@ pub(super) fn expect(holds: bool, name: &str, otherwise: &str) -> Result<()> {
 }
 
 pub(super) fn check_name(name: &str) -> Result<()> {
-    let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains('\0');
+    let is_valid = (1..=MAX_IDENTIFIER_BYTES).contains(&name.len()) && !name.contains('\0');
     expect(is_valid, "an object", "has an invalid name")
 }
 

@@ -7,6 +7,7 @@ use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::SYSTEM_CLUSTER;
 use pyql_types::name::quote;
@@ -21,9 +22,6 @@ use crate::tls::ClientFlags;
 
 /// The timeout for a change or a statement.
 const CHANGE_MAX: Duration = Duration::from_secs(600);
-
-/// The length at which SQL truncates an identifier.
-const IDENTIFIER_BYTES_MAX: usize = 63;
 
 #[derive(Args)]
 pub(crate) struct ConnectionFlags {
@@ -176,8 +174,8 @@ impl Client {
 
 /// Quotes a name for SQL. Fails if it would be truncated, since it could then name another object.
 pub(super) fn identifier(name: &str) -> Result<String> {
-    if name.len() > IDENTIFIER_BYTES_MAX {
-        let message = format!("the name \"{name}\" is longer than {IDENTIFIER_BYTES_MAX} bytes");
+    if name.len() > MAX_IDENTIFIER_BYTES {
+        let message = format!("the name \"{name}\" is longer than {MAX_IDENTIFIER_BYTES} bytes");
         return Err(Error::new(SqlState::INVALID_NAME, message));
     }
     Ok(quote(name))

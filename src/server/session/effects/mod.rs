@@ -16,13 +16,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::Reservation;
+use pyql_base::limits::{MAX_IDENTIFIER_BYTES, Reservation};
 use pyql_catalog::authors::Authors;
 use pyql_expression::effects::{AdvisoryLock, Effects};
 use pyql_expression::monitor::{Interrupt, Monitor};
 use pyql_manager::monitoring::SessionEntry;
 use pyql_parser::command::ChannelStatement;
-use pyql_parser::parse::MAX_IDENTIFIER_BYTES;
 use pyql_raft::command::CheckedCommand;
 use pyql_replication::cluster::DataCluster;
 use pyql_replication::logged_locks;

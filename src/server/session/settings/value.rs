@@ -1,6 +1,7 @@
 //! Checks the values of settings and converts them into their stored form.
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 use pyql_expression::function::string::quote_identifier;
 use pyql_replication::replica_choice::ChosenReplica;
 use pyql_types::datetime::zone;
@@ -14,9 +15,6 @@ use super::quantity::InvalidValue;
 
 /// The maximum length of a value.
 const VALUE_BYTES_MAX: usize = 8192;
-
-/// PostgreSQL's maximum length of a name.
-const NAME_BYTES_MAX: usize = 63;
 
 /// Offsets from UTC must be smaller than this: a week, as in PostgreSQL.
 const ZONE_HOURS_MAX: f64 = 168.0;
@@ -153,7 +151,7 @@ fn no_number(definition: &SettingDefinition, value: &str, wrong: InvalidValue) -
 /// Replaces bytes that are not printable ASCII by question marks, as PostgreSQL
 /// does.
 fn plain_name(value: &str) -> String {
-    let bytes = value.bytes().take(NAME_BYTES_MAX);
+    let bytes = value.bytes().take(MAX_IDENTIFIER_BYTES);
     let plain = bytes.map(|byte| match byte {
         b' '..=b'~' => char::from(byte),
         _ => '?',

@@ -3,9 +3,9 @@
 
 use std::collections::{HashMap, HashSet};
 
+use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Namespace, Schema};
-use pyql_parser::parse::MAX_IDENTIFIER_BYTES;
 
 /// The names that a DDL statement has assigned in one namespace. The schema may not have them yet.
 #[derive(Default)]

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
-use pyql_base::limits::spend;
+use pyql_base::limits::{MAX_IDENTIFIER_BYTES, spend};
 use pyql_catalog::schema::Namespace;
 use pyql_catalog::user_type::UserType;
-use pyql_parser::parse::MAX_IDENTIFIER_BYTES;
 use pyql_parser::syntax::TypeAction;
 use pyql_types::label;
 use pyql_types::ty::{Label, Shape};

@@ -1,11 +1,12 @@
 //! CREATE TYPE … AS RANGE. As in PostgreSQL, it also creates a multirange type and two constructors.
 
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
+use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 use pyql_catalog::routine::Routine;
 use pyql_catalog::stored_sql::ObjectRef;
 use pyql_catalog::user_type::UserType;
 use pyql_expression::function::names;
-use pyql_parser::parse::{self, MAX_IDENTIFIER_BYTES};
+use pyql_parser::parse;
 use pyql_parser::syntax::{Name, Path, Statement, TypeName};
 use pyql_types::Type;
 use pyql_types::packed::Subtype;

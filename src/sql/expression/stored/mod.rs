@@ -10,10 +10,11 @@ use std::borrow::Cow;
 use std::fmt::Write;
 
 use pyql_base::error::Result;
+use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 use pyql_catalog::routine::{self, Routine};
 use pyql_catalog::schema::{Column, Namespace, Schema, Sequence, Table};
 use pyql_catalog::stored_sql::{Fragment, ObjectRef, RangeEntry, StoredSql};
-use pyql_parser::parse::{self, MAX_IDENTIFIER_BYTES, literal};
+use pyql_parser::parse::{self, literal};
 use pyql_parser::syntax::{FromItem, Query, QueryBody};
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};

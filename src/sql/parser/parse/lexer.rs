@@ -4,14 +4,10 @@
 use pyql_base::error::{Error, ErrorCause, Result, SqlState};
 use std::ops::Range;
 
-use pyql_base::limits::spend;
+use pyql_base::limits::{MAX_IDENTIFIER_BYTES, spend};
 
 use super::keywords::{self, KeywordCategory};
 use crate::syntax::Location;
-
-/// The maximum length of identifiers, which is PostgreSQL's NAMEDATALEN without
-/// the terminator. Longer ones are truncated.
-pub const MAX_IDENTIFIER_BYTES: usize = 63;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token {

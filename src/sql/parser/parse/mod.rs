@@ -54,8 +54,8 @@ use crate::syntax::{Expr, Location, Name, Path, Query, Statement, TypeName};
 
 use keywords::KeywordCategory;
 pub use keywords::{literal, needs_quotes};
-pub use lexer::{MAX_IDENTIFIER_BYTES, position, refuse_escaped_quotes, token_bytes};
 use lexer::{Spanned, Token};
+pub use lexer::{position, refuse_escaped_quotes, token_bytes};
 pub use parameterize::{Literal, Parameterized};
 pub use policy::parse_condition;
 pub use redact::without_constants;
