@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use pyql_base::error::{Error, Result};
+use pyql_base::shell::shell_word;
 use pyql_catalog::Cluster;
 use pyql_catalog::group::Format;
 use pyql_catalog::placement::{MemberId, MemberRole, has_majority};
@@ -209,15 +210,4 @@ impl Logs {
         file.save_generation(generation).await.map_err(fatal)?;
         Ok(generation)
     }
-}
-
-/// Quotes a name for a shell if that is necessary. Users choose the names, and admins paste them.
-pub fn shell_word(name: &str) -> String {
-    if name
-        .chars()
-        .all(|it| it.is_ascii_alphanumeric() || "_-./:".contains(it))
-    {
-        return name.to_owned();
-    }
-    format!("'{}'", name.replace('\'', r"'\''"))
 }

@@ -104,7 +104,7 @@ pub use bounds::{MAX_COMMAND_BYTES, check_bounds, encoded_size, entry_too_large}
 pub use catalog_budget::check_quota;
 pub use catalog_lease::CatalogLease;
 pub use connectivity::Connectivity;
-pub use damage::{DamageSummary, shell_word};
+pub use damage::DamageSummary;
 pub use damaged_members::{Damage, DamagedMembers};
 pub use demand::{DEMAND_FOR, Demand};
 pub use election::PROOF_AGE_MAX;

@@ -14,4 +14,5 @@ pub mod metrics;
 pub mod msgpack;
 pub mod platform;
 pub mod runtime;
+pub mod shell;
 pub mod tls;

@@ -1,6 +1,6 @@
 //! The results of checks, and the report about them.
 
-use pyql_raft::shell_word;
+use pyql_base::shell::shell_word;
 use serde::{Deserialize, Serialize};
 
 /// The number of names, similar findings or commands that a finding spells out.
