@@ -28,7 +28,8 @@ spec:
         - name: pyql-rest
           image: {{ include "pyql.image" $ }}
           imagePullPolicy: {{ $.Values.image.pullPolicy }}
-          args: [agent]
+          # An alias of "agent" that images of 0.4.0 know too.
+          args: [rest]
           envFrom:
             - secretRef: {name: {{ .secretName }}}
           env:

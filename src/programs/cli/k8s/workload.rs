@@ -183,7 +183,8 @@ impl Workload<'_> {
             "name": "pyql-rest",
             "image": self.image,
             "imagePullPolicy": "IfNotPresent",
-            "args": ["agent"],
+            // An alias of `agent` that images of 0.4.0 know too.
+            "args": ["rest"],
             // The path of a SQLite file is relative to it.
             "workingDir": "/mnt/pyql-rest/database",
             "envFrom": [
