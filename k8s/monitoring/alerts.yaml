@@ -72,7 +72,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} may have founded a second cluster after the loss of its disk."
+          summary: "{{ $labels.instance }} may have created a second cluster after the loss of its disk."
           description: "Confirm that with pyql nodes list. Then start the node on an empty data directory with --join."
           runbook_url: docs/guides/alerts.md#pyqlsecondcluster
       - alert: PyqlNodeNotReady

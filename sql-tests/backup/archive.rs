@@ -231,7 +231,7 @@ async fn lost_cluster_is_recovered_to_a_point_in_time() {
     tool.says(&format!("archive verify {ARCHIVE}"), "intact");
     tool.says(
         &format!("{restore} --at '{before}'"),
-        "had joined databases",
+        "had external replicas",
     );
     assert_eq!(dumped(&node, "company"), dump);
     assert_eq!(

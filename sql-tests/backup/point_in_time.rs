@@ -81,13 +81,13 @@ async fn point_in_time_recovery_uses_retained_log() {
     run(&demo(&sandbox, "at3").await, "CALL transfer()").await;
     tool.fails(
         &restore("early", "2020-01-01"),
-        "the backup is of a later moment",
+        "the backup was made at a later time",
     );
     tool.fails(&restore("late", "2999-01-01"), "on the leader");
     let other = Sandbox::start();
     let tool = tool.on(&other, "admin", "abcd1234");
     tool.fails(
         &restore("elsewhere", &moments[0].1),
-        "not made from the log of this group",
+        "not made from the log of this cluster",
     );
 }

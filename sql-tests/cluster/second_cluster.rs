@@ -52,7 +52,7 @@ async fn init_on_an_empty_disk_founds_no_second_cluster_unnoticed() {
     let told = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(1), "{told}");
     assert!(
-        told.contains("would found a second cluster") && told.contains("--join URL"),
+        told.contains("would create a second cluster") && told.contains("--join URL"),
         "{told}"
     );
 
@@ -62,10 +62,10 @@ async fn init_on_an_empty_disk_founds_no_second_cluster_unnoticed() {
     others.iter().for_each(|it| it.signal("-CONT"));
     reports(
         &second.url(),
-        &["PROBLEM cluster node 1 may have founded a second cluster"],
+        &["PROBLEM cluster node 1 may have created a second cluster"],
     );
     metric_becomes(&second, "pyql_ready", |it| it == 0).await;
-    assert!(has_logged("may have founded a second cluster"));
+    assert!(has_logged("may have created a second cluster"));
 
     // The callers could be strangers, who must not take a cluster with data out of service.
     shows(&second, "CREATE DATABASE shop", "").await;

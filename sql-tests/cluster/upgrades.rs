@@ -119,7 +119,7 @@ async fn feature_waits_for_the_last_node_of_a_rolling_upgrade() {
     );
     let (has_joined, said) = run(&group, "late", &join);
     assert!(
-        !has_joined && said.contains("too old for this group"),
+        !has_joined && said.contains("too old for this cluster"),
         "{said}"
     );
     assert!(group.nodes[1].terminate(), "it stops cleanly");

@@ -188,7 +188,7 @@ async fn token_only_introduces_the_nodes() {
         .batch_execute(&served.call(", replace => true"))
         .await;
     assert!(
-        format!("{refused:?}").contains("paired with another group"),
+        format!("{refused:?}").contains("paired with another cluster"),
         "{refused:?}"
     );
 
@@ -264,7 +264,7 @@ async fn join_requests_are_encrypted() {
     let stranger = Testbed::start().await;
     proxy.diverted.store(stranger.node.http, SeqCst);
     start()
-        .says("not from this group")
+        .says("not from this cluster")
         .await
         .expect("it notices the other key");
     proxy.diverted.store(without_tls().await, SeqCst);

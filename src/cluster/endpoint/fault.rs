@@ -29,7 +29,7 @@ pub enum Fault {
     #[error("it does not answer: {0}")]
     Unreachable(String),
     /// The agent at this address accepts only the key of another cluster.
-    #[error("it does not answer: {0}: it is paired with another group of nodes")]
+    #[error("it does not answer: {0}: it is paired with another cluster")]
     PairedElsewhere(String),
     /// The leader has stopped waiting for a delivery, and does not repeat it.
     #[error("{0}")]

@@ -125,14 +125,14 @@ impl NodeManager {
         let refused = |message: &str| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
         if self.group.parts.peers.is_none() {
             let error = refused("this node works alone");
-            return Err(error.hint("A group of nodes begins with pyql node --init."));
+            return Err(error.hint("Create a cluster with pyql node --init."));
         }
         let Some(peer) = &record.peer else {
             return Err(refused("the address for other nodes is missing"));
         };
         if record.replicas > 1 {
             return Err(refused(
-                "a node of a group keeps at most one replica of a data cluster",
+                "a node of a cluster keeps at most one replica of each database",
             ));
         }
         let _alone = self.admitting.lock().await;
@@ -181,7 +181,7 @@ fn check_version(version: &Version, catalog: &Catalog) -> Result<()> {
         return Ok(());
     }
     let mut message = format!(
-        "pyql {release} is too old for this group: it knows format {format}, but the log has format {needed}"
+        "pyql {release} is too old for this cluster: it knows format {format}, but the log has format {needed}"
     );
     if *format < Format::OLDEST {
         // Nodes of 0.1 and 0.2 print no hints.

@@ -310,7 +310,7 @@ impl JoinManager {
             ),
             _ => Err(Error::new(
                 SqlState::UNDEFINED_OBJECT,
-                format!("no joined database has the endpoint {database}"),
+                format!("no external replica has the endpoint {database}"),
             )),
         }
     }
@@ -398,7 +398,7 @@ fn undescribed(agent: &Agent, fault: &Fault, by_admin: bool) -> Error {
     match fault {
         Fault::PairedElsewhere(_) => {
             let message = format!(
-                "endpoint {} cannot join: it is paired with another group of nodes",
+                "endpoint {} cannot join: it is paired with another cluster",
                 agent.address
             );
             Error::new(SqlState::PAIRED_ELSEWHERE, message).hint(

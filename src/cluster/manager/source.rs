@@ -102,7 +102,7 @@ impl SourceLink {
         let interrupts = matches!(order, Order::Detach);
         let (reply, answer) = oneshot::channel();
         let sent = self.orders.try_send((order, reply));
-        sent.map_err(|_| Error::unavailable("the source takes no further commands now"))?;
+        sent.map_err(|_| Error::unavailable("the source accepts no more commands now"))?;
         if interrupts {
             self.interruption.notify_waiters();
         }

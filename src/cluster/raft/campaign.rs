@@ -349,7 +349,7 @@ impl Watcher {
         let log = &self.log;
         let own = log.node();
         let reason = if log.node.removed().is_cancelled() {
-            Some(format!("node {own} was removed from its group"))
+            Some(format!("node {own} was removed from its cluster"))
         } else if log.node.witness.is_barred(log.member.number) {
             Some(format!(
                 "node {own} is not in quorum: it was started from an older copy of its directory"

@@ -107,8 +107,9 @@ impl Log {
         let ids = nodes.into_iter().map(MemberId::of_system).map(raft_id);
         let members: BTreeSet<u64> = ids.collect();
         let formed = self.raft.initialize(members).await;
-        formed
-            .map_err(|error| Error::unavailable(format!("the group could not be formed: {error}")))
+        formed.map_err(|error| {
+            Error::unavailable(format!("the Raft group could not be formed: {error}"))
+        })
     }
 
     /// Sends the log to a new member. It must have no state of an earlier membership.
@@ -174,9 +175,11 @@ impl Log {
         Box::pin(async move {
             self.check_leading()?;
             let changed = self.raft.change_membership(change, true).await;
-            changed
-                .map(|_| ())
-                .map_err(|error| Error::unavailable(format!("the group was not changed: {error}")))
+            changed.map(|_| ()).map_err(|error| {
+                Error::unavailable(format!(
+                    "the members of the Raft group were not changed: {error}"
+                ))
+            })
         })
     }
 

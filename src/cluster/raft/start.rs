@@ -67,11 +67,11 @@ pub(super) fn identify(
             stored.node
         )),
         (Some(stored), _) if group.is_some_and(|group| group != stored.group) => {
-            Err("the log belongs to another group".to_owned())
+            Err("the log belongs to another cluster".to_owned())
         }
         (Some(stored), _) => Ok(stored),
         (None, Some(group)) => Ok(Identity { group, node }),
-        (None, None) => Err("there is no log, and no group to join was given".to_owned()),
+        (None, None) => Err("there is no log, and no cluster to join was given".to_owned()),
     }
 }
 

@@ -65,7 +65,7 @@ pub enum CallRefusal {
     #[error("the other node cannot answer this call")]
     Invalid,
     /// The caller was removed from the cluster.
-    #[error("this node was removed from its group")]
+    #[error("this node was removed from its cluster")]
     Removed,
 }
 

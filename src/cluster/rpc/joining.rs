@@ -196,7 +196,7 @@ async fn diagnose(error: AnyError, route: &reqwest::Url, runtime: &Runtime) -> F
             Failure::WrongAddress(format!("{refused}; {tls_only}"))
         }
         (_, Some(rustls::Error::InvalidCertificate(_))) if is_http => {
-            let reason = "token authentication failed: the token is not from this group";
+            let reason = "token authentication failed: the token is not from this cluster";
             Failure::Refused(SqlState::INVALID_PASSWORD, reason.to_owned())
         }
         (_, Some(refused @ rustls::Error::InvalidCertificate(_))) => {

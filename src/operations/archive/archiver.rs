@@ -108,7 +108,7 @@ impl Archiver {
     pub(crate) async fn read_store_id(&self) -> Result<Option<Uuid>> {
         if !self.archive.files("").await?.contains(&File::Group) {
             let message =
-                "the store has no archive of this group yet; all nodes need the same store";
+                "the store has no archive of this cluster yet; all nodes need the same store";
             return Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 message,

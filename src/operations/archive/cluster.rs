@@ -299,7 +299,7 @@ impl ClusterArchiver {
             if after.0 + 1 < self.log.first_index().0 {
                 tracing::warn!(
                     database = self.log.database(),
-                    "the log was deleted before it was archived, so the moments until the next backup cannot be restored"
+                    "the log was deleted before it was archived, so point-in-time recovery has a gap until the next backup"
                 );
                 self.update(|it| *it = None);
                 break;

@@ -58,7 +58,7 @@ impl RestorePlan {
             at.time
         } else if chain.has_gap && time < at.time {
             let time = shown_time(time);
-            let hint = format!("Choose --at '{time}', or a moment after its next backup.");
+            let hint = format!("Choose --at '{time}', or a time after its next backup.");
             return Err(unreachable(format!("its log has a gap after {time}")).hint(hint));
         } else {
             let until = coverage.until(archive, cluster, archived).await?;
@@ -170,6 +170,6 @@ async fn search_log(
 }
 
 fn unreachable(reason: String) -> Error {
-    let message = format!("the archive does not reach that moment: {reason}");
+    let message = format!("the archive does not reach that point in time: {reason}");
     Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }

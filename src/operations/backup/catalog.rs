@@ -336,7 +336,12 @@ impl Run<'_> {
         if self.is_own_group {
             let roles = BTreeSet::from_iter(old.access.iter().chain(old.granted.keys()));
             let roles = roles.into_iter().filter_map(|it| self.old.principal(*it));
-            let note = |it: &Arc<User>| format!("role {} has its access of that moment", it.name);
+            let note = |it: &Arc<User>| {
+                format!(
+                    "role {} has the access that it had at that point in time",
+                    it.name
+                )
+            };
             self.notes
                 .extend(roles.filter(|it| it.id != old.owner).map(note));
         }

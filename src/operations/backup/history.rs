@@ -29,7 +29,7 @@ pub(super) async fn source_log(logs: &Logs, head: &Head) -> Result<Arc<Log>> {
     let Some(log) = logs.wake(head.cluster).await else {
         return Err(match logs.node.catalog().cluster(head.cluster) {
             _ if head.group != logs.node.group() => {
-                unreachable("the backup was not made from the log of this group of nodes")
+                unreachable("the backup was not made from the log of this cluster")
             }
             Some(_) => unreachable(format!(
                 "the log of \"{}\" is not on node {}",
@@ -64,11 +64,11 @@ pub(super) fn check_reach(log: &Log, head: &Head, at: i64, now: i64) -> Result<I
     let last_write = state.cluster.as_ref().map(|it| it.last_write);
     let is_unchanged = last_write.is_some_and(|it| it <= head.index);
     Err(if at < head.time {
-        unreachable(format!("the backup is of a later moment, {made}"))
+        unreachable(format!("the backup was made at a later time, {made}"))
     } else if at > now {
         unreachable(format!("it is only {} on the leader", shown_time(now)))
     } else if head.group != log.node.group() || !is_in_log || head.index > state.applied {
-        unreachable("the backup was not made from the log of this group of nodes")
+        unreachable("the backup was not made from the log of this cluster")
     } else if head.lacks_imports {
         unreachable("the backup was made while a source was imported or followed")
     } else if is_unchanged {
@@ -186,6 +186,6 @@ pub(super) fn sequence_values(
 }
 
 fn unreachable(reason: impl std::fmt::Display) -> Error {
-    let message = format!("cannot restore to that moment: {reason}");
+    let message = format!("cannot restore to that point in time: {reason}");
     Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }

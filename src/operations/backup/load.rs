@@ -121,7 +121,7 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -
 fn replica_notes(cluster: &ClusterState) -> Vec<String> {
     let mut notes = Vec::new();
     if cluster.replicas.values().any(|it| it.location.is_remote()) {
-        notes.push("the tables in joined databases are new: privileges, indexes and views that you had added there must be created again".to_owned());
+        notes.push("the tables in external replicas are new: privileges, indexes and views that you had added there must be created again".to_owned());
     }
     let behind = cluster
         .replicas

@@ -71,7 +71,7 @@ impl RestoreTarget {
         let refuse = |message: String| Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         // The head of a backup can name any data cluster, and so ask for the log of any.
         if restore.at.is_some() && !is_admin(user) {
-            return refuse("only admins may restore to a moment from the log".to_owned());
+            return refuse("only admins may restore to a point in time from the log".to_owned());
         }
         let wanted = restore.cluster.as_str();
         match catalog.clusters_named(wanted, user).as_slice() {

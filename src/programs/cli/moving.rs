@@ -327,7 +327,7 @@ fn next(state: &Json) -> &'static str {
             "point the application at that database. Once it works there, drop the data cluster."
         }
         _ if !source["error"].is_null() => {
-            "mend the error above; the step is tried again. `remove` gives it up."
+            "fix the error above; the step is retried. `remove` abandons it."
         }
         _ => "wait; `pyql status --watch` shows the progress.",
     }

@@ -19,7 +19,7 @@ What this may cost:
 - Writes that only the lost nodes had are gone, even if they were acknowledged.
   Sequences may return their values again.
 - Writes whose clients got no answer, or 08007, may take effect.
-- A joined database that has later writes than this node is copied afresh. The rows in which it
+- An external replica that has later writes than this node is overwritten. The rows in which it
   differs are kept first (SELECT * FROM pyql.differences). To keep all of it, back it up now.
 ";
 
@@ -29,10 +29,10 @@ const CLUSTER_COSTS: &str = "\
 ";
 
 const GROUP_COSTS: &str = "\
-- Changes of users and rights that only the lost nodes had are gone too: revoked rights and
-  old passwords may work again.
+- Changes of users and privileges that only the lost nodes had are gone too: revoked privileges
+  and old passwords may work again.
 - The removed nodes refuse clients once they reach this one. If most of them run and cannot reach
-  it, or have removed it, they go on as a second group. Keep them stopped, or empty their data
+  it, or have removed it, they go on as a second cluster. Keep them stopped, or empty their data
   directories.
 ";
 
@@ -102,7 +102,7 @@ impl Recover {
                 "\nThe members have changed meanwhile, so this was done instead:\n{done}"
             ));
         }
-        print("\nThe database is served again in a moment, and then gets new members.\n");
+        print("\nThe database is served again shortly, and then gets new members.\n");
         Ok(())
     }
 
@@ -168,8 +168,8 @@ fn explained(source: RecoverySource) -> &'static str {
              and any damage to its rows remains"
         }
         RecoverySource::Joined => {
-            "continues from its joined databases. If all are ahead of the log, it is not served: \
-             drop it, which leaves them their tables, and let one of them found it again"
+            "continues from its external replicas. If all are ahead of the log, it is not served: \
+             drop the database (the replicas keep their tables), then import one replica again"
         }
         RecoverySource::Elsewhere => {
             "CANNOT BE SERVED: none of its nodes answers. If one exists, start it before the recovery"

@@ -155,7 +155,7 @@ impl GroupMembership {
             _ => {
                 let message = format!("there is no node in {}", self.data.display());
                 let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
-                Err(error.hint("Found a group with --init, or join one with --join URL."))
+                Err(error.hint("Create a cluster with --init, or join one with --join URL."))
             }
         }
     }
@@ -237,7 +237,7 @@ fn usable(runtime: &Runtime, data: &Path, joining: &Bootstrap) -> Result<Option<
         }
         Bootstrap::Join { .. } => None,
         _ => Some(
-            "If the group has other nodes, start this one with --join URL: it joins as a new node.",
+            "If the cluster has other nodes, start this node with --join URL: it joins as a new node.",
         ),
     };
     if let Some(hint) = hint {
@@ -296,7 +296,7 @@ async fn join(
         .map_err(|error| Error::unavailable(format!("{url} does not admit this node: {error}")))?;
     if admission.format < Format::OLDEST {
         let message =
-            format!("the group at {url} runs pyql 0.3 or older, which this version cannot join");
+            format!("the cluster at {url} runs pyql 0.3 or older, which this version cannot join");
         let detail = format!(
             "It has registered this node. Undo that with CALL pyql.remove_node({}).",
             admission.id

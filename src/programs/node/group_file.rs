@@ -52,7 +52,7 @@ impl GroupFile {
         let id = self.id;
         let log = data.join("log");
         if self.is_removed() {
-            return Some(format!("node {id} was removed from its group"));
+            return Some(format!("node {id} was removed from its cluster"));
         }
         if runtime.disk().exists(&data.join(SHORTENED)) {
             return Some(format!(

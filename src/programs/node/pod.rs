@@ -141,7 +141,7 @@ impl Pod {
         }
         match obstacles.is_empty() {
             true if is_blank && self.ordinal == 0 => Ok(None),
-            true => Err(Error::unavailable("no other pod is a member of a group")),
+            true => Err(Error::unavailable("no other pod is a member of a cluster")),
             false => Err(Error::unavailable(obstacles.join("; "))),
         }
     }
@@ -149,7 +149,7 @@ impl Pod {
     /// Answers probes and other pods, one at a time, while this pod waits to join.
     async fn answer_meanwhile(&self, listener: &TcpListener, is_blank: bool) -> Infallible {
         let answer = move |request: Request<hyper::body::Incoming>| {
-            let body = json!({"uuid": "", "blank": is_blank, "message": "the node has not joined a group yet"});
+            let body = json!({"uuid": "", "blank": is_blank, "message": "the node has not joined a cluster yet"});
             let (status, body) = match request.uri().path() {
                 NODE => (StatusCode::OK, body.to_string()),
                 "/metrics" => (

@@ -50,8 +50,12 @@ pub async fn recover(
 ) -> Result<Recovery> {
     memory::install();
     let group_file = GroupFile::read(runtime, data)?;
-    let group_file = group_file
-        .ok_or_else(|| refused(format!("there is no node of a group in {}", data.display())))?;
+    let group_file = group_file.ok_or_else(|| {
+        refused(format!(
+            "there is no node of a cluster in {}",
+            data.display()
+        ))
+    })?;
     let _lock = open_directory(data, runtime)?;
     set_timeout_scale(last_timeout_scale(data, runtime)?);
     if let Some(obstacle) = group_file.obstacle(runtime, data) {

@@ -70,7 +70,7 @@ impl GroupMembership {
             () = self.follow_catalog(parts, peers) => {}
             () = exchanging => {}
         }
-        tracing::error!(node = %self.node, "this node was removed from its group, and refuses clients");
+        tracing::error!(node = %self.node, "this node was removed from its cluster, and refuses clients");
         parts.logs.node.note_removal();
     }
 

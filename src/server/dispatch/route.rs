@@ -151,7 +151,7 @@ impl Routing<'_> {
         }
         joined.retain(|it| it.weight > 0);
         if joined.is_empty() {
-            return Route::fixed(own, Some("the joined databases have the weight 0"));
+            return Route::fixed(own, Some("the external replicas have weight 0"));
         }
         let Some(query) = self.movable else {
             return Route::fixed(own, Some("this read stays on the node"));

@@ -126,7 +126,7 @@ async fn group(http: Http, _: AdminWithoutQuorum) -> Result<Response, Failure> {
 pub(super) fn refuse_if_removed(http: &Http) -> Result<(), Failure> {
     let services = &http.services;
     if services.group.log.node.removed().is_cancelled() {
-        let message = format!("node {} was removed from its group", services.node());
+        let message = format!("node {} was removed from its cluster", services.node());
         return Err(Failure::read(&Error::unavailable(message)));
     }
     Ok(())

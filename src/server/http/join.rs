@@ -222,7 +222,7 @@ async fn set_embedded(
     let message = if embedded {
         format!("the nodes keep replicas of cluster {name}")
     } else {
-        format!("cluster {name} lives on joined databases alone")
+        format!("cluster {name} has only external replicas")
     };
     Ok(ok(&json!({ "message": message })))
 }

@@ -40,7 +40,7 @@ pub(super) fn routes() -> Router {
 /// Fails on a node that was removed, which no longer hears of the group.
 pub(super) async fn own_status(http: Http, KnownUser(user): KnownUser) -> Response {
     if http.services.group.log.node.removed().is_cancelled() {
-        let message = format!("node {} was removed from its group", http.services.node());
+        let message = format!("node {} was removed from its cluster", http.services.node());
         return Failure::read(&Error::unavailable(message)).into_response();
     }
     let services = &http.services;

@@ -129,7 +129,7 @@ impl Host {
         if fits || self.replicas.contains_key(&id) {
             return Ok(());
         }
-        let message = "the node has no memory for further replicas";
+        let message = "the node has no memory for more replicas";
         if !self.has_warned_of_memory.swap(true, Ordering::Relaxed) {
             tracing::error!(
                 open,

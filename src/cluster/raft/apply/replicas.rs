@@ -83,7 +83,7 @@ impl CommandMachine {
     ) -> Result<()> {
         if self.cluster.is_some() || replicas.is_empty() {
             return Err(Error::internal(
-                "a data cluster is founded once, with a replica",
+                "a data cluster is created once, with a replica",
             ));
         }
         for (id, endpoint, node) in replicas {

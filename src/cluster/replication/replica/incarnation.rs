@@ -217,7 +217,7 @@ impl IncarnationCheck<'_> {
             false if handle.endpoint.queries() == QueryMode::FetchRows => format!(
                 "Its last replica is older than the log, which begins behind entry {needed}. Stop the \
                  agent at {location} and restore a backup that has applied that entry, or drop the \
-                 database (DROP DATABASE {name}) and let the old tables found it again."
+                 database (DROP DATABASE {name}) and import the old tables again."
             ),
             false => format!(
                 "The files of its replicas are lost, and the log begins only behind entry {needed}. \

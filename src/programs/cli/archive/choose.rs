@@ -52,7 +52,7 @@ pub(super) async fn choose(
         return Err(ambiguous(archives, target).await);
     }
     let missing = || {
-        invalid_argument("the archive has no such databases at that moment")
+        invalid_argument("the archive has no such databases at that point in time")
             .hint("pyql archive list shows what it has.")
     };
     found.pop().ok_or_else(|| failure.unwrap_or_else(missing))
@@ -91,7 +91,7 @@ pub(super) async fn ambiguous(archives: &[Archive], target: Uuid) -> Error {
             describe(archive, target)
         ));
     }
-    invalid_argument("the store has the archives of several groups; choose one with --group")
+    invalid_argument("the store has the archives of several clusters; choose one with --group")
         .detail(choices.join(" "))
         .hint("Nothing was changed. pyql archive list shows their databases.")
 }

@@ -116,7 +116,7 @@ impl Restore {
         {
             let now = shown_time(now);
             return Err(invalid_argument(format!(
-                "that moment is still to come: the cluster time is {now}"
+                "that point in time is in the future: the cluster time is {now}"
             )));
         }
         if let Some(name) = name
@@ -173,7 +173,7 @@ impl Wanted {
                 })])
             }
             [] => Err(no_database(name)
-                .hint("A database that was dropped needs --at with a moment before that.")),
+                .hint("To restore a dropped database, set --at to a time before it was dropped.")),
             _ => Err(invalid_argument(format!(
                 "several users had a database {name}; name it OWNER/{name}"
             ))),
@@ -186,7 +186,9 @@ impl Wanted {
 }
 
 fn no_database(name: &str) -> Error {
-    invalid_argument(format!("the archive has no database {name} at that moment"))
+    invalid_argument(format!(
+        "the archive has no database {name} at that point in time"
+    ))
 }
 
 /// A database with the plan to restore it, or with the reason why it cannot be restored.
@@ -381,7 +383,7 @@ impl Restoring<'_> {
         say_restored(&name, time);
         if !cluster.joined.is_empty() {
             say(&format!(
-                "note: {name} had joined databases; they must join again, empty"
+                "note: {name} had external replicas; empty them and let them join again"
             ));
         }
         Ok(())

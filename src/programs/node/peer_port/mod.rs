@@ -185,7 +185,7 @@ impl PeerServer {
         {
             tracing::error!(
                 %caller,
-                "this node may have founded a second cluster: a node expects a member of another \
+                "this node may have created a second cluster: a node expects a member of another \
                  cluster at this address. {SECOND_CLUSTER_ADVICE}"
             );
         }
@@ -244,7 +244,7 @@ impl PeerServer {
 
     async fn answer_request(&self, request: Request<Incoming>, caller: NodeId) -> Response {
         if self.is_removed(caller) {
-            let error = Error::unavailable(format!("node {caller} was removed from its group"));
+            let error = Error::unavailable(format!("node {caller} was removed from its cluster"));
             return Failure::read(&error).into_response();
         }
         let http = self.http.clone();

@@ -91,7 +91,7 @@ pub(super) fn archive(page: &mut MetricsPage, services: &GroupServices) {
     );
     flag(
         "archive_other_cluster",
-        "Whether this cluster was founded although its store has the archive of another cluster",
+        "Whether this cluster was created although its store has the archive of another cluster",
         services.catalog().archive.other_cluster.is_some(),
     );
     let vitals = ArchiveVitals::of(services);
