@@ -4,6 +4,7 @@
 
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rusqlite::Connection;
@@ -275,7 +276,7 @@ pub(crate) async fn two_damaged_replicas_are_told_apart(data: &Path) -> Vec<Stri
 
 /// With two replicas, the one that has been in sync for longer wins. The
 /// differing rows of the other are kept for the operator, and the third
-/// divergence within an hour quarantines it.
+/// divergence within an hour quarantines it until `pyql replicas repair`.
 pub(crate) async fn a_lost_tie_keeps_the_differing_rows(data: &Path) -> Vec<String> {
     let sandbox = Sandbox::with(data, &["--replicas", "2"].map(str::to_owned));
     let client = sandbox.client().await;
@@ -313,7 +314,28 @@ pub(crate) async fn a_lost_tie_keeps_the_differing_rows(data: &Path) -> Vec<Stri
             wrong.push(format!("kept after fact {fact}: {kept:?}"));
         }
     }
+    wrong.extend(command_ends_quarantine(&sandbox, &client).await);
     wrong
+}
+
+/// Repairs the quarantined replica with `pyql replicas repair`.
+async fn command_ends_quarantine(sandbox: &Sandbox, client: &Client) -> Option<String> {
+    let query = "SELECT id::text FROM pyql.replicas WHERE state = 'quarantined'";
+    let row = client.query_one(query, &[]).await;
+    let id: String = row.expect("one replica is quarantined").get(0);
+    let output = Command::new(crate::program())
+        .args(["replicas", "repair", "demo/company", &id, "--yes"])
+        .envs([("PYQL_USER", "admin"), ("PYQL_PASSWORD", "abcd1234")])
+        .env("PYQL_URL", sandbox.url())
+        .output()
+        .expect("pyql starts");
+    if !output.status.success() || !comes_to(client, "in_sync").await {
+        let states = replicas::states(client).await;
+        return Some(format!(
+            "after pyql replicas repair: {states:?}, {output:?}"
+        ));
+    }
+    facts_are_right(client).await
 }
 
 async fn comes_to(client: &Client, state: &str) -> bool {
