@@ -31,6 +31,7 @@ impl FailureStreak {
             index,
             transaction,
             message,
+            refusal: None,
         }
     }
 }
@@ -42,6 +43,17 @@ pub fn failed(error: StorageError) -> Fault {
         StorageError::Locked { reason, change } => Fault::Locked {
             message: reason.message,
             change,
+        },
+        StorageError::Refused {
+            index,
+            transaction,
+            message,
+            failure,
+        } => Fault::Poisoned {
+            index,
+            transaction,
+            message,
+            refusal: Some(failure),
         },
         error => Fault::Failed(error.to_string()),
     }

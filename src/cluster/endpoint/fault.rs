@@ -2,6 +2,7 @@
 
 use pyql_macros::Msgpack;
 use pyql_types::id::{Incarnation, Index, Term, TransactionId};
+use pyql_types::write::Failure;
 use serde::{Deserialize, Serialize};
 
 use crate::ReplicaPosition;
@@ -42,7 +43,7 @@ pub enum Fault {
         /// The log entry and transaction of the blocked schema change; `None` for other work.
         change: Option<(Index, TransactionId)>,
     },
-    /// One transaction has failed several times in a row.
+    /// One transaction has failed several times in a row, or a source refuses it.
     #[error("transaction {transaction} failed: {message}")]
     Poisoned {
         /// The log entry that has the transaction.
@@ -51,6 +52,9 @@ pub enum Fault {
         transaction: TransactionId,
         /// The error text, for operators.
         message: String,
+        /// The error for the client, if a source refuses the transaction and has kept nothing of it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        refusal: Option<Box<Failure>>,
     },
 }
 

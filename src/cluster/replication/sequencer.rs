@@ -234,6 +234,16 @@ impl SequencerTask {
 
     /// Waits until the replicas have applied enough of the log.
     async fn wait_for_replicas(&self, stop: &CancellationToken) {
+        // The source may still refuse an earlier leader's schema change, so nothing may build on it.
+        let change = self
+            .replicas
+            .definition()
+            .and_then(|it| it.undo.as_ref().map(|undo| undo.index));
+        if let Some(index) = change.filter(|it| *it > self.replicas.stable())
+            && self.replicas.source().is_some()
+        {
+            self.wait_until_applied(index).await;
+        }
         let mut stable = self.replicas.stable_watch();
         let near = |stable: &Index| self.last_entry.0 <= stable.0.saturating_add(UNAPPLIED_MAX);
         let mut stalled = self.replicas.health.stalled_watch();

@@ -225,6 +225,18 @@ pub trait WriteConnection: Send {
     /// Writes the changed rows and side table entries of one table in the open transaction.
     async fn write(&mut self, changes: &TableChanges) -> Result<()>;
 
+    /// Like [`WriteConnection::write`]. A database that [may refuse](WriteConnection::may_refuse)
+    /// rows reports that in this call.
+    async fn write_now(&mut self, changes: &TableChanges) -> Result<()> {
+        self.write(changes).await
+    }
+
+    /// Whether the database can make the open transaction fail on all replicas: its tables are
+    /// adopted, and no part of the transaction is committed.
+    fn may_refuse(&self) -> bool {
+        false
+    }
+
     /// Called before the steps of a schema entry, which is alone in its transaction.
     async fn begin_steps(&mut self, _before: &Schema, _steps: &[DdlBatch<'_>]) -> Result<()> {
         Ok(())

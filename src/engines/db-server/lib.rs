@@ -14,6 +14,7 @@ mod hash;
 pub mod pages;
 pub mod pooler;
 pub mod query;
+mod refusal;
 pub mod snapshot;
 pub mod tls;
 pub mod writer;

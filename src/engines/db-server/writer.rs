@@ -32,6 +32,7 @@ use super::connection::{
 };
 use super::groups::{CHANGES_TOGETHER, groups};
 use super::pages::batches;
+use super::refusal::{attribute, single_groups};
 
 /// Called with a change before it becomes visible.
 pub type Announce<'a> = &'a mut (dyn FnMut(&PendingChange<'_>) + Send);
@@ -51,6 +52,8 @@ pub struct Writer {
     unsettled: bool,
     /// Whether the stored position or schema is unusable. Only a copy repairs that.
     is_damaged: bool,
+    /// Whether the delivery is being repeated to find the transaction that the source refuses.
+    seeks_refusal: bool,
     cluster: Option<ClusterId>,
     recent: Arc<ChangeHistory>,
 }
@@ -98,6 +101,7 @@ impl Writer {
             unflushed: None,
             durable: born,
             unsettled: false,
+            seeks_refusal: false,
             is_damaged,
         };
         writer.durable().await?;
@@ -225,7 +229,14 @@ impl Writer {
         self.settle().await?;
         self.expect_intact()?;
         self.unsettled = true;
+        self.seeks_refusal = false;
         let mut done = self.apply_batch(batch, announce).await;
+        if self.session.may_refuse() && done.as_ref().is_err_and(|it| it.data_error().is_some()) {
+            self.settle().await?;
+            self.expect_intact()?;
+            (self.unsettled, self.seeks_refusal) = (true, true);
+            done = self.apply_batch(batch, announce).await;
+        }
         match &mut done {
             Ok(_) => self.unsettled = false,
             Err(failure) => {
@@ -287,9 +298,18 @@ impl Writer {
             touched: BTreeMap::new(),
             rewritten: Vec::new(),
         };
-        for group in groups(entries) {
+        let divided = if self.seeks_refusal {
+            single_groups(entries)
+        } else {
+            groups(entries)
+        };
+        for group in divided {
             match group[..] {
                 [entry] if entry.is_schema() => self.change_schema(&entry, &mut run).await?,
+                [entry] if self.seeks_refusal => {
+                    let done = self.transactions(&group, &mut run).await;
+                    done.map_err(|error| attribute(error, &entry))?;
+                }
                 _ => self.transactions(&group, &mut run).await?,
             }
         }
@@ -411,7 +431,10 @@ impl Writer {
             then,
             chunks,
         };
-        let applied = self.steps(&work, run).await;
+        let mut applied = self.steps(&work, run).await;
+        if self.session.may_refuse() {
+            applied = applied.map_err(|error| attribute(error, entry));
+        }
         let applied = applied.map_err(|error| match error {
             StorageError::Failed(Reason { message, .. }) => StorageError::Transaction {
                 index: entry.index,
@@ -575,7 +598,11 @@ impl Writer {
         for table in tables {
             let changes = self.partial.changes(table)?;
             run.touched.entry(table).or_default().add(&changes);
-            self.session.write(&changes).await?;
+            if self.seeks_refusal {
+                self.session.write_now(&changes).await?;
+            } else {
+                self.session.write(&changes).await?;
+            }
         }
         self.partial.clear()
     }

@@ -3,10 +3,10 @@
 use pyql_base::error::{Error, SqlState};
 use pyql_base::invariant::Violation;
 use pyql_types::id::{Index, TransactionId};
+use pyql_types::write::Failure;
 
-/// The reason why the engine could not complete an operation. It is never
-/// caused by a client's statement, and the open transaction has been rolled
-/// back.
+/// The reason why the engine could not complete an operation. The open transaction has been rolled
+/// back. Only [`StorageError::Refused`] is caused by a client's statement.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum StorageError {
     /// The entries do not follow the replica's applied index.
@@ -39,6 +39,18 @@ pub enum StorageError {
         /// The database's description of the failure.
         message: String,
     },
+    /// A source refuses a row or a schema change of this transaction, and has kept nothing of it.
+    #[error("{message}")]
+    Refused {
+        /// The log entry that contains the transaction.
+        index: Index,
+        /// The transaction that is to fail on all replicas.
+        transaction: TransactionId,
+        /// The text for the source's owner, which may quote rows.
+        message: String,
+        /// The error for the transaction's client.
+        failure: Box<Failure>,
+    },
 }
 
 impl From<Violation> for StorageError {
@@ -55,6 +67,8 @@ pub struct Reason {
     pub message: String,
     /// `None` for errors such as a broken connection, which the database has not reported itself.
     pub code: Option<ErrorCode>,
+    /// The error as a client would get it, if the database has rejected a statement.
+    pub failure: Option<Box<Failure>>,
 }
 
 /// Identifies an error in the terms of the engine that reported it.
@@ -74,6 +88,15 @@ impl Reason {
         Reason {
             message: message.into(),
             code: Some(code),
+            failure: None,
+        }
+    }
+
+    /// Adds the error for a client whose transaction turns out to be the cause.
+    pub fn for_client(self, error: impl Into<Failure>) -> Reason {
+        Reason {
+            failure: Some(Box::new(error.into())),
+            ..self
         }
     }
 }
@@ -83,6 +106,7 @@ impl From<String> for Reason {
         Reason {
             message,
             code: None,
+            failure: None,
         }
     }
 }
@@ -125,14 +149,58 @@ impl StorageError {
 
     /// The code of the error's [`Reason`], if it has one.
     pub fn code(&self) -> Option<ErrorCode> {
+        self.reason()?.code
+    }
+
+    /// Returns the error for the client if the database has refused the values of a row.
+    pub fn data_error(&self) -> Option<&Failure> {
+        let failure = self.reason()?.failure.as_deref();
+        failure.filter(|it| cause_of(it) == Cause::Data)
+    }
+
+    /// Returns the error for the client if rows, objects or locks are in the way of a schema change.
+    pub fn schema_error(&self) -> Option<&Failure> {
+        let failure = self.reason()?.failure.as_deref();
+        failure.filter(|it| cause_of(it) != Cause::Database)
+    }
+
+    fn reason(&self) -> Option<&Reason> {
         match self {
             StorageError::Tampered(reason)
             | StorageError::Failed(reason)
-            | StorageError::Locked { reason, .. } => reason.code,
+            | StorageError::Locked { reason, .. } => Some(reason),
             StorageError::WrongPosition
             | StorageError::Unreadable(_)
-            | StorageError::Transaction { .. } => None,
+            | StorageError::Transaction { .. }
+            | StorageError::Refused { .. } => None,
         }
+    }
+}
+
+/// What has made a database reject a statement.
+#[derive(PartialEq)]
+enum Cause {
+    /// The values of a row.
+    Data,
+    /// The definitions of objects, or locks on them.
+    Objects,
+    /// The state of the database, the server or the connection.
+    Database,
+}
+
+/// Functions in checks and indexes can raise any SQLSTATE, so an unknown class means the data.
+fn cause_of(failure: &Failure) -> Cause {
+    let state = std::str::from_utf8(&failure.state).unwrap_or_default();
+    match (state, state.get(..2).unwrap_or_default()) {
+        // pyql's own checks of the position and of ownership raise 23000.
+        ("23000" | "XX001" | "XX002", _) => Cause::Database,
+        // Types such as ltree report invalid input like this.
+        ("42601" | "42622", _) => Cause::Data,
+        ("40P01", _) | (_, "0A" | "2B" | "3F" | "42" | "55") => Cause::Objects,
+        (_, "" | "08" | "25" | "26" | "28" | "3B" | "3D" | "40" | "53" | "57" | "58" | "72") => {
+            Cause::Database
+        }
+        _ => Cause::Data,
     }
 }
 

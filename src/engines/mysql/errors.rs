@@ -1,5 +1,6 @@
 //! The server's errors, by their numbers.
 
+use pyql_base::error::{Error, SqlState};
 use pyql_engine::{ErrorCode, Reason, StorageError};
 
 /// The server's errors for a lock that was not granted in time, and for a deadlock.
@@ -47,10 +48,37 @@ pub(crate) fn storage_error(error: mysql_async::Error) -> StorageError {
         other => return StorageError::failed(other.to_string()),
     };
     let message = format!("{} (MySQL error {})", found.message, found.code);
-    let reason = Reason::new(message, ErrorCode::Mysql(found.code));
+    let mut reason = Reason::new(message.clone(), ErrorCode::Mysql(found.code));
+    if let Some(state) = client_state(&found) {
+        reason = reason.for_client(Error::new(state, message));
+    }
     match found.code {
         code if LOCKED.contains(&code) => StorageError::locked(reason),
         code if TAMPERED.contains(&code) => StorageError::tampered(reason),
         _ => StorageError::failed(reason),
     }
+}
+
+/// PostgreSQL's SQLSTATE for an error that a row or a schema change can cause.
+fn client_state(error: &mysql_async::ServerError) -> Option<SqlState> {
+    Some(match error.code {
+        1062 | 1586 => SqlState::UNIQUE_VIOLATION,
+        1048 | 1263 => SqlState::NOT_NULL_VIOLATION,
+        1451 | 1452 => SqlState::FOREIGN_KEY_VIOLATION,
+        // The first is for a row without a partition.
+        1526 | 3819 | 4025 => SqlState::CHECK_VIOLATION,
+        1406 | 3907 => SqlState::STRING_DATA_RIGHT_TRUNCATION,
+        1264 | 1690 | 3752 => SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
+        1365 => SqlState::DIVISION_BY_ZERO,
+        // A key, a row or a computed value is too large.
+        1071 | 1118 | 1301 | 1709 | 3905 | 3906 => SqlState::PROGRAM_LIMIT_EXCEEDED,
+        // A value cannot be converted for its column or an index.
+        1265 | 1267 | 1270 | 1300 | 1366 | 1411 | 1918 | 1977 | 3643 | 3751 | 3854 | 3988 => {
+            SqlState::DATA_EXCEPTION
+        }
+        1061 | 1826 => SqlState::DUPLICATE_OBJECT,
+        code if LOCKED.contains(&code) => SqlState::LOCK_NOT_AVAILABLE,
+        _ if error.state.starts_with("22") => SqlState::DATA_EXCEPTION,
+        _ => return None,
+    })
 }

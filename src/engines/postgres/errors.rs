@@ -2,6 +2,7 @@
 
 use pyql_base::error::SqlState;
 use pyql_engine::{ErrorCode, Reason, StorageError};
+use pyql_types::write::Failure;
 use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;
 
@@ -42,6 +43,16 @@ pub(crate) fn storage_error(error: tokio_postgres::Error) -> StorageError {
     let code = found.code().code();
     let detail = detail.unwrap_or_default();
     let reason = reason(&format!("{}{detail}", found.message()), state_named(code));
+    let reason = reason.for_client(Failure {
+        state: state_named(code).0,
+        message: found.message().to_owned(),
+        // It can quote rows and columns that the client may not read.
+        detail: None,
+        table: found.table().map(str::to_owned),
+        schema: found.schema().map(str::to_owned),
+        column: found.column().map(str::to_owned),
+        constraint: found.constraint().map(str::to_owned),
+    });
     // Every write was checked before. If a table or column is missing or has
     // another type, or a constraint is violated, another program has
     // changed the tables.

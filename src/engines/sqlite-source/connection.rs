@@ -6,13 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pyql_base::error::{Error, SqlState};
 use pyql_base::runtime::{FileLock, Runtime, Task};
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
-use pyql_engine::StorageError;
+
 use pyql_engine::ownership::ObjectName;
 use pyql_engine::source::message::Position;
+use pyql_engine::{Reason, StorageError};
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Capture, Queries};
 use pyql_source::layout::{StoredColumn, Syntax};
@@ -20,7 +22,7 @@ use pyql_types::{Row, row_bytes};
 use rusqlite::config::DbConfig;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::functions::FunctionFlags;
-use rusqlite::{Batch, Connection, ErrorCode, OpenFlags};
+use rusqlite::{Batch, Connection, ErrorCode, OpenFlags, ffi};
 use tokio::sync::mpsc;
 
 use super::values;
@@ -82,12 +84,30 @@ fn lacks_counters(error: &rusqlite::Error) -> bool {
 /// function and [`lacks_counters`] have to read its message.
 pub(super) fn storage_error(error: rusqlite::Error) -> StorageError {
     let message = error.to_string();
+    let refusal =
+        |state| Reason::from(message.clone()).for_client(Error::new(state, message.clone()));
     match error.sqlite_error_code() {
-        Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => StorageError::locked(message),
+        Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => {
+            StorageError::locked(refusal(SqlState::LOCK_NOT_AVAILABLE))
+        }
         Some(ErrorCode::ConstraintViolation | ErrorCode::TypeMismatch) => {
+            let state = match error.sqlite_error().map(|it| it.extended_code) {
+                Some(ffi::SQLITE_CONSTRAINT_UNIQUE | ffi::SQLITE_CONSTRAINT_PRIMARYKEY) => {
+                    SqlState::UNIQUE_VIOLATION
+                }
+                Some(ffi::SQLITE_CONSTRAINT_NOTNULL) => SqlState::NOT_NULL_VIOLATION,
+                Some(ffi::SQLITE_CONSTRAINT_CHECK) => SqlState::CHECK_VIOLATION,
+                _ => SqlState::DATA_EXCEPTION,
+            };
+            StorageError::tampered(refusal(state))
+        }
+        _ if message.contains("no such ") || message.contains("has no column") => {
             StorageError::tampered(message)
         }
-        _ if message.contains("no such ") => StorageError::tampered(message),
+        // The first is the code of a function that fails in an index or a check.
+        Some(ErrorCode::Unknown | ErrorCode::TooBig) => {
+            StorageError::failed(refusal(SqlState::DATA_EXCEPTION))
+        }
         _ => StorageError::failed(message),
     }
 }

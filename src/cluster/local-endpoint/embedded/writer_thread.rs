@@ -411,9 +411,9 @@ impl WriterThread {
                 Fault::Tampered(what.message)
             }
             StorageError::Failed(Reason { message, .. }) => Fault::Failed(message),
-            StorageError::Unreadable(_) | StorageError::Locked { .. } => {
-                Fault::Failed(error.to_string())
-            }
+            StorageError::Unreadable(_)
+            | StorageError::Locked { .. }
+            | StorageError::Refused { .. } => Fault::Failed(error.to_string()),
             StorageError::Transaction {
                 index,
                 transaction,

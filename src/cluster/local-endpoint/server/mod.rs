@@ -297,9 +297,10 @@ impl ServerEndpoint {
                 transaction,
                 message,
             } => state.failures.failed(index, transaction, message),
-            StorageError::Locked { .. } | StorageError::Failed(_) | StorageError::Unreadable(_) => {
-                failed(error)
-            }
+            StorageError::Refused { .. }
+            | StorageError::Locked { .. }
+            | StorageError::Failed(_)
+            | StorageError::Unreadable(_) => failed(error),
         }
     }
 

@@ -188,7 +188,7 @@ impl ChunkComparer<'_> {
             let position = status.position.filter(|_| status.leaving.is_none())?;
             let incarnation = replica.incarnation;
             Some(ComparedReplica {
-                reporter: Reporter::of(replica, position.applied),
+                reporter: Reporter::of(&definition, replica, position.applied),
                 incarnation: incarnation.filter(|known| *known == position.incarnation)?,
                 is_in_sync,
                 handle,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use pyql_base::error::SqlState;
 use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::{Replica, ReplicaLocation, ReplicaState};
 use pyql_endpoint::{Apply, ApplyResult, DeliveryContent, Fault, QueryMode, ReplicaPosition};
@@ -21,6 +22,7 @@ use super::position::PositionCheck;
 use super::repair::Repair;
 use super::request::DeliveryBuilder;
 use super::skip::{FailureScope, Skipper};
+use super::source_first::SourceFirst;
 use super::{ReplicaHandle, Replicas};
 
 /// The interval at which an idle replica gets a delivery without entries, which
@@ -167,6 +169,9 @@ impl Sender {
         if replica.incarnation != Some(position.incarnation) {
             return self.incarnation_check().run(&position).await;
         }
+        self.source_first()
+            .await_turn(position.applied, TICK.get())
+            .await;
         let more = self.deliver(&position, replica).await;
         // A delivery that failed for good has cleared the position.
         if self.handle.status().position.is_some() {
@@ -261,12 +266,19 @@ impl Sender {
             status.last_reported = Some(position.applied);
             status.position = Some(position);
         });
+        if replicas.is_source(handle.id) {
+            replicas.source_progress.moved.notify_waiters();
+        }
     }
 
     /// Sends the entries that the replica lacks, or only a lease. Returns
     /// `true` if it lacks more.
     pub(super) async fn deliver(&self, position: &ReplicaPosition, replica: &Replica) -> bool {
         let replicas = &self.replicas;
+        let source = self.source_first().source();
+        let held_since = source
+            .filter(|_| replica.state == ReplicaState::InSync)
+            .map(|it| it.1);
         let (request, more) = match self.deliveries().build(position, replica).await {
             Ok(prepared) => prepared,
             // The missing entries were compacted away, so only a copy can help.
@@ -274,7 +286,7 @@ impl Sender {
                 return self.fail_permanently(error.to_string(), true).await;
             }
             // An invariant is violated. Writes must not wait for a replica that gets no delivery.
-            Err(error) if error.state() == pyql_base::error::SqlState::INTERNAL_ERROR => {
+            Err(error) if error.state() == SqlState::INTERNAL_ERROR => {
                 return self.fail_permanently(error.to_string(), false).await;
             }
             // The fault is in our own log. The replica keeps its state, and the next step tries
@@ -290,7 +302,10 @@ impl Sender {
         }
         // This attempt may succeed, so other senders must not count the earlier failure towards a
         // skip.
-        self.handle.update(|status| status.poisoned = None);
+        self.handle.update(|status| {
+            status.poisoned = None;
+            status.held_since.take_if(|it| Some(*it) != held_since);
+        });
         let mut wait = RETRY_WAIT;
         let began = replicas.runtime.now();
         for attempt in 1.. {
@@ -301,6 +316,7 @@ impl Sender {
                     // Its first request for a lease is answered at once.
                     let has_asked = self.handle.update(|status| status.lease_request.is_some());
                     self.accept(&request, applied);
+                    self.handle.update(|status| status.held_since = held_since);
                     return more || !has_asked && !replicas.idle.is_idle();
                 }
                 Err(fault) => {
@@ -340,6 +356,9 @@ impl Sender {
             replicas.metrics.applied(self.handle.id.0, took);
             if applied.is_ok() {
                 self.lag().note_duration(took);
+                if self.source_first().holds_others() {
+                    self.source_first().note_duration(last_entry(request), took);
+                }
             }
         }
         applied
@@ -439,10 +458,8 @@ impl Sender {
 
     fn is_transient(&self, fault: &Fault) -> bool {
         match fault {
-            Fault::Failed(_)
-            | Fault::Poisoned { .. }
-            | Fault::Unreachable(_)
-            | Fault::PairedElsewhere(_) => true,
+            Fault::Poisoned { refusal, .. } => refusal.is_none(),
+            Fault::Failed(_) | Fault::Unreachable(_) | Fault::PairedElsewhere(_) => true,
             // Writes have already waited for a whole timeout.
             Fault::Abandoned(_) => false,
             Fault::WrongPosition(position) => {
@@ -479,7 +496,20 @@ impl Sender {
             Fault::Poisoned {
                 index,
                 transaction,
+                message,
+                refusal: Some(failure),
+            } => {
+                let is_locked = failure.sql_state() == SqlState::LOCK_NOT_AVAILABLE;
+                self.skipper()
+                    .skip_refused(index, transaction, *failure)
+                    .await
+                    || self.fail_permanently(message, !is_locked).await
+            }
+            Fault::Poisoned {
+                index,
+                transaction,
                 ref message,
+                refusal: None,
             }
             | Fault::Locked {
                 change: Some((index, transaction)),
@@ -590,6 +620,13 @@ impl Sender {
 
     pub(super) fn lag(&self) -> LagDetector<'_> {
         LagDetector {
+            replicas: &self.replicas,
+            handle: &self.handle,
+        }
+    }
+
+    pub(super) fn source_first(&self) -> SourceFirst<'_> {
+        SourceFirst {
             replicas: &self.replicas,
             handle: &self.handle,
         }

@@ -154,7 +154,10 @@ impl IncarnationCheck<'_> {
             .iter()
             .filter(|(_, position)| together(position.applied))
             .map(|(replica, position)| {
-                (Reporter::of(replica, position.applied), &position.checksum)
+                (
+                    Reporter::of(&definition, replica, position.applied),
+                    &position.checksum,
+                )
             })
             .collect();
         let divergent = minority(&reports, |a, b| a == b);

@@ -13,12 +13,17 @@ use pyql_endpoint::{Apply, Delivery, DeliveryContent, QueryMode};
 use pyql_types::id::Index;
 
 use super::deliver::{SILENT_MAX, last_entry};
+use super::source_first::SourceFirst;
 use super::{ReplicaHandle, Replicas};
 
 /// A delivery is abandoned if it takes longer than this and more than
 /// [`SLOWER_MAX`] times as long as on the fastest replica.
 const SLOW_MIN: Scaled = Scaled::from_secs(2);
 const SLOWER_MAX: f64 = 3.0;
+
+/// The timeout for a source to apply ordinary rows. It goes first, so no other replica shows how
+/// long they should take. Large transactions and schema changes may take any time.
+const SOURCE_SLOW_MIN: Scaled = Scaled::from_secs(10);
 
 /// This replaces [`SLOW_MIN`] for a schema change that only the other replicas have
 /// [built ahead](crate::builds).
@@ -97,7 +102,14 @@ pub(super) struct LagDetector<'a> {
     pub(super) handle: &'a Arc<ReplicaHandle>,
 }
 
-impl LagDetector<'_> {
+impl<'a> LagDetector<'a> {
+    fn source_first(self) -> SourceFirst<'a> {
+        SourceFirst {
+            replicas: self.replicas,
+            handle: self.handle,
+        }
+    }
+
     /// Records the duration of a delivery with entries.
     pub(super) fn note_duration(self, took: Duration) {
         let is_late = took > LATE_MIN.get()
@@ -152,6 +164,8 @@ impl LagDetector<'_> {
         let neighbours = &self.replicas.log.node.neighbours;
         match self.replicas.replica(self.handle.id).map(|it| it.location) {
             Some(ReplicaLocation::Embedded(node)) if !neighbours.is_quiet(node) => SLOW_MIN.get(),
+            // Without the source, nobody knows which rows it would refuse.
+            _ if self.source_first().holds_others() => SLOW_MIN.get(),
             _ => SILENT_MAX.get(),
         }
     }
@@ -194,7 +208,7 @@ impl LagDetector<'_> {
         let is_file = handle.endpoint.queries() == QueryMode::Run;
         match others.peek() {
             None => is_file,
-            Some(_) => others.any(|other| waits(&other)),
+            Some(_) => self.source_first().holds_others() || others.any(|other| waits(&other)),
         }
     }
 
@@ -224,6 +238,13 @@ impl LagDetector<'_> {
         if !counts || elapsed < least.get() {
             return None;
         }
+        if self.source_first().holds_others() {
+            let is_ordinary = |it: &Delivery| matches!(it.content, DeliveryContent::Batch(_));
+            let is_stuck =
+                elapsed >= SOURCE_SLOW_MIN.get() && request.entries.iter().all(is_ordinary);
+            return (builds || is_stuck).then_some(reason);
+        }
+        let source = self.source_first().source().map(|it| it.0);
         let upto = last_entry(request);
         let others = replicas.handles();
         let others = others.iter().filter(|other| other.id != handle.id);
@@ -235,10 +256,13 @@ impl LagDetector<'_> {
                     .position
                     .filter(|position| position.applied >= upto)
                     .is_some();
-                status
-                    .progressed_at
-                    .filter(|_| done)
-                    .map(|moved| moved.since(began))
+                status.progressed_at.filter(|_| done).map(|moved| {
+                    if source == Some(other.id) {
+                        self.source_first().source_duration()
+                    } else {
+                        moved.since(began)
+                    }
+                })
             })
             .min()?;
         (elapsed.as_secs_f64() > SLOWER_MAX * fastest.as_secs_f64()).then_some(reason)

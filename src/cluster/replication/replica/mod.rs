@@ -34,6 +34,7 @@ mod repair;
 mod request;
 mod results;
 mod skip;
+mod source_first;
 mod speculative;
 mod status;
 pub mod truncation;
@@ -102,6 +103,7 @@ pub struct Replicas {
     /// Held from the decision to skip a transaction, or to put a replica back in sync, until
     /// the log has it. Each of the two depends on the other.
     deciding: tokio::sync::Mutex<()>,
+    source_progress: source_first::SourceProgress,
     /// The index that idle replicas must reach, so that the log before it can be removed.
     to_pass: AtomicU64,
     tasks: TaskSet,
@@ -204,6 +206,7 @@ impl Replicas {
             acks: Acknowledgements::new(),
             health: Health::default(),
             deciding: tokio::sync::Mutex::default(),
+            source_progress: source_first::SourceProgress::default(),
             verification: Verification::default(),
             idle: IdleState::default(),
             to_pass: 0.into(),
@@ -397,7 +400,7 @@ impl Replicas {
                 .as_ref()
                 .map_or(Index(0), |position| position.applied);
             if replica.state == ReplicaState::InSync {
-                reporters.push(Reporter::of(replica, applied));
+                reporters.push(Reporter::of(definition, replica, applied));
             } else if status.leaving.map_or_else(
                 // The earlier leader may have been lost while it waited for the end of the lease.
                 || self.leases().may_have_earlier_lease(now),

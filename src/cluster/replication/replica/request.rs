@@ -34,20 +34,25 @@ impl DeliveryBuilder<'_> {
         replica: &Replica,
     ) -> Result<(Apply, bool)> {
         let replicas = self.replicas;
-        let target = *replicas.log.applied().borrow();
+        let logged = *replicas.log.applied().borrow();
         let after = self.resume_index(position);
-        // This must be read after the target, so that it covers every write up
+        // This must be read after `logged`, so that it covers every write up
         // to it.
         let definition = replicas.definition();
         let written = definition
             .as_ref()
-            .map_or(target, |definition| definition.last_write);
-        // A replica that catches up must not overtake the in-sync replicas, which may yet skip an
-        // entry. A limit beyond the last write restricts nothing.
-        let target = match self.sender.positions().catch_up_limit(replica) {
-            Some(limit) if limit < written => limit.max(after).min(target),
-            _ => target,
+            .map_or(logged, |definition| definition.last_write);
+        // No replica may overtake those that may yet skip an entry: the source, and for one that
+        // catches up, all in sync. A limit beyond the last write restricts nothing.
+        let is_in_sync = replica.state == ReplicaState::InSync;
+        let limit = if is_in_sync {
+            self.sender.source_first().limit()
+        } else {
+            self.sender.positions().catch_up_limit(replica)
         };
+        let limit = limit.filter(|it| *it < written);
+        let target = limit.map_or(logged, |it| it.max(position.applied).min(logged));
+        let is_held = is_in_sync && limit.is_some();
         // The replica has every write, so the log need not be read. It may already be compacted
         // there.
         let (entries, upto) = if written <= after {
@@ -71,6 +76,7 @@ impl DeliveryBuilder<'_> {
         // Advancing the applied index is a write on the replica, so a mere lease renewal leaves it
         // alone.
         let idle = entries.is_empty()
+            && !is_held
             && position.applied >= must_reach
             && upto.0.saturating_sub(position.applied.0) < IDLE_ENTRIES_MAX;
         let upto = if idle { position.applied } else { upto };
@@ -87,12 +93,12 @@ impl DeliveryBuilder<'_> {
             after: if idle { position.applied } else { after },
             upto,
             entries,
-            grant: replicas.leases().grant(self.handle, target),
+            grant: replicas.leases().grant(self.handle, logged),
             stable: replicas.stable(),
             attempt: None,
             committed: replicas.log.committed(),
         };
-        Ok((request, !idle && upto < target))
+        Ok((request, is_held || !idle && upto < target))
     }
 
     /// The index after which the next delivery begins. It is the applied index, unless

@@ -2,12 +2,12 @@
 //!
 //! This module does no I/O. An entry is decided once every in-sync replica has applied it and the
 //! reported outcomes agree. If they differ, the largest group is right; if groups have the same
-//! size, it is the group with the replica that has been in sync for longest. The other replicas
+//! size, it is the group with the source, or else with the most trusted [`Reporter`]. The other replicas
 //! must be taken out of sync, and the entry is decided without them.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use pyql_catalog::{EngineKind, Replica};
+use pyql_catalog::{ClusterState, EngineKind, Replica};
 use pyql_types::id::{Index, ReplicaId};
 use pyql_types::write::Outcome;
 
@@ -22,18 +22,21 @@ const SETTLED_MAX: usize = 4096;
 pub(crate) struct Reporter {
     pub replica: ReplicaId,
     pub applied: Index,
+    /// Whether the replica has the user's own tables. It wins every tie.
+    pub is_source: bool,
     /// Whether the replica detects every write of another program, as a SQLite file does. Such a
-    /// replica wins a tie.
+    /// replica wins a tie between others.
     pub notices_edits: bool,
     /// The index since which the replica is in sync. The lowest wins other ties.
     pub since: Index,
 }
 
 impl Reporter {
-    pub(crate) fn of(replica: &Replica, applied: Index) -> Reporter {
+    pub(crate) fn of(cluster: &ClusterState, replica: &Replica, applied: Index) -> Reporter {
         Reporter {
             replica: replica.id,
             applied,
+            is_source: cluster.schema.is_source(replica.endpoint),
             notices_edits: replica.engine == EngineKind::Sqlite,
             since: replica.since,
         }
@@ -214,7 +217,14 @@ pub(super) fn minority<T: ?Sized>(
                 .map(|(reporter, _)| reporter)
         };
         let longest = group()
-            .map(|reporter| (!reporter.notices_edits, reporter.since, reporter.replica))
+            .map(|reporter| {
+                (
+                    !reporter.is_source,
+                    !reporter.notices_edits,
+                    reporter.since,
+                    reporter.replica,
+                )
+            })
             .min();
         (group().count(), std::cmp::Reverse(longest))
     };
@@ -250,6 +260,7 @@ mod tests {
         let reporter = |(position, applied)| Reporter {
             replica: ReplicaId(position as u64 + 1),
             applied: Index(applied),
+            is_source: false,
             notices_edits: true,
             since: Index(10 * (3 - position as u64)),
         };

@@ -1,5 +1,5 @@
 //! Skips transactions that no replica can apply, so that they do not stop all later
-//! ones. Their clients get an error.
+//! ones, and transactions that the [source refuses](super::source_first). Their clients get an error.
 //!
 //! Only the replicas in sync are asked. Any other may have applied the transaction, even
 //! without the leader's knowledge. Its applied index then lies between the skipped entry
@@ -15,6 +15,7 @@ use pyql_types::id::{Index, TransactionId};
 use pyql_types::write::{Failure, Outcome};
 
 use super::deliver::Sender;
+use super::source_first::Veto;
 use super::{ReplicaHandle, Replicas};
 
 /// The number of times that the last replica refuses an entry before the entry is skipped.
@@ -49,7 +50,42 @@ impl Skipper<'_> {
             || self.skip(index, id, is_locked, message).await
     }
 
-    /// Logs a [`Command::Skip`]. Returns `false` if the log refuses it. `is_locked` says that
+    /// Makes a transaction that the source refuses fail on all replicas. Returns `false` if it is
+    /// too late for that. Otherwise the next delivery leaves it out, or is refused again.
+    pub(super) async fn skip_refused(
+        self,
+        index: Index,
+        id: TransactionId,
+        failure: Failure,
+    ) -> bool {
+        let replicas = self.replicas;
+        // A source that was restored can refuse what it has accepted under an earlier leader.
+        let settled = replicas.definition().and_then(|it| it.settled);
+        let is_locked = failure.sql_state() == SqlState::LOCK_NOT_AVAILABLE;
+        if settled.is_some_and(|it| index <= it.index) || self.is_acknowledged(index, is_locked) {
+            return false;
+        }
+        let deciding = replicas.deciding.lock().await;
+        // This comes before the check, since another task may take the source out at any time.
+        *replicas.source_progress.refused.lock() = Some(index);
+        let veto = self.sender.source_first().veto(index);
+        let result = Err(failure);
+        let is_skipped =
+            veto == Veto::Possible && self.log_skip(index, Outcome { id, result }).await;
+        // If the leadership has ended, the next leader may still commit the command.
+        if replicas.log.check_leading().is_ok() {
+            *replicas.source_progress.refused.lock() = None;
+        }
+        drop(deciding);
+        if !is_skipped {
+            replicas.runtime.sleep(POLL_PERIOD).await;
+        } else if Some(index) <= replicas.leases().fencing_index() {
+            tracing::warn!(database = replicas.log.database(), %index, transaction = %id, "the source refuses a transaction of an earlier leader, so it is skipped");
+        }
+        veto != Veto::TooLate
+    }
+
+    /// Skips a transaction that fails everywhere. Returns `false` if the log refuses. `is_locked` says that
     /// another program's lock caused the failure.
     async fn skip(
         self,
@@ -58,9 +94,15 @@ impl Skipper<'_> {
         is_locked: bool,
         message: &str,
     ) -> bool {
+        tracing::error!(database = self.replicas.log.database(), %index, %transaction, message, "no replica can apply a transaction, so it is skipped");
+        self.log_skip(index, skip_outcome(transaction, is_locked, message))
+            .await
+    }
+
+    /// Logs a [`Command::Skip`], and answers the client. Returns `false` if the log refuses.
+    async fn log_skip(self, index: Index, outcome: Outcome) -> bool {
         let replicas = self.replicas;
-        let cluster = replicas.cluster;
-        tracing::error!(database = replicas.log.database(), %index, %transaction, message, "no replica can apply a transaction, so it is skipped");
+        let (cluster, transaction) = (replicas.cluster, outcome.id);
         let skipped = replicas
             .log
             .propose(Command::Skip {
@@ -72,9 +114,7 @@ impl Skipper<'_> {
         let skipped = skipped.is_ok_and(|it| it.answer.refused.is_none());
         // No replica will report an outcome for this transaction.
         if skipped {
-            replicas
-                .acks
-                .answer(index, skip_outcome(transaction, is_locked, message));
+            replicas.acks.answer(index, outcome);
         }
         skipped
     }
@@ -152,6 +192,10 @@ impl Skipper<'_> {
         // Another sender has logged the skip, so the next delivery leaves the transaction out.
         if self.is_skipped(index, id) {
             return FailureScope::Unknown;
+        }
+        // The others get the transaction only when the source has left.
+        if self.sender.source_first().holds_others() {
+            return FailureScope::Here;
         }
         let definition = self.replicas.definition();
         let in_sync = definition.iter().flat_map(|cluster| cluster.in_sync());

@@ -47,6 +47,9 @@ pub struct ReplicaStatus {
     pub copying_after: Option<Index>,
     /// A transaction that the replica cannot apply.
     pub poisoned: Option<(Index, TransactionId)>,
+    /// The index since which the source was in sync when this replica last answered a delivery
+    /// that was held behind it. No earlier delivery can take effect after that.
+    pub held_since: Option<Index>,
     /// The applied index at which the replica last refused a delivery, and how often.
     pub refusals: (Index, u32),
     /// Whether the replica has applied entries that the log does not contain.

@@ -199,6 +199,7 @@ impl ApplyEndpoint for Fake {
                 index,
                 transaction,
                 message: "it chokes".to_owned(),
+                refusal: None,
             });
         }
         if !request.entries.is_empty() {

@@ -1,0 +1,145 @@
+//! Lets an in-sync source decide first whether a transaction succeeds.
+//!
+//! No list of checks can predict all that a user's database refuses. So the other replicas are
+//! *held*: they get an entry only after the source has committed it. If the source refuses a
+//! transaction, no replica has applied it, and a [skip command](super::skip) in the log cancels it
+//! for later leaders, for replays and for the archive. Only then does the client get the error.
+//!
+//! Holding costs no round trip and no fsync. The others apply one entry while the source applies
+//! the next.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use pyql_catalog::Replica;
+use pyql_types::id::{Index, ReplicaId};
+use tokio::sync::Notify;
+
+use super::{ReplicaHandle, Replicas};
+
+/// What the source's sender tells the other senders.
+#[derive(Default)]
+pub(super) struct SourceProgress {
+    /// Notified when the source has reported its position.
+    pub(super) moved: Notify,
+    /// The entry whose refusal is being logged. It stays held even if the source leaves meanwhile.
+    pub(super) refused: Mutex<Option<Index>>,
+    /// The end and the duration of the longest delivery that others may still be applying.
+    longest: Mutex<(Index, Duration)>,
+}
+
+/// Whether the transaction that a source refuses can fail on all replicas.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Veto {
+    Possible,
+    /// Another replica may still receive a delivery from before the source was in sync.
+    NotYet,
+    /// The source was out of sync, and the others have gone ahead.
+    TooLate,
+}
+
+/// The place of one replica in the order of deliveries.
+#[derive(Clone, Copy)]
+pub(super) struct SourceFirst<'a> {
+    pub(super) replicas: &'a Arc<Replicas>,
+    pub(super) handle: &'a Arc<ReplicaHandle>,
+}
+
+impl SourceFirst<'_> {
+    /// The source and the index since which it is in sync; `None` if it is not.
+    pub(super) fn source(self) -> Option<(ReplicaId, Index)> {
+        let definition = self.replicas.definition()?;
+        let is_source = |it: &&Replica| definition.schema.is_source(it.endpoint);
+        definition
+            .in_sync()
+            .find(is_source)
+            .map(|it| (it.id, it.since))
+    }
+
+    /// Whether this replica is the source, and other replicas wait for it.
+    pub(super) fn holds_others(self) -> bool {
+        self.source().is_some_and(|(id, _)| id == self.handle.id)
+            && self
+                .replicas
+                .definition()
+                .is_some_and(|it| it.in_sync().count() > 1)
+    }
+
+    /// The last entry that this in-sync replica may receive; `None` if it is not held.
+    pub(super) fn limit(self) -> Option<Index> {
+        let replicas = self.replicas;
+        match self.source() {
+            Some((id, _)) if id == self.handle.id => None,
+            Some((id, _)) => {
+                let applied = replicas.handle(id).map_or(Index(0), |it| it.applied());
+                Some(applied.max(replicas.stable()))
+            }
+            None => {
+                let refused = *replicas.source_progress.refused.lock();
+                refused.map(|it| Index(it.0.saturating_sub(1)))
+            }
+        }
+    }
+
+    /// Waits for at most `timeout` while all writes after the index `applied` are held.
+    pub(super) async fn await_turn(self, applied: Index, timeout: Duration) {
+        let replicas = self.replicas;
+        let is_held = || {
+            self.limit().is_some_and(|limit| limit <= applied)
+                && replicas
+                    .definition()
+                    .is_some_and(|it| it.last_write > applied)
+        };
+        if !is_held() {
+            return;
+        }
+        let released = async {
+            loop {
+                // It is created before the check, so that no notification is missed.
+                let moved = replicas.source_progress.moved.notified();
+                if !is_held() {
+                    return;
+                }
+                moved.await;
+            }
+        };
+        let _ = replicas.runtime.timeout(timeout, released).await;
+    }
+
+    /// Says whether this replica can still cancel a transaction of the entry at `index`.
+    pub(super) fn veto(self, index: Index) -> Veto {
+        let Some((_, since)) = self.source().filter(|it| it.0 == self.handle.id) else {
+            return Veto::TooLate;
+        };
+        let definition = self.replicas.definition();
+        let in_sync = definition.iter().flat_map(|it| it.in_sync());
+        let mut veto = Veto::Possible;
+        for other in in_sync.filter(|it| it.id != self.handle.id) {
+            let status = self
+                .replicas
+                .handle(other.id)
+                .map(|it| it.status())
+                .unwrap_or_default();
+            match status.position {
+                Some(position) if position.applied >= index => return Veto::TooLate,
+                Some(_) if status.held_since == Some(since) => {}
+                _ => veto = Veto::NotYet,
+            }
+        }
+        veto
+    }
+
+    /// Records how long the source has taken for the entries up to `upto`.
+    pub(super) fn note_duration(self, upto: Index, took: Duration) {
+        let mut longest = self.replicas.source_progress.longest.lock();
+        if took > longest.1 || longest.0 <= self.replicas.stable() {
+            *longest = (upto, took);
+        }
+    }
+
+    /// About how long the source has taken for what the others are applying now.
+    pub(super) fn source_duration(self) -> Duration {
+        self.replicas.source_progress.longest.lock().1
+    }
+}
