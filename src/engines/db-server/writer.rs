@@ -598,7 +598,7 @@ impl Writer {
         for table in tables {
             let changes = self.partial.changes(table)?;
             run.touched.entry(table).or_default().add(&changes);
-            if self.seeks_refusal {
+            if self.seeks_refusal || run.schema.version != self.schema.version {
                 self.session.write_now(&changes).await?;
             } else {
                 self.session.write(&changes).await?;

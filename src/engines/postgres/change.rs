@@ -29,7 +29,7 @@ use super::schema::{
 };
 use super::session::Session;
 use super::staged::StagedColumn;
-use super::write::insert_entries;
+use super::server_table::ServerTable;
 use super::{edits, failed, identity, ownership, privileges, statistics};
 
 /// Proves that the steps of an entry touch only pyql's tables, and frees the names that they need.
@@ -165,7 +165,7 @@ async fn create_entries(
             return Ok(());
         }
         let found = entries.of_all(&rows).map_err(failed)?;
-        insert_entries(session, &side_table(index.id), &found).await?;
+        ServerTable::side(index.id).insert(session, &found).await?;
     }
 }
 

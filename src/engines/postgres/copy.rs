@@ -58,7 +58,7 @@ pub(super) async fn replace(
     copy_tables(session, source, on_progress).await?;
     session.run(edits::FORGET).await?;
     position::store_schema(session, source.schema()).await?;
-    position::store(session, &source.log_position()).await?;
+    position::store(session, &source.log_position(), Vec::new()).await?;
     session.run("COMMIT").await
 }
 

@@ -1,61 +1,23 @@
-//! Fetches the rows that decide the outcomes of entries.
+//! Fetches the rows that queries need.
 //!
 //! Each search is one statement for all its values, which looks them up one by
 //! one in an index.
 
 use pyql_catalog::schema::{Column, IndexKey, Table};
-use pyql_db_server::connection::{LOOK_UP_ROWS_MAX, LookUp, TableSearch};
+use pyql_db_server::connection::{LOOK_UP_ROWS_MAX, LookUp};
 use pyql_db_server::pages::{FIRST_ROWS, fitting};
 use pyql_engine::StorageError;
-use pyql_engine::partial::Search;
 use pyql_types::fetch::{Among, Condition, NthValue};
 use pyql_types::id::Index;
-use pyql_types::name::{joined, quote};
+use pyql_types::name::quote;
 use pyql_types::{Row, Type, Value};
 
-use super::schema::{all_names, array_type, side_table};
+use super::schema::{all_names, array_type};
 use super::session::Session;
+use super::server_table::ServerTable;
 use super::values::{Parameter, receive, receive_row};
 use super::{edits, stored};
 use crate::errors::storage_error;
-
-/// Returns the results of searches, which are sent together.
-pub(super) async fn search(
-    session: &mut Session,
-    all: &[TableSearch<'_>],
-) -> Result<Vec<Vec<Row>>, StorageError> {
-    for searched in all {
-        let (sql, types) = statement(searched.search, searched.table);
-        session
-            .queue(&sql, lists(searched.limit, searched.values, &types))
-            .await?;
-    }
-    let mut results = session.send().await?;
-    // Other statements may have been queued before the searches.
-    let results = results.split_off(results.len() - all.len());
-    let found = all.iter().zip(results).map(|(searched, rows)| {
-        let rows = rows.iter().map(|row| match searched.search {
-            Search::Rows { .. } => receive_row(row, searched.table),
-            Search::Entries { .. } => {
-                let bytes = |position| receive(row, position, &Type::Bytea);
-                Ok(vec![bytes(0)?, bytes(1)?])
-            }
-        });
-        rows.collect()
-    });
-    found.collect()
-}
-
-/// The parameters of a [`statement`].
-fn lists(limit: u64, values: &[Row], types: &[Type]) -> Vec<Parameter> {
-    let lists = types
-        .iter()
-        .enumerate()
-        .map(|(position, ty)| Parameter::column(values, position, ty));
-    std::iter::once(Parameter::integer(limit))
-        .chain(lists)
-        .collect()
-}
 
 /// Returns the rows that have one of these lists of values in the columns at
 /// `positions`, at most `limit` for each list.
@@ -78,13 +40,7 @@ fn search_rows(
     values: &[Row],
     limit: u64,
 ) -> (String, Vec<Parameter>) {
-    let search = Search::Rows {
-        table: table.id,
-        positions: positions.to_vec(),
-        nulls: Vec::new(),
-    };
-    let (sql, types) = statement(&search, table);
-    (sql, lists(limit, values, &types))
+    ServerTable::managed(table).search(positions, &[], values, limit)
 }
 
 /// Like [`search_rows`] for one column, in a form for which the server has less to set up.
@@ -290,53 +246,6 @@ fn terms(
 fn column_at(table: &Table, position: usize) -> Result<&Column, StorageError> {
     let column = table.columns.get(position);
     column.ok_or_else(|| StorageError::failed("a table without this column"))
-}
-
-/// The statement of a search and the types of its values. The first parameter
-/// is the number of rows for each list of values.
-fn statement(search: &Search, table: &Table) -> (String, Vec<Type>) {
-    let column = |position: &usize| &table.columns[*position];
-    let (from, selected, names, types, nulls): (_, _, Vec<String>, Vec<Type>, _) = match search {
-        Search::Rows {
-            positions, nulls, ..
-        } => (
-            table.qualified(),
-            all_names(table),
-            positions.iter().map(|it| quote(&column(it).name)).collect(),
-            positions.iter().map(|it| column(it).ty.clone()).collect(),
-            &nulls[..],
-        ),
-        Search::Entries { index, .. } => (
-            side_table(*index),
-            "entry, owner".to_owned(),
-            vec!["entry".to_owned()],
-            vec![Type::Bytea],
-            &[][..],
-        ),
-    };
-    let numbered = || names.iter().zip(1_usize..);
-    let conditions =
-        numbered().map(|(name, number)| stored::equals_listed(name, number, &types[number - 1]));
-    let nulls = nulls
-        .iter()
-        .map(|it| format!("{} IS NULL", quote(&column(it).name)));
-    let conditions: Vec<String> = conditions.chain(nulls).collect();
-    let rows = format!(
-        "SELECT {selected} FROM {from} AS t WHERE {} LIMIT $1::int8",
-        conditions.join(" AND ")
-    );
-    if types.is_empty() {
-        return (rows, types);
-    }
-    let lists = types.iter().zip(2..);
-    let lists = lists.map(|(ty, number)| format!("${number}::{}", array_type(ty)));
-    let keys = numbered().map(|(_, number)| format!("k{number}"));
-    let sql = format!(
-        "SELECT r.* FROM unnest({}) AS k ({}) CROSS JOIN LATERAL ({rows}) AS r",
-        joined(lists),
-        joined(keys)
-    );
-    (sql, types)
 }
 
 /// The number of rows in the table with this qualified name.

@@ -44,6 +44,7 @@ mod schema;
 pub mod session;
 mod source;
 mod staged;
+mod server_table;
 mod statistics;
 mod stored;
 #[cfg(test)]

@@ -151,6 +151,18 @@ pub(crate) fn proof(table: &Table) -> String {
     )
 }
 
+/// A condition with the effect of [`proof`], for a statement that locks the table itself. The server
+/// evaluates it once, before any row is written, and calls the function only if there is doubt.
+pub(crate) fn proving(table: &str) -> String {
+    let name = quote_literal(table);
+    let oid = format!("{name}::regclass");
+    format!(
+        "(SELECT CASE WHEN {} AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhparent = {oid}) \
+         THEN true ELSE pyql.expect_own({name})::text = '' END)",
+        is_fenced(&oid)
+    )
+}
+
 /// Queues [`proof`] as a prepared statement, which costs no round trip.
 pub(crate) async fn queue_proof(session: &mut Session, table: &Table) -> Result<()> {
     let name = Parameter::bytes(table.qualified().into_bytes());

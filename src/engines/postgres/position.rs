@@ -8,6 +8,7 @@ use pyql_db_server::connection::{Outcomes, unless_damaged};
 use pyql_engine::StorageError;
 use pyql_engine::position::{LAYOUT, LogPosition, check_layout, pack, unpack};
 use pyql_types::id::{ClusterId, Index, SchemaVersion, Term};
+use pyql_types::{Type, Value};
 
 use super::session::Session;
 use super::values::Parameter;
@@ -34,6 +35,9 @@ CREATE TABLE IF NOT EXISTS pyql.outcomes (
     log_index int8 PRIMARY KEY,
     outcomes bytea NOT NULL
 );";
+
+const STORE_OUTCOMES: &str = "INSERT INTO pyql.outcomes SELECT * FROM unnest($1::int8[], $2::bytea[]) \
+    ON CONFLICT (log_index) DO UPDATE SET outcomes = excluded.outcomes";
 
 /// Returns statements that undo what other programs have done to the definitions of these
 /// tables. One that lacks a column is dropped, and so counts as lost.
@@ -119,19 +123,26 @@ pub(super) async fn load(session: &mut Session) -> Result<LogPosition, StorageEr
     })
 }
 
+/// Queues one statement that stores the position and the outcomes of the entries before it.
 pub(super) async fn store(
     session: &mut Session,
     log_position: &LogPosition,
+    outcomes: Outcomes,
 ) -> Result<(), StorageError> {
-    let sql = "UPDATE pyql.position \
-               SET applied = $1, term = $2, chain = $3, schema_version = $4 WHERE id = 0";
+    let sql = format!(
+        "WITH stored AS ({STORE_OUTCOMES}) UPDATE pyql.position \
+         SET applied = $3, term = $4, chain = $5, schema_version = $6 WHERE id = 0"
+    );
+    let [indexes, contents] = outcome_lists(outcomes);
     let parameters = vec![
+        indexes,
+        contents,
         Parameter::integer(log_position.applied.0),
         Parameter::integer(log_position.term.0),
         Parameter::bytes(log_position.checksum.to_be_bytes().to_vec()),
         Parameter::integer(log_position.schema.0),
     ];
-    session.queue(sql, parameters).await
+    session.queue(&sql, parameters).await
 }
 
 /// The data cluster whose rows the database has; `None` in a new one.
@@ -188,14 +199,21 @@ pub(super) async fn store_outcomes(
     session: &mut Session,
     outcomes: Outcomes,
 ) -> Result<(), StorageError> {
-    let sql = "INSERT INTO pyql.outcomes VALUES ($1, $2) \
-               ON CONFLICT (log_index) DO UPDATE SET outcomes = excluded.outcomes";
-    for (index, outcomes) in outcomes {
-        let content = Parameter::bytes(outcomes);
-        let parameters = vec![Parameter::integer(index.0), content];
-        session.queue(sql, parameters).await?;
-    }
-    Ok(())
+    session
+        .queue(STORE_OUTCOMES, outcome_lists(outcomes).into())
+        .await
+}
+
+/// The parameters of [`STORE_OUTCOMES`].
+fn outcome_lists(outcomes: Outcomes) -> [Parameter; 2] {
+    let row = |(index, bytes): (Index, Vec<u8>)| {
+        vec![Value::Int(index.0 as i64), Value::Bytes(bytes.into())]
+    };
+    let rows = Vec::from_iter(outcomes.into_iter().map(row));
+    [
+        Parameter::column(&rows, 0, &Type::Int8),
+        Parameter::column(&rows, 1, &Type::Bytea),
+    ]
 }
 
 fn missing(what: &str) -> StorageError {

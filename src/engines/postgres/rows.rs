@@ -1,13 +1,14 @@
-//! Reads whole tables in pages, in the order of their keys, and inserts and updates rows.
+//! Reads whole tables in pages, in the order of their keys, and fills new tables.
 
 use pyql_catalog::schema::Table;
-use pyql_db_server::pages::{Pages, batches};
+use pyql_db_server::pages::Pages;
 use pyql_engine::StorageError;
 use pyql_types::Row;
-use pyql_types::name::{joined, quote};
+use pyql_types::name::joined;
 
-use super::schema::{all_names, array_type};
+use super::schema::all_names;
 use super::session::Session;
+use super::server_table::ServerTable;
 use super::stored;
 use super::values::{Parameter, receive_row};
 
@@ -69,65 +70,10 @@ pub(super) async fn insert(
     name: &str,
     rows: &[Row],
 ) -> Result<(), StorageError> {
-    let values = (1..)
-        .zip(&table.columns)
-        .map(|(number, it)| stored::listed(number, &it.ty));
-    let sql = format!(
-        "INSERT INTO {name} ({}) SELECT {} FROM {}",
-        all_names(table),
-        joined(values),
-        unnested(table)
-    );
-    queue_with(session, &sql, table, rows).await
-}
-
-/// Queues statements that give the rows with the same keys these values.
-pub(super) async fn update(
-    session: &mut Session,
-    table: &Table,
-    rows: &[Row],
-) -> Result<(), StorageError> {
-    if rows.is_empty() {
-        return Ok(());
-    }
-    let key = table.key_positions();
-    let (mut same, mut assignments) = (Vec::new(), Vec::new());
-    for (position, column) in table.columns.iter().enumerate() {
-        let (name, number) = (quote(&column.name), position + 1);
-        if key.contains(&position) {
-            same.push(stored::equals_listed(&name, number, &column.ty));
-        } else {
-            assignments.push(format!("{name} = {}", stored::listed(number, &column.ty)));
-        }
-    }
-    let sql = format!(
-        "UPDATE {} AS t SET {} FROM {} WHERE {}",
-        table.qualified(),
-        assignments.join(", "),
-        unnested(table),
-        same.join(" AND ")
-    );
-    queue_with(session, &sql, table, rows).await
-}
-
-/// The relation `k` with the rows whose columns are the parameters.
-fn unnested(table: &Table) -> String {
-    let types = (1..).zip(&table.columns);
-    let types = types.map(|(number, column)| format!("${number}::{}", array_type(&column.ty)));
-    let names = (1..=table.columns.len()).map(|number| format!("k{number}"));
-    format!("unnest({}) AS k ({})", joined(types), joined(names))
-}
-
-async fn queue_with(
-    session: &mut Session,
-    sql: &str,
-    table: &Table,
-    rows: &[Row],
-) -> Result<(), StorageError> {
-    for rows in batches(rows) {
-        let columns = table.columns.iter().enumerate();
-        let parameters = columns.map(|(position, it)| Parameter::column(rows, position, &it.ty));
-        session.queue(sql, parameters.collect()).await?;
-    }
-    Ok(())
+    let copy = ServerTable {
+        name: name.to_owned(),
+        is_fenced: false,
+        ..ServerTable::managed(table)
+    };
+    copy.insert(session, rows).await.map(drop)
 }

@@ -17,7 +17,7 @@ use pyql_types::id::{ClusterId, Index};
 
 use super::session::Session;
 use super::values::Parameter;
-use super::{change, copy, edits, fetch, locks, position, release, write};
+use super::{change, copy, edits, locks, position, release, write};
 use crate::errors::{RowFields, storage_error};
 
 #[boxed_async]
@@ -88,7 +88,7 @@ impl WriteConnection for Session {
     }
 
     async fn search(&mut self, all: &[TableSearch<'_>]) -> Result<Vec<Vec<Row>>> {
-        fetch::search(self, all).await
+        write::search(self, all).await
     }
 
     async fn write(&mut self, changes: &TableChanges) -> Result<()> {
@@ -116,12 +116,11 @@ impl WriteConnection for Session {
         if let Some(schema) = commit.schema {
             position::store_schema(self, schema).await?;
         }
-        position::store_outcomes(self, commit.outcomes).await?;
         if let Some(oldest) = commit.oldest_outcomes {
             let sql = "DELETE FROM pyql.outcomes WHERE log_index < $1";
             self.queue(sql, vec![Parameter::integer(oldest.0)]).await?;
         }
-        position::store(self, &commit.position).await?;
+        position::store(self, &commit.position, commit.outcomes).await?;
         self.fetch("COMMIT", Vec::new()).await.map(drop)
     }
 

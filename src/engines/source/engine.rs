@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::import::Examination;
 use crate::layout::{Layouts, StoredColumn, Syntax};
+use crate::statement::{Statement, Text, expect_written, texts};
 
 /// The address of a database.
 #[boxed_async]
@@ -104,6 +105,31 @@ pub trait Queries: Send {
     /// Returns the next rows of the query; there are none at its end. Fails with
     /// [`pyql_engine::StorageError::Unreadable`] for a value that does not fit its column's type.
     async fn next(&mut self) -> Result<Vec<Row>>;
+
+    /// Runs statements until one fails, and returns the rows of each. A server gets them in one
+    /// round trip.
+    async fn exchange(&mut self, statements: &[Statement]) -> Result<Vec<Vec<Row>>> {
+        let mut results = Vec::new();
+        for statement in statements {
+            let mut found = Vec::new();
+            let all = texts(self.syntax(), statement)?;
+            for text in all {
+                match text {
+                    Text::Query(sql, columns) => found.extend(self.fetch(&sql, &columns).await?),
+                    // Virtual tables may write their own rows at a commit.
+                    Text::Write(sql, 0) => self.run(&sql).await.map(drop)?,
+                    Text::Write(sql, rows) => expect_written(self.run(&sql).await?, rows)?,
+                }
+            }
+            results.push(found);
+        }
+        Ok(results)
+    }
+
+    /// Lets the server plan the rest of the writer's transaction for whole tables, not single rows.
+    async fn plan_for_scans(&mut self) -> Result<()> {
+        Ok(())
+    }
 
     /// Runs a query and returns all its rows.
     async fn fetch(&mut self, sql: &str, columns: &Arc<[StoredColumn]>) -> Result<Vec<Row>> {
@@ -207,9 +233,9 @@ pub trait WriteFence: Send {
     /// Returns the statements that drop the triggers from the tables which the schema does not have.
     async fn stray_triggers(&mut self, schema: &Schema) -> Result<Vec<String>>;
 
-    /// Checks that the open transaction may write to a table, or returns a statement that makes
-    /// the check and must run before the commit. `is_whole` says that all rows are affected.
-    async fn prove_ownership(&mut self, table: &Table, is_whole: bool) -> Result<Option<String>>;
+    /// Checks that the open transaction may write to a table. Unless `is_whole`, the rows are written
+    /// by [`Queries::exchange`], to which an engine may leave the check.
+    async fn prove_ownership(&mut self, table: &Table, is_whole: bool) -> Result<()>;
 
     /// Returns the statements that undo all that pyql has done to the user's tables.
     async fn removal(&mut self) -> Result<Vec<String>>;

@@ -46,12 +46,27 @@ pub(crate) async fn open(connection: &mut dyn Queries, table: TableId, rest: &st
 
 /// Returns the next rows of that query, with their hidden keys.
 pub(crate) async fn next(connection: &mut dyn Queries) -> Result<Vec<Row>> {
-    let decoded = |stored: &Row| {
-        let mut row = decode_row(bytes(stored, 1)?).map_err(failed)?;
-        row.push(Value::Int(integer(stored, 0)?));
-        Ok(row)
-    };
     connection.next().await?.iter().map(decoded).collect()
+}
+
+/// Converts a stored copy, which begins with its key and its content, to the row.
+pub(crate) fn decoded(stored: &Row) -> Result<Row> {
+    let mut row = decode_row(bytes(stored, 1)?).map_err(failed)?;
+    row.push(Value::Int(integer(stored, 0)?));
+    Ok(row)
+}
+
+/// Converts a row to its stored copy: the key, the content, the table and the hash.
+pub(crate) fn encoded(table: TableId, row: &Row) -> Row {
+    let (key, content) = split(row);
+    let mut encoded = Vec::new();
+    encode_row(content, &mut encoded);
+    vec![
+        Value::Int(key),
+        Value::Bytes(encoded.into()),
+        Value::Int(table.0.into()),
+        Value::Int(hash(content)),
+    ]
 }
 
 async fn among(

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pyql_base::error::{Error, SqlState};
 use pyql_catalog::schema::{PrimaryKey, Schema, Table};
 use pyql_catalog::{EngineKind, SequenceValue};
 use pyql_db_server::connection::Result;
-use pyql_engine::StorageError;
 use pyql_engine::source::message::Counter;
+use pyql_engine::{Reason, StorageError};
 use pyql_types::fetch::{Comparison, Condition};
 use pyql_types::id::TableId;
 use pyql_types::name::{joined, quote};
@@ -271,11 +272,23 @@ impl Syntax {
 
     /// Writes a value that the column must be able to hold.
     pub fn written(&self, layout: &Layout, column: &StoredColumn, value: &Value) -> Result<String> {
+        self.written_to(&layout.name, column, value)
+    }
+
+    /// Like [`Syntax::written`], for the table with this name.
+    pub(crate) fn written_to(
+        &self,
+        table: &str,
+        column: &StoredColumn,
+        value: &Value,
+    ) -> Result<String> {
         (self.literal)(column, value).ok_or_else(|| {
-            StorageError::tampered(format!(
-                "column {} of table {} cannot hold a value",
-                column.name, layout.name
-            ))
+            let message = format!(
+                "column {} of table {table} cannot hold a value",
+                column.name
+            );
+            let error = Error::new(SqlState::DATA_EXCEPTION, message.clone());
+            StorageError::tampered(Reason::from(message).for_client(error))
         })
     }
 }

@@ -24,5 +24,6 @@ pub mod sizes;
 mod snapshot;
 pub mod standing;
 pub mod state;
+pub mod statement;
 mod stream;
 mod switch;

@@ -69,10 +69,7 @@ pub(crate) async fn check_changes(
 
 /// Fails unless the open transaction may alter the table or overwrite all of its rows.
 pub(crate) async fn prove_now(connection: &mut dyn Connection, table: &Table) -> Result<()> {
-    if let Some(proof) = connection.prove_ownership(table, true).await? {
-        connection.run(&proof).await?;
-    }
-    Ok(())
+    connection.prove_ownership(table, true).await
 }
 
 /// Fails if another object has taken the place of one of the schema's tables.

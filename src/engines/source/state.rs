@@ -201,9 +201,7 @@ pub fn removal(syntax: &Syntax, name: &str) -> String {
 pub(crate) async fn expect_fenced(connection: &mut dyn Queries) -> Result<()> {
     let syntax = connection.syntax();
     let (fence, edits) = (syntax.own("guard"), syntax.own("edits"));
-    let sql = format!(
-        "SELECT CASE WHEN EXISTS (SELECT 1 FROM {edits}) THEN 2 WHEN is_closed AND refuses THEN 0 ELSE 1 END FROM {fence}"
-    );
+    let sql = fence_query(syntax);
     match number(connection, &sql).await? {
         Some(0) => Ok(()),
         Some(2) => Err(StorageError::tampered(format!(
@@ -213,4 +211,12 @@ pub(crate) async fn expect_fenced(connection: &mut dyn Queries) -> Result<()> {
             "{fence} lets other programs write"
         ))),
     }
+}
+
+/// The query that returns 0 if the write fence is closed, 1 if it is open, and 2 after an edit.
+pub(crate) fn fence_query(syntax: &Syntax) -> String {
+    let (fence, edits) = (syntax.own("guard"), syntax.own("edits"));
+    format!(
+        "SELECT CASE WHEN EXISTS (SELECT 1 FROM {edits}) THEN 2 WHEN is_closed AND refuses THEN 0 ELSE 1 END FROM {fence}"
+    )
 }

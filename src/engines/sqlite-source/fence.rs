@@ -125,7 +125,7 @@ impl WriteFence for FileConnection {
             .collect())
     }
 
-    async fn prove_ownership(&mut self, table: &Table, _: bool) -> Result<Option<String>> {
+    async fn prove_ownership(&mut self, table: &Table, _: bool) -> Result<()> {
         // SQLite counts the changes of a file's schema, so an earlier proof holds until the next one.
         let version = state::number(self, "PRAGMA schema_version").await?;
         if self.proven.0 != version {
@@ -138,7 +138,7 @@ impl WriteFence for FileConnection {
                 .check_table(&name)?;
             self.proven.1.insert(name);
         }
-        Ok(None)
+        Ok(())
     }
 
     async fn removal(&mut self) -> Result<Vec<String>> {

@@ -11,6 +11,7 @@ use pyql_engine::StorageError;
 use pyql_macros::boxed_async;
 use pyql_source::engine::Queries;
 use pyql_source::layout::{StoredColumn, Syntax};
+use pyql_source::statement::{Statement, Text, texts};
 use pyql_types::name::quote;
 use pyql_types::{Row, Value};
 use tokio::sync::mpsc;
@@ -165,6 +166,33 @@ impl Queries for SourceConnection {
 
     async fn run(&mut self, sql: &str) -> Result<u64> {
         self.session().await?.write(sql).await
+    }
+
+    async fn exchange(&mut self, statements: &[Statement]) -> Result<Vec<Vec<Row>>> {
+        // This may fail, which must leave nothing in the session's queue.
+        let all: Vec<Vec<Text>> = statements
+            .iter()
+            .map(|it| texts(&SYNTAX, it))
+            .collect::<Result<_>>()?;
+        let session = self.session().await?;
+        let mut queries = Vec::new();
+        for (number, parts) in all.into_iter().enumerate() {
+            for text in parts {
+                let (Text::Query(sql, _) | Text::Write(sql, _)) = &text;
+                session.queue(sql).await?;
+                if let Text::Query(_, columns) = text {
+                    queries.push((number, columns));
+                }
+            }
+        }
+        let answers = session.send().await?;
+        let mut results: Vec<Vec<Row>> = vec![Vec::new(); statements.len()];
+        for ((number, columns), records) in queries.into_iter().zip(answers) {
+            for record in &records {
+                results[number].push(decoded(record, &columns)?);
+            }
+        }
+        Ok(results)
     }
 
     async fn run_briefly(&mut self, sql: &str) -> Result<()> {

@@ -132,13 +132,13 @@ impl WriteFence for SourceConnection {
             .collect())
     }
 
-    async fn prove_ownership(&mut self, table: &Table, is_whole: bool) -> Result<Option<String>> {
+    async fn prove_ownership(&mut self, table: &Table, is_whole: bool) -> Result<()> {
         let mut proofs = std::mem::take(&mut self.proofs);
         proofs
             .check(self.session().await?, &table.name, is_whole)
             .await?;
         self.proofs = proofs;
-        Ok(None)
+        Ok(())
     }
 
     async fn removal(&mut self) -> Result<Vec<String>> {

@@ -11,10 +11,12 @@ use pyql_engine::StorageError;
 use pyql_macros::boxed_async;
 use pyql_source::engine::Queries;
 use pyql_source::layout::{StoredColumn, Syntax};
+use pyql_source::statement::Statement;
 use pyql_types::settings::Io;
 use pyql_types::{Row, Type, Value};
 use tokio_postgres::{SimpleQueryMessage, SimpleQueryStream};
 
+use super::exchange::{self, KnownTypes};
 use crate::Config;
 use crate::errors::storage_error;
 use crate::session::Session;
@@ -96,6 +98,7 @@ pub(super) struct SourceConnection {
     pub(super) config: Config,
     pub(super) runtime: Runtime,
     query: Option<OpenQuery>,
+    types: KnownTypes, exchanges: u64,
 }
 
 struct OpenQuery {
@@ -113,6 +116,7 @@ impl SourceConnection {
             config: config.clone(),
             runtime: runtime.clone(),
             query: None,
+            types: KnownTypes::default(), exchanges: 0,
         })
     }
 
@@ -187,7 +191,21 @@ impl Queries for SourceConnection {
 
     async fn run(&mut self, sql: &str) -> Result<u64> {
         self.query = None;
+        // An exchange that has failed or was abandoned may have left statements.
+        self.session.clear_queue();
         self.session.write(sql).await
+    }
+
+    async fn exchange(&mut self, statements: &[Statement]) -> Result<Vec<Vec<Row>>> {
+        self.query = None;
+        self.session.clear_queue();
+        self.exchanges += 1;
+if self.exchanges.is_multiple_of(exchange::REPLAN_EVERY) { self.run("DISCARD PLANS").await?; }
+exchange::run(&mut self.session, &mut self.types, statements).await
+    }
+
+    async fn plan_for_scans(&mut self) -> Result<()> {
+        self.run(exchange::FOR_SCANS).await.map(drop)
     }
 
     async fn run_briefly(&mut self, sql: &str) -> Result<()> {

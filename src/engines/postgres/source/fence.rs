@@ -15,6 +15,7 @@ use pyql_source::state;
 
 use super::capture::IDENTITIES;
 use super::connection::{SourceConnection, locking};
+use super::exchange::FOR_ROWS;
 use super::requirements::may_silence_triggers;
 use crate::ownership;
 
@@ -133,8 +134,11 @@ impl WriteFence for SourceConnection {
             .collect())
     }
 
-    async fn prove_ownership(&mut self, table: &Table, _: bool) -> Result<Option<String>> {
-        Ok(Some(ownership::proof(table)))
+    async fn prove_ownership(&mut self, table: &Table, is_whole: bool) -> Result<()> {
+        if is_whole {
+            self.run(&ownership::proof(table)).await?;
+        }
+        Ok(())
     }
 
     async fn removal(&mut self) -> Result<Vec<String>> {
@@ -160,7 +164,7 @@ impl WriteFence for SourceConnection {
 
     async fn become_writer(&mut self, _: &Schema) -> Result<()> {
         self.run(&format!(
-            "SET pyql.writer = on; SELECT pg_advisory_lock_shared({WRITER_LOCK})"
+            "SET pyql.writer = on; {FOR_ROWS}; SELECT pg_advisory_lock_shared({WRITER_LOCK})"
         ))
         .await?;
         // It is created here, because the sources of version 0.4.0 lack it.

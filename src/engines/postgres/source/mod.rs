@@ -8,6 +8,7 @@ mod capture;
 mod catalog;
 mod connection;
 mod definitions;
+mod exchange;
 mod fence;
 mod layouts;
 mod pgoutput;

@@ -91,6 +91,8 @@ pub(super) struct SchemaEntry {
     at_end: Vec<String>,
     /// The tables that the entry has created so far.
     created: Vec<TableId>,
+    /// Whether DDL that cannot be rolled back may have been committed.
+    has_committed: bool,
 }
 
 impl SchemaEntry {
@@ -123,8 +125,14 @@ impl SchemaEntry {
             version: before.version,
             lasts,
             interrupted,
+            has_committed: interrupted.is_some(),
             ..SchemaEntry::default()
         })
+    }
+
+    /// Whether a rollback leaves nothing of the entry.
+    pub(super) fn can_roll_back(&self) -> bool {
+        !self.has_committed
     }
 
     /// Whether the entry has created the table, which may not have its write fence yet.
@@ -207,7 +215,7 @@ impl SchemaEntry {
     }
 
     async fn make(
-        &self,
+        &mut self,
         tables: &mut Tables,
         step: SchemaStep<'_>,
         statements: &[String],
@@ -230,12 +238,20 @@ impl SchemaEntry {
                 fingerprint: connection.fingerprint().await?,
             };
             let note = state::put_statements(syntax, entry::JOURNAL, 0, &journal)?;
-            connection
-                .run(&format!(
-                    "{note}; COMMIT; {statement}; {}",
-                    syntax.begin_write
-                ))
-                .await?;
+            let is_first = !std::mem::replace(&mut self.has_committed, true);
+            let sql = format!("{note}; COMMIT; {statement}; {}", syntax.begin_write);
+            let done = connection.run(&sql).await;
+            if is_first
+                && done.as_ref().is_err_and(|it| it.schema_error().is_some())
+                && !changes_copies(step)
+                && connection.fingerprint().await? == journal.fingerprint
+            {
+                connection
+                    .run(&state::removal(syntax, entry::JOURNAL))
+                    .await?;
+                self.has_committed = false;
+            }
+            done?;
         }
         Ok(())
     }
@@ -284,6 +300,13 @@ fn with_only(schema: &Schema, tables: &[TableId]) -> Schema {
     let mut schema = schema.clone();
     schema.tables.retain(|id| tables.contains(id));
     schema
+}
+
+/// Whether [`change_copies`] may write something.
+fn changes_copies(step: SchemaStep<'_>) -> bool {
+    let table = step.change.table().and_then(|id| step.before.table(id));
+    matches!(step.change, SchemaChange::DropPrimaryKey { .. })
+        || table.is_some_and(|it| is_keyless(it))
 }
 
 /// Changes the copies of rows without a key, before the table itself is changed.

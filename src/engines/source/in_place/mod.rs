@@ -10,6 +10,7 @@
 //! Not handled: queries are not pushed down, so the leader fetches their rows.
 
 mod alter;
+mod batch;
 mod reader;
 mod repair;
 mod rows;

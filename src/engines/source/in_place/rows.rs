@@ -3,19 +3,18 @@
 //! A row that stays is changed by an UPDATE of the columns that differ, so that it keeps what pyql
 //! does not know of it. Only rows that exchange unique values are deleted and inserted again.
 
+use std::collections::BTreeMap;
+
 use pyql_db_server::connection::Result;
-use pyql_engine::StorageError;
+use pyql_db_server::pages::batches;
+use pyql_engine::{Reason, StorageError};
 use pyql_types::Row;
 use pyql_types::encode::row_hash;
-use pyql_types::name::joined;
 
 use crate::compare::key_text;
 use crate::engine::Queries;
-use crate::layout::{Assignment, Layout, StoredColumn, Syntax};
-
-/// The size in bytes, and the number of rows, from which statements are sent.
-const BATCH_BYTES: usize = 256 << 10;
-const BATCH_ROWS: usize = 500;
+use crate::layout::{Assignment, Layout, PLAIN, is_keyless};
+use crate::statement::{Action, Statement, Target, Text, combined, expect_written};
 
 /// The changes of one table. No row is in more than one of them.
 #[derive(Default)]
@@ -26,201 +25,159 @@ pub(super) struct RowChanges {
     pub(super) inserted: Vec<Row>,
 }
 
-/// The statement, or the part of an INSERT, that writes one row.
-struct RowWrite<'a> {
-    row: &'a Row,
-    sql: String,
+/// The updated rows before and after, by the positions of the columns that are set.
+type Updates = BTreeMap<Vec<usize>, (Vec<Row>, Vec<Row>)>;
+
+pub(super) fn target(layout: &Layout, is_fenced: bool) -> Target {
+    Target {
+        name: layout.name.clone(),
+        columns: layout.columns.clone(),
+        key: layout.table.key_positions(),
+        is_fenced,
+    }
 }
 
+/// Whether a key finds exactly its row, so that nobody needs to count the rows that are written.
+pub(super) fn has_exact_key(layout: &Layout) -> bool {
+    let key = layout.table.key_positions();
+    !is_keyless(&layout.table)
+        && key
+            .iter()
+            .all(|it| layout.columns[*it].compared == Some(PLAIN))
+}
+
+pub(super) fn updates(layout: &Layout, rows: Vec<(Row, Row)>) -> Updates {
+    let mut updates = Updates::new();
+    for (old, new) in rows {
+        let is_set = |at: &usize| match layout.columns[*at].assignment {
+            Assignment::WhenChanged => row_hash(&old[*at..=*at]) != row_hash(&new[*at..=*at]),
+            Assignment::Always => true,
+            Assignment::Never => false,
+        };
+        let set = Vec::from_iter((0..layout.columns.len()).filter(is_set));
+        if !set.is_empty() {
+            let (before, after) = updates.entry(set).or_default();
+            before.push(old);
+            after.push(new);
+        }
+    }
+    updates
+}
+
+/// Writes changes at once, and names a row that is refused. The caller has proven ownership.
 pub(super) async fn write(
     connection: &mut dyn Queries,
     layout: &Layout,
     changes: &RowChanges,
 ) -> Result<()> {
-    let mut writer = TableWriter {
-        syntax: connection.syntax(),
-        connection,
-        layout,
-    };
-    writer.delete(changes.deleted.iter()).await?;
-    let may_exchange = changes.updated.len() > 1;
+    let mut writer = TableWriter { connection, layout };
+    let RowChanges {
+        deleted,
+        updated,
+        inserted,
+    } = changes;
+    writer.send(&Action::Delete, deleted, deleted).await?;
+    let may_exchange = updated.len() > 1;
     if may_exchange {
         writer.connection.run("SAVEPOINT exchange").await?;
     }
-    match writer.update(&changes.updated).await {
-        Err(StorageError::Tampered(_)) if may_exchange => {
-            writer
-                .connection
-                .run("ROLLBACK TO SAVEPOINT exchange")
-                .await?;
-            writer
-                .delete(changes.updated.iter().map(|(old, _)| old))
-                .await?;
-            writer
-                .insert(changes.updated.iter().map(|(_, new)| new))
-                .await?;
+    match writer.update(updated).await {
+        Err(error) if may_exchange && error.data_error().is_some() => {
+            writer.undo("exchange", error).await?;
+            let (old, new): (Vec<Row>, Vec<Row>) = updated.iter().cloned().unzip();
+            writer.send(&Action::Delete, &old, &old).await?;
+            writer.send(&Action::Insert, &new, &new).await?;
         }
-        updated => updated?,
+        done => done?,
     }
-    writer.insert(changes.inserted.iter()).await
+    writer.send(&Action::Insert, inserted, inserted).await
 }
 
 struct TableWriter<'a> {
     connection: &'a mut dyn Queries,
-    syntax: &'static Syntax,
     layout: &'a Layout,
 }
 
 impl TableWriter<'_> {
-    async fn delete(&mut self, rows: impl Iterator<Item = &Row>) -> Result<()> {
-        let (syntax, layout) = (self.syntax, self.layout);
-        let writes = rows.map(|row| {
-            Ok(RowWrite {
-                row,
-                sql: format!(
-                    "DELETE FROM {} WHERE {}",
-                    layout.name,
-                    syntax.one_row(layout, row)?
-                ),
-            })
-        });
-        self.send("", "; ", writes.collect::<Result<_>>()?).await
-    }
-
     async fn update(&mut self, rows: &[(Row, Row)]) -> Result<()> {
-        let (syntax, layout) = (self.syntax, self.layout);
-        let mut writes = Vec::new();
-        for (old, new) in rows {
-            let mut set = Vec::new();
-            for (position, column) in layout.columns.iter().enumerate() {
-                let differs =
-                    || row_hash(&old[position..=position]) != row_hash(&new[position..=position]);
-                if column.assignment == Assignment::Always
-                    || column.assignment == Assignment::WhenChanged && differs()
-                {
-                    set.push(format!(
-                        "{} = {}",
-                        column.name,
-                        self.value(column, new, position)?
-                    ));
+        for (set, (old, new)) in updates(self.layout, rows.to_vec()) {
+            self.send(&Action::Update(set), &old, &new).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends rows in batches. A batch that is refused is halved until one row is left.
+    async fn send(&mut self, action: &Action, old: &[Row], new: &[Row]) -> Result<()> {
+        let mut lengths = Vec::from_iter(batches(new).iter().rev().map(|it| it.len()));
+        let mut start = 0;
+        while let Some(length) = lengths.pop() {
+            if length > 1 {
+                self.connection.run("SAVEPOINT batch").await?;
+            }
+            let end = start + length;
+            match self.run(action, &old[start..end], &new[start..end]).await {
+                Ok(()) => start = end,
+                Err(error) if length == 1 => return Err(self.naming(&new[start], error)),
+                Err(error) => {
+                    self.undo("batch", error).await?;
+                    lengths.extend([length - length / 2, length / 2]);
                 }
             }
-            if !set.is_empty() {
-                let sql = format!(
-                    "UPDATE {} SET {} WHERE {}",
-                    layout.name,
-                    joined(set),
-                    syntax.one_row(layout, old)?
-                );
-                writes.push(RowWrite { row: new, sql });
-            }
-        }
-        self.send("", "; ", writes).await
-    }
-
-    async fn insert(&mut self, rows: impl Iterator<Item = &Row>) -> Result<()> {
-        let layout = self.layout;
-        let columns = layout.columns.iter().enumerate();
-        let columns = Vec::from_iter(columns.filter(|(_, it)| it.assignment != Assignment::Never));
-        let mut writes = Vec::new();
-        for row in rows {
-            let values = columns
-                .iter()
-                .map(|(position, column)| self.value(column, row, *position));
-            writes.push(RowWrite {
-                row,
-                sql: format!("({})", joined(values.collect::<Result<Vec<_>>>()?)),
-            });
-        }
-        if columns.is_empty() {
-            writes
-                .iter_mut()
-                .for_each(|it| it.sql = format!("INSERT INTO {} DEFAULT VALUES", layout.name));
-            return self.send("", "; ", writes).await;
-        }
-        let names = joined(columns.iter().map(|(_, it)| it.name.clone()));
-        let start = format!(
-            "INSERT INTO {} ({names}) {} VALUES ",
-            layout.name, self.syntax.before_values
-        );
-        self.send(&start, ", ", writes).await
-    }
-
-    fn value(&self, column: &StoredColumn, row: &Row, position: usize) -> Result<String> {
-        self.syntax
-            .written(self.layout, column, &row[position])
-            .map_err(|error| self.naming(row, error))
-    }
-
-    /// Sends writes in batches. If one is refused, its rows are sent singly to find out which.
-    async fn send(
-        &mut self,
-        start: &str,
-        separator: &str,
-        writes: Vec<RowWrite<'_>>,
-    ) -> Result<()> {
-        let mut rest = &writes[..];
-        while !rest.is_empty() {
-            let mut bytes = 0;
-            let fitting = rest.iter().take(BATCH_ROWS).take_while(|it| {
-                bytes += it.sql.len();
-                bytes <= BATCH_BYTES
-            });
-            let batch;
-            (batch, rest) = rest.split_at(fitting.count().max(1));
-            if batch.len() > 1 {
-                let sql = Vec::from_iter(batch.iter().map(|it| &*it.sql)).join(separator);
-                match self
-                    .expect(
-                        &format!("SAVEPOINT batch; {start}{sql}; RELEASE SAVEPOINT batch"),
-                        batch.len(),
-                    )
-                    .await
-                {
-                    Err(refusal @ StorageError::Tampered(_)) => {
-                        // The savepoint is gone if the statements have only missed a row.
-                        if self
-                            .connection
-                            .run("ROLLBACK TO SAVEPOINT batch")
-                            .await
-                            .is_err()
-                        {
-                            return Err(refusal);
-                        }
-                    }
-                    sent => {
-                        sent?;
-                        continue;
-                    }
-                }
-            }
-            for write in batch {
-                let sent = self.expect(&format!("{start}{}", write.sql), 1).await;
-                sent.map_err(|error| self.naming(write.row, error))?;
+            if length > 1 {
+                self.connection.run("RELEASE SAVEPOINT batch").await?;
             }
         }
         Ok(())
     }
 
-    async fn expect(&mut self, sql: &str, rows: usize) -> Result<()> {
-        if self.connection.run(sql).await? == rows as u64 {
-            return Ok(());
+    /// Returns to a savepoint after an error about rows. Any other error is passed on.
+    async fn undo(&mut self, savepoint: &str, error: StorageError) -> Result<()> {
+        if !is_about_rows(&error) {
+            return Err(error);
         }
-        Err(StorageError::tampered(format!(
-            "a row of table {} is missing",
-            self.layout.name
-        )))
+        // The error may have ended the transaction.
+        let undone = self
+            .connection
+            .run(&format!("ROLLBACK TO SAVEPOINT {savepoint}"))
+            .await;
+        undone.map(drop).map_err(|_| error)
+    }
+
+    async fn run(&mut self, action: &Action, old: &[Row], new: &[Row]) -> Result<()> {
+        let (syntax, layout) = (self.connection.syntax(), self.layout);
+        let table = target(layout, false);
+        if matches!(action, Action::Insert) || has_exact_key(layout) {
+            let statement = Statement::Rows(table, action.clone(), new.to_vec());
+            return self.connection.exchange(&[statement]).await.map(drop);
+        }
+        let change =
+            |at: usize| table.change(syntax, action, &new[at], &syntax.one_row(layout, &old[at])?);
+        let texts = combined("", "; ", (0..new.len()).map(change))?;
+        for text in texts {
+            if let Text::Write(sql, rows) = text {
+                expect_written(self.connection.run(&sql).await?, rows)?;
+            }
+        }
+        Ok(())
     }
 
     fn naming(&self, row: &Row, error: StorageError) -> StorageError {
-        let StorageError::Tampered(reason) = error else {
+        if !is_about_rows(&error) {
             return error;
-        };
+        }
         let table = &self.layout.table;
-        StorageError::tampered(format!(
-            "it refuses the row {} of table {}: {reason}",
-            key_text(table, row),
-            table.flat_name()
-        ))
+        StorageError::tampered(Reason {
+            message: format!(
+                "it refuses the row {} of table {}: {error}",
+                key_text(table, row),
+                table.flat_name()
+            ),
+            code: error.code(),
+            failure: error.data_error().cloned().map(Box::new),
+        })
     }
+}
+
+fn is_about_rows(error: &StorageError) -> bool {
+    matches!(error, StorageError::Tampered(_)) || error.data_error().is_some()
 }

@@ -1,6 +1,6 @@
 //! The connection that writes to the source as a replica.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use pyql_db_server::connection::{Commit, Outcomes, Result, Schemas, TableSearch,
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::partial::{self, TableChanges};
-use pyql_engine::position::{LogPosition, pack};
+use pyql_engine::position::{LogPosition, OUTCOME_WINDOW, pack};
 use pyql_engine::source::message::KeylessChange;
 use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
@@ -21,6 +21,7 @@ use pyql_types::id::{ClusterId, Index, TableId};
 use pyql_types::{Row, Type, Value};
 
 use super::alter::{Journal, SchemaEntry};
+use super::batch::{Batch, OwnTables};
 use super::tables::{Search, Tables, shapes};
 use super::{repair, rows};
 use crate::engine::Connection;
@@ -28,6 +29,7 @@ use crate::keyless;
 use crate::layout::is_keyless;
 use crate::ownership;
 use crate::state::{self, claim_of, entry};
+use crate::statement::{Action, Statement};
 
 /// The least time between two checks of the source's definitions, and the factor by which the time
 /// is longer than the last check.
@@ -41,8 +43,10 @@ pub(super) struct Writer {
     altering: SchemaEntry,
     /// When the source's definitions are checked next.
     shapes_due: Instant,
-    /// The statements that check before the commit that the written tables are pyql's.
-    proofs: BTreeSet<String>,
+    own: OwnTables,
+    batch: Batch,
+    /// Whether a rollback leaves nothing of the open transaction.
+    can_roll_back: bool,
 }
 
 impl Writer {
@@ -52,12 +56,14 @@ impl Writer {
         runtime: &Runtime,
     ) -> Writer {
         Writer {
+            own: OwnTables::new(connection.syntax()),
             tables: Tables::new(connection, None),
             runtime: runtime.clone(),
             may_repair,
             altering: SchemaEntry::default(),
             shapes_due: runtime.now(),
-            proofs: BTreeSet::new(),
+            batch: Batch::default(),
+            can_roll_back: true,
         }
     }
 
@@ -106,17 +112,131 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes the transaction fail if the owner has replaced a table since the last check of the shapes.
-    async fn prove_ownership(&mut self, table: &Table, is_emptied: bool) -> Result<()> {
-        if self.altering.has_created(table.id) {
+    async fn flush(&mut self) -> Result<()> {
+        self.batch.flush(&mut *self.tables.connection).await
+    }
+
+    /// The statement for a search; `None` if the search needs several, or a scan.
+    async fn searching(&mut self, table: &Table, search: Search<'_>) -> Result<Option<Statement>> {
+        let action = |positions: &[usize]| Action::Search {
+            positions: positions.to_vec(),
+            nulls: search.nulls.to_vec(),
+            limit: search.limit,
+        };
+        if is_keyless(table) {
+            if search.positions != table.key_positions() {
+                return Ok(None);
+            }
+            let copies = &self.own.copies;
+            let key = |it: &Row| {
+                vec![
+                    Value::Int(keyless::split(it).0),
+                    Value::Int(table.id.0.into()),
+                ]
+            };
+            let keys = search.values.iter().map(key).collect();
+            return Ok(Some(Statement::Rows(
+                copies.clone(),
+                action(&copies.key),
+                keys,
+            )));
+        }
+        let layout = self.tables.layout(table).await?;
+        let layout = layout.filter(|it| {
+            search
+                .positions
+                .iter()
+                .all(|at| it.columns[*at].compared.is_some())
+        });
+        Ok(layout.map(|it| {
+            Statement::Rows(
+                rows::target(&it, false),
+                action(search.positions),
+                search.values.to_vec(),
+            )
+        }))
+    }
+
+    /// Returns the rows that changes remove or update, as they are stored.
+    async fn old_rows(&mut self, changes: &TableChanges) -> Result<Vec<Row>> {
+        let table = &changes.table;
+        let (mut old, missing) = self.batch.take_old(table.id, changes.old_keys().collect());
+        if !missing.is_empty() {
+            self.flush().await?;
+            let search = Search {
+                positions: &table.key_positions(),
+                values: &missing,
+                nulls: &[],
+                limit: 1,
+            };
+            old.extend(self.tables.search(table, search).await?);
+        }
+        Ok(old)
+    }
+
+    /// Changes the copies of rows without a key.
+    async fn write_copies(&mut self, changes: &TableChanges, old: &[Row]) -> Result<()> {
+        let id = changes.table.id;
+        if changes.emptied {
+            self.flush().await?;
+            keyless::change(self.connection(), &[KeylessChange::Clear(id)]).await?;
+        }
+        let removed = Vec::from_iter(old.iter().map(|it| keyless::encoded(id, it)));
+        let added = Vec::from_iter(changes.new_rows().map(|it| keyless::encoded(id, it)));
+        let (connection, copies) = (&mut *self.tables.connection, &self.own.copies);
+        self.batch
+            .queue(connection, copies, Action::Delete, &removed)
+            .await?;
+        self.batch
+            .queue(connection, copies, Action::Insert, &added)
+            .await
+    }
+
+    /// Queues the changes of a table, unless they must be written `at_once` or need answers in between.
+    async fn write_table(&mut self, changes: &TableChanges, at_once: bool) -> Result<()> {
+        let table = &changes.table;
+        if self.tables.schema.is_progress_table(table.id.0) {
             return Ok(());
         }
-        if is_emptied {
-            return ownership::prove_now(self.connection(), table).await;
+        self.batch.confirm(&mut *self.tables.connection).await?;
+        let old = self.old_rows(changes).await?;
+        if is_keyless(table) {
+            self.write_copies(changes, &old).await?;
         }
-        let proof = self.connection().prove_ownership(table, false).await?;
-        self.proofs.extend(proof);
-        Ok(())
+        let Some(layout) = self.tables.layout(table).await? else {
+            return Ok(());
+        };
+        let needs_counts = !old.is_empty() && !rows::has_exact_key(&layout);
+        let paired = repair::pair(table, old, changes.new_rows().cloned().collect());
+        let exchanges_values = paired.updated.len() > changes.updated.len();
+        let at_once = at_once || changes.emptied || needs_counts || exchanges_values;
+        let (batch, connection) = (&mut self.batch, &mut *self.tables.connection);
+        // The owner may have replaced the table since the last check of the shapes.
+        let is_fenced = !self.altering.has_created(table.id);
+        if is_fenced {
+            connection.prove_ownership(table, at_once).await?;
+        }
+        if at_once {
+            batch.flush(connection).await?;
+            if changes.emptied {
+                connection
+                    .run(&format!("DELETE FROM {}", layout.name))
+                    .await?;
+            }
+            return rows::write(connection, &layout, &paired).await;
+        }
+        let target = &rows::target(&layout, is_fenced);
+        batch
+            .queue(connection, target, Action::Delete, &paired.deleted)
+            .await?;
+        for (set, (_, new)) in rows::updates(&layout, paired.updated) {
+            batch
+                .queue(connection, target, Action::Update(set), &new)
+                .await?;
+        }
+        batch
+            .queue(connection, target, Action::Insert, &paired.inserted)
+            .await
     }
 
     /// The statements that store a schema, with the shapes that the tables have now.
@@ -131,15 +251,15 @@ impl Writer {
         ))
     }
 
-    fn outcome_statements(&mut self, outcomes: Outcomes) -> impl Iterator<Item = String> + use<> {
-        let syntax = self.connection().syntax();
-        let table = syntax.own("source_outcomes");
-        outcomes.into_iter().map(move |(index, bytes)| {
-            format!(
-                "INSERT INTO {table} VALUES ({index}, {})",
-                syntax.constant(&Value::Bytes(bytes.into()))
-            )
-        })
+    async fn queue_outcomes(&mut self, outcomes: Outcomes) -> Result<()> {
+        let row = |(index, bytes): (Index, Vec<u8>)| {
+            vec![Value::Int(index.0 as i64), Value::Bytes(bytes.into())]
+        };
+        let rows = Vec::from_iter(outcomes.into_iter().map(row));
+        let connection = &mut *self.tables.connection;
+        self.batch
+            .queue(connection, &self.own.outcomes, Action::Insert, &rows)
+            .await
     }
 }
 
@@ -150,6 +270,7 @@ impl WriteConnection for Writer {
     }
 
     async fn recover(&mut self) -> Result<Option<(LogPosition, Arc<Schema>)>> {
+        self.batch = Batch::default();
         let connection = self.connection();
         // SQLite fails if no transaction is open. Any other failure shows again below.
         let _ = connection.run("ROLLBACK").await;
@@ -222,118 +343,90 @@ impl WriteConnection for Writer {
     }
 
     async fn begin(&mut self, applied: Index) -> Result<()> {
-        (self.altering, self.proofs) = Default::default();
+        (self.altering, self.can_roll_back) = (SchemaEntry::default(), true);
         self.check_shapes().await?;
-        let connection = self.connection();
-        let syntax = connection.syntax();
-        let (table, name) = (syntax.own("source"), entry::POSITION);
-        // The lock keeps out a second writer, and makes a cutback wait.
-        let lock = format!(
-            "UPDATE {table} SET number = number WHERE name = '{name}' AND number = {applied}"
-        );
-        if connection
-            .run(&format!("{}; {lock}", syntax.begin_write))
-            .await?
-            != 1
-        {
-            return Err(StorageError::failed("the position in the source has moved"));
-        }
-        state::expect_fenced(connection).await
+        self.batch = Batch::begin(self.connection().syntax(), applied);
+        Ok(())
     }
 
     async fn search(&mut self, all: &[TableSearch<'_>]) -> Result<Vec<Vec<Row>>> {
-        let mut found = Vec::new();
-        for it in all {
-            found.push(match it.search {
-                partial::Search::Rows {
-                    positions, nulls, ..
-                } => {
-                    self.tables
-                        .search(
-                            it.table,
-                            Search {
-                                positions,
-                                values: it.values,
-                                nulls,
-                                limit: it.limit,
-                            },
-                        )
-                        .await?
-                }
-                partial::Search::Entries { .. } => Vec::new(),
-            });
+        let mut found: Vec<Vec<Row>> = vec![Vec::new(); all.len()];
+        let (mut statements, mut numbers) = (Vec::new(), Vec::new());
+        for (number, it) in all.iter().enumerate() {
+            let partial::Search::Rows {
+                positions, nulls, ..
+            } = it.search
+            else {
+                continue;
+            };
+            let search = Search {
+                positions,
+                values: it.values,
+                nulls,
+                limit: it.limit,
+            };
+            if let Some(statement) = self.searching(it.table, search).await? {
+                statements.push(statement);
+                numbers.push(number);
+            } else {
+                self.flush().await?;
+                found[number] = self.tables.search(it.table, search).await?;
+            }
+        }
+        let results = self
+            .batch
+            .send(&mut *self.tables.connection, statements)
+            .await?;
+        for (number, rows) in numbers.into_iter().zip(results) {
+            found[number] = if is_keyless(all[number].table) {
+                rows.iter()
+                    .map(keyless::decoded)
+                    .collect::<Result<Vec<Row>>>()?
+            } else {
+                rows
+            };
+        }
+        for (it, rows) in all.iter().zip(&found) {
+            self.batch.remember(it.table, rows);
         }
         Ok(found)
     }
 
     async fn write(&mut self, changes: &TableChanges) -> Result<()> {
-        let table = &changes.table;
-        if self.tables.schema.is_progress_table(table.id.0) {
-            return Ok(());
-        }
-        let layout = self.tables.layout(table).await?;
-        if layout.is_some() {
-            self.prove_ownership(table, changes.emptied).await?;
-        }
-        if changes.emptied
-            && let Some(layout) = &layout
-        {
-            self.connection()
-                .run(&format!("DELETE FROM {}", layout.name))
-                .await?;
-        }
-        let positions = &table.key_positions();
-        let old = self
-            .tables
-            .search(
-                table,
-                Search {
-                    positions,
-                    values: &Vec::from_iter(changes.old_keys()),
-                    nulls: &[],
-                    limit: 1,
-                },
-            )
-            .await?;
-        if is_keyless(table) {
-            let cleared = changes.emptied.then_some(KeylessChange::Clear(table.id));
-            let removed = old
-                .iter()
-                .map(|row| KeylessChange::Remove(table.id, keyless::split(row).0));
-            let added = changes
-                .new_rows()
-                .map(|row| KeylessChange::Put(table.id, row.clone()));
-            keyless::change(
-                self.connection(),
-                &Vec::from_iter(cleared.into_iter().chain(removed).chain(added)),
-            )
-            .await?;
-        }
-        let Some(layout) = layout else { return Ok(()) };
-        rows::write(
-            self.connection(),
-            &layout,
-            &repair::pair(table, old, changes.new_rows().cloned().collect()),
-        )
-        .await
+        self.write_table(changes, false).await
+    }
+
+    async fn write_now(&mut self, changes: &TableChanges) -> Result<()> {
+        self.write_table(changes, true).await
+    }
+
+    fn may_refuse(&self) -> bool {
+        self.can_roll_back
     }
 
     async fn begin_steps(&mut self, before: &Schema, steps: &[DdlBatch<'_>]) -> Result<()> {
+        // Otherwise only the journal shows whether an earlier attempt has committed something.
+        self.can_roll_back = self.connection().syntax().has_transactional_ddl;
+        self.flush().await?;
+        self.connection().plan_for_scans().await?;
         self.altering = SchemaEntry::begin(&mut self.tables, before, steps).await?;
+        self.can_roll_back = self.altering.can_roll_back();
         Ok(())
     }
 
     async fn change(&mut self, change: &SchemaChange, schemas: Schemas<'_>) -> Result<()> {
-        // The change may give the name of a written table to another object.
-        for proof in std::mem::take(&mut self.proofs) {
-            self.connection().run(&proof).await?;
-        }
-        self.altering
+        self.flush().await?;
+        self.batch.forget_old();
+        let changed = self
+            .altering
             .change(&mut self.tables, change, schemas)
-            .await
+            .await;
+        self.can_roll_back = self.altering.can_roll_back();
+        changed
     }
 
     async fn end_steps(&mut self, after: &Schema) -> Result<()> {
+        self.flush().await?;
         std::mem::take(&mut self.altering)
             .end(&mut self.tables, after)
             .await
@@ -341,25 +434,33 @@ impl WriteConnection for Writer {
 
     async fn commit(&mut self, commit: Commit<'_>) -> Result<()> {
         let syntax = self.connection().syntax();
-        let mut statements = Vec::from_iter(std::mem::take(&mut self.proofs));
-        statements.extend(self.outcome_statements(commit.outcomes));
+        self.queue_outcomes(commit.outcomes).await?;
         if let Some(schema) = commit.schema {
-            statements.push(self.storing(schema).await?);
+            let sql = self.storing(schema).await?;
+            self.connection().run(&sql).await?;
         }
-        if let Some(oldest) = commit.oldest_outcomes {
-            statements.push(format!(
-                "DELETE FROM {} WHERE log_index < {oldest}",
-                syntax.own("source_outcomes")
-            ));
+        let position = vec![
+            Value::text(entry::POSITION),
+            Value::Int(commit.position.applied.0 as i64),
+            Value::Bytes(pack(&commit.position)?.into()),
+        ];
+        let mut last = vec![Statement::Rows(
+            self.own.entries.clone(),
+            Action::Update(vec![1, 2]),
+            vec![position],
+        )];
+        if commit.oldest_outcomes.is_some() {
+            last.push(Statement::Fixed(format!(
+                "DELETE FROM {} WHERE log_index < (SELECT number - {OUTCOME_WINDOW} FROM {} WHERE name = '{}')",
+                syntax.own("source_outcomes"),
+                syntax.own("source"),
+                entry::POSITION
+            )));
         }
-        let content = syntax.constant(&Value::Bytes(pack(&commit.position)?.into()));
-        let (table, applied, name) = (
-            syntax.own("source"),
-            commit.position.applied,
-            entry::POSITION,
-        );
-        statements.push(format!("UPDATE {table} SET number = {applied}, content = {content} WHERE name = '{name}'; COMMIT"));
-        self.connection().run(&statements.join("; ")).await?;
+        last.push(Statement::Fixed("COMMIT".to_owned()));
+        std::mem::take(&mut self.batch)
+            .send(self.connection(), last)
+            .await?;
         match commit.schema {
             Some(schema) => self.connection().become_writer(schema).await,
             None => Ok(()),
@@ -404,8 +505,8 @@ impl WriteConnection for Writer {
             && let Some((last, _)) = outcomes.last()
         {
             after = *last;
-            let sql = Vec::from_iter(self.outcome_statements(outcomes)).join("; ");
-            self.connection().run(&sql).await?;
+            self.queue_outcomes(outcomes).await?;
+            self.flush().await?;
         }
         statements.push(state::put_statements(
             syntax,

@@ -1,0 +1,310 @@
+//! The prepared statements that find and write the rows of entries, in managed and adopted tables.
+//!
+//! Each column's values travel as one array, so a statement's text is the same for any number of rows.
+
+use pyql_catalog::schema::Table;
+use pyql_db_server::connection::Result;
+use pyql_db_server::pages::batches;
+use pyql_engine::StorageError;
+use pyql_types::id::ObjectId;
+use pyql_types::name::{joined, quote};
+use pyql_types::settings::Io;
+use pyql_types::{Row, Type, Value, text};
+
+use super::errors::RowFields;
+use super::schema::{array_type, side_table};
+use super::session::Session;
+use super::values::{Parameter, receive};
+use super::{ownership, stored};
+
+/// A table as the server stores it. Its alias in statements is `t`.
+pub(crate) struct ServerTable {
+    pub(crate) name: String,
+    pub(crate) columns: Vec<ServerColumn>,
+    /// Whether a write fails unless the table is still pyql's.
+    pub(crate) is_fenced: bool,
+}
+
+pub(crate) struct ServerColumn {
+    /// The quoted name.
+    pub(crate) name: String,
+    /// The type in the data cluster.
+    pub(crate) ty: Type,
+    /// The server's type, if values are converted to it from their text.
+    pub(crate) converted: Option<String>,
+    pub(crate) is_generated: bool,
+}
+
+impl ServerColumn {
+    fn managed(name: &str, ty: Type) -> ServerColumn {
+        ServerColumn {
+            name: quote(name),
+            ty,
+            converted: None,
+            is_generated: false,
+        }
+    }
+
+    /// The values at a position of some rows, as an array.
+    fn list(&self, rows: &[Row], position: usize) -> Parameter {
+        if self.converted.is_none() {
+            return Parameter::column(rows, position, &self.ty);
+        }
+        let texts = rows
+            .iter()
+            .map(|it| vec![stored::printed(&it[position], &self.ty)]);
+        Parameter::column(&Vec::from_iter(texts), 0, &Type::Text)
+    }
+
+    /// The value from the array with this number.
+    fn listed(&self, number: usize) -> String {
+        match &self.converted {
+            Some(ty) => format!("k.k{number}::{ty}"),
+            None => stored::listed(number, &self.ty),
+        }
+    }
+
+    fn equals_listed(&self, number: usize) -> String {
+        match self.converted {
+            Some(_) => format!("t.{} = {}", self.name, self.listed(number)),
+            None => stored::equals_listed(&self.name, number, &self.ty),
+        }
+    }
+
+    /// Unlike IS NULL, the condition is false for a composite value whose fields are all NULL.
+    fn is_null(&self) -> String {
+        format!("t.{} IS NOT DISTINCT FROM NULL", self.name)
+    }
+
+    fn selected(&self) -> String {
+        match self.converted {
+            // A cast to text would print some types differently.
+            Some(_) => format!(
+                "CASE WHEN NOT {} THEN concat(t.{}) END",
+                self.is_null(),
+                self.name
+            ),
+            None => format!("t.{}", self.name),
+        }
+    }
+
+    fn receive(&self, row: &tokio_postgres::Row, position: usize) -> Result<Value> {
+        let ty = self.ty.keeping_blanks();
+        if self.converted.is_none() {
+            return receive(row, position, ty);
+        }
+        let Some(printed) = row.field::<Option<&str>>(position)? else {
+            return Ok(Value::Null);
+        };
+        text::input(printed, ty, Io::stored()).map_err(|error| {
+            StorageError::tampered(format!(
+                "column {} does not have the type {ty}: {error}",
+                self.name
+            ))
+        })
+    }
+}
+
+impl ServerTable {
+    /// A table that pyql has created.
+    pub(crate) fn managed(table: &Table) -> ServerTable {
+        let columns = table.columns.iter();
+        ServerTable {
+            name: table.qualified(),
+            columns: columns
+                .map(|it| ServerColumn::managed(&it.name, it.ty.clone()))
+                .collect(),
+            is_fenced: true,
+        }
+    }
+
+    /// The side table of an index, whose key is its first column.
+    pub(crate) fn side(index: ObjectId) -> ServerTable {
+        ServerTable {
+            name: side_table(index),
+            columns: ["entry", "owner"]
+                .map(|it| ServerColumn::managed(it, Type::Bytea))
+                .into(),
+            is_fenced: false,
+        }
+    }
+
+    /// The query for at most `$1` rows for each list of values at `positions`, with NULL at `nulls`.
+    pub(crate) fn search(
+        &self,
+        positions: &[usize],
+        nulls: &[usize],
+        lists: &[Row],
+        limit: u64,
+    ) -> (String, Vec<Parameter>) {
+        let mut conditions = self.same(positions);
+        conditions.extend(nulls.iter().map(|it| self.columns[*it].is_null()));
+        let mut sql = format!(
+            "SELECT {} FROM {} AS t WHERE {} LIMIT $1::int8",
+            joined(self.columns.iter().map(ServerColumn::selected)),
+            self.name,
+            conditions.join(" AND ")
+        );
+        if !positions.is_empty() {
+            sql = format!(
+                "SELECT r.* FROM {} CROSS JOIN LATERAL ({sql}) AS r",
+                self.unnested(positions, 2)
+            );
+        }
+        let mut parameters = vec![Parameter::integer(limit)];
+        parameters.extend(self.keys(positions, lists));
+        (sql, parameters)
+    }
+
+    /// Decodes the result of [`ServerTable::search`].
+    pub(crate) fn receive(&self, rows: &[tokio_postgres::Row]) -> Result<Vec<Row>> {
+        let decoded = |row: &tokio_postgres::Row| -> Result<Row> {
+            let columns = self.columns.iter().enumerate();
+            columns
+                .map(|(position, it)| it.receive(row, position))
+                .collect()
+        };
+        rows.iter().map(decoded).collect()
+    }
+
+    /// Queues the insertion of rows. This and the next methods return the number of statements.
+    pub(crate) async fn insert(&self, session: &mut Session, rows: &[Row]) -> Result<usize> {
+        queue(session, rows, |rows| {
+            let name = &self.name;
+            let set = Vec::from_iter(
+                (0..self.columns.len()).filter(|it| !self.columns[*it].is_generated),
+            );
+            let filter = format!(" WHERE {}", self.proof());
+            if set.is_empty() {
+                let sql =
+                    format!("INSERT INTO {name} SELECT FROM generate_series(1, $1::int8){filter}");
+                return (sql, vec![Parameter::integer(rows.len() as u64)]);
+            }
+            let sql = format!(
+                "INSERT INTO {name} ({}) OVERRIDING SYSTEM VALUE SELECT {} FROM {}{filter}",
+                joined(set.iter().map(|it| self.columns[*it].name.clone())),
+                joined(
+                    set.iter()
+                        .zip(1..)
+                        .map(|(it, number)| self.columns[*it].listed(number))
+                ),
+                self.unnested(&set, 1)
+            );
+            (sql, self.values(&set, rows))
+        })
+        .await
+    }
+
+    /// Queues an update of the columns at `set`, in the rows that have the same values at `key`.
+    pub(crate) async fn update(
+        &self,
+        session: &mut Session,
+        key: &[usize],
+        set: &[usize],
+        rows: &[Row],
+    ) -> Result<usize> {
+        queue(session, rows, |rows| {
+            let assignments = set.iter().zip(key.len() + 1..).map(|(position, number)| {
+                let column = &self.columns[*position];
+                format!("{} = {}", column.name, column.listed(number))
+            });
+            let sent = [key, set].concat();
+            let sql = format!(
+                "UPDATE {} AS t SET {} FROM {}{}",
+                self.name,
+                joined(assignments),
+                self.unnested(&sent, 1),
+                self.joined_by(key)
+            );
+            (sql, self.values(&sent, rows))
+        })
+        .await
+    }
+
+    /// Queues the deletion of the rows that have one of these lists of values at `key`.
+    pub(crate) async fn delete(
+        &self,
+        session: &mut Session,
+        key: &[usize],
+        lists: &[Row],
+    ) -> Result<usize> {
+        queue(session, lists, |lists| {
+            let (using, filter) = (self.unnested(key, 1), self.joined_by(key));
+            let sql = format!("DELETE FROM {} AS t USING {using}{filter}", self.name);
+            (sql, self.keys(key, lists))
+        })
+        .await
+    }
+
+    /// The relation `k` with the values for these columns, from the parameter `first` on.
+    fn unnested(&self, positions: &[usize], first: usize) -> String {
+        let lists = positions.iter().zip(first..).map(|(position, number)| {
+            let column = &self.columns[*position];
+            match column.converted {
+                Some(_) => format!("${number}::text[]"),
+                None => format!("${number}::{}", array_type(&column.ty)),
+            }
+        });
+        let names = (1..=positions.len()).map(|number| format!("k{number}"));
+        format!("unnest({}) AS k ({})", joined(lists), joined(names))
+    }
+
+    /// The conditions that these columns equal the first columns of `k`.
+    fn same(&self, positions: &[usize]) -> Vec<String> {
+        let numbered = positions.iter().zip(1..);
+        numbered
+            .map(|(it, number)| self.columns[*it].equals_listed(number))
+            .collect()
+    }
+
+    /// What follows `k` to join it with `t` by a key. For a plain join, the statistics of a table
+    /// that was small would leave a plan that reads all rows.
+    fn joined_by(&self, key: &[usize]) -> String {
+        format!(
+            ", LATERAL (SELECT t.tableoid, t.ctid FROM {} AS t WHERE {} OFFSET 0) AS f (part, address) \
+             WHERE t.ctid = f.address AND t.tableoid = f.part AND {}",
+            self.name,
+            self.same(key).join(" AND "),
+            self.proof()
+        )
+    }
+
+    /// The condition that each write has.
+    fn proof(&self) -> String {
+        if self.is_fenced {
+            ownership::proving(&self.name)
+        } else {
+            "true".to_owned()
+        }
+    }
+
+    /// The parameters for some columns of whole rows.
+    fn values(&self, positions: &[usize], rows: &[Row]) -> Vec<Parameter> {
+        positions
+            .iter()
+            .map(|it| self.columns[*it].list(rows, *it))
+            .collect()
+    }
+
+    /// The parameters for lists that have only these columns.
+    fn keys(&self, positions: &[usize], lists: &[Row]) -> Vec<Parameter> {
+        let numbered = positions.iter().enumerate();
+        numbered
+            .map(|(number, it)| self.columns[*it].list(lists, number))
+            .collect()
+    }
+}
+
+/// Queues a statement for each batch of rows, and returns their number.
+async fn queue(
+    session: &mut Session,
+    rows: &[Row],
+    statement: impl Fn(&[Row]) -> (String, Vec<Parameter>),
+) -> Result<usize> {
+    let parts = batches(rows);
+    for rows in &parts {
+        let (sql, parameters) = statement(rows);
+        session.queue(&sql, parameters).await?;
+    }
+    Ok(parts.len())
+}

@@ -1,0 +1,186 @@
+//! Runs the statements of a source's writer as [prepared statements](crate::server_table).
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use pyql_db_server::connection::Result;
+use pyql_source::layout::{Assignment, StoredColumn};
+use pyql_source::statement::{Action, Statement, Target};
+use pyql_types::name::joined;
+use pyql_types::{Row, Type};
+
+use crate::errors::RowFields;
+use crate::session::Session;
+use crate::server_table::{ServerColumn, ServerTable};
+use crate::values::receive;
+
+/// Settings of the optimizer for the writer, which looks all rows up by index.
+pub(super) const FOR_ROWS: &str = "SET plan_cache_mode = force_generic_plan; SET enable_seqscan = off; \
+    SET enable_hashjoin = off; SET enable_mergejoin = off; SET jit = off";
+
+/// Undoes [`FOR_ROWS`] until the end of the transaction.
+pub(super) const FOR_SCANS: &str = "SET LOCAL plan_cache_mode = force_custom_plan; SET LOCAL enable_seqscan TO DEFAULT; \
+    SET LOCAL enable_hashjoin TO DEFAULT; SET LOCAL enable_mergejoin TO DEFAULT";
+
+/// The number of round trips after which the server plans again. A plan for an empty table may use
+/// the wrong index, and would stay until the next ANALYZE.
+pub(super) const REPLAN_EVERY: u64 = 1024;
+
+/// The number of tables whose types are kept.
+const TABLES_MAX: usize = 4096;
+
+/// The server's types for the columns of the tables that were written, by the names of these.
+#[derive(Default)]
+pub(super) struct KnownTypes(HashMap<String, TableTypes>);
+
+struct TableTypes {
+    columns: Arc<[StoredColumn]>,
+    /// [`ServerColumn::converted`] for each column.
+    converted: Vec<Option<String>>,
+}
+
+impl KnownTypes {
+    /// Asks the server unless the table is known. No statement may be queued.
+    async fn table(&mut self, session: &mut Session, target: &Target) -> Result<ServerTable> {
+        let known = self.0.get(&target.name);
+        if known.is_some_and(|it| !Arc::ptr_eq(&it.columns, &target.columns))
+            || self.0.len() > TABLES_MAX
+        {
+            self.0.clear();
+            session.forget_statements();
+        }
+        let converted = if let Some(known) = self.0.get(&target.name) {
+            known.converted.clone()
+        } else {
+            let converted = conversions(session, target).await?;
+            let types = TableTypes {
+                columns: target.columns.clone(),
+                converted: converted.clone(),
+            };
+            self.0.insert(target.name.clone(), types);
+            converted
+        };
+        let columns = target
+            .columns
+            .iter()
+            .zip(converted)
+            .map(|(it, converted)| ServerColumn {
+                name: it.name.clone(),
+                ty: it.ty.clone(),
+                converted,
+                is_generated: it.assignment == Assignment::Never,
+            });
+        Ok(ServerTable {
+            name: target.name.clone(),
+            columns: columns.collect(),
+            is_fenced: target.is_fenced,
+        })
+    }
+}
+
+/// Finds the types without domains and modifiers. A cast to those could cut a value, or make a
+/// search fail; the assignment to the column checks them.
+async fn conversions(session: &mut Session, target: &Target) -> Result<Vec<Option<String>>> {
+    let sql = format!(
+        "SELECT found.ty::oid, format_type(found.ty, -1) FROM (SELECT) AS one LEFT JOIN {} AS t ON false, \
+         unnest(ARRAY[{}]::regtype[]) WITH ORDINALITY AS found (ty, number) \
+         ORDER BY found.number",
+        target.name,
+        joined(
+            target
+                .columns
+                .iter()
+                .map(|it| format!("pg_typeof(COALESCE(t.{}, NULL))", it.name))
+        )
+    );
+    let rows = session.fetch(&sql, Vec::new()).await?;
+    let mut converted = Vec::new();
+    for (row, column) in rows.iter().zip(target.columns.iter()) {
+        let is_same = is_binary(&column.ty) && row.field::<u32>(0)? == column.ty.oid();
+        converted.push((!is_same).then_some(row.field::<String>(1)?));
+    }
+    Ok(converted)
+}
+
+/// Whether values of a type travel as they do for a mirror.
+fn is_binary(ty: &Type) -> bool {
+    ty.is_integer()
+        || matches!(
+            ty,
+            Type::Bool
+                | Type::Text
+                | Type::Varchar(_)
+                | Type::Char(_)
+                | Type::Bytea
+                | Type::Uuid
+                | Type::Date
+                | Type::Timestamp(_)
+                | Type::Timestamptz(_)
+        )
+}
+
+/// See [`pyql_source::engine::Queries::exchange`].
+pub(super) async fn run(
+    session: &mut Session,
+    types: &mut KnownTypes,
+    statements: &[Statement],
+) -> Result<Vec<Vec<Row>>> {
+    let mut tables = Vec::new();
+    for statement in statements {
+        tables.push(match statement {
+            Statement::Rows(target, ..) => Some(types.table(session, target).await?),
+            Statement::Fixed(_) | Statement::Number(_) => None,
+        });
+    }
+    let mut counts = Vec::new();
+    for (statement, table) in statements.iter().zip(&tables) {
+        counts.push(queue(session, statement, table.as_ref()).await?);
+    }
+    let mut answers = session.send().await?.into_iter();
+    let mut results = Vec::new();
+    for (count, table) in counts.into_iter().zip(tables) {
+        let rows = Vec::from_iter(answers.by_ref().take(count).flatten());
+        results.push(match (table, rows.first()) {
+            (Some(table), _) => table.receive(&rows)?,
+            (None, Some(row)) => vec![vec![receive(row, 0, &Type::Int8)?]],
+            (None, None) => Vec::new(),
+        });
+    }
+    Ok(results)
+}
+
+/// Returns the number of the server's statements that were queued.
+async fn queue(
+    session: &mut Session,
+    statement: &Statement,
+    table: Option<&ServerTable>,
+) -> Result<usize> {
+    let (key, action, rows, table) = match (statement, table) {
+        (Statement::Rows(target, action, rows), Some(table)) => (&target.key, action, rows, table),
+        (Statement::Rows(..), None) => {
+            return Err(pyql_engine::StorageError::failed("rows without a table"));
+        }
+        (Statement::Fixed(sql) | Statement::Number(sql), _) => {
+            return session.queue(sql, Vec::new()).await.map(|()| 1);
+        }
+    };
+    match action {
+        Action::Search {
+            positions,
+            nulls,
+            limit,
+        } => {
+            let (sql, parameters) = table.search(positions, nulls, rows, *limit);
+            session.queue(&sql, parameters).await.map(|()| 1)
+        }
+        Action::Insert => table.insert(session, rows).await,
+        Action::Update(set) => table.update(session, key, set, rows).await,
+        Action::Delete => {
+            let keys = Vec::from_iter(
+                rows.iter()
+                    .map(|row| Row::from_iter(key.iter().map(|it| row[*it].clone()))),
+            );
+            table.delete(session, key, &keys).await
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Collects the statements of a transaction, so that it takes two round trips: one that begins it
+//! and reads the old rows, and one that writes and commits.
+
+use std::collections::HashMap;
+
+use pyql_catalog::EngineKind;
+use pyql_catalog::schema::Table;
+use pyql_db_server::connection::Result;
+use pyql_db_server::pages::batches;
+use pyql_engine::StorageError;
+use pyql_engine::hash::key_of;
+use pyql_types::encode::encode_key;
+use pyql_types::id::{Index, TableId};
+use pyql_types::{Row, Type, Value, row_bytes};
+
+use crate::engine::Queries;
+use crate::layout::{StoredColumn, Syntax};
+use crate::state::{self, entry};
+use crate::statement::{Action, Statement, Target};
+
+/// The size in bytes of the queued rows from which they are sent before the commit.
+const QUEUED_BYTES_MAX: usize = 4 << 20;
+
+/// The size in bytes of the old rows that are kept. Others are read again before they are changed.
+const OLD_BYTES_MAX: usize = 16 << 20;
+
+/// The tables of [`crate::state`] that a transaction writes.
+pub(super) struct OwnTables {
+    pub(super) entries: Target,
+    pub(super) outcomes: Target,
+    /// Its rows are those of [`crate::keyless::encoded`].
+    pub(super) copies: Target,
+}
+
+impl OwnTables {
+    pub(super) fn new(syntax: &Syntax) -> OwnTables {
+        let table = |name: &str, columns: Vec<StoredColumn>, key: Vec<usize>| Target {
+            name: syntax.own(name),
+            columns: columns.into(),
+            key,
+            is_fenced: false,
+        };
+        let number = |name: &str| StoredColumn::plain(name, Type::Int8);
+        let content = || StoredColumn::plain("content", Type::Bytea);
+        let name = StoredColumn::plain("name", Type::Text);
+        let copies = vec![
+            number("row_key"),
+            content(),
+            number("table_id"),
+            number("hash"),
+        ];
+        OwnTables {
+            entries: table("source", vec![name, number("number"), content()], vec![0]),
+            outcomes: table(
+                "source_outcomes",
+                vec![number("log_index"), content()],
+                vec![0],
+            ),
+            copies: table("source_rows", copies, vec![0, 2]),
+        }
+    }
+}
+
+/// The statements of the open transaction that are not sent yet, and the rows that it has read.
+#[derive(Default)]
+pub(super) struct Batch {
+    queued: Vec<Statement>,
+    queued_bytes: usize,
+    /// The applied index that the source must have, until the second queued statement has shown it.
+    unconfirmed: Option<Index>,
+    old: HashMap<TableId, HashMap<Vec<u8>, Row>>,
+    old_bytes: usize,
+}
+
+impl Batch {
+    /// Queues the beginning of a transaction in a fenced source that has this applied index.
+    pub(super) fn begin(syntax: &Syntax, applied: Index) -> Batch {
+        // The lock keeps out a second writer, and makes a cutback wait. SQLite locks the whole file.
+        let lock = if syntax.engine == EngineKind::Sqlite {
+            ""
+        } else {
+            " FOR UPDATE"
+        };
+        let position = format!(
+            "SELECT CASE WHEN ({}) = 0 THEN number END FROM {} WHERE name = '{}'{lock}",
+            state::fence_query(syntax),
+            syntax.own("source"),
+            entry::POSITION
+        );
+        Batch {
+            queued: vec![
+                Statement::Fixed(syntax.begin_write.to_owned()),
+                Statement::Number(position),
+            ],
+            unconfirmed: Some(applied),
+            ..Batch::default()
+        }
+    }
+
+    /// Makes sure that the transaction has begun at the right position.
+    pub(super) async fn confirm(&mut self, connection: &mut dyn Queries) -> Result<()> {
+        if self.unconfirmed.is_some() {
+            self.flush(connection).await?;
+        }
+        Ok(())
+    }
+
+    /// Queues a write of rows.
+    pub(super) async fn queue(
+        &mut self,
+        connection: &mut dyn Queries,
+        table: &Target,
+        action: Action,
+        rows: &[Row],
+    ) -> Result<()> {
+        self.confirm(connection).await?;
+        for rows in batches(rows) {
+            self.queued_bytes += rows.iter().map(|it| row_bytes(it)).sum::<usize>();
+            self.queued.push(Statement::Rows(
+                table.clone(),
+                action.clone(),
+                rows.to_vec(),
+            ));
+            if self.queued_bytes > QUEUED_BYTES_MAX {
+                self.flush(connection).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the queued statements. This must precede any other use of the tables.
+    pub(super) async fn flush(&mut self, connection: &mut dyn Queries) -> Result<()> {
+        self.send(connection, Vec::new()).await.map(drop)
+    }
+
+    /// Sends statements after the queued ones, and returns the rows of each.
+    pub(super) async fn send(
+        &mut self,
+        connection: &mut dyn Queries,
+        last: Vec<Statement>,
+    ) -> Result<Vec<Vec<Row>>> {
+        let mut statements = std::mem::take(&mut self.queued);
+        let queued = statements.len();
+        self.queued_bytes = 0;
+        statements.extend(last);
+        if statements.is_empty() {
+            return Ok(Vec::new());
+        }
+        let results = connection.exchange(&statements).await?;
+        if let Some(applied) = self.unconfirmed.take() {
+            let found = results.get(1).and_then(|rows| rows.first()?.first());
+            if found.is_some_and(Value::is_null) {
+                state::expect_fenced(connection).await?;
+            }
+            if found != Some(&Value::Int(applied.0 as i64)) {
+                return Err(StorageError::failed("the position in the source has moved"));
+            }
+        }
+        Ok(results.into_iter().skip(queued).collect())
+    }
+
+    /// Keeps rows that were read, so that an update knows which columns it changes.
+    pub(super) fn remember(&mut self, table: &Table, rows: &[Row]) {
+        for row in rows {
+            self.old_bytes += row_bytes(row);
+            if self.old_bytes > OLD_BYTES_MAX {
+                return;
+            }
+            let known = self.old.entry(table.id).or_default();
+            known.insert(encode_key(&key_of(table, row)), row.clone());
+        }
+    }
+
+    /// Returns the remembered rows with these keys, and the other keys. Forgets all rows of the table.
+    pub(super) fn take_old(&mut self, table: TableId, keys: Vec<Row>) -> (Vec<Row>, Vec<Row>) {
+        let mut known = self.old.remove(&table).unwrap_or_default();
+        let (mut rows, mut missing) = (Vec::new(), Vec::new());
+        for key in keys {
+            match known.remove(&encode_key(&key)) {
+                Some(row) => rows.push(row),
+                None => missing.push(key),
+            }
+        }
+        (rows, missing)
+    }
+
+    /// Forgets the remembered rows, whose columns are about to change.
+    pub(super) fn forget_old(&mut self) {
+        self.old.clear();
+    }
+}
