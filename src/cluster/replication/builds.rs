@@ -1,14 +1,16 @@
 //! Has the replicas [build](pyql_engine::index_build) an index or a table before its schema change is
 //! logged.
 //!
-//! An external replica declines, and does that work when it applies the change. If that takes long,
-//! it is taken out of sync so that writes go on, and catches up afterwards.
+//! Of the external replicas, PostgreSQL builds indexes concurrently. A replica that declines does the
+//! work when it applies the change. If that takes long, it is taken out of sync so that writes go
+//! on, and catches up afterwards.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use pyql_base::error::Result;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::EngineKind;
 use pyql_engine::index_build::{BUILD_UNWANTED, BuildId, BuildRequest, BuildState, PlannedChange};
 use pyql_transaction::error::cancelled;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -50,21 +52,33 @@ struct BuildCalls {
     cluster: Arc<DataCluster>,
     id: BuildId,
     planned: Arc<PlannedChange>,
+    asks_servers: bool,
 }
 
 impl Build {
     /// Begins the builds. Returns `None` if all replicas decline, as they do for a small table.
-    pub async fn begin(cluster: &Arc<DataCluster>, planned: PlannedChange) -> Option<Build> {
+    /// External replicas take part only with `asks_servers`.
+    pub async fn begin(
+        cluster: &Arc<DataCluster>,
+        planned: PlannedChange,
+        asks_servers: bool,
+    ) -> Option<Build> {
         let calls = BuildCalls {
             cluster: cluster.clone(),
             id: BuildId(cluster.runtime.random_u64()),
+            asks_servers: asks_servers && planned.index().is_some(),
             planned: Arc::new(planned),
         };
         let states = calls.poll().await.into_iter();
-        let (declined, building): (Vec<_>, Vec<_>) =
+        let (mut declined, building): (Vec<_>, Vec<_>) =
             states.partition(|it| it.1 == Some(BuildState::Declined));
         if building.is_empty() {
             return None;
+        }
+        // A mirror's build is no reason to do without the source or the embedded replicas.
+        if building.iter().all(|it| is_external(&it.0)) {
+            let source = cluster.replicas.source().map(|it| it.id);
+            declined.retain(|it| is_external(&it.0) && Some(it.0.id) != source);
         }
         let end = cluster.tasks.token().child_token();
         (cluster.tasks).spawn("index build", calls.clone().keep_until(end.clone()));
@@ -90,7 +104,7 @@ impl Build {
         tokio::select! {
             biased;
             () = cancel.cancelled() => Err(cancelled()),
-            is_valid = self.calls.until_ready() => Ok(is_valid),
+            is_valid = self.calls.until_ready() => is_valid,
         }
     }
 }
@@ -100,17 +114,38 @@ impl BuildCalls {
     async fn poll(&self) -> Vec<(Arc<ReplicaHandle>, Option<BuildState>)> {
         let handles = self.cluster.replicas.handles_in_sync();
         let request = BuildRequest::Continue(self.id, self.planned.clone());
-        let calls = handles.iter();
+        let (asked, others): (Vec<_>, Vec<_>) = handles
+            .into_iter()
+            .partition(|it| self.asks_servers || !is_external(it));
+        let calls = asked.iter();
         let states = join_all(calls.map(|it| it.endpoint.build_ahead(request.clone()))).await;
-        Vec::from_iter(handles.into_iter().zip(states.into_iter().map(Result::ok)))
+        let mut all = Vec::from_iter(asked.into_iter().zip(states.into_iter().map(Result::ok)));
+        all.extend(
+            others
+                .into_iter()
+                .map(|it| (it, Some(BuildState::Declined))),
+        );
+        all
     }
 
-    async fn until_ready(&self) -> bool {
+    async fn until_ready(&self) -> Result<bool> {
         let cluster = &self.cluster;
         let committed = cluster.replicas.evaluation_index();
         let mut failures = 0;
         loop {
-            let states = Vec::from_iter(self.poll().await.into_iter().map(|it| it.1));
+            let polled = self.poll().await;
+            let states = Vec::from_iter(polled.iter().map(|it| it.1));
+            // Without this index, the change would stop all writes while it is applied.
+            let source = cluster.replicas.source().map(|it| it.id);
+            if polled
+                .iter()
+                .filter(|it| source.is_none_or(|id| id == it.0.id))
+                .map(|it| it.1 == Some(BuildState::Blocked))
+                .min()
+                == Some(true)
+            {
+                return Err(blocked());
+            }
             failures = if states.contains(&None) {
                 failures + 1
             } else {
@@ -119,16 +154,21 @@ impl BuildCalls {
             let steps = states.iter().flatten().filter_map(|state| match *state {
                 BuildState::Scanning(done, total) => Some((0, done, total, "rows")),
                 BuildState::Loading(done, total) => Some((1, done, total, "entries")),
-                BuildState::Declined | BuildState::Ready { .. } => None,
+                BuildState::Declined | BuildState::Blocked | BuildState::Ready { .. } => None,
             });
             match steps.min() {
                 Some((_, done, total, unit)) => cluster.schema_job.advance(done, total, unit),
                 None if (1..FAILURES_MAX).contains(&failures) => {}
                 None => {
-                    return states.iter().any(|state| {
+                    // PostgreSQL compresses index entries, so its index proves nothing for others.
+                    let are_alike = polled
+                        .iter()
+                        .all(|it| it.0.endpoint.engine() == EngineKind::Postgres);
+                    let mut witnesses = polled.iter().filter(|it| are_alike || !is_external(&it.0));
+                    return Ok(witnesses.any(|(_, state)| {
                         matches!(state, Some(BuildState::Ready { applied, is_valid: true })
                             if *applied >= committed)
-                    });
+                    }));
                 }
             }
             cluster.runtime.sleep(POLL_PERIOD).await;
@@ -149,4 +189,15 @@ impl BuildCalls {
         // A replica that does not hear of it ends its build a little later.
         join_all(calls.map(|it| it.endpoint.build_ahead(BuildRequest::End(self.id)))).await;
     }
+}
+
+fn is_external(handle: &ReplicaHandle) -> bool {
+    handle.endpoint.agent().is_some()
+}
+
+fn blocked() -> Error {
+    let message =
+        "the index cannot be built while a long transaction is open in an external replica";
+    Error::new(SqlState::LOCK_NOT_AVAILABLE, message)
+        .hint("Find the transaction in pg_stat_activity of that database, and try again when it has ended.")
 }

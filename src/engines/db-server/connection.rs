@@ -17,6 +17,7 @@ use pyql_types::fetch::{Condition, NthValue};
 use pyql_types::id::{ClusterId, Index, ObjectId, TableId};
 use pyql_types::{Row, Value};
 
+use super::index_builder::IndexBuilder;
 use super::query::{Cancellation, PushdownQuery, QueryCall, QueryFailure, RowBatches};
 
 /// The result of a call to a database server.
@@ -42,6 +43,11 @@ pub trait Server: Send + Sync {
 
     /// Opens a connection for reading. Any number of them may be open.
     async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>>;
+
+    /// Returns the means to build indexes while writes go on, if the engine has any.
+    fn index_builder(&self) -> Option<Arc<dyn IndexBuilder>> {
+        None
+    }
 
     /// Opens the writing connection. Fails if another connection of pyql writes to the database. A
     /// database that is no replica yet becomes one, with `born` as its applied index.

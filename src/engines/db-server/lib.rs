@@ -11,6 +11,7 @@ pub mod connection;
 mod copy;
 mod groups;
 mod hash;
+pub mod index_builder;
 pub mod pages;
 pub mod pooler;
 pub mod query;

@@ -53,6 +53,8 @@ impl PlannedChange {
 pub enum BuildState {
     /// The replica will do the work when it applies the schema change.
     Declined,
+    /// A server has given up, because a transaction of another session stays open.
+    Blocked,
     /// The number of rows read so far, and the estimated total.
     Scanning(u64, u64),
     /// The number of index records stored so far, and the total.

@@ -21,15 +21,16 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::name::quote;
 
 use super::convert::ColumnConversion;
+use super::index_build::adopting;
 use super::room::{has_dependents, make_room, move_aside};
 use super::rows::next_page;
 use super::schema::{
     add_primary_key, column_type, create_index, create_namespace, create_side_table, create_table,
     definition, drop_folded_key, drop_namespace, key_name, literal, names, side_table,
 };
+use super::server_table::ServerTable;
 use super::session::Session;
 use super::staged::StagedColumn;
-use super::server_table::ServerTable;
 use super::{edits, failed, identity, ownership, privileges, statistics};
 
 /// Proves that the steps of an entry touch only pyql's tables, and frees the names that they need.
@@ -141,7 +142,9 @@ async fn add_index(
     index: &Index,
 ) -> Result<(), StorageError> {
     if let Some(sql) = create_index(table, index) {
-        session.run(&sql).await?;
+        session
+            .run(&adopting(table, &index.name, &sql, &sql))
+            .await?;
     }
     create_entries(session, schema, table, index).await
 }

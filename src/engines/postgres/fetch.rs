@@ -13,8 +13,8 @@ use pyql_types::name::quote;
 use pyql_types::{Row, Type, Value};
 
 use super::schema::{all_names, array_type};
-use super::session::Session;
 use super::server_table::ServerTable;
+use super::session::Session;
 use super::values::{Parameter, receive, receive_row};
 use super::{edits, stored};
 use crate::errors::storage_error;

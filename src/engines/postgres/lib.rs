@@ -23,6 +23,7 @@ mod errors;
 mod existing;
 mod fetch;
 mod identity;
+mod index_build;
 mod locks;
 mod named_objects;
 mod objects;
@@ -41,10 +42,10 @@ pub mod room;
 mod rows;
 mod running;
 mod schema;
+mod server_table;
 pub mod session;
 mod source;
 mod staged;
-mod server_table;
 mod statistics;
 mod stored;
 #[cfg(test)]
@@ -57,9 +58,12 @@ mod values;
 mod write;
 mod writing;
 
+use std::sync::Arc;
+
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_db_server::connection::{QueryConnection, Result, Server, WriteConnection, failed};
+use pyql_db_server::index_builder::IndexBuilder;
 use pyql_types::id::Index;
 use tokio_postgres::config::Host;
 
@@ -97,6 +101,13 @@ impl Server for Config {
             session,
             cursor: None,
             scope: session::QueryScope::UNLIMITED,
+        }))
+    }
+
+    fn index_builder(&self) -> Option<Arc<dyn IndexBuilder>> {
+        Some(Arc::new(index_build::ConcurrentBuilder {
+            config: self.clone(),
+            is_source: false,
         }))
     }
 

@@ -7,8 +7,8 @@ use pyql_types::Row;
 use pyql_types::name::joined;
 
 use super::schema::all_names;
-use super::session::Session;
 use super::server_table::ServerTable;
+use super::session::Session;
 use super::stored;
 use super::values::{Parameter, receive_row};
 

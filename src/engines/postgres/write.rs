@@ -12,9 +12,9 @@ use pyql_types::name::joined;
 
 use super::bulk::BulkCopy;
 use super::schema::side_table;
+use super::server_table::ServerTable;
 use super::session::Session;
 use super::staged::StagedColumn;
-use super::server_table::ServerTable;
 use super::{ownership, statistics};
 
 /// The number of rows from which COPY is used. It takes three more round trips than INSERT.

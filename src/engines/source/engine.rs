@@ -8,6 +8,7 @@ use pyql_catalog::collation::Collation;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{EngineKind, SequenceValue};
 use pyql_db_server::connection::Result;
+use pyql_db_server::index_builder::IndexBuilder;
 use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::source::message::{Change, Counter, Following, Position, Scope, SourceError};
 use pyql_introspection::generated::is_generated;
@@ -28,6 +29,11 @@ pub trait Engine: Send + Sync {
 
     /// The location of the database without the password, for operators.
     fn location(&self) -> String;
+
+    /// Returns the means to build indexes while writes go on, if the engine has any.
+    fn index_builder(&self) -> Option<Arc<dyn IndexBuilder>> {
+        None
+    }
 
     /// Opens a session that has no snapshot or transaction yet.
     async fn connect(&self, runtime: &Runtime) -> Result<Box<dyn Connection>>;

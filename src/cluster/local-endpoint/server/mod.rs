@@ -8,6 +8,7 @@
 //! The server runs the queries that mean the same there ([`query`]). For all others, the leader
 //! fetches rows; see [`reads`](super::reads).
 
+mod builds;
 mod query;
 mod source;
 
@@ -46,6 +47,7 @@ use tokio::sync::{Mutex, MutexGuard, oneshot};
 use super::pushdown::service::QueryService;
 use super::reads::ReadService;
 use super::saved_rows::SavedRows;
+use builds::IndexBuilds;
 use source::Readers;
 
 /// The interval at which the server is asked how much of its log is on disk.
@@ -72,6 +74,8 @@ pub(crate) struct ServerEndpoint {
     /// The path from which the names of copy files are derived.
     copies: PathBuf,
     saved_rows: Arc<SavedRows>,
+    /// `None` if the engine builds indexes only when it applies their schema change.
+    builds: Option<IndexBuilds>,
     state: Mutex<ServerWriterState>,
     /// A second connection, which checks that the server responds while the writer is busy.
     heartbeat: Mutex<Option<IdleReader>>,
@@ -115,6 +119,9 @@ impl ServerEndpoint {
             idle: Arc::default(),
         };
         ServerEndpoint {
+            builds: server
+                .index_builder()
+                .map(|it| IndexBuilds::new(it, runtime)),
             reads: Arc::new(ReadService::new(Arc::new(readers.clone()), &gate, runtime)),
             readers,
             gate,
@@ -387,11 +394,21 @@ impl ApplyEndpoint for ServerEndpoint {
         self.gate.check_term(Some(request.term))?;
         state.term = request.term;
         self.gate.check_attempt(&request)?;
+        if let Some(builds) = &self.builds {
+            builds.sweep_once();
+        }
         // With entries, the check is a part of their transaction.
         if request.entries.is_empty() && self.is_due(state) {
             self.check_in(state).await?;
         }
-        let outcomes = match self.apply_and_pin(state, batch_of(&request)).await {
+        let mut applied = self.apply_and_pin(state, batch_of(&request)).await;
+        if let Err(error) = &applied
+            && let Some(builds) = &self.builds
+            && builds.give_way(error).await
+        {
+            applied = self.apply_and_pin(state, batch_of(&request)).await;
+        }
+        let outcomes = match applied {
             Ok(outcomes) => outcomes,
             Err(error) => return Err(self.fault(state, error).await),
         };
@@ -415,8 +432,29 @@ impl ApplyEndpoint for ServerEndpoint {
     /// A server applies only committed entries.
     fn speculate(&self, _: Apply) {}
 
-    async fn build_ahead(&self, _: BuildRequest) -> Result<BuildState, Fault> {
-        Ok(BuildState::Declined)
+    async fn build_ahead(&self, request: BuildRequest) -> Result<BuildState, Fault> {
+        let Some(builds) = &self.builds else {
+            return Ok(BuildState::Declined);
+        };
+        let (id, planned) = match request {
+            BuildRequest::Continue(id, planned) => (id, planned),
+            BuildRequest::End(id) => {
+                builds.end(id);
+                return Ok(BuildState::Declined);
+            }
+        };
+        if let Some(state) = builds.state(id, self.gate.applied()) {
+            return Ok(state);
+        }
+        let mut state = self.lock_soon(&self.state).await?;
+        let schema = self.writer(&mut state).await?.schema().clone();
+        drop(state);
+        if schema.version != planned.schema {
+            return Err(Fault::Failed(
+                "it has another version of the schema".to_owned(),
+            ));
+        }
+        Ok(builds.begin(id, &schema, &planned).await)
     }
 
     /// A server keeps its own statistics.

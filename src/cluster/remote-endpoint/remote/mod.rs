@@ -308,9 +308,9 @@ impl ApplyEndpoint for Remote {
     /// Only a replica in the process of the leader applies entries before they are committed.
     fn speculate(&self, _: Apply) {}
 
-    /// Only the replicas of nodes build in advance.
+    /// Only the replicas of nodes and PostgreSQL build in advance.
     async fn build_ahead(&self, request: BuildRequest) -> Result<BuildState, Fault> {
-        if !self.calls.transport.has_log() {
+        if !self.calls.transport.has_log() && self.engine != EngineKind::Postgres {
             return Ok(BuildState::Declined);
         }
         let request = EndpointRequest::Build(request);

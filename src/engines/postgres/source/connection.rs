@@ -98,7 +98,8 @@ pub(super) struct SourceConnection {
     pub(super) config: Config,
     pub(super) runtime: Runtime,
     query: Option<OpenQuery>,
-    types: KnownTypes, exchanges: u64,
+    types: KnownTypes,
+    exchanges: u64,
 }
 
 struct OpenQuery {
@@ -116,7 +117,8 @@ impl SourceConnection {
             config: config.clone(),
             runtime: runtime.clone(),
             query: None,
-            types: KnownTypes::default(), exchanges: 0,
+            types: KnownTypes::default(),
+            exchanges: 0,
         })
     }
 
@@ -200,8 +202,10 @@ impl Queries for SourceConnection {
         self.query = None;
         self.session.clear_queue();
         self.exchanges += 1;
-if self.exchanges.is_multiple_of(exchange::REPLAN_EVERY) { self.run("DISCARD PLANS").await?; }
-exchange::run(&mut self.session, &mut self.types, statements).await
+        if self.exchanges.is_multiple_of(exchange::REPLAN_EVERY) {
+            self.run("DISCARD PLANS").await?;
+        }
+        exchange::run(&mut self.session, &mut self.types, statements).await
     }
 
     async fn plan_for_scans(&mut self) -> Result<()> {

@@ -10,8 +10,8 @@ use pyql_types::name::joined;
 use pyql_types::{Row, Type};
 
 use crate::errors::RowFields;
-use crate::session::Session;
 use crate::server_table::{ServerColumn, ServerTable};
+use crate::session::Session;
 use crate::values::receive;
 
 /// Settings of the optimizer for the writer, which looks all rows up by index.

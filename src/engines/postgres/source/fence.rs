@@ -143,6 +143,9 @@ impl WriteFence for SourceConnection {
 
     async fn removal(&mut self) -> Result<Vec<String>> {
         let mut statements = self.stray_triggers(&Schema::empty()).await?;
+        for [_, index, table] in self.texts::<3>(crate::index_build::PROVISIONAL).await? {
+            statements.push(locking(&table, &format!("DROP INDEX IF EXISTS {index}")));
+        }
         let (_, identities) = state::get::<Vec<(u32, String)>>(self, IDENTITIES)
             .await?
             .unwrap_or_default();

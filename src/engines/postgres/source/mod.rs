@@ -17,10 +17,13 @@ mod replication;
 mod requirements;
 mod stream;
 
+use std::sync::Arc;
+
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
+use pyql_db_server::index_builder::IndexBuilder;
 use pyql_engine::source::message::{Following, Position, SourceError};
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Connection, Engine, Queries, StreamLink};
@@ -28,6 +31,7 @@ use pyql_source::engine::{Connection, Engine, Queries, StreamLink};
 use self::connection::{SYNTAX, SourceConnection};
 use self::replication::Replication;
 use crate::Config;
+use crate::index_build::ConcurrentBuilder;
 
 #[boxed_async]
 impl Engine for Config {
@@ -37,6 +41,13 @@ impl Engine for Config {
 
     fn location(&self) -> String {
         pyql_db_server::connection::Server::location(self)
+    }
+
+    fn index_builder(&self) -> Option<Arc<dyn IndexBuilder>> {
+        Some(Arc::new(ConcurrentBuilder {
+            config: self.clone(),
+            is_source: true,
+        }))
     }
 
     async fn connect(&self, runtime: &Runtime) -> Result<Box<dyn Connection>> {

@@ -25,6 +25,7 @@ use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::{QueryConnection, Result, Server, WriteConnection};
+use pyql_db_server::index_builder::IndexBuilder;
 use pyql_engine::position::LogPosition;
 use pyql_macros::boxed_async;
 use pyql_types::id::Index;
@@ -67,6 +68,10 @@ impl Server for InPlace {
             connection,
             self.layouts.clone(),
         )))
+    }
+
+    fn index_builder(&self) -> Option<Arc<dyn IndexBuilder>> {
+        self.engine.index_builder()
     }
 
     async fn writing(&self, runtime: &Runtime, _: Index) -> Result<Box<dyn WriteConnection>> {

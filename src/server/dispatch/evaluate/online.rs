@@ -114,7 +114,16 @@ impl WriteExecutor<'_> {
         let Some(planned) = self.planned(change) else {
             return Ok(None);
         };
-        let Some(build) = Build::begin(&self.transaction.cluster, planned).await else {
+        // A server's build would wait for this transaction's snapshot, and knows only committed names.
+        let asks_servers = self.transaction.snapshot().is_none()
+            && self
+                .transaction
+                .draft()
+                .changes()
+                .iter()
+                .all(keeps_meanings);
+        let Some(build) = Build::begin(&self.transaction.cluster, planned, asks_servers).await
+        else {
             return Ok(None);
         };
         let is_valid = build.wait(&self.wait_limits.cancel).await?;
@@ -189,4 +198,20 @@ fn subject(check: &SchemaCheck) -> Option<(TableId, &str)> {
 /// Whether a change adds an index whose uniqueness, if it has any, the replicas can check.
 fn is_checked_by_replicas(change: &SchemaChange) -> bool {
     matches!(change, SchemaChange::AddIndex { index, .. } if !(index.unique && index.is_nondeterministic()))
+}
+
+/// Whether a change leaves the meaning of all existing names as it is.
+fn keeps_meanings(change: &SchemaChange) -> bool {
+    matches!(
+        change,
+        SchemaChange::AddIndex { .. }
+            | SchemaChange::DropIndex { .. }
+            | SchemaChange::AddColumn { .. }
+            | SchemaChange::AddCheck { .. }
+            | SchemaChange::AddForeignKey { .. }
+            | SchemaChange::CreateTable(_)
+            | SchemaChange::CreateSequence(_)
+            | SchemaChange::Privileges(_)
+            | SchemaChange::Comment { .. }
+    )
 }

@@ -12,6 +12,7 @@ use pyql_types::name::{joined, quote};
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value, text};
 
+use crate::index_build::adopting;
 use crate::named_objects::collate_clause;
 use crate::source::connection;
 use crate::{release, release_partitions};
@@ -239,6 +240,17 @@ impl TableChange<'_> {
         let name = name_of(old, id);
         let index = format!("{}.{name}", quote(old.namespace.name()));
         match step.change {
+            SchemaChange::AddIndex { index, .. } if !index.constraint => {
+                let create = add_index(new, index, context);
+                let otherwise = if is_inherited(step, old.id, id) {
+                    ""
+                } else {
+                    create.as_str()
+                };
+                self.out
+                    .now
+                    .push(adopting(new, &index.name, &create, otherwise));
+            }
             _ if is_inherited(step, old.id, id) => {}
             SchemaChange::AddPrimaryKey { name, .. } => {
                 self.out.now.push(add_constraint(new, id, name, context))

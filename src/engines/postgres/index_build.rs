@@ -1,0 +1,174 @@
+//! Builds indexes with CREATE INDEX CONCURRENTLY before their schema change is logged.
+//!
+//! The provisional name has a hash of the definition, so a schema change takes over only an index
+//! that is exactly what it would have built.
+
+use std::sync::Arc;
+
+use pyql_base::runtime::Runtime;
+use pyql_catalog::schema::{Index, Schema, Table};
+use pyql_db_server::connection::{Result, SMALL_BYTES};
+use pyql_db_server::index_builder::{IndexBuilder, PROVISIONAL_PREFIX, ProvisionalIndex};
+use pyql_engine::index_build::PlannedChange;
+use pyql_expression::context::constant_context;
+use pyql_expression::function::definitions;
+use pyql_expression::function::string::quote_literal;
+use pyql_macros::boxed_async;
+use pyql_types::name::quote;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::errors::RowFields;
+use super::schema::create_index;
+use super::session::Session;
+use super::values::Parameter;
+use super::{Config, ownership};
+
+/// The time for which a build waits for an older transaction. No reader or writer queues behind it.
+const WAIT_MAX: &str = "10s";
+
+/// The provisional indexes: the name, the name in SQL, and the table.
+pub(crate) const PROVISIONAL: &str = "SELECT relname::text, oid::regclass::text, indrelid::regclass::text \
+    FROM pg_class JOIN pg_index ON indexrelid = oid WHERE relname ~ '^_pyql_build_[0-9a-f]{16}$' AND NOT relispartition";
+
+/// Ends the builds whose names are not in `$1`. The server would finish them without their clients.
+const END_BUILDS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+    WHERE datname = current_database() AND usename = session_user AND application_name = 'pyql index build' \
+    AND strpos($1::text, substring(query, '^CREATE [A-Z ]+ (_pyql_build_[0-9a-f]{16}) ')) = 0";
+
+pub(crate) struct ConcurrentBuilder {
+    pub(crate) config: Config,
+    pub(crate) is_source: bool,
+}
+
+fn provisional_name(table: &Table, create: &str) -> String {
+    format!(
+        "{PROVISIONAL_PREFIX}{:016x}",
+        xxh3_64(format!("{} {create}", table.id).as_bytes())
+    )
+}
+
+/// The SQL that takes over the index which was built for the statement `create`, or else runs
+/// `otherwise`.
+pub(crate) fn adopting(table: &Table, name: &str, create: &str, otherwise: &str) -> String {
+    let built = table.namespace.qualify(&provisional_name(table, create));
+    let is_valid = |index: &str| {
+        format!(
+            "EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass({}) AND indrelid = to_regclass({}) AND indisvalid)",
+            quote_literal(index),
+            quote_literal(&table.qualified())
+        )
+    };
+    // A build that is no longer wanted can be dropped until the new name has locked it.
+    let block = format!(
+        "BEGIN IF {} THEN ALTER INDEX IF EXISTS {built} RENAME TO {}; IF {} THEN RETURN; END IF; END IF; EXECUTE {}; END",
+        is_valid(&built),
+        quote(name),
+        is_valid(&table.namespace.qualify(name)),
+        quote_literal(otherwise)
+    );
+    format!("DO {}", quote_literal(&block))
+}
+
+/// Makes a CREATE INDEX concurrent, and gives the index another name.
+fn concurrently(create: &str, index: &Index, name: &str) -> Option<String> {
+    let (start, rest) = create.split_once("INDEX ")?;
+    let rest = rest
+        .strip_prefix(quote(&index.name).as_str())
+        .or_else(|| rest.strip_prefix(index.name.as_str()))?;
+    Some(format!("{start}INDEX CONCURRENTLY {name}{rest}"))
+}
+
+impl ConcurrentBuilder {
+    async fn connect(&self, runtime: &Runtime) -> Result<Session> {
+        let mut session = Session::connect(&self.config, runtime).await?;
+        // Names in expressions must mean what they mean to the writer.
+        let path = if self.is_source {
+            "RESET search_path"
+        } else {
+            ""
+        };
+        let settings = format!(
+            "SET application_name = 'pyql index build'; SET lock_timeout = '{WAIT_MAX}'; \
+             SET default_transaction_read_only = off; {path}"
+        );
+        session.run(&settings).await?;
+        Ok(session)
+    }
+
+    /// The statement by which the writer would create the index.
+    fn definition(
+        &self,
+        schema: &Schema,
+        planned: &PlannedChange,
+        index: &Index,
+    ) -> Option<String> {
+        if !self.is_source {
+            return create_index(&planned.changed_table, index);
+        }
+        if index.constraint || schema.views.contains_key(&planned.table.id) {
+            return None;
+        }
+        let after = Arc::new(schema.apply(std::slice::from_ref(&planned.change)).ok()?);
+        definitions::index(&constant_context(&after), index.id)
+    }
+}
+
+#[boxed_async]
+impl IndexBuilder for ConcurrentBuilder {
+    async fn plan(
+        &self,
+        schema: &Arc<Schema>,
+        planned: &PlannedChange,
+        runtime: &Runtime,
+    ) -> Result<Option<ProvisionalIndex>> {
+        let defined = planned
+            .index()
+            .and_then(|it| Some((it, self.definition(schema, planned, it)?)));
+        let Some((index, create)) = defined else {
+            return Ok(None);
+        };
+        let mut session = self.connect(runtime).await?;
+        ownership::queue_proof(&mut session, &planned.table).await?;
+        let sql = format!(
+            "SELECT greatest(reltuples, 1)::int8 FROM pg_class WHERE oid = to_regclass($1::text) AND pg_table_size(oid) > {SMALL_BYTES}"
+        );
+        let table = Parameter::bytes(planned.table.qualified().into_bytes());
+        let Some(size) = session.fetch(&sql, vec![table]).await?.pop() else {
+            return Ok(None);
+        };
+        let rows = size.field::<i64>(0)?.unsigned_abs();
+        let name = provisional_name(&planned.table, &create);
+        // A mirror leaves predicates and some kinds of uniqueness to pyql.
+        let is_whole =
+            index.predicate.is_none() && index.unique == create.starts_with("CREATE UNIQUE");
+        let proves_rows = self.is_source || is_whole;
+        let statement = concurrently(&create, index, &name);
+        Ok(statement.map(|statement| ProvisionalIndex {
+            name,
+            statement,
+            rows,
+            proves_rows,
+        }))
+    }
+
+    async fn build(&self, index: &ProvisionalIndex, runtime: &Runtime) -> Result<()> {
+        let mut session = self.connect(runtime).await?;
+        session.run(&index.statement).await
+    }
+
+    async fn drop_except(&self, names: &[String], runtime: &Runtime) -> Result<()> {
+        let mut session = self.connect(runtime).await?;
+        let kept = Parameter::bytes(names.join(" ").into_bytes());
+        session.queue(END_BUILDS, vec![kept]).await?;
+        let found = session.fetch(PROVISIONAL, Vec::new()).await?;
+        for row in found {
+            let (name, index): (String, String) = (row.field(0)?, row.field(1)?);
+            if !names.contains(&name) {
+                session
+                    .run(&format!("DROP INDEX CONCURRENTLY IF EXISTS {index}"))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+}
