@@ -52,7 +52,7 @@ pub use local::{EmbeddedConfig, EmbeddedEndpoint, LocalEndpoint, OpenEmbedded};
 pub use pyql_types::overlay::{Overlay, OverlayRow, OverlayTable};
 pub use read::{
     Delegation, Explanation, FollowerSnapshot, QueryMode, QueryRows, Read, ReadEndpoint, ReadError,
-    ReadLevel, ReadNow, RowStream, SnapshotId,
+    ReadLevel, ReadNow, RowStream, SnapshotId, sees_overlay,
 };
 pub use running::RunningCalls;
 pub use shared_index::SharedIndex;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Schema;
+use pyql_executor::dialect::tables;
 use pyql_executor::read::{Answer, ReadFailure, UntilRows};
 use pyql_executor::sizes::SizeEstimate;
 use pyql_expression::context::Context;
@@ -142,6 +143,11 @@ pub struct Read {
     pub until_rows: Option<UntilRows>,
 }
 
+/// Whether a query reads a table of which the overlay has rows.
+pub fn sees_overlay(overlay: Option<&Overlay>, query: &Query) -> bool {
+    overlay.is_some_and(|it| tables(query).iter().any(|id| it.table(*id).is_some()))
+}
+
 /// The terms on which a replica in another process answers a query.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Delegation {
@@ -192,7 +198,7 @@ pub struct FollowerSnapshot {
 
 /// The rows of a query and the index of the snapshot from which they come.
 pub struct QueryRows {
-    /// The index of the last log entry that the snapshot contains.
+    /// A log entry that the snapshot contains: the last one, or a lower bound for a pushdown.
     pub index: Index,
     /// The result, which may still fail after its first rows.
     pub stream: RowStream,

@@ -1,4 +1,5 @@
-//! Answers strong reads by primary key with the rows that a database returns.
+//! Answers reads by primary key, also those of UPDATE and DELETE, with the rows that a database
+//! returns.
 //!
 //! Such a read only selects columns, so its row need not be stored for a query to run on
 //! it, and it does not wait while whole tables are fetched. While a request for its table is
@@ -7,13 +8,15 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use pyql_catalog::EngineKind;
 use pyql_endpoint::message::{EndpointAnswer, EndpointRequest, Fetch, Fetched, FetchedSnapshot};
 use pyql_endpoint::{QueryRows, Read, ReadLevel, RowStream};
-use pyql_plan::pushdown::by_key;
-use pyql_types::Row;
+use pyql_plan::pushdown::{ByKey, by_key};
 use pyql_types::compare::is_equal;
+use pyql_types::encode::encode_key;
 use pyql_types::fetch::{RowFilter, RowRequest};
 use pyql_types::id::{Incarnation, Index, SchemaVersion, TableId};
+use pyql_types::{Row, Type};
 use tokio::sync::{Semaphore, oneshot};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -28,6 +31,7 @@ const KEYS_MAX: usize = 64;
 
 pub(super) struct PointReads {
     calls: Arc<ReplicaClient>,
+    engine: EngineKind,
     turns: [Semaphore; REQUESTS_MAX],
     /// The pending reads, oldest first and at most one per session.
     waiting: Mutex<Vec<PendingPointRead>>,
@@ -37,6 +41,7 @@ pub(super) struct PointReads {
 #[derive(Clone, Copy, PartialEq)]
 struct PointReadGroup {
     incarnation: Incarnation,
+    level: ReadLevel,
     schema: SchemaVersion,
     table: TableId,
     catalog: Option<Index>,
@@ -54,9 +59,10 @@ struct PendingPointRead {
 type PointReadReply = oneshot::Sender<Arc<FetchedSnapshot>>;
 
 impl PointReads {
-    pub(super) fn new(calls: &Arc<ReplicaClient>) -> PointReads {
+    pub(super) fn new(calls: &Arc<ReplicaClient>, engine: EngineKind) -> PointReads {
         PointReads {
             calls: calls.clone(),
+            engine,
             turns: std::array::from_fn(|_| Semaphore::new(1)),
             waiting: Mutex::default(),
         }
@@ -66,13 +72,32 @@ impl PointReads {
     /// it is another kind of read or has failed: then the query must run in another way,
     /// which also returns the errors.
     pub(super) async fn read(&self, read: &Read) -> Option<(QueryRows, Index)> {
-        if !is_plain(read) {
-            return None;
+        let query = self.recognise(read)?;
+        let answer = |row: Option<&Row>, index| {
+            let row =
+                row.map(|row| Row::from_iter(query.columns.iter().map(|it| row[*it].clone())));
+            QueryRows {
+                is_fetched: false,
+                index,
+                stream: RowStream::Ready(Vec::from_iter(row)),
+            }
+        };
+        let written = read
+            .overlay
+            .as_ref()
+            .and_then(|it| it.tables.get(&query.table.id));
+        // The transaction has locked its own rows, so no replica knows a later version.
+        if let Some(own) = written.and_then(|it| it.rows.get(&encode_key(&query.key))) {
+            let index = match read.level {
+                ReadLevel::Evaluate(index) => index,
+                _ => Index(0),
+            };
+            return Some((answer(own.row.as_ref(), index), Index(0)));
         }
-        let query = by_key(&read.query, &read.parameters, &read.context)?;
         let positions = query.table.key_positions();
         let target = PointReadGroup {
             incarnation: read.incarnation,
+            level: read.level,
             schema: read.schema,
             table: query.table.id,
             catalog: read.delegation.catalog,
@@ -90,13 +115,38 @@ impl PointReads {
         if !values.all(|(value, column)| value.has_form_of(&column.ty)) {
             return None;
         }
-        let row = row.map(|row| query.columns.iter().map(|it| row[*it].clone()).collect());
-        let rows = QueryRows {
-            is_fetched: true,
-            index: fetched.applied,
-            stream: RowStream::Ready(Vec::from_iter(row)),
-        };
-        Some((rows, fetched.changed.first()?.1))
+        Some((answer(row, fetched.applied), fetched.changed.first()?.1))
+    }
+
+    /// Returns the key and the columns, if [`PointReads::read`] takes a read.
+    pub(super) fn recognise<'a>(&self, read: &'a Read) -> Option<ByKey<'a>> {
+        if read.snapshot.is_some()
+            || !matches!(read.level, ReadLevel::Strong | ReadLevel::Evaluate(_))
+        {
+            return None;
+        }
+        let query = by_key(&read.query, &read.parameters, &read.context)?;
+        let (table, schema) = (query.table, read.context.schema.stored());
+        // The replica does not know the schema changes of an open transaction.
+        let stored = &**schema
+            .table(table.id)
+            .filter(|_| schema.version == read.schema)?;
+        if !std::ptr::eq(stored, table) && stored.columns != table.columns {
+            return None;
+        }
+        if let Some(overlay) = &read.overlay
+            && let Some(has_all) = overlay.table(table.id)
+        {
+            return (!has_all && overlay.spilled.is_none()).then_some(query);
+        }
+        // A lookup returns the whole row. A pushdown to PostgreSQL takes no more round trips.
+        let skips_long_value = table.columns.iter().enumerate().any(|(position, it)| {
+            matches!(it.ty, Type::Text | Type::Bytea | Type::Json | Type::Jsonb)
+                && !query.columns.contains(&position)
+        });
+        let is_pushed =
+            skips_long_value && self.engine == EngineKind::Postgres && !read.delegation.is_guarded;
+        (!is_pushed).then_some(query)
     }
 
     /// Returns the answer to a request with this key that was sent after the call.
@@ -160,7 +210,7 @@ impl PointReads {
         let positions = positions.to_vec();
         let request = Fetch {
             incarnation: target.incarnation,
-            level: ReadLevel::Strong,
+            level: target.level,
             schema: target.schema,
             known: Vec::new(),
             partial: Vec::new(),
@@ -184,13 +234,4 @@ impl PointReads {
             _ => None,
         }
     }
-}
-
-/// Whether [`PointReads::read`] takes a read.
-pub(super) fn is_point_read(read: &Read) -> bool {
-    is_plain(read) && by_key(&read.query, &read.parameters, &read.context).is_some()
-}
-
-fn is_plain(read: &Read) -> bool {
-    read.level == ReadLevel::Strong && read.overlay.is_none() && read.snapshot.is_none()
 }

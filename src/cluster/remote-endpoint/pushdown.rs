@@ -19,7 +19,7 @@ use pyql_endpoint::pushdown::message::{
     KEEP_EVERY, PENDING_AFTER, QueryAccount, QueryAnswer, QueryId, QueryRequest, QueryStep,
     ResultPart, SentContext, SentError, UNANNOUNCED_BYTES_MAX,
 };
-use pyql_endpoint::{Fault, QueryRows, Read, ReadError, ReadLevel, RowStream};
+use pyql_endpoint::{Fault, QueryRows, Read, ReadError, ReadLevel, RowStream, sees_overlay};
 use pyql_executor::read::{ReadFailure, cancelled};
 use pyql_expression::query::Query;
 use pyql_types::id::Index;
@@ -140,7 +140,10 @@ impl PushdownClient {
                 read.delegation.is_guarded,
                 "row policies, a security barrier or a system relation",
             ),
-            (read.overlay.is_some(), "rows that only this session has"),
+            (
+                sees_overlay(read.overlay.as_deref(), &read.query),
+                "rows that only this session has",
+            ),
         ];
         if let Some((_, reason)) = reasons.into_iter().find(|(holds, _)| *holds) {
             return Err(reason.to_owned());

@@ -20,7 +20,7 @@ use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::ClusterState;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::{
-    Delegation, Overlay, QueryRows, Read, ReadError, ReadLevel, ReadNow, RowStream,
+    Delegation, Overlay, QueryRows, Read, ReadError, ReadLevel, ReadNow, RowStream, sees_overlay,
 };
 use pyql_executor::dialect::tables;
 use pyql_expression::context::Context;
@@ -80,7 +80,9 @@ impl ClusterReadRequest {
     }
 
     pub(super) fn routing<'a>(&'a self, cluster: &'a DataCluster) -> Routing<'a> {
-        let is_movable = !self.is_guarded && self.overlay.is_none() && !self.is_evaluation();
+        let is_movable = !self.is_guarded
+            && !self.is_evaluation()
+            && !sees_overlay(self.overlay.as_deref(), &self.query);
         Routing {
             cluster,
             chosen: self.replica,
@@ -557,6 +559,9 @@ fn finish(
     restart: impl FnOnce(),
 ) -> Result<QueryRows, ReadError> {
     match &read {
+        // A query such as `SELECT 1` has fetched nothing.
+        Ok(rows)
+            if rows.is_fetched && tables(&request.query).iter().all(|it| it.is_temporary()) => {}
         Ok(rows) if !request.is_evaluation() => handle.reads.count(rows.is_fetched),
         Ok(_) | Err(ReadError::Statement(_)) => {}
         Err(_) => restart(),

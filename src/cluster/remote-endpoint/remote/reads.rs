@@ -21,7 +21,7 @@ use pyql_types::id::{Index, UserId};
 use super::pins::{Pins, SnapshotPin};
 use crate::calls::ReplicaClient;
 use crate::fetching::RowFetcher;
-use crate::point_reads::{PointReads, is_point_read};
+use crate::point_reads::PointReads;
 use crate::pushdown::PushdownClient;
 
 /// The reads of one node on one replica in another process.
@@ -44,7 +44,7 @@ impl RemoteReads {
     ) -> RemoteReads {
         RemoteReads {
             is_leader: calls.is_leader(),
-            point_reads: (engine != EngineKind::Sqlite).then(|| PointReads::new(calls)),
+            point_reads: (engine != EngineKind::Sqlite).then(|| PointReads::new(calls, engine)),
             pushdown: PushdownClient::new(calls),
             fetching: RowFetcher::new(calls, directory, limits),
             pins: Pins::new(calls),
@@ -110,8 +110,15 @@ impl RemoteReads {
     }
 
     pub(super) async fn explain(&self, request: &Read) -> Result<Explanation> {
-        let sent = if self.point_reads.is_some() && is_point_read(request) {
-            Err("a look-up by primary key, which is faster".to_owned())
+        let by_key = self
+            .point_reads
+            .as_ref()
+            .and_then(|it| it.recognise(request));
+        let sent = if let Some(query) = by_key {
+            Ok(format!(
+                "Lookup by primary key in {}",
+                query.table.flat_name()
+            ))
         } else if request
             .snapshot
             .is_some_and(|id| self.pins.get(id).is_none())

@@ -43,6 +43,8 @@ pub struct WriteExecutor<'a> {
     pub(crate) locking: bool,
     /// See [`pyql_plan::Plan::is_guarded`]. It is set unless a plan says otherwise.
     pub(crate) is_guarded: bool,
+    /// The number of keys that the statement has looked up on replicas.
+    pub(crate) lookups: usize,
     /// The foreign keys to be checked when the statement ends.
     pub(crate) pending: PendingChecks,
     /// The snapshot that all parts of the statement read, if they must read the
@@ -137,6 +139,7 @@ impl<'a> WriteExecutor<'a> {
             tables: Vec::new(),
             locking: false,
             is_guarded: true,
+            lookups: 0,
             pending: PendingChecks::default(),
             snapshot: None,
             caller: None,
@@ -263,7 +266,7 @@ impl WriteExecutor<'_> {
             replica: None,
             overlay: None,
             snapshot: None,
-            // These queries are not the plan's, and look-ups are faster on fetched rows.
+            // These queries are not the plan's, so the caller must allow a pushdown.
             is_guarded: true,
             cancel: self.wait_limits.cancel.clone(),
         }
@@ -272,7 +275,9 @@ impl WriteExecutor<'_> {
     /// Returns the rows of a query over the latest committed state and the rows
     /// that the transaction has written.
     pub(super) async fn rows_now(&mut self, query: Query) -> Result<Vec<Row>, StatementError> {
-        let request = self.read_request_with_written(Arc::new(query)).await?;
+        let mut request = self.read_request_with_written(Arc::new(query)).await?;
+        // Checks see all rows, and may need a table that is too large to be fetched.
+        request.is_guarded = false;
         Ok(self.read_all(request).await?.1)
     }
 

@@ -17,6 +17,10 @@ use pyql_types::{Row, Value};
 use super::executor::{EvaluationResult, WriteExecutor};
 use crate::read;
 
+/// The number of a statement's lookups that may be pushed down. Each takes a round trip, so more of
+/// them are faster on fetched rows.
+const PUSHED_LOOKUPS_MAX: usize = 32;
+
 impl WriteExecutor<'_> {
     /// Returns the row that currently has a unique key, and where it was read.
     pub(super) async fn find_unique(
@@ -60,7 +64,9 @@ impl WriteExecutor<'_> {
         if self.transaction.write_set().is_truncated(table.id) {
             return Ok((cluster.replicas.stable(), Vec::new()));
         }
-        let request = self.with_old_tables(self.read_request_now(query.clone(), values.into()));
+        let mut request = self.with_old_tables(self.read_request_now(query.clone(), values.into()));
+        self.lookups += 1;
+        request.is_guarded = self.lookups > PUSHED_LOOKUPS_MAX;
         let (index, rows) = read::read_all(cluster, &request).await?;
         let rules = self.rules(table)?;
         let mut current = Vec::with_capacity(rows.len());
