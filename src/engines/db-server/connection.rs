@@ -18,7 +18,7 @@ use pyql_types::id::{ClusterId, Index, ObjectId, TableId};
 use pyql_types::{Row, Value};
 
 use super::index_builder::IndexBuilder;
-use super::query::{Cancellation, PushdownQuery, QueryCall, QueryFailure, RowBatches};
+use super::query::Pushdown;
 
 /// The result of a call to a database server.
 pub type Result<T> = std::result::Result<T, StorageError>;
@@ -41,7 +41,10 @@ pub trait Server: Send + Sync {
     /// The location of the database without the password, for operators.
     fn location(&self) -> String;
 
-    /// Opens a connection for reading. Any number of them may be open.
+    /// Names the server. Its databases share one [budget of connections](crate::pool).
+    fn server_address(&self) -> String;
+
+    /// Opens a read-only connection.
     async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>>;
 
     /// Returns the means to build indexes while writes go on, if the engine has any.
@@ -148,21 +151,8 @@ pub trait QueryConnection: Send {
     /// Reads the stored outcomes of at most `limit` entries after the log index `after`.
     async fn outcomes(&mut self, after: i64, limit: u64) -> Result<Outcomes>;
 
-    /// Translates a query for the open snapshot.
-    async fn translate(
-        &mut self,
-        call: QueryCall<'_>,
-    ) -> std::result::Result<PushdownQuery, QueryFailure>;
-
-    /// Runs the query that was translated last, once, as the last use of the open snapshot. After a
-    /// failure, or if the stream is dropped before its end, the connection must not be used again.
-    async fn run<'a>(
-        &'a mut self,
-        query: &'a PushdownQuery,
-    ) -> std::result::Result<RowBatches<'a>, QueryFailure>;
-
-    /// Returns the means to end the queries of this connection.
-    fn cancellation(&self) -> Box<dyn Cancellation>;
+    /// The same connection, for running whole queries.
+    fn pushdown(&mut self) -> &mut dyn Pushdown;
 }
 
 /// A search for rows or entries that decide outcomes.

@@ -13,6 +13,7 @@ mod groups;
 mod hash;
 pub mod index_builder;
 pub mod pages;
+pub mod pool;
 pub mod pooler;
 pub mod query;
 mod refusal;

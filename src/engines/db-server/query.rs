@@ -12,7 +12,10 @@ use pyql_engine::StorageError;
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
 use pyql_macros::boxed_async;
+use pyql_types::id::Index;
 use pyql_types::{Row, Type, Value};
+
+use crate::connection::LookUp;
 
 /// The maximum size of a pattern that is sent. One match may take the product of its size and that
 /// of the text, and servers do not interrupt it.
@@ -60,6 +63,62 @@ pub enum QueryFailure {
 
 /// The rows of a running query. An error ends the stream.
 pub type RowBatches<'a> = BoxStream<'a, Result<Vec<Row>, QueryFailure>>;
+
+/// A connection that runs whole queries, on managed and on adopted tables.
+#[boxed_async]
+pub trait Pushdown: Send {
+    /// Translates a query by the way in which the database stores each column.
+    async fn translate(&mut self, call: QueryCall<'_>) -> Result<PushdownQuery, QueryFailure>;
+
+    /// Runs the query that was translated last, once, as the last use of the open snapshot. After a
+    /// failure, or if the stream is dropped before its end, the connection must not be used again.
+    async fn run<'a>(
+        &'a mut self,
+        query: &'a PushdownQuery,
+    ) -> Result<RowBatches<'a>, QueryFailure>;
+
+    /// Returns the means to end the queries of this connection.
+    fn cancellation(&self) -> Box<dyn Cancellation>;
+
+    /// The same connection, if it can send a query together with the check of the position.
+    fn pipelined(&mut self) -> Option<&mut dyn Pipelined> {
+        None
+    }
+
+    /// Ends pyql's other readers if pyql's writer waits for their locks. An engine whose writer
+    /// never waits for them does nothing.
+    async fn end_blocking_readers(&mut self) -> Result<(), StorageError> {
+        Ok(())
+    }
+}
+
+/// Reads that take one round trip, and need no open snapshot.
+#[boxed_async]
+pub trait Pipelined: Send {
+    /// Like [`Pushdown::run`], followed by [`Pipelined::applied`].
+    async fn run_checked<'a>(
+        &'a mut self,
+        query: &'a PushdownQuery,
+    ) -> Result<Started<'a>, QueryFailure>;
+
+    /// Reads the applied index. Fails if another program has written to the tables.
+    async fn applied(&mut self) -> Result<Index, StorageError>;
+
+    /// See [`QueryConnection::look_up`](crate::connection::QueryConnection::look_up).
+    async fn look_up(
+        &mut self,
+        all: &[LookUp<'_>],
+        applied: Index,
+    ) -> Result<Option<Vec<Vec<Row>>>, StorageError>;
+}
+
+/// A query whose first rows have arrived.
+pub enum Started<'a> {
+    /// All rows or the query's own error, and the applied index after the query.
+    Complete(Result<Vec<Row>, Error>, Index),
+    /// A large result. It holds up the check, which another connection must therefore make.
+    Unchecked(RowBatches<'a>),
+}
 
 /// Ends the query that a connection is running, from outside that connection.
 #[boxed_async]

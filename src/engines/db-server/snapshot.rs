@@ -13,6 +13,8 @@ use pyql_types::{Row, Value, row_bytes};
 
 use super::connection::{LookUp, QueryConnection, Server, table_of};
 use super::pages::Pages;
+use super::pool::Loan;
+use super::query::Pushdown;
 
 /// The size of the rows that are returned at once, in bytes, unless a single page
 /// is larger.
@@ -30,6 +32,7 @@ pub struct IdleReader {
     session: Box<dyn QueryConnection>,
     /// The schema of the connection's last snapshot.
     schema: Option<Arc<Schema>>,
+    pub(super) loan: Loan,
 }
 
 /// A connection with an open snapshot. A schema change or TRUNCATE may end it, so
@@ -40,6 +43,7 @@ pub struct ServerSnapshot {
     pub log_position: LogPosition,
     /// The schema at that position.
     pub schema: Arc<Schema>,
+    loan: Loan,
 }
 
 impl IdleReader {
@@ -49,8 +53,16 @@ impl IdleReader {
         runtime: &Runtime,
     ) -> Result<IdleReader, StorageError> {
         let session = server.reading(runtime).await?;
-        let schema = None;
-        Ok(IdleReader { session, schema })
+        Ok(IdleReader {
+            session,
+            schema: None,
+            loan: Loan::default(),
+        })
+    }
+
+    /// The connection, for what needs no snapshot.
+    pub fn pushdown(&mut self) -> &mut dyn Pushdown {
+        self.session.pushdown()
     }
 
     /// Whether the connection was lost.
@@ -104,6 +116,7 @@ impl IdleReader {
         let IdleReader {
             mut session,
             schema,
+            loan,
         } = self;
         let log_position = match exported {
             Some(name) => session.import_snapshot(name).await?,
@@ -117,6 +130,7 @@ impl IdleReader {
             session,
             log_position,
             schema,
+            loan,
         })
     }
 }
@@ -133,6 +147,7 @@ impl ServerSnapshot {
         Ok(IdleReader {
             session: self.session,
             schema: Some(self.schema),
+            loan: self.loan,
         })
     }
 

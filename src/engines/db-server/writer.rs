@@ -342,6 +342,8 @@ impl Writer {
             schema,
         });
         if alters {
+            self.recent
+                .announce(&self.schema, &run.schema, &run.rewritten);
             let altered = [altered(&self.schema, &run.schema), run.rewritten].concat();
             let tables = altered.iter().chain(run.touched.keys());
             run.changed

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use pyql_catalog::schema::{Schema, Table};
+use pyql_types::compare::is_equal;
 use pyql_types::encode::encode_key;
 use pyql_types::id::{Index, SchemaVersion, TableId};
 use pyql_types::write::Write;
@@ -28,6 +29,12 @@ const KEYS_TOGETHER_MAX: usize = 1 << 17;
 /// The approximate memory that a key takes beside its values, in bytes.
 const KEY_BYTES: usize = 48;
 
+/// The maximum number of recent keys that [`ChangeHistory::last_change_of`] looks at.
+const KEYS_SEARCHED_MAX: usize = 64;
+
+/// The maximum number of tables whose last schema change is remembered.
+const ALTERED_MAX: usize = 4096;
+
 /// The changes of a replica since it was opened.
 #[derive(Default)]
 pub struct ChangeHistory {
@@ -44,6 +51,10 @@ struct RecentState {
     /// The last entry that may have changed a table that is not in `tables`.
     last: Index,
     tables: BTreeMap<TableId, RecentTable>,
+    /// The schema version in which each table was last altered.
+    altered: BTreeMap<TableId, SchemaVersion>,
+    /// The last version that may have altered a table which is not in `altered`.
+    altered_baseline: SchemaVersion,
     bytes: usize,
 }
 
@@ -214,6 +225,31 @@ impl ChangeHistory {
         while state.bytes > KEYS_BYTES_MAX && state.forget_largest() {}
     }
 
+    /// Records a schema change that is about to become visible. It alters the tables whose names or
+    /// columns differ, and the `rewritten` tables.
+    pub fn announce(&self, before: &Schema, after: &Schema, rewritten: &[TableId]) {
+        let differs = |old: &Table| {
+            after.table(old.id).is_none_or(|new| {
+                old.namespace != new.namespace || old.name != new.name || old.columns != new.columns
+            })
+        };
+        let altered = before.tables.values().filter(|it| differs(it));
+        let altered = altered.map(|it| it.id).chain(rewritten.iter().copied());
+        let mut state = self.state.lock();
+        state.altered.extend(altered.map(|id| (id, after.version)));
+        if state.altered.len() > ALTERED_MAX {
+            state.altered.clear();
+            state.altered_baseline = after.version;
+        }
+    }
+
+    /// Whether a schema change after this version was announced for a table. A server's snapshots do
+    /// not cover names and rewritten tables, so rows that were read meanwhile may be wrong.
+    pub fn is_altered(&self, table: TableId, since: SchemaVersion) -> bool {
+        let state = self.state.lock();
+        *state.altered.get(&table).unwrap_or(&state.altered_baseline) > since
+    }
+
     /// Records the position after the changes have become visible.
     pub fn committed(&self, log_position: &LogPosition) {
         let mut state = self.state.lock();
@@ -231,6 +267,24 @@ impl ChangeHistory {
     pub fn last_change(&self, table: TableId) -> Index {
         let state = self.state.lock();
         state.tables.get(&table).map_or(state.last, |it| it.last)
+    }
+
+    /// The last entry that may have changed a row with one of these primary keys.
+    pub fn last_change_of(&self, table: TableId, keys: &[Row]) -> Index {
+        let state = self.state.lock();
+        let Some(changed) = state.tables.get(&table) else {
+            return state.last;
+        };
+        let is_wanted = |own: &Row| {
+            keys.iter()
+                .any(|key| key.iter().zip(own).all(|(a, b)| is_equal(a, b)))
+        };
+        let mut searched = 0;
+        let last = changed.keys.iter().rfind(|(_, touched)| {
+            searched += 1 + touched.keys.len();
+            touched.emptied || searched > KEYS_SEARCHED_MAX || touched.keys.iter().any(is_wanted)
+        });
+        last.map_or(changed.unknown, |(at, _)| changed.unknown.max(*at))
     }
 
     /// The keys that the entries after `index` and up to `upto` have changed, each
@@ -275,6 +329,8 @@ impl RecentState {
             schema: log_position.schema,
             last,
             tables: BTreeMap::new(),
+            altered: BTreeMap::new(),
+            altered_baseline: log_position.schema,
             bytes: 0,
         }
     }
@@ -362,6 +418,21 @@ mod tests {
         recent.note(&changed, BTreeMap::new(), &[TABLE]);
         assert_eq!(since(&recent, 13), None, "its columns changed");
         assert_eq!(since(&recent, 14), Some((false, vec![])));
+    }
+
+    #[test]
+    fn last_change_of_a_key_is_never_too_early() {
+        let recent = ChangeHistory::new(&log_position(10), Index(8));
+        let last = |key| recent.last_change_of(TABLE, &[vec![Value::Int(key)]]).0;
+        note(&recent, 11, false, &[1, 2]);
+        note(&recent, 12, false, &[2]);
+        assert_eq!([1, 2, 3].map(last), [11, 12, 8]);
+        note(&recent, 13, true, &[]);
+        assert_eq!(last(3), 13);
+        note(&recent, 14, false, &[5; KEYS_SEARCHED_MAX]);
+        assert_eq!(last(3), 14);
+        recent.note(&[(TABLE, Index(15))].into(), BTreeMap::new(), &[TABLE]);
+        assert_eq!(last(3), 15);
     }
 
     #[test]

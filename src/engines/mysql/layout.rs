@@ -17,6 +17,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use pyql_catalog::schema::Table;
+use pyql_source::layout as source;
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::name::{joined, quote};
 
@@ -89,17 +90,51 @@ pub(super) struct StoredIndex {
 
 /// The layouts of the tables that a connection has used since the schema last changed.
 #[derive(Default)]
-pub(super) struct Layouts(HashMap<TableId, Arc<Layout>>);
+pub(super) struct Layouts {
+    known: HashMap<TableId, Arc<Layout>>,
+    /// The tables of a source; `None` in a mirror.
+    adopted: Option<source::Layouts>,
+}
 
 impl Layouts {
+    pub(super) fn of_source(adopted: source::Layouts) -> Layouts {
+        Layouts {
+            known: HashMap::new(),
+            adopted: Some(adopted),
+        }
+    }
+
+    pub(super) fn is_source(&self) -> bool {
+        self.adopted.is_some()
+    }
+
+    /// Whether the server has a table for this table of the data cluster.
+    pub(super) fn has(&self, table: TableId) -> bool {
+        self.adopted
+            .as_ref()
+            .is_none_or(|it| it.contains_key(&table))
+    }
+
+    pub(super) fn adopted_column(
+        &self,
+        table: TableId,
+        position: usize,
+    ) -> Option<&source::StoredColumn> {
+        self.adopted.as_ref()?.get(&table)?.columns.get(position)
+    }
+
     pub(super) fn of(&mut self, table: &Arc<Table>) -> Arc<Layout> {
         let known = self
-            .0
+            .known
             .get(&table.id)
             .filter(|it| Arc::ptr_eq(&it.table, table) || it.table == *table);
         known.cloned().unwrap_or_else(|| {
-            let layout = Arc::new(Layout::of(table));
-            self.0.insert(table.id, layout.clone());
+            let layout = Arc::new(if self.is_source() {
+                Layout::adopted(table)
+            } else {
+                Layout::of(table)
+            });
+            self.known.insert(table.id, layout.clone());
             layout
         })
     }
@@ -136,6 +171,24 @@ impl Layout {
             });
         }
         layout
+    }
+
+    /// An adopted table, as far as queries need it. It has no hidden or invisible columns.
+    fn adopted(table: &Arc<Table>) -> Layout {
+        let columns = table.columns.iter().map(|column| {
+            (!column.hidden).then(|| StoredColumn {
+                id: column.id,
+                name: column.name.clone(),
+                native: Native::of(&column.ty),
+                is_hashed: false,
+            })
+        });
+        Layout {
+            name: table.name.clone(),
+            columns: columns.collect(),
+            is_ordered: false,
+            ..Layout::of(table)
+        }
     }
 
     /// The indexes over plain columns, without prefixes.

@@ -70,6 +70,10 @@ impl Server for Config {
         format!("MySQL database {} at {}", self.database(), self.address())
     }
 
+    fn server_address(&self) -> String {
+        self.address()
+    }
+
     async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>> {
         Ok(Box::new(
             reading::MysqlReader::connect(self, runtime).await?,

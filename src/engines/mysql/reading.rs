@@ -10,7 +10,9 @@ use pyql_db_server::connection::{
     LOOK_UP_ROWS_MAX, LookUp, Outcomes, QueryConnection, Result, SMALL_BYTES,
 };
 use pyql_db_server::pages::Pages;
-use pyql_db_server::query::{Cancellation, PushdownQuery, QueryCall, QueryFailure, RowBatches};
+use pyql_db_server::query::{
+    Cancellation, Pushdown, PushdownQuery, QueryCall, QueryFailure, RowBatches,
+};
 use pyql_engine::StorageError;
 use pyql_engine::position::LogPosition;
 use pyql_macros::boxed_async;
@@ -19,7 +21,7 @@ use pyql_types::id::{Index, ObjectId, SchemaVersion};
 use pyql_types::name::quote;
 use pyql_types::{Row, Value};
 
-use super::config::Config;
+use super::config::{Config, SessionName};
 use super::entries;
 use super::fetch::{ALL, Matching};
 use super::layout::{Layout, Layouts};
@@ -32,8 +34,8 @@ use super::session::Session;
 /// stale.
 const SMALL_ROWS: u64 = 8192;
 
-/// The timeout in seconds for the next rows of a query to be asked for.
-const SETTINGS: &str = "SET net_write_timeout = 600";
+/// The timeout in seconds is for the next rows of a query to be asked for.
+pub(super) const SETTINGS: &str = "SET net_write_timeout = 600; SET SESSION TRANSACTION READ ONLY";
 
 /// The number of abandoned sessions that are remembered. Older ones have most likely ended.
 const ABANDONED_MAX: usize = 64;
@@ -73,14 +75,19 @@ impl MysqlReader {
     }
 }
 
+/// Records a reader that is dropped during a statement, so that a schema change can end it.
+pub(super) fn abandon(config: &Config, name: SessionName) {
+    let mut abandoned = config.shared.abandoned.lock();
+    if abandoned.len() == ABANDONED_MAX {
+        abandoned.pop_front();
+    }
+    abandoned.push_back(name);
+}
+
 impl Drop for MysqlReader {
     fn drop(&mut self) {
         if self.session.is_closed() {
-            let mut abandoned = self.session.config.shared.abandoned.lock();
-            if abandoned.len() == ABANDONED_MAX {
-                abandoned.pop_front();
-            }
-            abandoned.push_back(self.session.name);
+            abandon(&self.session.config, self.session.name);
         }
         self.forget_snapshot();
     }
@@ -263,6 +270,13 @@ impl QueryConnection for MysqlReader {
         position::load_outcomes(&mut self.session, after, limit).await
     }
 
+    fn pushdown(&mut self) -> &mut dyn Pushdown {
+        self
+    }
+}
+
+#[boxed_async]
+impl Pushdown for MysqlReader {
     async fn translate(
         &mut self,
         call: QueryCall<'_>,
@@ -282,7 +296,11 @@ impl QueryConnection for MysqlReader {
     }
 
     fn cancellation(&self) -> Box<dyn Cancellation> {
-        Box::new(SessionKiller::of(&self.session))
+        Box::new(SessionKiller::of(
+            &self.session.config,
+            &self.session.runtime,
+            self.session.name,
+        ))
     }
 }
 

@@ -68,7 +68,7 @@ impl Connection {
 pub(super) struct WatchedConnection {
     connection: Connection,
     config: Config,
-    runtime: Runtime,
+    pub(super) runtime: Runtime,
     /// The connection's backend process, as [`PROCESS`] names it. `None` if the session has a
     /// default role that may not see it; then only TCP keep-alive detects a lost connection.
     process: Option<String>,

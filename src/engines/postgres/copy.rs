@@ -29,7 +29,7 @@ pub(super) async fn replace(
     let new_names = MIRROR.names_of_tables(source.schema());
     let found = ownership::inventory(session, &[&old_names[..], &new_names].concat()).await?;
     let in_the_way = found.check_copy(&old_names, &new_names)?;
-    session.exclude_snapshots(&[]).await?;
+    session.exclude_snapshots().await?;
     for table in source.schema().tables.values() {
         // A table that was dropped and made again in the meantime inherits no privileges.
         let earlier = old.and_then(|old| old.table_named(table.namespace, &table.name));

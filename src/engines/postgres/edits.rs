@@ -63,9 +63,6 @@ pub(super) const DROP: &str = "DROP FUNCTION pyql.note_edit, pyql.expect CASCADE
 /// Deletes the marks that edits have left.
 pub(super) const FORGET: &str = "DELETE FROM pyql.edits";
 
-/// The condition that there is no mark.
-pub(super) const NONE: &str = "NOT EXISTS (SELECT FROM pyql.edits)";
-
 /// The statement that adds the trigger to a table. It fires before constraints are checked, which
 /// most direct INSERTs would violate, since replicas have no defaults.
 pub(super) fn create_trigger(table: &Table) -> String {

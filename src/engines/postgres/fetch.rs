@@ -4,19 +4,17 @@
 //! one in an index.
 
 use pyql_catalog::schema::{Column, IndexKey, Table};
-use pyql_db_server::connection::{LOOK_UP_ROWS_MAX, LookUp};
 use pyql_db_server::pages::{FIRST_ROWS, fitting};
 use pyql_engine::StorageError;
-use pyql_types::fetch::{Among, Condition, NthValue};
-use pyql_types::id::Index;
+use pyql_types::fetch::{Among, Comparison, Condition, NthValue};
 use pyql_types::name::quote;
 use pyql_types::{Row, Type, Value};
 
-use super::schema::{all_names, array_type};
+use super::schema::all_names;
 use super::server_table::ServerTable;
 use super::session::Session;
+use super::stored;
 use super::values::{Parameter, receive, receive_row};
-use super::{edits, stored};
 use crate::errors::storage_error;
 
 /// Returns the rows that have one of these lists of values in the columns at
@@ -28,93 +26,9 @@ pub(super) async fn rows_with(
     values: &[Row],
     limit: u64,
 ) -> Result<Vec<Row>, StorageError> {
-    let (sql, parameters) = search_rows(table, positions, values, limit);
+    let (sql, parameters) = ServerTable::managed(table).search(positions, &[], values, limit);
     let rows = session.fetch(&sql, parameters).await?;
     rows.iter().map(|row| receive_row(row, table)).collect()
-}
-
-/// The statement for [`rows_with`], and its parameters.
-fn search_rows(
-    table: &Table,
-    positions: &[usize],
-    values: &[Row],
-    limit: u64,
-) -> (String, Vec<Parameter>) {
-    ServerTable::managed(table).search(positions, &[], values, limit)
-}
-
-/// Like [`search_rows`] for one column, in a form for which the server has less to set up.
-/// The caller applies the limit.
-fn search_column(
-    table: &Table,
-    position: usize,
-    values: &[Row],
-    limit: u64,
-) -> (String, Vec<Parameter>) {
-    let column = &table.columns[position];
-    let name = quote(&column.name);
-    let list = array_type(&column.ty);
-    let columns = all_names(table);
-    let from = table.qualified();
-    let sql = format!("SELECT {columns} FROM {from} WHERE {name} = ANY ($2::{list})");
-    (
-        sql,
-        vec![
-            Parameter::integer(limit),
-            Parameter::column(values, 0, &column.ty),
-        ],
-    )
-}
-
-/// Looks up rows by lists of values in one round trip, outside of a transaction. Each
-/// search sees a state of its own, and reads its position, too.
-///
-/// Returns `None` if one of these states lacks the entry `applied` or was edited, or if
-/// there are many rows.
-pub(super) async fn look_up(
-    session: &mut Session,
-    all: &[LookUp<'_>],
-    applied: Index,
-) -> Result<Option<Vec<Vec<Row>>>, StorageError> {
-    for &LookUp {
-        table,
-        positions,
-        values,
-    } in all
-    {
-        let limit = LOOK_UP_ROWS_MAX as u64;
-        let (rows, parameters) = match positions[..] {
-            [only] if !stored::is_listed_as_text(&table.columns[only].ty) => {
-                search_column(table, only, values, limit)
-            }
-            _ => search_rows(table, positions, values, limit),
-        };
-        let sql = format!(
-            "SELECT r.*, p.applied FROM pyql.position AS p LEFT JOIN ({rows}) AS r ON true \
-             WHERE p.id = 0 AND {} LIMIT $1::int8",
-            edits::NONE
-        );
-        session.queue(&sql, parameters).await?;
-    }
-    let mut found = Vec::with_capacity(all.len());
-    for (LookUp { table, .. }, rows) in all.iter().zip(session.send().await?) {
-        let position = rows
-            .first()
-            .map(|row| row.try_get::<_, i64>(table.columns.len()));
-        let is_current = position
-            .transpose()
-            .map_err(storage_error)?
-            .is_some_and(|it| Index(it as u64) >= applied);
-        if !is_current || rows.len() >= LOOK_UP_ROWS_MAX {
-            return Ok(None);
-        }
-        let rows = rows.iter().map(|row| receive_row(row, table));
-        let mut rows: Vec<Row> = rows.collect::<Result<_, _>>()?;
-        // Without any match, the join returns NULLs. Real rows have a key.
-        rows.retain(|row| !row.iter().all(Value::is_null));
-        found.push(rows);
-    }
-    Ok(Some(found))
 }
 
 /// The rows of a table that satisfy conditions, which are read with a cursor.
@@ -186,7 +100,7 @@ pub(super) async fn nth_value(
     let column = column_at(table, search.position)?;
     let name = quote(&column.name);
     let (mut terms, mut parameters) = terms(table, &search.conditions)?;
-    terms.push(search.among.clauses(&name));
+    terms.push(search.among.clauses(&stored::by_bytes(&name, &column.ty)));
     // No NULL is sorted, but an index is only used if it has them at the same end.
     let mut parts = table.built_indexes().flat_map(|it| &it.columns);
     let part = parts.find(|it| it.key == IndexKey::Column(column.id));
@@ -236,7 +150,10 @@ fn terms(
         parameters.push(Parameter::value(&condition.value, &ty));
         let operator = condition.comparison.operator();
         let value = format!("${}::{}", parameters.len(), stored::server_type(&ty));
-        let name = stored::compared(&name, &ty);
+        let name = match condition.comparison {
+            Comparison::Equal => stored::compared(&name, &ty),
+            _ => stored::by_bytes(&name, &ty),
+        };
         let value = stored::compared(&value, &ty);
         terms.push(format!("{name} {operator} {value}"));
     }

@@ -24,7 +24,9 @@ mod existing;
 mod fetch;
 mod identity;
 mod index_build;
+mod layout;
 mod locks;
+mod look_up;
 mod named_objects;
 mod objects;
 mod ownership;
@@ -32,6 +34,7 @@ mod pooler;
 mod position;
 mod privileges;
 mod profile;
+mod pushdown;
 mod reading;
 mod release;
 mod release_collations;
@@ -46,6 +49,7 @@ mod server_table;
 pub mod session;
 mod source;
 mod staged;
+mod statements;
 mod statistics;
 mod stored;
 #[cfg(test)]
@@ -79,28 +83,34 @@ impl Server for Config {
         EngineKind::Postgres
     }
 
-    fn location(&self) -> String {
+    fn server_address(&self) -> String {
         let host = match self.driver.get_hosts().first() {
             Some(Host::Tcp(name)) => name.clone(),
             Some(Host::Unix(path)) => path.display().to_string(),
             None => String::new(),
         };
         let port = self.driver.get_ports().first().unwrap_or(&5432);
+        format!("{host}:{port}")
+    }
+
+    fn location(&self) -> String {
         let database = self
             .driver
             .get_dbname()
             .or(self.driver.get_user())
             .unwrap_or_default();
-        format!("PostgreSQL database {database} at {host}:{port}")
+        format!(
+            "PostgreSQL database {database} at {}",
+            self.server_address()
+        )
     }
 
     async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>> {
         let mut session = Session::connect(self, runtime).await?;
-        session.end_queries_with_connection().await;
+        session.become_reader(position::APPLIED).await?;
         Ok(Box::new(reading::PostgresReader {
             session,
             cursor: None,
-            scope: session::QueryScope::UNLIMITED,
         }))
     }
 

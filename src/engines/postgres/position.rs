@@ -60,6 +60,10 @@ SELECT format('DROP TABLE %s CASCADE', name), 3 FROM found GROUP BY name, column
 HAVING array_agg(shown ORDER BY attnum) FILTER (WHERE shown = ANY (columns)) IS DISTINCT FROM columns
 ORDER BY 2";
 
+/// The query for the applied index. It has no row if another program has written.
+pub(super) const APPLIED: &str =
+    "SELECT applied FROM pyql.position WHERE id = 0 AND NOT EXISTS (SELECT FROM pyql.edits)";
+
 /// Fails if another version has made the tables, whose columns may differ.
 pub(super) async fn check_stored_layout(session: &mut Session) -> Result<(), StorageError> {
     let sql = "SELECT to_jsonb(p) ->> 'layout' FROM pyql.position AS p";

@@ -7,10 +7,9 @@ use futures::StreamExt;
 use futures::stream::{BoxStream, Fuse, try_unfold};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::{LookUp, Outcomes, QueryConnection, Result, SMALL_BYTES};
-use pyql_db_server::query::{Cancellation, PushdownQuery, QueryCall, QueryFailure, RowBatches};
+use pyql_db_server::query::Pushdown;
 use pyql_engine::position::LogPosition;
 use pyql_engine::transfer::READ_BYTES;
-use pyql_executor::dialect;
 use pyql_macros::boxed_async;
 use pyql_types::fetch::{Condition, NthValue};
 use pyql_types::id::{Index, ObjectId};
@@ -19,42 +18,26 @@ use tokio_postgres::RowStream;
 
 use super::fetch::{self, RowsWhere};
 use super::schema::side_table;
-use super::session::{QueryScope, Session};
+use super::session::Session;
 use super::values::{Parameter, receive_row};
-use super::{edits, position, rows, running, translate};
+use super::{edits, look_up, position, rows};
 use crate::errors::{RowFields, storage_error};
+
+/// Makes a snapshot find rows by index, whether or not their table has statistics yet.
+const LOOK_UP_PLANS: &str = "SELECT set_config('plan_cache_mode', 'force_generic_plan', true), \
+    set_config('enable_seqscan', 'off', true), set_config('enable_hashjoin', 'off', true), \
+    set_config('enable_mergejoin', 'off', true), set_config('jit', 'off', true)";
 
 pub(super) struct PostgresReader {
     pub(super) session: Session,
     /// The open cursor, if some of the rows that satisfy conditions were read.
     pub(super) cursor: Option<RowsWhere>,
-    /// That of the query that was translated last.
-    pub(super) scope: QueryScope,
 }
 
 #[boxed_async]
 impl QueryConnection for PostgresReader {
-    async fn translate(
-        &mut self,
-        call: QueryCall<'_>,
-    ) -> std::result::Result<PushdownQuery, QueryFailure> {
-        self.scope = QueryScope {
-            tables: dialect::tables(call.query),
-            row_bytes: call.context.limits.statement_bytes(),
-            temporary_bytes: call.context.limits.temporary_bytes(),
-        };
-        Ok(translate::translate(call, self.session.version())?)
-    }
-
-    async fn run<'a>(
-        &'a mut self,
-        query: &'a PushdownQuery,
-    ) -> std::result::Result<RowBatches<'a>, QueryFailure> {
-        running::run(&mut self.session, query, &self.scope).await
-    }
-
-    fn cancellation(&self) -> Box<dyn Cancellation> {
-        self.session.cancellation()
+    fn pushdown(&mut self) -> &mut dyn Pushdown {
+        &mut self.session
     }
 
     fn is_closed(&self) -> bool {
@@ -67,6 +50,7 @@ impl QueryConnection for PostgresReader {
 
     async fn open_snapshot(&mut self) -> Result<LogPosition> {
         self.session.open_snapshot().await?;
+        self.session.queue(LOOK_UP_PLANS, Vec::new()).await?;
         edits::expect_none(&mut self.session, Index(0)).await?;
         position::load(&mut self.session).await
     }
@@ -77,9 +61,7 @@ impl QueryConnection for PostgresReader {
     }
 
     async fn export_snapshot(&mut self) -> Result<Option<String>> {
-        let sql = "SELECT pg_export_snapshot()";
-        let rows = self.session.fetch(sql, Vec::new()).await?;
-        rows.first().map(|row| row.field(0)).transpose()
+        self.session.export_snapshot().await
     }
 
     async fn import_snapshot(&mut self, name: &str) -> Result<LogPosition> {
@@ -88,7 +70,7 @@ impl QueryConnection for PostgresReader {
     }
 
     async fn load_schema(&mut self) -> Result<Arc<Schema>> {
-        self.session.forget_statements();
+        self.session.forget_tables();
         position::load_schema(&mut self.session).await
     }
 
@@ -97,7 +79,7 @@ impl QueryConnection for PostgresReader {
         all: &[LookUp<'_>],
         applied: Index,
     ) -> Result<Option<Vec<Vec<Row>>>> {
-        fetch::look_up(&mut self.session, all, applied).await
+        look_up::rows(&mut self.session, all, applied).await
     }
 
     async fn rows_with(&mut self, it: LookUp<'_>, limit: u64) -> Result<Vec<Row>> {

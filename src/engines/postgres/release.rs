@@ -44,7 +44,7 @@ pub(super) async fn release(
     let locale = release_collations::read(session).await?;
     // Definitions name tables and sequences without their schema.
     session.run("BEGIN; SET LOCAL search_path = public").await?;
-    session.exclude_snapshots(&[]).await?;
+    session.exclude_snapshots().await?;
     for table in schema.tables.values() {
         drop_entries(session, table).await?;
     }

@@ -1,51 +1,244 @@
 //! Runs translated queries, and tells the errors of a statement from those of the server.
 
-use std::pin::Pin;
+use std::convert::Infallible;
+use std::future::pending;
+use std::pin::{Pin, pin};
+use std::time::Duration;
 
 use futures::StreamExt;
-use futures::stream::{Fuse, try_unfold};
+use futures::future::{maybe_done, try_join};
+use futures::stream::{Fuse, iter, try_unfold};
 use pyql_base::error::{Error, SqlState};
-use pyql_db_server::query::{PushdownQuery, QueryFailure, RowBatches, Untranslatable};
+use pyql_db_server::query::{PushdownQuery, QueryFailure, RowBatches, Started, Untranslatable};
+use pyql_engine::StorageError;
 use pyql_engine::transfer::READ_BYTES;
+use pyql_types::id::Index;
 use pyql_types::{Row, Type, row_bytes};
-use tokio_postgres::RowStream;
 use tokio_postgres::types::Type as ServerType;
+use tokio_postgres::{Client, RowStream, Statement};
 
-use super::errors::storage_error;
-use super::session::{QueryScope, Session};
+use super::errors::{RowFields, storage_error};
+use super::session::Session;
 use super::stored::server_type;
 use super::values::{Parameter, receive};
 
+/// Settings of the optimizer for a translated query: the server's own, and a plan for the values.
+const OPTIMIZED_PLANS: &str = "
+SET LOCAL plan_cache_mode = force_custom_plan;
+SET LOCAL enable_seqscan TO DEFAULT;
+SET LOCAL enable_hashjoin TO DEFAULT;
+SET LOCAL enable_mergejoin TO DEFAULT;
+SET LOCAL jit TO DEFAULT;";
+
+/// A result with more batches is passed on before its end.
+const COMPLETE_BATCHES_MAX: usize = 4;
+
+/// A query is prepared after a run of at most this time, and planned anew after a longer run. Slow
+/// queries gain little from a generic plan, and may be slow because of it.
+const QUICK_MAX: Duration = Duration::from_millis(25);
+
+/// Longer queries are not prepared, since their plans take much of the server's memory.
+const PREPARED_BYTES_MAX: usize = 16 << 10;
+
+type Rows = Pin<Box<Fuse<RowStream>>>;
+
+/// A query that is ready to be sent.
+struct Execution<'a> {
+    text: &'a str,
+    parameters: Vec<Parameter>,
+    types: Vec<ServerType>,
+    /// The statements that precede it.
+    settings: Option<String>,
+    statement: Option<Statement>,
+}
+
+impl<'a> Execution<'a> {
+    fn of(
+        query: &'a PushdownQuery,
+        settings: Option<String>,
+    ) -> Result<Execution<'a>, QueryFailure> {
+        let (mut parameters, mut types) = (Vec::new(), Vec::new());
+        for (ty, value) in &query.parameters {
+            let declared = ServerType::from_oid(server_type(ty).oid());
+            types.push(declared.ok_or_else(|| Untranslatable(format!("a value of type {ty}")))?);
+            parameters.push(Parameter::value(value, ty));
+        }
+        Ok(Execution {
+            text: &query.text,
+            parameters,
+            types,
+            settings,
+            statement: None,
+        })
+    }
+
+    /// Prepares the query if the session has noted its text.
+    async fn prepare(&mut self, session: &mut Session) -> Result<(), QueryFailure> {
+        let Some(known) = session.statements.get(self.text) else {
+            return Ok(());
+        };
+        self.statement = known.filter(|it| it.params() == &self.types[..]);
+        if self.statement.is_none() {
+            let prepared = session
+                .connection
+                .client()
+                .prepare_typed(self.text, &self.types);
+            self.statement = Some(session.wait(prepared).await?.map_err(failure)?);
+            session.statements.insert(self.text, self.statement.clone());
+        }
+        Ok(())
+    }
+
+    /// Sends everything when it is first polled.
+    async fn send(self, client: &Client) -> Result<Rows, QueryFailure> {
+        let Execution {
+            text,
+            parameters,
+            types,
+            settings,
+            statement,
+        } = self;
+        let before = async {
+            let Some(sql) = &settings else { return Ok(()) };
+            let done = client.batch_execute(sql).await;
+            done.map_err(|error| match failure(error) {
+                QueryFailure::Statement(_) => Untranslatable("a setting".to_owned()).into(),
+                other => other,
+            })
+        };
+        let rows = async {
+            let rows = if let Some(statement) = &statement {
+                client.query_raw(statement, parameters).await
+            } else {
+                let typed = Vec::from_iter(parameters.into_iter().zip(types));
+                client.query_typed_raw(text, typed).await
+            };
+            rows.map_err(failure)
+        };
+        let ((), rows) = try_join(before, rows).await?;
+        Ok(Box::pin(rows.fuse()))
+    }
+}
+
 /// Starts a query as the last one of the open snapshot.
-pub(super) async fn run<'a>(
+pub(super) async fn in_snapshot<'a>(
     session: &'a mut Session,
     query: &'a PushdownQuery,
-    scope: &'a QueryScope,
 ) -> Result<RowBatches<'a>, QueryFailure> {
-    let mut parameters = Vec::with_capacity(query.parameters.len());
-    for (ty, value) in &query.parameters {
-        let declared = ServerType::from_oid(server_type(ty).oid());
-        let declared = declared.ok_or_else(|| Untranslatable(format!("a value of type {ty}")))?;
-        parameters.push((Parameter::value(value, ty), declared));
+    session.send().await?;
+    let mut settings = OPTIMIZED_PLANS.to_owned();
+    for setting in &session.reader.scope.settings {
+        settings += &format!("SET LOCAL {setting};");
     }
-    let rows = session
-        .stream_optimized(&query.text, parameters, scope)
-        .await?;
-    let rows = Box::pin(rows.map_err(failure)?.fuse());
-    let session = &*session;
+    let sent = Execution::of(query, Some(settings))?.send(session.connection.client());
+    let rows = session.wait(sent).await??;
+    Ok(batches(session, rows, &query.columns))
+}
+
+/// Runs a query outside of a transaction, and reads the position in the same round trip. The
+/// position comes last, so that it shows whatever has changed the rows.
+pub(super) async fn checked<'a>(
+    session: &'a mut Session,
+    query: &'a PushdownQuery,
+) -> Result<Started<'a>, QueryFailure> {
+    let check = session.reader.applied;
+    let check = session.prepared(check).await?;
+    let mut execution = Execution::of(query, session.switch_settings())?;
+    execution.prepare(session).await?;
+    let is_prepared = execution.statement.is_some();
+    let began = session.connection.runtime.now();
+    let exchanged = exchange(session, execution, &check, &query.columns);
+    let (result, applied) = match session.wait(exchanged).await?? {
+        Exchanged::Complete(result, applied) => (result, applied),
+        Exchanged::Large(first, rest) => {
+            session.statements.remove(&query.text);
+            let rest = batches(session, rest, &query.columns);
+            return Ok(Started::Unchecked(iter([Ok(first)]).chain(rest).boxed()));
+        }
+    };
+    let deserves_preparing = session.connection.runtime.now().since(began) <= QUICK_MAX
+        && !session.reader.scope.needs_custom_plan
+        && query.text.len() <= PREPARED_BYTES_MAX;
+    if !deserves_preparing {
+        session.statements.remove(&query.text);
+    } else if !is_prepared && result.is_ok() {
+        session.statements.insert(&query.text, None);
+    }
+    Ok(Started::Complete(result, applied))
+}
+
+/// Like [`Started`], without borrowing the session.
+enum Exchanged {
+    Complete(Result<Vec<Row>, Error>, Index),
+    Large(Vec<Row>, Rows),
+}
+
+async fn exchange(
+    session: &Session,
+    execution: Execution<'_>,
+    check: &Statement,
+    columns: &[Type],
+) -> Result<Exchanged, QueryFailure> {
+    let client = session.connection.client();
+    let first = async {
+        let mut rest = execution.send(client).await?;
+        let mut rows = Vec::new();
+        for _ in 0..COMPLETE_BATCHES_MAX {
+            rows.extend(next_batch(rest.as_mut(), columns, session.reader.scope.row_bytes).await?);
+            if rest.is_done() {
+                break;
+            }
+        }
+        Ok::<_, QueryFailure>((rows, rest))
+    };
+    let mut position = pin!(maybe_done(client.query(check, &[])));
+    let send_check = async {
+        position.as_mut().await;
+        pending::<Infallible>().await
+    };
+    // The statements are sent in the order in which they are first polled.
+    let first = tokio::select! {
+        biased;
+        first = first => first,
+        never = send_check => match never {},
+    };
+    let result = match first {
+        Ok((rows, rest)) if rest.is_done() => Ok(rows),
+        Ok((rows, rest)) => return Ok(Exchanged::Large(rows, rest)),
+        Err(QueryFailure::Statement(error)) => Err(error),
+        Err(other) => return Err(other),
+    };
+    position.as_mut().await;
+    let found = position.take_output().transpose().map_err(storage_error)?;
+    Ok(Exchanged::Complete(
+        result,
+        applied_in(&found.unwrap_or_default())?,
+    ))
+}
+
+/// Reads the result of [`ReaderState::applied`](crate::pushdown::ReaderState::applied).
+pub(super) fn applied_in(rows: &[tokio_postgres::Row]) -> Result<Index, StorageError> {
+    let edited =
+        || StorageError::tampered("another program has written, or has opened the write fence");
+    Ok(Index(
+        rows.first().ok_or_else(edited)?.field::<i64>(0)? as u64
+    ))
+}
+
+fn batches<'a>(session: &'a Session, rows: Rows, columns: &'a [Type]) -> RowBatches<'a> {
     let batches = try_unfold(rows, move |mut rows| async move {
-        let batch = next_batch(rows.as_mut(), &query.columns, scope.row_bytes);
+        let batch = next_batch(rows.as_mut(), columns, session.reader.scope.row_bytes);
         let batch = session.wait(batch).await??;
         Ok((!batch.is_empty()).then_some((batch, rows)))
     });
-    Ok(batches.boxed())
+    batches.boxed()
 }
 
 /// Receives about [`READ_BYTES`] of rows. There are none at the end.
 async fn next_batch(
     mut rows: Pin<&mut Fuse<RowStream>>,
     columns: &[Type],
-    row_bytes_max: usize,
+    row_bytes_max: Option<usize>,
 ) -> Result<Vec<Row>, QueryFailure> {
     let other_type = || Untranslatable("a result of another type".to_owned());
     let mut batch = Vec::new();
@@ -57,7 +250,7 @@ async fn next_batch(
         if batch.is_empty() && !has_types(&received, columns) {
             return Err(other_type().into());
         }
-        if received.raw_size_bytes() > row_bytes_max {
+        if row_bytes_max.is_some_and(|max| received.raw_size_bytes() > max) {
             return Err(Untranslatable("the size of a row".to_owned()).into());
         }
         let mut row = Row::with_capacity(columns.len());

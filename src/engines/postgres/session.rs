@@ -4,7 +4,6 @@
 //! trips: one that begins the transaction and fetches rows, and one that writes
 //! and commits.
 
-use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
@@ -12,21 +11,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
-use futures::future::{BoxFuture, FutureExt, maybe_done, try_join};
+use futures::future::{BoxFuture, FutureExt, maybe_done};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::native::ServerProfile;
-use pyql_db_server::query::Cancellation;
 use pyql_engine::StorageError;
 use pyql_parser::parse::literal;
-use pyql_types::id::TableId;
-use pyql_types::name::joined;
-use tokio_postgres::types::Type;
 use tokio_postgres::{
     Client, CopyInSink, Row, RowStream, SimpleQueryMessage, SimpleQueryStream, Statement,
 };
 
 use super::config::Config;
 use super::connection::{KEEP_ALIVE, WatchedConnection};
+use super::pushdown::ReaderState;
+use super::statements::Statements;
 use super::values::Parameter;
 use crate::errors::{RowFields, storage_error};
 
@@ -41,27 +38,30 @@ const LOCK_CLASS: i32 = i32::from_be_bytes(*b"pyql");
 const WRITER_LOCK: i32 = 1;
 const SNAPSHOT_LOCK: i32 = 2;
 
-/// The class of the advisory locks that a translated query has on the ids of its tables.
-const TABLE_LOCK_CLASS: i32 = LOCK_CLASS + 1;
+/// The maximum number of prepared statements of a session that is no reader.
+const STATEMENTS_MAX: usize = 500;
 
 /// The time for which a change of tables waits for the sessions that it has ended, and the number
 /// of times that it ends those that have opened a snapshot in the meantime.
 const EXCLUSION_WAIT: &str = "100ms";
 const EXCLUSION_ATTEMPTS: u32 = 20;
 
-/// Settings of every session. Translated queries rely on them.
-const SETTINGS: &str = "
+/// The formats of every session. Translated queries rely on them.
+pub(super) const FORMATS: &str = "
 SET timezone = 'UTC';
 SET datestyle = 'ISO, MDY';
 SET intervalstyle = 'postgres';
-SET extra_float_digits = 1;
+SET extra_float_digits = 1;";
+
+/// More settings of every session.
+const SETTINGS: &str = "
 SET standard_conforming_strings = on;
 SET search_path = pg_catalog;
 SET client_min_messages = warning;
 SET statement_timeout = 0;
 SET idle_in_transaction_session_timeout = 0;";
 
-/// Settings of the optimizer for all but translated queries. Rows are always looked up by index,
+/// Settings of the optimizer for all but readers. Rows are always looked up by index,
 /// and plans must not depend on statistics, which new tables lack.
 const LOOK_UP_PLANS: &str = "
 SET plan_cache_mode = force_generic_plan;
@@ -69,14 +69,6 @@ SET enable_seqscan = off;
 SET enable_hashjoin = off;
 SET enable_mergejoin = off;
 SET jit = off;";
-
-/// Settings of the optimizer for a translated query: the server's own, and a plan for the values.
-const OPTIMIZED_PLANS: &str = "
-SET LOCAL plan_cache_mode = force_custom_plan;
-SET LOCAL enable_seqscan TO DEFAULT;
-SET LOCAL enable_hashjoin TO DEFAULT;
-SET LOCAL enable_mergejoin TO DEFAULT;
-SET LOCAL jit TO DEFAULT;";
 
 /// Settings of the session that writes. A power loss may undo its last commits,
 /// which are then delivered again.
@@ -101,28 +93,13 @@ const SOCKET_BYTES: usize = 1 << 20;
 
 /// A connection with its prepared and queued statements.
 pub struct Session {
-    connection: WatchedConnection,
+    pub(super) connection: WatchedConnection,
     profile: ServerProfile,
     /// Whether `temp_file_limit` is set for each query: the user may, and the owner has not set it.
-    limits_files: bool,
-    statements: HashMap<String, Statement>,
+    pub(super) limits_files: bool,
+    pub(super) statements: Statements,
+    pub(super) reader: ReaderState,
     queue: Vec<QueuedStatement>,
-}
-
-/// The tables and the limits of a translated query.
-pub(super) struct QueryScope {
-    pub(super) tables: Vec<TableId>,
-    /// A larger row is not decoded, which would take several times its size.
-    pub(super) row_bytes: usize,
-    pub(super) temporary_bytes: u64,
-}
-
-impl QueryScope {
-    pub(super) const UNLIMITED: QueryScope = QueryScope {
-        tables: Vec::new(),
-        row_bytes: usize::MAX,
-        temporary_bytes: u64::MAX,
-    };
 }
 
 struct QueuedStatement {
@@ -147,11 +124,12 @@ impl Session {
                     .map_err(|_| StorageError::failed("PostgreSQL does not answer"))??,
                 profile: ServerProfile::default(),
                 limits_files: false,
-                statements: HashMap::new(),
+                statements: Statements::new(STATEMENTS_MAX),
+                reader: ReaderState::default(),
                 queue: Vec::new(),
             };
             session
-                .run(&format!("{SETTINGS}{LOOK_UP_PLANS}{KEEP_ALIVE}"))
+                .run(&format!("{FORMATS}{SETTINGS}{LOOK_UP_PLANS}{KEEP_ALIVE}"))
                 .await?;
             let sql = "SELECT current_setting('server_version_num')::int, \
                    current_setting('server_encoding'), current_setting('is_superuser')::bool \
@@ -182,22 +160,6 @@ impl Session {
         &self.profile
     }
 
-    /// Makes the server end a running query when the connection closes. Versions before 14 and
-    /// some operating systems notice that only when they send rows.
-    pub(super) async fn end_queries_with_connection(&mut self) {
-        let sql = "SET client_connection_check_interval = '1s'";
-        if self.version() >= 14
-            && let Err(error) = self.run(sql).await
-        {
-            tracing::debug!(%error, "PostgreSQL cannot watch the connection during a query");
-        }
-    }
-
-    /// Returns the means to end the running query from outside.
-    pub(super) fn cancellation(&self) -> Box<dyn Cancellation> {
-        self.connection.cancellation()
-    }
-
     /// Connects for writing. Fails if another session of pyql writes to the
     /// database.
     pub(super) async fn connect_writer(
@@ -224,11 +186,20 @@ impl Session {
     /// tables wait for it or end the session, because such a change would make
     /// the rows of the snapshot disappear.
     pub(super) async fn open_snapshot(&mut self) -> Result<(), StorageError> {
+        self.restore_settings().await?;
         let lock = format!("SELECT pg_advisory_lock_shared({LOCK_CLASS}, {SNAPSHOT_LOCK})");
         self.queue(&lock, Vec::new()).await?;
         // The snapshot is taken by the next statement after it.
         let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY";
         self.queue(begin, Vec::new()).await
+    }
+
+    /// Returns the name by which other sessions can open the same snapshot.
+    pub(super) async fn export_snapshot(&mut self) -> Result<Option<String>, StorageError> {
+        let rows = self
+            .fetch("SELECT pg_export_snapshot()", Vec::new())
+            .await?;
+        rows.first().map(|row| row.field(0)).transpose()
     }
 
     /// Like [`Session::open_snapshot`], for the snapshot that another session has exported.
@@ -250,25 +221,14 @@ impl Session {
     /// Forgets the prepared statements whose tables may have changed.
     pub(super) fn forget_statements(&mut self) {
         let lasting = |sql: &str| !CHANGING.iter().any(|part| sql.contains(part));
-        self.statements.retain(|sql, _| lasting(sql));
+        self.statements.retain(lasting);
     }
 
-    /// Ends the sessions with snapshots in which they may read one of these tables, or any table
-    /// if none is named. Prevents new snapshots until the end of the transaction.
-    pub(super) async fn exclude_snapshots(
-        &mut self,
-        tables: &[TableId],
-    ) -> Result<(), StorageError> {
+    /// Ends the sessions with snapshots, and prevents new snapshots until the end of the transaction.
+    pub(super) async fn exclude_snapshots(&mut self) -> Result<(), StorageError> {
         let end = "PERFORM pg_terminate_backend(pid) FROM pg_locks WHERE locktype = 'advisory' \
              AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
              AND pid <> pg_backend_pid()";
-        let of_tables = match tables {
-            [] => String::new(),
-            _ => format!(
-                "AND objid IN ({})",
-                joined(tables.iter().map(TableId::to_string))
-            ),
-        };
         // A session may open a snapshot between the first two steps, and start a long query.
         self.run(&format!(
             "DO $$ DECLARE usual text := current_setting('lock_timeout'); BEGIN \
@@ -278,7 +238,6 @@ impl Session {
              PERFORM pg_advisory_xact_lock({LOCK_CLASS}, {SNAPSHOT_LOCK}); EXIT; \
              EXCEPTION WHEN lock_not_available THEN \
              IF attempt = {EXCLUSION_ATTEMPTS} THEN RAISE; END IF; END; END LOOP; \
-             {end} AND classid = {TABLE_LOCK_CLASS} {of_tables}; \
              PERFORM set_config('lock_timeout', usual, true); END $$"
         ))
         .await
@@ -302,20 +261,23 @@ impl Session {
         self.ask(sql, |client| client.batch_execute(sql)).await
     }
 
+    /// Returns the prepared statement with this text.
+    pub(super) async fn prepared(&mut self, sql: &str) -> Result<Statement, StorageError> {
+        if let Some(Some(statement)) = self.statements.get(sql) {
+            return Ok(statement);
+        }
+        let statement = self.ask(sql, |client| client.prepare(sql)).await?;
+        self.statements.insert(sql, Some(statement.clone()));
+        Ok(statement)
+    }
+
     /// Adds a statement to those that are sent together.
     pub(super) async fn queue(
         &mut self,
         sql: &str,
         parameters: Vec<Parameter>,
     ) -> Result<(), StorageError> {
-        let statement = match self.statements.get(sql) {
-            Some(statement) => statement.clone(),
-            None => {
-                let statement = self.ask(sql, |client| client.prepare(sql)).await?;
-                self.statements.insert(sql.to_owned(), statement.clone());
-                statement
-            }
-        };
+        let statement = self.prepared(sql).await?;
         self.queue.push(QueuedStatement {
             statement,
             parameters,
@@ -372,39 +334,6 @@ impl Session {
         self.send().await?;
         self.ask(sql, |client| client.query_raw(sql, parameters))
             .await
-    }
-
-    /// Like [`Session::stream`], for a query that the server's optimizer plans freely. It takes one
-    /// round trip, and a transaction must be open. The inner error is that of the query.
-    pub(super) async fn stream_optimized(
-        &mut self,
-        sql: &str,
-        parameters: Vec<(Parameter, Type)>,
-        scope: &QueryScope,
-    ) -> Result<Result<RowStream, tokio_postgres::Error>, StorageError> {
-        // The snapshot reads no other tables from now on, so their changes need not end it.
-        let lock = |id: &TableId| {
-            format!("SELECT pg_advisory_xact_lock_shared({TABLE_LOCK_CLASS}, {id});")
-        };
-        let mut before: String = scope.tables.iter().map(lock).collect();
-        if !scope.tables.is_empty() {
-            before += "SELECT pg_advisory_unlock_all();";
-        }
-        before += OPTIMIZED_PLANS;
-        if self.limits_files {
-            let kib = (scope.temporary_bytes >> 10).min(i32::MAX as u64);
-            before += &format!("SET LOCAL temp_file_limit = {kib}");
-        }
-        self.send().await?;
-        let bytes = sql.len() + parameters.iter().map(|it| it.0.size()).sum::<usize>();
-        let client = self.connection.client();
-        // Each statement is sent when it is first polled.
-        let started = try_join(
-            client.batch_execute(&before),
-            client.query_typed_raw(sql, parameters),
-        );
-        let started = self.connection.wait(bytes, started).await?;
-        Ok(started.map(|((), rows)| rows))
     }
 
     /// Runs statements without parameters, and returns the number of rows that they have written.

@@ -96,6 +96,14 @@ pub(super) fn compared(value: &str, ty: &Type) -> String {
     }
 }
 
+/// Like [`compared`], and texts sort by their bytes whatever collation their column has.
+pub(super) fn by_bytes(value: &str, ty: &Type) -> String {
+    match ty.element() {
+        Type::Text | Type::Varchar(_) | Type::Char(_) => format!("({value} COLLATE \"C\")"),
+        _ => compared(value, ty),
+    }
+}
+
 /// Creates pyql's `lower`, by which citext is compared, and its `upper`.
 pub(super) static CREATE_CASE_FUNCTIONS: LazyLock<String> = LazyLock::new(|| {
     let lower = create_case_function("fold_case", "lower", unicode::to_lower);
@@ -127,7 +135,7 @@ pub(super) fn equals_listed(quoted: &str, number: usize, ty: &Type) -> String {
 /// The expression by which the server sorts the values of a primary key as pyql does.
 pub(super) fn sorted(value: &str, ty: &Type) -> String {
     let Some(Shape::Enum(labels)) = ty.shape() else {
-        return compared(value, ty);
+        return by_bytes(value, ty);
     };
     let labels: Vec<String> = labels
         .iter()

@@ -54,7 +54,7 @@ pub(super) async fn write(
         ownership::queue_proof(session, table).await?;
     }
     if changes.emptied {
-        session.exclude_snapshots(&[table.id]).await?;
+        session.exclude_snapshots().await?;
         let sides = changes.entries.iter().map(|it| side_table(it.index));
         let tables = joined(std::iter::once(name.clone()).chain(sides));
         session.run(&format!("TRUNCATE {tables}")).await?;

@@ -103,7 +103,7 @@ impl WriteConnection for Session {
         // No snapshot knows the new ones.
         tables.retain(|id| before.table(*id).is_some());
         if !tables.is_empty() {
-            self.exclude_snapshots(&tables).await?;
+            self.exclude_snapshots().await?;
         }
         change::check_ownership(self, before, steps).await
     }

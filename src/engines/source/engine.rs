@@ -9,6 +9,7 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{EngineKind, SequenceValue};
 use pyql_db_server::connection::Result;
 use pyql_db_server::index_builder::IndexBuilder;
+use pyql_db_server::query::Pushdown;
 use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::source::message::{Change, Counter, Following, Position, Scope, SourceError};
 use pyql_introspection::generated::is_generated;
@@ -34,6 +35,9 @@ pub trait Engine: Send + Sync {
     fn index_builder(&self) -> Option<Arc<dyn IndexBuilder>> {
         None
     }
+
+    /// See [`pyql_db_server::connection::Server::server_address`].
+    fn server_address(&self) -> String;
 
     /// Opens a session that has no snapshot or transaction yet.
     async fn connect(&self, runtime: &Runtime) -> Result<Box<dyn Connection>>;
@@ -85,9 +89,9 @@ impl StreamLink {
 }
 
 /// All that can be done in one session.
-pub trait Connection: Queries + Catalog + WriteFence + Capture {}
+pub trait Connection: Queries + Catalog + WriteFence + Capture + Reading {}
 
-impl<T: Queries + Catalog + WriteFence + Capture> Connection for T {}
+impl<T: Queries + Catalog + WriteFence + Capture + Reading> Connection for T {}
 
 /// Runs SQL. After an error a transaction may be open.
 #[boxed_async]
@@ -148,6 +152,30 @@ pub trait Queries: Send {
         }
         Ok(rows)
     }
+}
+
+/// Reads for clients while the tables are a replica.
+#[boxed_async]
+pub trait Reading: Send {
+    /// Makes the session read-only for good.
+    async fn become_reader(&mut self) -> Result<()>;
+
+    /// Opens a new snapshot, or the snapshot that [`Reading::share_snapshot`] has named.
+    async fn begin_snapshot(&mut self, exported: Option<&str>) -> Result<()>;
+
+    /// Returns a name for the open snapshot; `None` if the engine cannot share snapshots.
+    async fn share_snapshot(&mut self) -> Result<Option<String>> {
+        Ok(None)
+    }
+
+    /// Ends the open snapshot.
+    async fn end_snapshot(&mut self) -> Result<()>;
+
+    /// Replaces what the session knows of the tables, after a schema change.
+    fn use_layouts(&mut self, layouts: Layouts);
+
+    /// The same session, for running whole queries.
+    fn pushdown(&mut self) -> &mut dyn Pushdown;
 }
 
 /// Reads and changes definitions.

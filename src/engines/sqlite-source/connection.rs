@@ -25,6 +25,7 @@ use rusqlite::functions::FunctionFlags;
 use rusqlite::{Batch, Connection, ErrorCode, OpenFlags, ffi};
 use tokio::sync::mpsc;
 
+use super::query::ReaderState;
 use super::values;
 
 /// The time for which a statement waits for another program's transaction.
@@ -37,7 +38,7 @@ const PAGE_BYTES: usize = 1 << 20;
 /// The table with the counters of AUTOINCREMENT, which exists only if there is one.
 const COUNTERS: &str = "sqlite_sequence";
 
-static SYNTAX: Syntax = Syntax {
+pub(super) static SYNTAX: Syntax = Syntax {
     engine: EngineKind::Sqlite,
     own_prefix: "_pyql_",
     bytes_type: "blob",
@@ -71,6 +72,7 @@ pub(super) struct FileConnection {
     pub(super) writer_lock: Option<FileLock>,
     /// A version of the file's schema, and the tables that were found to be pyql's in it.
     pub(super) proven: (Option<i64>, BTreeSet<ObjectName>),
+    pub(super) reader: ReaderState,
 }
 
 /// Whether a statement failed because the file has never had an AUTOINCREMENT column.
@@ -120,7 +122,7 @@ impl FileConnection {
     pub(super) async fn open(path: &Path, runtime: &Runtime) -> Result<FileConnection> {
         let lock_path = pyql_sqlite::user_file::lock_path(path);
         let path = path.to_owned();
-        let open = move || {
+        let open = move || -> rusqlite::Result<Connection> {
             let connection = Connection::open_with_flags(
                 path,
                 OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX,
@@ -138,6 +140,7 @@ impl FileConnection {
         };
         let connection = runtime.blocking(open).await.map_err(storage_error)?;
         Ok(FileConnection {
+            reader: ReaderState::of(&connection),
             connection: Arc::new(Mutex::new(connection)),
             runtime: runtime.clone(),
             query: None,

@@ -9,6 +9,7 @@ mod alter;
 mod catalog;
 mod connection;
 mod fence;
+mod query;
 mod typing;
 mod values;
 
@@ -35,6 +36,10 @@ impl Engine for SourceFile {
 
     fn location(&self) -> String {
         format!("SQLite file {}", self.0.display())
+    }
+
+    fn server_address(&self) -> String {
+        self.location()
     }
 
     async fn connect(&self, runtime: &Runtime) -> Result<Box<dyn Connection>> {

@@ -4,6 +4,7 @@
 
 use pyql_source::layout::{NUL_SUBSTITUTE, StoredColumn};
 use pyql_types::datetime::{MICROSECONDS_PER_SECOND, UNIX_EPOCH};
+use pyql_types::encode::{decode_value, encode_value};
 use pyql_types::settings::Io;
 use pyql_types::{Numeric, Type, Value, modifier};
 use rusqlite::types::ValueRef;
@@ -16,6 +17,9 @@ pub(super) const DIGITS: &str = "digits";
 
 /// The form of a column of bytes that its programs store as texts, which SQLite tells apart.
 pub(super) const AS_TEXT: &str = "text";
+
+/// The form of a value that a query has computed; see [`encoded`].
+pub(super) const ENCODED: &str = "\0encoded";
 
 /// The length of a date such as 2024-01-31.
 const DATE_BYTES: usize = 10;
@@ -62,11 +66,23 @@ fn unit(digits: Option<u8>) -> i64 {
     MICROSECONDS_PER_SECOND / 10_i64.pow(digits.unwrap_or(6).min(6).into())
 }
 
+/// Appends a value to a sort key, which may be empty, so that [`decode`] can read it.
+pub(super) fn encoded(mut key: Vec<u8>, value: &Value) -> Vec<u8> {
+    let start = key.len();
+    encode_value(value, &mut key);
+    key.extend(start.to_le_bytes());
+    key
+}
+
 /// Returns a stored value as one of a type; `None` if something of it would be lost.
 pub(super) fn decode(stored: ValueRef<'_>, ty: &Type, form: &str) -> Option<Value> {
     let input = |text: &str| pyql_types::text::input(text, ty, Io::stored()).ok();
     match (stored, ty) {
         (ValueRef::Null, _) => Some(Value::Null),
+        (ValueRef::Blob(bytes), _) if form == ENCODED => {
+            let (rest, start) = bytes.split_last_chunk()?;
+            decode_value(&mut rest.get(usize::from_le_bytes(*start)..)?).ok()
+        }
         (ValueRef::Integer(number), Type::Int2 | Type::Int4 | Type::Int8) => {
             Some(Value::Int(number))
         }

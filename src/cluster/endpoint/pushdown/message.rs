@@ -60,7 +60,7 @@ pub struct QueryAccount {
 /// A bound query, with all that its result depends on.
 #[derive(Clone, Debug, Serialize, Deserialize, Msgpack)]
 pub struct QueryRequest {
-    /// The format of the node. In another one, the same bytes may be another query.
+    /// The format of the node. An agent refuses the queries of a later format than its own.
     pub format: Format,
     /// Whose share of the replica the query uses.
     pub account: QueryAccount,
@@ -136,7 +136,7 @@ pub enum QueryAnswer {
 /// The next rows of a result.
 #[derive(Clone, Debug, Serialize, Deserialize, Msgpack)]
 pub struct ResultPart {
-    /// The applied index of the snapshot.
+    /// An index that the snapshot has applied. It may have later entries too.
     pub applied: Index,
     /// The last entry in the snapshot that may have changed the query's tables.
     pub changed: Index,

@@ -134,7 +134,7 @@ impl QueryRunner {
 impl QueryJob<'_> {
     async fn run(&mut self) -> Result<(), QueryAnswer> {
         let (request, runner) = (self.request, self.runner);
-        if request.format != Format::own() {
+        if !(Format::OLDEST..=Format::own()).contains(&request.format) {
             let reason = "an agent of another release";
             return Err(QueryAnswer::Refused(reason.to_owned()));
         }
@@ -199,7 +199,7 @@ impl QueryJob<'_> {
         Ok((query, context))
     }
 
-    /// Records the applied index of the snapshot, and the last entry that may have changed the
+    /// Records an index that the snapshot has applied, and its last entry that may have changed the
     /// query's tables. Must be called before rows are added. A later snapshot can stand in for a
     /// pinned one only if these tables are the same in both.
     pub(crate) fn set_snapshot(
@@ -207,9 +207,9 @@ impl QueryJob<'_> {
         applied: Index,
         changed: Index,
     ) -> Result<(), QueryAnswer> {
-        self.changed = changed.min(applied);
+        self.changed = changed;
         self.applied = self.pinned.as_ref().map_or(applied, |it| it.applied);
-        if self.changed > self.applied {
+        if self.pinned.is_some() && self.changed > self.applied {
             return Err(QueryAnswer::Unfinished(
                 "changes since its snapshot".to_owned(),
             ));
@@ -220,6 +220,12 @@ impl QueryJob<'_> {
     /// Returns the snapshot to run in; `None` for a new one.
     pub(crate) fn shared_snapshot(&self) -> Option<&SharedSnapshot> {
         self.pinned.as_ref()?.shared.as_ref()
+    }
+
+    /// Whether [`QueryJob::add`] would send a part of the result with these rows.
+    pub(crate) fn would_send(&self, rows: &[Row]) -> bool {
+        let bytes = rows.iter().map(|row| size_of::<Row>() + row_bytes(row));
+        self.bytes + bytes.sum::<usize>() >= PART_BYTES
     }
 
     /// Adds rows of the result. Waits while the node has not taken earlier ones.

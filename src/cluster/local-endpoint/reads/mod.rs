@@ -24,6 +24,7 @@ use pyql_engine::recent::ChangeHistory;
 use pyql_executor::connections::SnapshotPosition;
 use pyql_executor::read::Admit;
 use pyql_macros::boxed_async;
+use pyql_types::Row;
 use pyql_types::fetch::{RowFilter, RowRequest};
 use pyql_types::id::TableId;
 
@@ -140,7 +141,13 @@ impl ReadService {
         let recent = self.source.recent()?;
         let (applied, schema) = recent.position();
         let reached = SnapshotPosition { applied, schema };
-        if let Some(fetched) = self.look_up(&request, reached, &recent).await {
+        let found = match keys_of_point_reads(&request) {
+            Some((table, keys)) if keys.len() <= LOOK_UPS_MAX => {
+                self.look_up_keys(&request, (table, keys), reached).await
+            }
+            _ => self.look_up(&request, reached, &recent).await,
+        };
+        if let Some(fetched) = found {
             return Ok(admit(reached).map_or_else(refused, |()| Fetched::Snapshot(fetched)));
         }
         let reads = self.clone();
@@ -148,6 +155,27 @@ impl ReadService {
             reads.fetch_snapshot(request, admit).await
         })
         .await
+    }
+
+    /// Looks up rows by primary key while their table may change. The answer has a lower bound of the
+    /// applied index, and an upper bound of the last change of these rows.
+    async fn look_up_keys(
+        &self,
+        request: &Fetch,
+        (table, keys): (TableId, &[Row]),
+        reached: SnapshotPosition,
+    ) -> Option<FetchedSnapshot> {
+        if reached.schema != request.schema {
+            return None;
+        }
+        let found = self.source.look_up(&request.wanted, reached).await?;
+        // Changes are recorded before they become visible.
+        let changed = self.source.recent().ok()?.last_change_of(table, keys);
+        Some(FetchedSnapshot {
+            changed: vec![(table, changed)],
+            found,
+            ..FetchedSnapshot::unchanged(reached.applied)
+        })
     }
 
     /// Answers without a snapshot, with the rows at a position that the database has
@@ -241,5 +269,21 @@ impl ReadService {
         if let Ok(open) = self.take(id) {
             open.snapshot.end().await;
         }
+    }
+}
+
+/// The table and the primary keys, if the request is that of point reads. A row cache either needs
+/// the schema, or names the index at which it has got the schema.
+fn keys_of_point_reads(request: &Fetch) -> Option<(TableId, &[Row])> {
+    let is_of_cache = request.is_new || request.since.0 > 0;
+    match &request.wanted[..] {
+        [
+            RowRequest {
+                table,
+                rows: RowFilter::With { values, .. },
+                or_all: false,
+            },
+        ] if !is_of_cache => Some((*table, &values[..])),
+        _ => None,
     }
 }

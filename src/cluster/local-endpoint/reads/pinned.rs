@@ -112,8 +112,10 @@ impl PinnedSnapshots {
             .admit(level, incarnation, schema, adopted.is_some());
         let (mut snapshot, place) = if let Some(SnapshotId(held)) = adopted {
             (self.source.open_held(HeldId(held)).await?, None)
-        } else if let Ok(place) = self.places.clone().try_acquire_owned() {
-            (self.source.open().await?, Some(place))
+        } else if let Ok(place) = self.places.clone().try_acquire_owned()
+            && let Some(snapshot) = self.source.open_pinned().await?
+        {
+            (snapshot, Some(place))
         } else {
             let reason = "too many snapshots".to_owned();
             return Ok(EndpointAnswer::Fetched(Fetched::CannotServe(reason)));

@@ -22,6 +22,11 @@ pub(crate) trait SnapshotSource: Send + Sync {
 
     async fn open(&self) -> Result<Box<dyn SourceSnapshot>, Fault>;
 
+    /// Opens a snapshot that a client may keep for long. `None` if there is no room for another.
+    async fn open_pinned(&self) -> Result<Option<Box<dyn SourceSnapshot>>, Fault> {
+        self.open().await.map(Some)
+    }
+
     /// Opens a snapshot that a transaction of this process holds. Only nodes have those.
     async fn open_held(&self, _: HeldId) -> Result<Box<dyn SourceSnapshot>, Fault> {
         Err(Fault::Failed(

@@ -8,6 +8,7 @@
 //! The server runs the queries that mean the same there ([`query`]). For all others, the leader
 //! fetches rows; see [`reads`](super::reads).
 
+mod blocking;
 mod builds;
 mod query;
 mod source;
@@ -20,6 +21,7 @@ use futures::future::BoxFuture;
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::SequenceValues;
 use pyql_db_server::connection::Server;
+use pyql_db_server::pool::ReaderPool;
 use pyql_db_server::snapshot::{IdleReader, ServerSnapshot};
 use pyql_db_server::writer::Writer;
 use pyql_endpoint::apply_batch::{FailureStreak, batch_of, failed};
@@ -114,9 +116,9 @@ impl ServerEndpoint {
         let gate = Arc::new(Gate::new(runtime.clone(), Index(0)));
         let readers = Readers {
             runtime: runtime.clone(),
-            server: server.clone(),
+            engine: server.engine(),
             recent: Arc::default(),
-            idle: Arc::default(),
+            pool: Arc::new(ReaderPool::new(&server, runtime)),
         };
         ServerEndpoint {
             builds: server
@@ -206,7 +208,7 @@ impl ServerEndpoint {
     fn begin_incarnation(&self, state: &mut ServerWriterState) {
         self.gate.begin_incarnation(Index(0));
         // Their prepared statements may be for other tables.
-        self.readers.idle.lock().clear();
+        self.readers.pool.clear();
         state.reached = None;
         state.term = Term(0);
         state.failures = FailureStreak::default();
@@ -314,7 +316,7 @@ impl ServerEndpoint {
     /// Takes a snapshot when the replica has applied exactly the entries up to
     /// `at`, or at once if it has applied those up to `from`.
     async fn snapshot_at(&self, request: &HashRequest) -> Result<ServerSnapshot, Fault> {
-        let waiting = self.readers.connection().await?;
+        let waiting = self.readers.pool.responsive().await.map_err(failed)?;
         let (reply, snapshot) = oneshot::channel();
         let pin = PendingSnapshot {
             at: request.at,
@@ -328,7 +330,7 @@ impl ServerEndpoint {
                 return Err(Fault::Incarnation(position.incarnation));
             }
             if position.applied > request.at {
-                self.readers.keep(pin.waiting);
+                self.readers.pool.keep(pin.waiting);
                 return Err(Fault::WrongPosition(Box::new(position)));
             }
             state.pins.push(pin);
@@ -401,12 +403,16 @@ impl ApplyEndpoint for ServerEndpoint {
         if request.entries.is_empty() && self.is_due(state) {
             self.check_in(state).await?;
         }
-        let mut applied = self.apply_and_pin(state, batch_of(&request)).await;
+        let mut applied = self
+            .ahead_of_readers(self.apply_and_pin(state, batch_of(&request)))
+            .await;
         if let Err(error) = &applied
             && let Some(builds) = &self.builds
             && builds.give_way(error).await
         {
-            applied = self.apply_and_pin(state, batch_of(&request)).await;
+            applied = self
+                .ahead_of_readers(self.apply_and_pin(state, batch_of(&request)))
+                .await;
         }
         let outcomes = match applied {
             Ok(outcomes) => outcomes,
@@ -486,12 +492,15 @@ impl LeaseEndpoint for ServerEndpoint {
 impl CopyEndpoint for ServerEndpoint {
     async fn copy_out(&self, copy_progress: Arc<CopyProgress>) -> Result<CopySource, Fault> {
         let file = CopyFile::owned(copy_path(&self.copies, self.runtime.random_u64()));
-        let waiting = IdleReader::connect(&*self.server, &self.runtime).await;
-        let mut snapshot = waiting.map_err(failed)?.pin().await.map_err(failed)?;
+        let mut snapshot = self.readers.snapshot().await?;
         let on_progress = |rows, of_rows| copy_progress.set(rows, of_rows);
         let builder = CopyBuilder::create(file.path(), &snapshot.log_position, &snapshot.schema);
         let copied = snapshot.copy_out(builder.map_err(failed)?, &self.runtime, &on_progress);
         copied.await.map_err(failed)?;
+        let tables = snapshot.schema.tables.keys().copied();
+        self.readers
+            .expect_unaltered(snapshot.schema.version, tables)
+            .map_err(failed)?;
         Ok(CopySource {
             index: snapshot.log_position.applied,
             checksum: snapshot.log_position.checksum,
@@ -524,7 +533,7 @@ impl CopyEndpoint for ServerEndpoint {
         let copied = tokio::select! {
             biased;
             fault = self.gate.deposed(source.term) => Err(fault),
-            copied = copied => copied,
+            copied = self.ahead_of_readers(copied) => copied,
         };
         if matches!(copied, Err(Fault::StaleTerm(_))) {
             // Closing the connection takes back what was loaded.
@@ -589,7 +598,12 @@ impl VerifyEndpoint for ServerEndpoint {
             }
         };
         let sum = sum.map_err(failed)?;
-        self.readers.end(snapshot).await;
+        if let HashSubject::Table(table) = request.subject {
+            self.readers
+                .expect_unaltered(snapshot.schema.version, [table])
+                .map_err(failed)?;
+        }
+        self.readers.pool.end(snapshot).await;
         let sum = sum.ok_or_else(|| Fault::Failed(format!("no {:?}", request.subject)))?;
         Ok(TableHash {
             rows: sum.rows,
@@ -616,7 +630,10 @@ impl LocalEndpoint for ServerEndpoint {
         let state = &mut *state;
         for attempt in 1..=RELEASE_TRIES {
             let released = match self.writer(state).await {
-                Ok(writer) => writer.release(&sequence_values).await.map_err(failed),
+                Ok(writer) => self
+                    .ahead_of_readers(writer.release(&sequence_values))
+                    .await
+                    .map_err(failed),
                 Err(fault) => Err(fault),
             };
             is_released = released.is_ok();

@@ -1,19 +1,26 @@
 //! Runs a query in a database server, in the server's own language.
 //!
-//! The writer ends the snapshots that are in the way of a schema change, and with them their
-//! queries.
+//! Where the engine allows it, the query runs without a snapshot, and the position is read right
+//! after it. The query has then seen a state between that position and the last commit that the
+//! agent knew before. Conflicts are checked from the lower bound, and rows wait for the upper bound.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use pyql_db_server::query::{PushdownQuery, QueryCall, QueryFailure};
-use pyql_db_server::snapshot::ServerSnapshot;
+use pyql_catalog::schema::Schema;
+use pyql_db_server::query::{
+    Cancellation, Pipelined, Pushdown, PushdownQuery, QueryCall, QueryFailure, RowBatches, Started,
+};
+use pyql_db_server::snapshot::{IdleReader, ServerSnapshot};
 use pyql_endpoint::apply_batch::failed;
 use pyql_endpoint::pushdown::message::QueryAnswer;
 use pyql_executor::connections::SnapshotPosition;
 use pyql_executor::dialect;
 use pyql_executor::read::Admit;
 use pyql_macros::boxed_async;
+use pyql_types::Row;
+use pyql_types::id::{Index, TableId};
 
 use super::source::Readers;
 use crate::pushdown::job::{QueryJob, QuerySource, ended};
@@ -22,100 +29,218 @@ use crate::reads::source::{SharedSnapshot, SnapshotSource};
 /// The timeout for asking the server to end a query.
 const CANCEL_MAX: Duration = Duration::from_secs(2);
 
+/// The end of a query whose connection can be used again: its last rows, or another answer.
+type Ending = Result<Vec<Row>, QueryAnswer>;
+
+/// A query on one connection.
+struct Run<'a, 'b> {
+    readers: &'a Readers,
+    job: &'a mut QueryJob<'b>,
+    admit: Admit,
+    /// The tables that the query reads, once it is translated.
+    tables: Vec<TableId>,
+    /// Ends the query in the server, once it was sent.
+    cancellation: Option<Box<dyn Cancellation>>,
+}
+
 #[boxed_async]
 impl QuerySource for Readers {
     async fn run(&self, job: &mut QueryJob<'_>, admit: Admit) -> Result<(), QueryAnswer> {
         let cancel = job.cancel;
-        let open = async {
-            let Some(SharedSnapshot::Exported(name)) = job.shared_snapshot() else {
-                return self.snapshot().await;
-            };
-            self.connection()
-                .await?
-                .open(Some(name))
-                .await
-                .map_err(failed)
+        let mut run = Run {
+            readers: self,
+            job,
+            admit,
+            tables: Vec::new(),
+            cancellation: None,
         };
-        let opened = cancel.run_until_cancelled(open).await;
-        let mut snapshot = opened.ok_or_else(ended)??;
-        let cancellation = snapshot.connection().cancellation();
-        let ran = cancel.run_until_cancelled(self.run_in(job, &mut snapshot, admit));
-        let answered = match ran.await.unwrap_or_else(|| Err(ended())) {
-            Ok(None) => job.finish().await,
-            Ok(Some(answer)) => job.send(answer).await,
-            Err(answer @ QueryAnswer::Error(_)) => return Err(answer),
+        let ran = cancel.run_until_cancelled(run.on_any_connection()).await;
+        let (ending, snapshot) = match ran.unwrap_or_else(|| Err(ended())) {
+            Ok(ran) => ran,
             Err(answer) => {
                 // The server would notice a closed connection only with its next row.
-                let _ = self
-                    .runtime
-                    .timeout(CANCEL_MAX, cancellation.cancel())
-                    .await;
+                let may_run = !matches!(answer, QueryAnswer::Error(_));
+                if let Some(cancellation) = run.cancellation.filter(|_| may_run) {
+                    let _ = self
+                        .runtime
+                        .timeout(CANCEL_MAX, cancellation.cancel())
+                        .await;
+                }
                 return Err(answer);
             }
         };
-        // The node has its answer before this round trip.
-        self.end(snapshot).await;
-        answered
+        let job = run.job;
+        let answer = async {
+            match ending {
+                Ok(rows) => {
+                    job.add(rows).await?;
+                    job.finish().await
+                }
+                Err(answer) => job.send(answer).await,
+            }
+        };
+        let end = async {
+            if let Some(snapshot) = snapshot {
+                self.pool.end(snapshot).await;
+            }
+        };
+        // The node has its answer before the round trip that ends the snapshot.
+        futures::future::join(answer, end).await.0
     }
 }
 
-impl Readers {
-    /// Passes all rows of a query to its job, or returns the answer for a query that is not run.
-    /// After an error, the connection must not be used again.
-    async fn run_in(
-        &self,
-        job: &mut QueryJob<'_>,
-        snapshot: &mut ServerSnapshot,
-        admit: Admit,
-    ) -> Result<Option<QueryAnswer>, QueryAnswer> {
-        let query = match self.translate(job, snapshot, admit).await {
-            Ok(query) if job.request.explains => return Ok(Some(QueryAnswer::Text(query.text))),
-            Ok(query) => query,
-            Err(answer @ QueryAnswer::Failed(_)) => return Err(answer),
-            Err(answer) => return Ok(Some(answer)),
-        };
-        let failed = |failure| answer_to(failure, QueryAnswer::Unfinished);
-        let mut batches = snapshot.connection().run(&query).await.map_err(failed)?;
-        while let Some(batch) = batches.next().await {
-            job.add(batch.map_err(failed)?).await?;
+impl Run<'_, '_> {
+    /// Also returns the snapshot that is still to be ended. An error closes the connection.
+    async fn on_any_connection(&mut self) -> Result<(Ending, Option<ServerSnapshot>), QueryAnswer> {
+        let readers = self.readers;
+        let pool = &readers.pool;
+        if let Some(SharedSnapshot::Exported(name)) = self.job.shared_snapshot().cloned() {
+            let reader = pool.responsive().await.map_err(failed)?;
+            let mut snapshot = reader.open(Some(&name)).await.map_err(failed)?;
+            return Ok((self.in_snapshot(&mut snapshot).await?, Some(snapshot)));
         }
-        Ok(None)
+        let mut reader = pool.take().await.map_err(failed)?;
+        if reader.pushdown().pipelined().is_none() {
+            let mut snapshot = pool.pin(reader).await.map_err(failed)?;
+            return Ok((self.in_snapshot(&mut snapshot).await?, Some(snapshot)));
+        }
+        let (lower, version) = readers.recent()?.position();
+        let (mut reader, schema) = pool.with_schema(reader, version).await.map_err(failed)?;
+        let ending = self.without_snapshot(&mut reader, &schema, lower).await?;
+        pool.keep(reader);
+        Ok((ending, None))
     }
 
+    async fn without_snapshot(
+        &mut self,
+        reader: &mut IdleReader,
+        schema: &Arc<Schema>,
+        lower: Index,
+    ) -> Result<Ending, QueryAnswer> {
+        let query = match self.translate(reader.pushdown(), schema).await? {
+            Ok(query) => query,
+            Err(answer) => return Ok(Err(answer)),
+        };
+        match pipelined(reader)?
+            .run_checked(&query)
+            .await
+            .map_err(unfinished)?
+        {
+            Started::Complete(result, upper) => {
+                let checked = self.check(lower, upper);
+                Ok(checked.and(result.map_err(QueryAnswer::from)))
+            }
+            Started::Unchecked(batches) => {
+                let pool = &self.readers.pool;
+                let mut other = pool.take().await.map_err(failed)?;
+                let upper = pipelined(&mut other)?.applied().await.map_err(failed)?;
+                pool.keep(other);
+                self.check(lower, upper)?;
+                self.pass_on(batches).await
+            }
+        }
+    }
+
+    async fn in_snapshot(&mut self, snapshot: &mut ServerSnapshot) -> Result<Ending, QueryAnswer> {
+        let (schema, applied) = (snapshot.schema.clone(), snapshot.log_position.applied);
+        let connection = snapshot.connection().pushdown();
+        let translated = self.translate(connection, &schema).await?;
+        match translated.and_then(|query| self.check(applied, applied).map(|()| query)) {
+            Ok(query) => {
+                let batches = connection.run(&query).await.map_err(unfinished)?;
+                // The query has its locks now, so no later schema change can affect it.
+                self.expect_unaltered()?;
+                self.pass_on(batches).await
+            }
+            Err(answer) => Ok(Err(answer)),
+        }
+    }
+
+    /// The inner error is the answer for a query that is not run.
     async fn translate(
-        &self,
-        job: &mut QueryJob<'_>,
-        snapshot: &mut ServerSnapshot,
-        admit: Admit,
-    ) -> Result<PushdownQuery, QueryAnswer> {
-        // Only now, since the database may have been opened again before the snapshot. And before
-        // the check, which notices if that happens later.
-        let recent = self.recent()?;
-        let applied = snapshot.log_position.applied;
-        admit(SnapshotPosition {
-            applied,
-            schema: snapshot.log_position.schema,
-        })?;
-        let schema = snapshot.schema.clone();
-        let (query, context) = job.bind(&schema)?;
-        let tables = dialect::tables(&query).into_iter();
-        let changed = tables.map(|table| recent.last_change(table)).max();
-        job.set_snapshot(applied, changed.unwrap_or(applied))?;
+        &mut self,
+        connection: &mut dyn Pushdown,
+        schema: &Arc<Schema>,
+    ) -> Result<Result<PushdownQuery, QueryAnswer>, QueryAnswer> {
+        let request = self.job.request;
+        if schema.version != request.schema {
+            return Ok(Err(QueryAnswer::Schema(schema.version)));
+        }
+        let (query, context) = match self.job.bind(schema) {
+            Ok(bound) => bound,
+            Err(answer) => return Ok(Err(answer)),
+        };
+        self.tables = dialect::tables(&query);
         let call = QueryCall {
             query: &query,
-            parameters: &job.request.parameters,
-            schema: &schema,
+            parameters: &request.parameters,
+            schema,
             context: &context,
         };
-        let translated = snapshot.connection().translate(call).await;
-        translated.map_err(|failure| answer_to(failure, QueryAnswer::Refused))
+        match connection.translate(call).await {
+            Ok(query) if request.explains => Ok(Err(QueryAnswer::Text(query.text))),
+            Ok(query) => {
+                self.cancellation = Some(connection.cancellation());
+                Ok(Ok(query))
+            }
+            Err(QueryFailure::Statement(error)) => Ok(Err(error.into())),
+            Err(QueryFailure::Untranslatable(reason)) => Ok(Err(QueryAnswer::Refused(reason.0))),
+            Err(failure) => Err(unfinished(failure)),
+        }
+    }
+
+    /// Fails unless the query may show a state between these applied indexes.
+    fn check(&mut self, lower: Index, upper: Index) -> Result<(), QueryAnswer> {
+        // Only now, since the database may have been opened again before the query. And before
+        // the check of the incarnation, which notices if that happens later.
+        let recent = self.readers.recent()?;
+        (self.admit)(SnapshotPosition {
+            applied: upper,
+            schema: self.job.request.schema,
+        })?;
+        if upper < lower {
+            return Err(QueryAnswer::CannotServe(
+                "its database went back".to_owned(),
+            ));
+        }
+        self.expect_unaltered()?;
+        let changed = self.tables.iter().map(|it| recent.last_change(*it)).max();
+        self.job
+            .set_snapshot(lower, changed.unwrap_or_default().min(upper))
+    }
+
+    fn expect_unaltered(&self) -> Result<(), QueryAnswer> {
+        let tables = self.tables.iter().copied();
+        let checked = self
+            .readers
+            .expect_unaltered(self.job.request.schema, tables);
+        checked.map_err(|error| QueryAnswer::CannotServe(error.to_string()))
+    }
+
+    /// Passes all rows to the job. With a large result, a slow client keeps the connection.
+    async fn pass_on(&mut self, mut batches: RowBatches<'_>) -> Result<Ending, QueryAnswer> {
+        let mut held = None;
+        while let Some(batch) = batches.next().await {
+            let rows = batch.map_err(unfinished)?;
+            if held.is_none() && self.job.would_send(&rows) {
+                let full = || QueryAnswer::Unfinished("too many open cursors".to_owned());
+                held = Some(self.readers.pool.hold().ok_or_else(full)?);
+            }
+            self.job.add(rows).await?;
+        }
+        Ok(Ok(Vec::new()))
     }
 }
 
-fn answer_to(failure: QueryFailure, refusal: fn(String) -> QueryAnswer) -> QueryAnswer {
+fn pipelined(reader: &mut IdleReader) -> Result<&mut dyn Pipelined, QueryAnswer> {
+    let refused = || QueryAnswer::Failed("the query needs a snapshot".to_owned());
+    reader.pushdown().pipelined().ok_or_else(refused)
+}
+
+fn unfinished(failure: QueryFailure) -> QueryAnswer {
     match failure {
         QueryFailure::Statement(error) => error.into(),
-        QueryFailure::Untranslatable(reason) => refusal(reason.0),
+        QueryFailure::Untranslatable(reason) => QueryAnswer::Unfinished(reason.0),
         QueryFailure::Database(error) => QueryAnswer::Failed(error.to_string()),
     }
 }

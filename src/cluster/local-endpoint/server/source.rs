@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pyql_base::runtime::Runtime;
+use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
-use pyql_db_server::connection::Server;
-use pyql_db_server::snapshot;
-use pyql_db_server::snapshot::IdleReader;
+use pyql_db_server::pool::ReaderPool;
+use pyql_db_server::snapshot::ServerSnapshot;
 use pyql_endpoint::Fault;
 use pyql_endpoint::apply_batch::failed;
 use pyql_engine::StorageError;
@@ -16,71 +16,59 @@ use pyql_executor::connections::SnapshotPosition;
 use pyql_macros::boxed_async;
 use pyql_types::Value;
 use pyql_types::fetch::{FetchedRows, NthValue, RowRequest};
-use pyql_types::id::TableId;
+use pyql_types::id::{SchemaVersion, TableId};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::reads::boundary::SortedValues;
 use crate::reads::source::{SharedSnapshot, SnapshotSource, SourceSnapshot};
-
-/// The maximum number of idle connections: enough for the queries that run at once, and those
-/// that are ending their snapshots.
-const IDLE_MAX: usize = 20;
 
 /// The connections for reading.
 #[derive(Clone)]
 pub(super) struct Readers {
     pub(super) runtime: Runtime,
-    pub(super) server: Arc<dyn Server>,
+    pub(super) engine: EngineKind,
     /// The changes since the database was opened; `None` until then.
     pub(super) recent: Arc<Mutex<Option<Arc<ChangeHistory>>>>,
-    pub(super) idle: Arc<Mutex<Vec<IdleReader>>>,
+    pub(super) pool: Arc<ReaderPool>,
 }
 
 struct OpenServerSnapshot {
-    snapshot: snapshot::ServerSnapshot,
+    snapshot: ServerSnapshot,
     readers: Readers,
+    _held: Option<OwnedSemaphorePermit>,
 }
 
 impl Readers {
-    /// Returns a connection that responds.
-    pub(super) async fn connection(&self) -> Result<IdleReader, Fault> {
-        let idle = self.idle.lock().pop();
-        if let Some(mut idle) = idle
-            && idle.responds().await
+    pub(super) async fn snapshot(&self) -> Result<ServerSnapshot, Fault> {
+        let reader = self.pool.take().await.map_err(failed)?;
+        self.pool.pin(reader).await.map_err(failed)
+    }
+
+    /// Fails if rows that were just read under a schema version may be wrong; see
+    /// [`ChangeHistory::is_altered`]. Only the snapshots of SQLite cover the schema.
+    pub(super) fn expect_unaltered(
+        &self,
+        version: SchemaVersion,
+        tables: impl IntoIterator<Item = TableId>,
+    ) -> Result<(), StorageError> {
+        if self.engine != EngineKind::Sqlite
+            && let Ok(recent) = self.recent()
+            && tables.into_iter().any(|it| recent.is_altered(it, version))
         {
-            return Ok(idle);
+            return Err(StorageError::failed("a table was altered during the read"));
         }
-        IdleReader::connect(&*self.server, &self.runtime)
-            .await
-            .map_err(failed)
+        Ok(())
     }
 
-    /// Ends a snapshot and keeps its connection.
-    pub(super) async fn end(&self, snapshot: snapshot::ServerSnapshot) {
-        if let Ok(connection) = snapshot.end().await {
-            self.keep(connection);
-        }
-    }
-
-    pub(super) fn keep(&self, connection: IdleReader) {
-        let mut idle = self.idle.lock();
-        if idle.len() < IDLE_MAX {
-            idle.push(connection);
-        }
-    }
-
-    pub(super) async fn snapshot(&self) -> Result<snapshot::ServerSnapshot, Fault> {
-        loop {
-            let idle = self.idle.lock().pop();
-            let Some(idle) = idle else { break };
-            // An idle connection may have been lost without notice.
-            if !idle.is_closed()
-                && let Ok(snapshot) = idle.pin().await
-            {
-                return Ok(snapshot);
-            }
-        }
-        let waiting = IdleReader::connect(&*self.server, &self.runtime).await;
-        waiting.map_err(failed)?.pin().await.map_err(failed)
+    async fn open_with(
+        &self,
+        held: Option<OwnedSemaphorePermit>,
+    ) -> Result<Box<dyn SourceSnapshot>, Fault> {
+        Ok(Box::new(OpenServerSnapshot {
+            snapshot: self.snapshot().await?,
+            readers: self.clone(),
+            _held: held,
+        }))
     }
 }
 
@@ -92,13 +80,18 @@ impl SnapshotSource for Readers {
     }
 
     async fn open(&self) -> Result<Box<dyn SourceSnapshot>, Fault> {
-        let snapshot = self.snapshot().await?;
-        let readers = self.clone();
-        Ok(Box::new(OpenServerSnapshot { snapshot, readers }))
+        self.open_with(None).await
+    }
+
+    async fn open_pinned(&self) -> Result<Option<Box<dyn SourceSnapshot>>, Fault> {
+        match self.pool.hold() {
+            None => Ok(None),
+            held => self.open_with(held).await.map(Some),
+        }
     }
 
     fn schema(&self) -> Option<Arc<Schema>> {
-        self.idle.lock().last()?.schema().cloned()
+        self.pool.schema()
     }
 
     async fn look_up(
@@ -106,14 +99,15 @@ impl SnapshotSource for Readers {
         wanted: &[RowRequest],
         reached: SnapshotPosition,
     ) -> Option<Vec<FetchedRows>> {
-        let fits =
-            |idle: &mut IdleReader| idle.schema().is_some_and(|it| it.version == reached.schema);
-        let mut connection = self.idle.lock().pop_if(fits)?;
+        let reader = self.pool.take().await.ok()?;
+        let (mut reader, schema) = self.pool.with_schema(reader, reached.schema).await.ok()?;
         // After an error the connection is closed. If the error lasts, the snapshot that
         // is opened instead reports it.
-        let found = connection.look_up(wanted, reached.applied).await.ok()?;
-        self.keep(connection);
-        found
+        let found = reader.look_up(wanted, reached.applied).await.ok()?;
+        self.pool.keep(reader);
+        self.expect_unaltered(reached.schema, wanted.iter().map(|it| it.table))
+            .ok()?;
+        found.filter(|_| schema.version == reached.schema)
     }
 }
 
@@ -150,7 +144,11 @@ impl SourceSnapshot for OpenServerSnapshot {
         &mut self,
         wanted: &mut Vec<RowRequest>,
     ) -> Result<Vec<FetchedRows>, StorageError> {
-        self.snapshot.find(wanted).await
+        let found = self.snapshot.find(wanted).await?;
+        let tables = found.iter().map(|it| it.table);
+        self.readers
+            .expect_unaltered(self.snapshot.schema.version, tables)?;
+        Ok(found)
     }
 
     async fn abandon_search(&mut self) -> Result<(), StorageError> {
@@ -163,6 +161,6 @@ impl SourceSnapshot for OpenServerSnapshot {
     }
 
     async fn end(self: Box<Self>) {
-        self.readers.end(self.snapshot).await;
+        self.readers.pool.end(self.snapshot).await;
     }
 }

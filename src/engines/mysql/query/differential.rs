@@ -193,13 +193,13 @@ impl Comparison {
             schema,
             context: &context,
         };
-        let whole = reader.translate(call).await?;
+        let whole = reader.pushdown().translate(call).await?;
         Ok((reader, whole))
     }
 
     async fn found(&mut self, sql: &str) -> Result<Vec<Row>, QueryFailure> {
         let (mut reader, whole) = self.translate(sql).await?;
-        let rows = reader.run(&whole).await?.try_concat().await?;
+        let rows = reader.pushdown().run(&whole).await?.try_concat().await?;
         self.reader = Some(reader);
         Ok(rows)
     }
@@ -598,8 +598,9 @@ async fn cancellation_and_schema_changes_end_running_queries() {
     for step in 0..3 {
         let (mut reader, whole) = both.translate(ENDLESS).await.unwrap();
         assert_eq!(whole.columns, [Type::Int8]);
-        let cancellation = reader.cancellation();
-        let mut query = Box::pin(async move { reader.run(&whole).await?.try_concat().await });
+        let cancellation = reader.pushdown().cancellation();
+        let mut query =
+            Box::pin(async move { reader.pushdown().run(&whole).await?.try_concat().await });
         tokio::select! {
             ended = &mut query => panic!("{ended:?}"),
             () = wait_for(1) => {}

@@ -282,7 +282,15 @@ impl Translator<'_> {
         let Some(operation) = found else {
             return refuse("an operation on these types");
         };
-        let sql: Vec<&str> = operands.iter().map(|it| it.sql.as_str()).collect();
+        // An adopted column may be unsigned, and would then overflow at other values.
+        let may_be_unsigned = operation.can_fail && self.layouts.is_source();
+        let form = if may_be_unsigned {
+            "CAST({0} AS SIGNED)"
+        } else {
+            "{0}"
+        };
+        let sql = Vec::from_iter(operands.iter().map(|it| fill(form, &[&it.sql])));
+        let sql: Vec<&str> = sql.iter().map(String::as_str).collect();
         let mut term = Term::new(fill(operation.sql, &sql), class);
         if class == Class::Decimal {
             let digits: Vec<Digits> = operands.iter().map(|it| it.digits).collect();

@@ -8,6 +8,7 @@
 //! statement has a guard that makes it fail. The rows are then fetched, and pyql's executor gives
 //! the answer or the error.
 
+mod adopted;
 mod digits;
 mod exact;
 mod expression;

@@ -10,6 +10,7 @@ use pyql_expression::evaluate::{RowScope, evaluate_all};
 use pyql_expression::expression::{Aggregate, Expression, ExpressionKind as Kind};
 use pyql_expression::function::{Intrinsic, resolve};
 use pyql_expression::query::{Distinct, RelationId};
+use pyql_source::layout::StoredColumn;
 use pyql_types::{Row, Type, Value};
 
 use super::exact::Class;
@@ -33,6 +34,8 @@ pub(crate) struct Reception {
     pub(super) text: String,
     /// The types of the statement's first columns. Any others only serve the server.
     pub(super) types: Vec<Type>,
+    /// For each of them [`Term::converted`].
+    pub(super) converted: Vec<Option<StoredColumn>>,
     /// The columns of the query, over those of [`RECEIVED`].
     outputs: Vec<Expression>,
     context: Context,
@@ -48,6 +51,7 @@ pub(crate) struct Reception {
 struct Selected {
     list: Vec<String>,
     types: Vec<Type>,
+    converted: Vec<Option<StoredColumn>>,
 }
 
 impl Reception {
@@ -89,6 +93,7 @@ impl Translator<'_> {
             reception: Reception {
                 text: text.clone(),
                 types: selected.types,
+                converted: selected.converted,
                 outputs,
                 context: context.over(&context.schema),
                 can_fail: self.can_fail,
@@ -171,6 +176,7 @@ impl Selected {
         let position = position.unwrap_or_else(|| {
             self.list.push(term.sql);
             self.types.push(received);
+            self.converted.push(term.converted.map(|it| *it));
             self.list.len() - 1
         });
         Ok(Expression::column(RECEIVED, position, ty.clone()))

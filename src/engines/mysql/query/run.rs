@@ -19,6 +19,7 @@ use crate::config::{Config, SessionName};
 use crate::errors::storage_error;
 use crate::native::{self, Literal, Native};
 use crate::session::Session;
+use crate::source::values;
 
 /// The maximum number of rows, and about the number of bytes, in a batch.
 const BATCH_ROWS: usize = 1024;
@@ -123,7 +124,10 @@ async fn read_batch(connection: &mut Conn, reception: &Reception) -> Result<(Vec
         };
         received.clear();
         for (position, ty) in reception.types.iter().enumerate() {
-            let value = fields.as_ref(position).and_then(|it| read(it, ty));
+            let value = match (fields.as_ref(position), &reception.converted[position]) {
+                (Some(Field::Bytes(bytes)), Some(column)) => values::decode(bytes, column).ok(),
+                (field, _) => field.and_then(|it| read(it, ty)),
+            };
             received.push(value.ok_or_else(|| refusal("an unexpected value of the server"))?);
         }
         let row = reception
@@ -160,6 +164,7 @@ fn read(field: &Field, ty: &Type) -> Option<Value> {
     };
     match (field, ty) {
         (Field::NULL, _) => Some(Value::Null),
+        (Field::UInt(number), _) => read(&Field::Int(i64::try_from(*number).ok()?), ty),
         (Field::Int(number), Type::Bool) => Some(Value::Bool(*number != 0)),
         (Field::Int(number), Type::Int2 | Type::Int4 | Type::Int8 | Type::Oid) => {
             Some(Value::Int(*number))
@@ -218,11 +223,11 @@ pub(crate) struct SessionKiller {
 }
 
 impl SessionKiller {
-    pub(crate) fn of(session: &Session) -> SessionKiller {
+    pub(crate) fn of(config: &Config, runtime: &Runtime, name: SessionName) -> SessionKiller {
         SessionKiller {
-            config: session.config.clone(),
-            runtime: session.runtime.clone(),
-            name: session.name,
+            config: config.clone(),
+            runtime: runtime.clone(),
+            name,
         }
     }
 }

@@ -178,7 +178,9 @@ impl Translator<'_> {
     fn table(&mut self, relation: RelationId, table: &Table) -> Result<String> {
         let schema: &Arc<_> = self.call.schema;
         let stored = schema.table(table.id);
-        let Some(stored) = stored.filter(|it| !schema.is_partitioned(it.id)) else {
+        let Some(stored) =
+            stored.filter(|it| !schema.is_partitioned(it.id) && self.layouts.has(it.id))
+        else {
             return refuse("a table that the replica does not store");
         };
         let positions = table.columns.iter().map(|column| {
@@ -233,6 +235,7 @@ impl Translator<'_> {
                 Kind::AnyQuery { .. } => self.nested(|it| it.membership(part, true))?,
                 _ => self.term(part)?.sql,
             });
+            parts.extend(self.index_search(part)?);
             if let Some((function, left, right)) = part.as_binary_call()
                 && function.operator == Some("=")
                 && let (Some(left), Some(right)) = (self.stored(left), self.stored(right))

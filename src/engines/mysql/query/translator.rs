@@ -8,6 +8,7 @@ use pyql_expression::coerce::is_relabel;
 use pyql_expression::evaluate::evaluate;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::RelationId;
+use pyql_source::layout::StoredColumn;
 use pyql_types::{Type, Value, row_bytes};
 
 use super::digits::Digits;
@@ -39,7 +40,7 @@ pub(super) struct Translator<'a> {
     pub(super) call: QueryCall<'a>,
     pub(super) layouts: &'a mut Layouts,
     pub(super) is_mariadb: bool,
-    collation: &'static str,
+    pub(super) collation: &'static str,
     values: Vec<(Type, Value)>,
     pub(super) relations: HashMap<RelationId, Relation>,
     /// The relations that an outer join may fill with NULLs.
@@ -84,6 +85,8 @@ pub(super) struct Term {
     pub(super) is_long: bool,
     pub(super) is_nullable: bool,
     pub(super) source: Source,
+    /// The adopted column whose text this is, if only the agent can convert its values.
+    pub(super) converted: Option<Box<StoredColumn>>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -103,6 +106,7 @@ impl Term {
             is_long: matches!(class, Class::Text | Class::Bytes),
             is_nullable: true,
             source: Source::Computed,
+            converted: None,
         }
     }
 }
@@ -198,7 +202,10 @@ impl<'a> Translator<'a> {
                 let Some(stored) = &layout.columns[positions[column]] else {
                     return refuse("a column for which the server has no room");
                 };
-                if !stored.native.holds_all(&declared.ty) {
+                let adopted = self
+                    .layouts
+                    .adopted_column(layout.table.id, positions[column]);
+                if adopted.is_none() && !stored.native.holds_all(&declared.ty) {
                     self.approximating.insert(backquoted(&layout.name));
                 }
                 let sql = format!("r{}.{}", relation.0, backquoted(&stored.name));
@@ -215,7 +222,10 @@ impl<'a> Translator<'a> {
                 }
                 term.is_nullable = !declared.not_null;
                 term.source = Source::Column(stored.native);
-                term
+                match adopted {
+                    Some(adopted) => self.as_stored(term, adopted),
+                    None => term,
+                }
             }
             // MySQL overlooks that an outer join makes a parameter NULL.
             Some(Relation::Derived(columns))
@@ -254,6 +264,8 @@ impl<'a> Translator<'a> {
     /// Prepares two terms for being compared. In some searches of an index, MariaDB rounds the
     /// other operand to the type of the column, and does not check the rows that it finds.
     pub(super) fn meet(&mut self, left: &mut Term, right: &Term) {
+        // An adopted column may be narrower than its type, as `tinyint` is.
+        self.has_wider_bound |= self.layouts.is_source();
         for (one, other) in [(left.source, right.source), (right.source, left.source)] {
             self.has_wider_bound |= match (one, other) {
                 (Source::Column(native), Source::Value(at)) => !holds(native, &self.values[at]),

@@ -16,6 +16,7 @@ use pyql_types::name::quote;
 use pyql_types::{Row, Value};
 use tokio::sync::mpsc;
 
+use super::reading::ReaderState;
 use super::values;
 use crate::Config;
 use crate::errors::is_among;
@@ -56,13 +57,14 @@ pub(super) static SYNTAX: Syntax = Syntax {
 
 pub(super) struct SourceConnection {
     /// `None` while a query has the session.
-    session: Option<Session>,
+    pub(super) session: Option<Session>,
     query: Option<OpenQuery>,
     pub(super) config: Config,
     pub(super) runtime: Runtime,
     /// The temporary tables that have the snapshot's rows of tables without transactions.
     pub(super) copies: BTreeMap<String, String>,
     pub(super) proofs: RecentProofs,
+    pub(super) reader: ReaderState,
 }
 
 /// A query whose rows a task reads.
@@ -82,6 +84,7 @@ impl SourceConnection {
                 .await?;
         }
         Ok(SourceConnection {
+            reader: ReaderState::of(&session),
             session: Some(session),
             query: None,
             config: config.clone(),
@@ -136,7 +139,7 @@ impl SourceConnection {
     }
 }
 
-fn closed() -> StorageError {
+pub(super) fn closed() -> StorageError {
     StorageError::failed("the connection to MySQL is closed")
 }
 

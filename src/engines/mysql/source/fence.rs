@@ -146,6 +146,7 @@ impl WriteFence for SourceConnection {
     }
 
     async fn become_writer(&mut self, _: &Schema) -> Result<()> {
+        *self.config.shared.writer.lock() = Some(self.reader.name);
         self.run(&format!(
             "SET @pyql_writer = true, foreign_key_checks = 0; DO get_lock({WRITER_LOCK}, 1)"
         ))

@@ -9,10 +9,11 @@ mod capture;
 mod catalog;
 mod connection;
 mod fence;
+mod reading;
 mod requirements;
 mod row_events;
 mod statement;
-mod values;
+pub(crate) mod values;
 
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
@@ -33,6 +34,10 @@ impl Engine for Config {
 
     fn location(&self) -> String {
         pyql_db_server::connection::Server::location(self)
+    }
+
+    fn server_address(&self) -> String {
+        self.address()
     }
 
     async fn connect(&self, runtime: &Runtime) -> Result<Box<dyn Connection>> {

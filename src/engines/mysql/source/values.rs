@@ -29,7 +29,7 @@ const HEXADECIMAL_BYTES_MAX: usize = 1024;
 const UTF8: &str = "CAST(CONVERT({} USING utf8mb4) AS BINARY)";
 
 /// What a date becomes that is not in the calendar.
-const AS_NULL: &str = "null";
+pub(crate) const AS_NULL: &str = "null";
 const AS_INFINITY: &str = "infinity";
 
 /// Describes a column. Its form is the server's base type, and then the character set or what invalid
@@ -108,12 +108,13 @@ fn labels_of(ty: &Type) -> Vec<String> {
         .collect()
 }
 
-fn form(column: &StoredColumn) -> (&str, &str) {
+/// The base type, and the collation or what invalid dates become.
+pub(crate) fn form(column: &StoredColumn) -> (&str, &str) {
     column.form.split_once(' ').unwrap_or_default()
 }
 
 /// Reads a value as the server prints it.
-pub(super) fn decode(bytes: &[u8], column: &StoredColumn) -> Result<Value> {
+pub(crate) fn decode(bytes: &[u8], column: &StoredColumn) -> Result<Value> {
     let ty = &column.ty;
     let input = |text: &str| text::input(text, ty, Io::stored()).ok();
     let utf8 = || std::str::from_utf8(bytes).ok();

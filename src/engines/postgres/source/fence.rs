@@ -91,6 +91,8 @@ impl WriteFence for SourceConnection {
 
     async fn leave(&mut self) -> Result<()> {
         self.run("DROP FUNCTION IF EXISTS pyql.guard_write").await?;
+        self.run("DROP FUNCTION IF EXISTS pyql.fold_case, pyql.upper_case")
+            .await?;
         self.run(ownership::DROP_PROOF).await?;
         state::drop_all(self).await
     }
@@ -177,6 +179,13 @@ impl WriteFence for SourceConnection {
             == ["t"]
         {
             self.run(&ownership::create_proof()).await?;
+        }
+        if self
+            .list("SELECT to_regproc('pyql.upper_case') IS NULL")
+            .await?
+            == ["t"]
+        {
+            self.run(&crate::stored::CREATE_CASE_FUNCTIONS).await?;
         }
         if may_silence_triggers(self).await? {
             return self

@@ -13,6 +13,7 @@ mod fence;
 mod layouts;
 mod pgoutput;
 mod queries;
+mod reading;
 mod replication;
 mod requirements;
 mod stream;
@@ -48,6 +49,10 @@ impl Engine for Config {
             config: self.clone(),
             is_source: true,
         }))
+    }
+
+    fn server_address(&self) -> String {
+        pyql_db_server::connection::Server::server_address(self)
     }
 
     async fn connect(&self, runtime: &Runtime) -> Result<Box<dyn Connection>> {

@@ -38,7 +38,10 @@ impl Translator<'_> {
             return Ok(format!("({left} {symbol} {right})"));
         }
         let rule = self.allow_call(function, arguments, ty)?;
-        let sql = self.each(arguments)?;
+        let sql: Vec<String> = match (function.operator, arguments) {
+            (Some(symbol), [left, right]) => self.searched(symbol, [left, right])?.into(),
+            _ => self.each(arguments)?,
+        };
         let call = match (rule, function.operator, &sql[..]) {
             (Rule::Replaced(name), ..) => format!("{name}({})", sql.join(", ")),
             (Rule::IgnoresCase(symbol), _, [text, pattern]) => {

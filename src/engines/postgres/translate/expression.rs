@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use pyql_expression::expression::{Expression, ExpressionKind as Kind};
 use pyql_expression::function::FunctionRef;
-use pyql_expression::query::{Query, RelationId};
-use pyql_types::name::quote;
+use pyql_expression::query::Query;
 use pyql_types::{Array, Type, Value};
 
 use super::Translator;
+use super::column::in_collation;
 use super::types::{Translated, is_ordered, is_stored, refuse, require_equality, require_order};
 use crate::stored::server_type;
 
@@ -24,8 +24,11 @@ impl Translator<'_> {
         if let Some(value) = self.constant(expression)? {
             return self.parameter(value, ty);
         }
+        if let Some(sql) = self.typed_search(expression)? {
+            return Ok(sql);
+        }
         match &expression.kind {
-            Kind::Column { relation, column } => self.column(*relation, *column),
+            Kind::Column { relation, column } => self.column(expression, *relation, *column),
             Kind::Call {
                 function,
                 arguments,
@@ -62,20 +65,6 @@ impl Translator<'_> {
     pub(super) fn keys(&mut self, keys: &[Expression]) -> Translated {
         keys.iter().try_for_each(|it| require_equality(&it.ty))?;
         self.list(keys)
-    }
-
-    fn column(&self, relation: RelationId, position: usize) -> Translated {
-        let Some(table) = self.tables.get(&relation) else {
-            return Ok(format!("r{}.c{position}", relation.0));
-        };
-        let stored = table.columns.get(position).and_then(|planned| {
-            let stored = self.call.schema.table(table.id)?.column(planned.id)?;
-            (stored.ty == planned.ty).then_some(stored)
-        });
-        match stored {
-            Some(column) => Ok(format!("r{}.{}", relation.0, quote(&column.name))),
-            None => refuse("a column that the replica does not store"),
-        }
     }
 
     fn test(&mut self, expression: &Expression) -> Translated {
@@ -120,7 +109,7 @@ impl Translator<'_> {
                 all,
             } => {
                 let symbol = self.operator(operator, &operand.ty, array.ty.element())?;
-                let (left, right) = (self.expression(operand)?, self.expression(array)?);
+                let [left, right] = self.searched(symbol, [&**operand, &**array])?;
                 // Without a cast, a subquery that returns an array would be read as a set.
                 let (word, ty) = (quantifier(*all), server_type(&array.ty));
                 Ok(format!("({left} {symbol} {word} ({right}::{ty}))"))
@@ -220,10 +209,12 @@ impl Translator<'_> {
             Some(element) => element,
         };
         self.operator(&equal, &operand.ty, &element)?;
-        let operand = self.expression(operand)?;
+        let collation = self.search_collation(operand);
+        let operand = in_collation(self.expression(operand)?, collation);
         let symbol = if negated { "<>" } else { "=" };
         if let [only] = list {
-            return Ok(format!("({operand} {symbol} {})", self.expression(only)?));
+            let only = in_collation(self.expression(only)?, collation);
+            return Ok(format!("({operand} {symbol} {only})"));
         }
         let values = list.iter().map(|it| self.constant(it));
         let array = match values.collect::<Translated<Option<Vec<Value>>>>()? {
@@ -234,7 +225,7 @@ impl Translator<'_> {
             }
             None => format!("ARRAY[{}]", self.list(list)?),
         };
-        let word = quantifier(negated);
+        let (word, array) = (quantifier(negated), in_collation(array, collation));
         Ok(format!("({operand} {symbol} {word} ({array}))"))
     }
 
@@ -249,7 +240,12 @@ impl Translator<'_> {
         for ((operand, column), operator) in operands.iter().zip(&query.columns).zip(operators) {
             symbol = self.operator(operator, &operand.ty, &column.ty)?;
         }
-        let (operands, query) = (self.list(operands)?, self.query(query)?);
+        let mut left = Vec::with_capacity(operands.len());
+        for operand in operands {
+            let collation = self.search_collation(operand).filter(|_| symbol == "=");
+            left.push(in_collation(self.expression(operand)?, collation));
+        }
+        let (operands, query) = (left.join(", "), self.query(query)?);
         Ok(match (symbol, all) {
             // The server uses a hash table for ANY, but not for ALL.
             ("<>", true) => format!("(NOT (({operands}) = ANY ({query})))"),

@@ -3,10 +3,11 @@
 //! The binder has made every cast explicit, so the server resolves each call to the function that
 //! pyql resolved. It finds only those of `pg_catalog`, which is the session's search path.
 //!
-//! Every text in a translation has the collation "C", as the replica's columns and indexes have.
+//! Every text in a translation has the collation "C", except in the searches of [`mod@column`].
 //! The parts that depend on no row are evaluated here, and are sent as parameters.
 
 mod call;
+mod column;
 mod constant;
 mod expression;
 mod functions;
@@ -24,12 +25,14 @@ use pyql_expression::context::FOLDING_UNITS;
 use pyql_expression::query::RelationId;
 use pyql_types::{Type, Value};
 
+use crate::layout::Layouts;
 use types::Target;
 
 /// Translates a query for a server with this major version.
 pub(super) fn translate(
     call: QueryCall<'_>,
     version: i32,
+    layouts: &Layouts,
 ) -> Result<PushdownQuery, Untranslatable> {
     let mut translator = Translator {
         call,
@@ -37,6 +40,7 @@ pub(super) fn translate(
             version,
             settings: &call.context.settings,
         },
+        layouts,
         tables: HashMap::new(),
         parameters: Vec::new(),
         numbers: HashMap::new(),
@@ -54,6 +58,7 @@ pub(super) fn translate(
 struct Translator<'a> {
     call: QueryCall<'a>,
     target: Target<'a>,
+    layouts: &'a Layouts,
     /// The tables in FROM so far. The columns of other relations are named by their positions.
     tables: HashMap<RelationId, Arc<Table>>,
     parameters: Vec<(Type, Value)>,

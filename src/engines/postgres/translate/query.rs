@@ -7,6 +7,7 @@ use pyql_expression::query::{
     Body, CommonTable, Distinct, From, OutputColumn, Query, RelationId, Select, SortBy,
 };
 use pyql_parser::keywords::{JoinKind, SetOperator};
+use pyql_types::Value;
 use pyql_types::name::joined;
 
 use super::Translator;
@@ -42,7 +43,12 @@ impl Translator<'_> {
             }
         };
         sql += &self.order(query)?;
-        sql += &self.clause("LIMIT", query.limit.as_ref())?;
+        // A prepared statement whose limit is a parameter would be planned for each run.
+        let limit = query.limit.as_ref();
+        sql += &match limit.map(|it| self.constant(it)).transpose()?.flatten() {
+            Some(Value::Int(count)) => format!(" LIMIT {count}"),
+            _ => self.clause("LIMIT", limit)?,
+        };
         sql += &self.clause("OFFSET", query.offset.as_ref())?;
         Ok(sql)
     }
@@ -103,7 +109,7 @@ impl Translator<'_> {
         }
         sql += &self.clause("WHERE", select.filter.as_ref())?;
         if !select.group_by.is_empty() {
-            sql += &format!(" GROUP BY {}", self.keys(&select.group_by)?);
+            sql += &format!(" GROUP BY {}", self.group_keys(&select.group_by)?);
         } else if select.grouped && select.having.is_none() {
             // There is one group even without an aggregate. `GROUP BY ()` would say so too, but
             // prevents parallel plans.
@@ -139,7 +145,8 @@ impl Translator<'_> {
             From::Table {
                 relation, table, ..
             } => {
-                let Some(stored) = self.call.schema.table(table.id) else {
+                let stored = self.call.schema.table(table.id);
+                let Some(stored) = stored.filter(|it| self.layouts.contains_key(&it.id)) else {
                     return refuse("a table that the replica does not store");
                 };
                 self.tables.insert(*relation, table.clone());

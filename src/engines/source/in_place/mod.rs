@@ -7,7 +7,7 @@
 //! The source has no side tables, so only the leader checks unique indexes over expressions. Tables
 //! without a key need copies of their rows, see `keyless`.
 //!
-//! Not handled: queries are not pushed down, so the leader fetches their rows.
+//! Queries are pushed down by the code that the engine has for its mirrors.
 
 mod alter;
 mod batch;
@@ -62,8 +62,13 @@ impl Server for InPlace {
         self.engine.location()
     }
 
+    fn server_address(&self) -> String {
+        self.engine.server_address()
+    }
+
     async fn reading(&self, runtime: &Runtime) -> Result<Box<dyn QueryConnection>> {
-        let connection = self.engine.connect(runtime).await?;
+        let mut connection = self.engine.connect(runtime).await?;
+        connection.become_reader().await?;
         Ok(Box::new(reader::Reader::new(
             connection,
             self.layouts.clone(),

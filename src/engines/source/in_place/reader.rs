@@ -5,12 +5,12 @@ use std::sync::Arc;
 use futures::StreamExt;
 use futures::stream::{BoxStream, try_unfold};
 use pyql_catalog::schema::{Schema, Table};
-use pyql_db_server::connection::{LookUp, Outcomes, QueryConnection, Result, failed};
-use pyql_db_server::query::{
-    Cancellation, PushdownQuery, QueryCall, QueryFailure, RowBatches, Untranslatable,
+use pyql_db_server::connection::{
+    LOOK_UP_ROWS_MAX, LookUp, Outcomes, QueryConnection, Result, failed,
 };
+use pyql_db_server::query::Pushdown;
 use pyql_engine::StorageError;
-use pyql_engine::position::LogPosition;
+use pyql_engine::position::{LogPosition, unpack};
 use pyql_engine::unique::SideEntries;
 use pyql_macros::boxed_async;
 use pyql_types::fetch::{Among, Condition, NthValue};
@@ -19,7 +19,7 @@ use pyql_types::{Row, Type, Value};
 
 use super::tables::{LayoutCache, Search, Tables};
 use crate::engine::Connection;
-use crate::layout::PLAIN;
+use crate::layout::{Layouts, PLAIN};
 use crate::state::{self, entry};
 
 pub(super) struct Reader {
@@ -41,18 +41,26 @@ impl Reader {
         let (_, content) = found.ok_or_else(|| StorageError::failed("the source is no replica"))?;
         Ok(content)
     }
-}
 
-fn not_sent() -> QueryFailure {
-    Untranslatable("the source's own types and collations".to_owned()).into()
-}
-
-/// No query runs that could be cancelled.
-struct NoQuery;
-
-#[boxed_async]
-impl Cancellation for NoQuery {
-    async fn cancel(&self) {}
+    /// Reads the position. Fails unless the write fence has refused all writes of other programs.
+    async fn position(&mut self) -> Result<LogPosition> {
+        let connection = &mut *self.tables.connection;
+        let [source, edits, fence] =
+            ["source", "edits", "guard"].map(|it| connection.syntax().own(it));
+        let sql = format!(
+            "SELECT content FROM {source} WHERE name = '{}' AND NOT EXISTS (SELECT 1 FROM {edits}) \
+             AND EXISTS (SELECT 1 FROM {fence} WHERE is_closed AND refuses)",
+            entry::POSITION
+        );
+        let rows = connection
+            .fetch(&sql, &state::columns([Type::Bytea]))
+            .await?;
+        if let Some(row) = rows.first() {
+            return unpack(state::bytes(row, 0)?);
+        }
+        state::expect_fenced(connection).await?;
+        Err(StorageError::failed("the source is no replica"))
+    }
 }
 
 #[boxed_async]
@@ -68,25 +76,57 @@ impl QueryConnection for Reader {
     }
 
     async fn open_snapshot(&mut self) -> Result<LogPosition> {
-        let connection = &mut *self.tables.connection;
-        connection.run(connection.syntax().begin_read).await?;
-        state::expect_fenced(connection).await?;
-        self.entry(entry::POSITION).await
+        self.tables.connection.begin_snapshot(None).await?;
+        self.position().await
+    }
+
+    async fn export_snapshot(&mut self) -> Result<Option<String>> {
+        self.tables.connection.share_snapshot().await
+    }
+
+    async fn import_snapshot(&mut self, name: &str) -> Result<LogPosition> {
+        self.tables.connection.begin_snapshot(Some(name)).await?;
+        self.position().await
     }
 
     async fn close_snapshot(&mut self) -> Result<()> {
         self.is_searching = false;
-        self.tables.connection.run("COMMIT").await.map(drop)
+        self.tables.connection.end_snapshot().await
     }
 
     async fn load_schema(&mut self) -> Result<Arc<Schema>> {
-        let schema = self.entry(entry::SCHEMA).await?;
+        let schema: Arc<Schema> = self.entry(entry::SCHEMA).await?;
         self.tables.use_schema(&schema);
+        let mut layouts = Layouts::new();
+        for table in schema.tables.values() {
+            match self.tables.layout(table).await {
+                // Only the reads of this table fail.
+                Err(StorageError::Tampered(_)) => {}
+                found => layouts.extend(found?.map(|it| (table.id, it))),
+            }
+        }
+        self.tables.connection.use_layouts(layouts);
         Ok(schema)
     }
 
-    async fn look_up(&mut self, _: &[LookUp<'_>], _: Index) -> Result<Option<Vec<Vec<Row>>>> {
-        Ok(None)
+    async fn look_up(
+        &mut self,
+        all: &[LookUp<'_>],
+        applied: Index,
+    ) -> Result<Option<Vec<Vec<Row>>>> {
+        if let Some(pipelined) = self.pushdown().pipelined() {
+            return pipelined.look_up(all, applied).await;
+        }
+        let mut found = Vec::with_capacity(all.len());
+        for search in all {
+            found.push(self.rows_with(*search, LOOK_UP_ROWS_MAX as u64).await?);
+        }
+        // It comes last, so that it shows whatever has changed the rows.
+        let position = self.position().await?;
+        let is_valid = position.applied >= applied
+            && position.schema == self.tables.schema.version
+            && found.iter().all(|it| it.len() < LOOK_UP_ROWS_MAX);
+        Ok(is_valid.then_some(found))
     }
 
     async fn rows_with(&mut self, it: LookUp<'_>, limit: u64) -> Result<Vec<Row>> {
@@ -239,21 +279,7 @@ impl QueryConnection for Reader {
         rows.iter().map(read).collect()
     }
 
-    async fn translate(
-        &mut self,
-        _: QueryCall<'_>,
-    ) -> std::result::Result<PushdownQuery, QueryFailure> {
-        Err(not_sent())
-    }
-
-    async fn run<'a>(
-        &'a mut self,
-        _: &'a PushdownQuery,
-    ) -> std::result::Result<RowBatches<'a>, QueryFailure> {
-        Err(not_sent())
-    }
-
-    fn cancellation(&self) -> Box<dyn Cancellation> {
-        Box::new(NoQuery)
+    fn pushdown(&mut self) -> &mut dyn Pushdown {
+        self.tables.connection.pushdown()
     }
 }

@@ -160,7 +160,7 @@ impl Comparison {
             schema,
             context: &context,
         };
-        let Ok(query) = self.reader.translate(call).await else {
+        let Ok(query) = self.reader.pushdown().translate(call).await else {
             return false;
         };
         let no_values: &[Value] = &[];

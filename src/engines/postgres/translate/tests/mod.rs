@@ -60,7 +60,7 @@ fn translated_for(
         schema,
         context: &context,
     };
-    translate(call, version)
+    translate(call, version, &crate::layout::of_mirror(schema))
 }
 
 fn translated(pair: &Pair, sql: &str) -> PushdownQuery {
@@ -86,7 +86,7 @@ async fn rows(
     reader: &mut dyn QueryConnection,
     query: &PushdownQuery,
 ) -> Result<Vec<Row>, QueryFailure> {
-    reader.run(query).await?.try_concat().await
+    reader.pushdown().run(query).await?.try_concat().await
 }
 
 /// Tables of which `t` has this number of rows.
@@ -188,7 +188,7 @@ async fn the_optimizer_has_indexes_and_statistics() {
     let analyzed = verbatim("SELECT attname::text FROM pg_stats WHERE tablename = 't'");
     assert_eq!(rows(&mut *reader, &analyzed).await.unwrap().len(), 4);
     let all = translated(&pair, "SELECT * FROM t");
-    let batches = reader.run(&all).await.unwrap();
+    let batches = reader.pushdown().run(&all).await.unwrap();
     let batches: Vec<Vec<Row>> = batches.try_collect().await.unwrap();
     assert!(batches.len() > 1);
     assert_eq!(batches.concat().len(), 5000);
@@ -224,7 +224,7 @@ async fn running_queries_are_ended() {
     let endless = verbatim("SELECT pg_sleep(3600)::text FROM public.t");
     let pause = || tokio::time::sleep(Duration::from_millis(50));
     let mut cancelled = reader(&pair).await;
-    let cancellation = cancelled.cancellation();
+    let cancellation = cancelled.pushdown().cancellation();
     let cancelling = async {
         loop {
             pause().await;

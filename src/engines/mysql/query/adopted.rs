@@ -1,0 +1,127 @@
+//! Translates the columns of adopted tables, which have the types and collations of their user.
+
+use std::slice::from_ref;
+
+use pyql_expression::expression::{Expression, ExpressionKind as Kind};
+use pyql_source::layout::{NUL_SUBSTITUTE, PLAIN, StoredColumn};
+use pyql_types::{Type, Value};
+
+use super::exact::Class;
+use super::local::is_fixed;
+use super::translator::{Result, Source, Term, Translator, refuse};
+use crate::names::backquoted;
+use crate::source::values::{AS_NULL, form};
+
+impl Translator<'_> {
+    /// Adapts the term that a mirror has for a column, so that it has the same values in a source.
+    /// If no SQL can do that, the column can only be returned and tested for NULL.
+    pub(super) fn as_stored(&self, term: Term, column: &StoredColumn) -> Term {
+        let (base, detail) = form(column);
+        let own = term.sql.clone();
+        let is_date = matches!(
+            term.class,
+            Class::Date | Class::Timestamp | Class::Timestamptz
+        );
+        let is_alike = match term.class {
+            Class::Bool | Class::Integer => base.ends_with("int"),
+            Class::Decimal => base == "decimal",
+            Class::Float => base == "double" && column.compared == Some(PLAIN),
+            Class::Time => base == "time",
+            Class::Bytes => base == "varbinary" || base.ends_with("blob"),
+            _ => is_date && detail.is_empty(),
+        };
+        let sql = match term.class {
+            _ if is_alike => return term,
+            _ if is_date && detail == AS_NULL => {
+                format!("IF({}, NULL, {own})", column.is_null.replace(PLAIN, &own))
+            }
+            Class::Text | Class::Enum if !detail.is_empty() => format!(
+                "REPLACE(CONVERT({own} USING utf8mb4) COLLATE {}, _utf8mb4 x'00', '{NUL_SUBSTITUTE}')",
+                self.collation
+            ),
+            class => {
+                let to = if class == Class::Bytes {
+                    "BINARY"
+                } else {
+                    "CHAR"
+                };
+                let sql = format!("CAST({} AS {to})", column.selected.replace(PLAIN, &own));
+                let converted = Some(Box::new(column.clone()));
+                return Term {
+                    converted,
+                    ..Term::new(sql, Class::Other)
+                };
+            }
+        };
+        Term {
+            sql,
+            source: Source::Computed,
+            ..term
+        }
+    }
+
+    /// The plain name and the detail of the form, if [`Translator::as_stored`] hides a column from
+    /// its indexes.
+    fn wrapped(&self, expression: &Expression) -> Option<(String, String)> {
+        let (relation, layout, position) = self.stored(expression)?;
+        let (_, detail) = form(self.layouts.adopted_column(layout.table.id, position)?);
+        let name = backquoted(&layout.table.columns[position].name);
+        (!detail.is_empty()).then(|| (format!("r{}.{name}", relation.0), detail.to_owned()))
+    }
+
+    /// For a condition on such a column, returns a weaker condition that an index can serve.
+    pub(super) fn index_search(&mut self, condition: &Expression) -> Result<Option<String>> {
+        let (operand, symbol, list) = match (&condition.kind, condition.as_binary_call()) {
+            (
+                Kind::InList {
+                    operand,
+                    list,
+                    negated: false,
+                    ..
+                },
+                _,
+            ) => (&**operand, "IN", &list[..]),
+            (_, Some((function, left, right))) => match function.operator {
+                Some("=") if is_fixed(left) => (right, "=", from_ref(left)),
+                Some(symbol @ ("=" | "<" | "<=" | ">" | ">=")) => (left, symbol, from_ref(right)),
+                _ => return Ok(None),
+            },
+            _ => return Ok(None),
+        };
+        let Some((own, detail)) = self.wrapped(operand) else {
+            return Ok(None);
+        };
+        let is_date = detail == AS_NULL;
+        if list.is_empty() || !(is_date || matches!(symbol, "=" | "IN")) {
+            return Ok(None);
+        }
+        let charset = detail.split('_').next().unwrap_or_default();
+        let mut values = Vec::with_capacity(list.len());
+        for item in list {
+            values.push(match self.wrapped(item) {
+                Some((other, alike)) if alike == detail => other,
+                Some(_) => return refuse("a join of texts in different collations"),
+                None if !is_fixed(item) => return Ok(None),
+                None if is_date && item.ty.same_base(&operand.ty) => self.term(item)?.sql,
+                None => match self.evaluate(item)? {
+                    Value::Text(text) if holds(charset, &text) => {
+                        let value = self.placeholder(Value::Text(text), Type::Text);
+                        format!("CONVERT({value} USING {charset}) COLLATE {detail}")
+                    }
+                    _ => return Ok(None),
+                },
+            });
+        }
+        Ok(Some(format!("{own} {symbol} ({})", values.join(", "))))
+    }
+}
+
+/// Whether a text is certain to be stored unchanged in a character set.
+fn holds(charset: &str, text: &str) -> bool {
+    let bytes_max = match charset {
+        "utf8mb4" => 4,
+        "utf8" | "utf8mb3" => 3,
+        _ => 1,
+    };
+    !text.contains(NUL_SUBSTITUTE) && text.chars().all(|it| it.len_utf8() <= bytes_max)
+}

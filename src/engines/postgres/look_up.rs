@@ -1,0 +1,110 @@
+//! Looks up rows by lists of values in one round trip, outside of a transaction.
+
+use pyql_db_server::connection::{LOOK_UP_ROWS_MAX, LookUp, Result};
+use pyql_types::id::Index;
+use pyql_types::name::joined;
+use pyql_types::{Row, Type, Value};
+
+use crate::errors::RowFields;
+use crate::layout::{self, Form};
+use crate::pushdown::ReaderState;
+use crate::schema::array_type;
+use crate::session::Session;
+use crate::stored::{compared, listed, server_type};
+use crate::values::{Parameter, receive_row};
+
+/// Each search sees a state of its own, and reads its position, too. Returns `None` if one of these
+/// states lacks the entry `applied` or was edited, if there are many rows, or if the layout of a
+/// table does not allow its search.
+pub(super) async fn rows(
+    session: &mut Session,
+    all: &[LookUp<'_>],
+    applied: Index,
+) -> Result<Option<Vec<Vec<Row>>>> {
+    let tables = Vec::from_iter(all.iter().map(|it| &**it.table));
+    layout::load(session, tables).await?;
+    let statements: Option<Vec<_>> = all
+        .iter()
+        .map(|it| statement(&session.reader, *it))
+        .collect();
+    let Some(statements) = statements else {
+        return Ok(None);
+    };
+    for (sql, parameters) in statements {
+        session.queue(&sql, parameters).await?;
+    }
+    let results = session.send().await?;
+    let mut found = Vec::with_capacity(all.len());
+    for (LookUp { table, .. }, rows) in all.iter().zip(results) {
+        let position = rows
+            .first()
+            .map(|row| row.field::<i64>(table.columns.len()));
+        let is_current = position
+            .transpose()?
+            .is_some_and(|it| Index(it as u64) >= applied);
+        if !is_current || rows.len() >= LOOK_UP_ROWS_MAX {
+            return Ok(None);
+        }
+        let rows = rows.iter().map(|row| receive_row(row, table));
+        let mut rows: Vec<Row> = rows.collect::<Result<_>>()?;
+        // Without any match, the join returns NULLs. Real rows have a key.
+        rows.retain(|row| !row.iter().all(Value::is_null));
+        found.push(rows);
+    }
+    Ok(Some(found))
+}
+
+fn statement(reader: &ReaderState, search: LookUp<'_>) -> Option<(String, Vec<Parameter>)> {
+    let table = search.table;
+    let layout = &reader.layouts.get(&table.id)?.columns;
+    let only = match search.values {
+        [only] if !only.iter().any(Value::is_null) => Some(only),
+        _ => None,
+    };
+    let (mut terms, mut lists, mut parameters) = (Vec::new(), Vec::new(), Vec::new());
+    for (at, position) in search.positions.iter().enumerate() {
+        let (column, number) = (&table.columns[*position], at + 1);
+        // The value may be outside of the range of a smaller type.
+        let ty = &if column.ty.is_integer() {
+            Type::Int8
+        } else {
+            column.ty.without_modifier()
+        };
+        let value = if let Some(only) = only {
+            parameters.push(Parameter::value(&only[at], ty));
+            format!("${number}::{}", server_type(ty))
+        } else {
+            parameters.push(Parameter::column(search.values, at, ty));
+            // The subquery hides the length of the list, for which the server would plan each time.
+            lists.push(format!("(SELECT ${number}::{})", array_type(ty)));
+            listed(number, ty)
+        };
+        let stored = layout.get(&column.id).filter(|it| it.is_deterministic)?;
+        terms.push(match &stored.form {
+            Form::Same | Form::Cast => {
+                let own = stored.value("t.", &column.ty);
+                format!("{} = {}", compared(&own, ty), compared(&value, ty))
+            }
+            Form::Enum(name) => format!("t.{}::{name} = {value}::{name}", stored.name),
+            Form::Citext(_) | Form::Converted => return None,
+        });
+    }
+    let selected = table.columns.iter();
+    let selected = selected.map(|it| Some(layout.get(&it.id)?.value("t.", &it.ty)));
+    let mut rows = format!(
+        "SELECT {} FROM {} AS t WHERE {} LIMIT {LOOK_UP_ROWS_MAX}",
+        selected.collect::<Option<Vec<_>>>()?.join(", "),
+        table.qualified(),
+        terms.join(" AND ")
+    );
+    if only.is_none() {
+        let keys = joined((1..=lists.len()).map(|number| format!("k{number}")));
+        rows = format!(
+            "SELECT f.* FROM unnest({}) AS k ({keys}), LATERAL ({rows}) AS f LIMIT {LOOK_UP_ROWS_MAX}",
+            lists.join(", ")
+        );
+    }
+    let applied = reader.applied;
+    let sql = format!("SELECT r.*, p.* FROM ({applied}) AS p LEFT JOIN ({rows}) AS r ON true");
+    Some((sql, parameters))
+}

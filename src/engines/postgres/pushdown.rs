@@ -1,0 +1,176 @@
+//! A session that runs the queries of clients, in a mirror or in a source.
+
+use pyql_db_server::connection::LookUp;
+use pyql_db_server::query::{
+    Cancellation, Pipelined, Pushdown, PushdownQuery, QueryCall, QueryFailure, RowBatches, Started,
+};
+use pyql_engine::StorageError;
+use pyql_executor::dialect;
+use pyql_macros::boxed_async;
+use pyql_types::Row;
+use pyql_types::id::Index;
+
+use crate::layout::{self, Layouts};
+use crate::session::{FORMATS, Session};
+use crate::statements::Statements;
+use crate::{look_up, running, translate};
+
+/// The maximum number of prepared statements of a reader.
+const STATEMENTS_MAX: usize = 100;
+
+/// A reader cannot write, fails where a policy would hide rows, and has the server's own planner
+/// settings.
+const SETTINGS: &str = "SET application_name = 'pyql reader'; \
+    SET default_transaction_read_only = on; SET default_transaction_isolation = 'read committed'; \
+    SET row_security = off; RESET lock_timeout; RESET plan_cache_mode; RESET enable_seqscan; \
+    RESET enable_hashjoin; RESET enable_mergejoin; RESET jit";
+
+/// Ends the readers for whose lock on a table another session of pyql waits. Later readers queue
+/// behind that session. A cancel request would neither end a snapshot nor reach a blocked cursor.
+const END_BLOCKING: &str = "
+WITH own AS MATERIALIZED (SELECT pid, application_name, wait_event, state FROM pg_stat_activity
+    WHERE datname = current_database() AND usename = session_user)
+SELECT pg_terminate_backend(pid) FROM own WHERE application_name = 'pyql reader' AND pid IN (
+    SELECT unnest(pg_blocking_pids(pid)) FROM own
+    WHERE application_name = 'pyql' AND (wait_event = 'relation' OR state IS NULL))";
+
+/// What a session needs after [`Session::become_reader`].
+#[derive(Default)]
+pub(super) struct ReaderState {
+    /// The query for the applied index, which has no row if another program has written.
+    pub(super) applied: &'static str,
+    pub(super) layouts: Layouts,
+    /// That of the query which was translated last.
+    pub(super) scope: QueryScope,
+    /// The [`QueryScope::settings`] that the session has.
+    settings: Vec<String>,
+}
+
+/// The terms on which a translated query runs.
+#[derive(Default)]
+pub(super) struct QueryScope {
+    /// A larger row is not decoded, which would take several times its size.
+    pub(super) row_bytes: Option<usize>,
+    /// Each as `name = value`. [`Session::switch_settings`] must be able to undo them.
+    pub(super) settings: Vec<String>,
+    /// Whether an index may match only if the server plans with the values of the parameters.
+    pub(super) needs_custom_plan: bool,
+}
+
+impl Session {
+    /// Makes the session read-only for good. See [`ReaderState::applied`] for the argument.
+    pub(super) async fn become_reader(
+        &mut self,
+        applied: &'static str,
+    ) -> Result<(), StorageError> {
+        self.reader.applied = applied;
+        self.statements = Statements::new(STATEMENTS_MAX);
+        self.run(SETTINGS).await?;
+        // Without it, the server notices a closed connection only when it sends rows.
+        let sql = "SET client_connection_check_interval = '1s'";
+        if self.version() >= 14
+            && let Err(error) = self.run(sql).await
+        {
+            tracing::debug!(%error, "PostgreSQL cannot watch the connection during a query");
+        }
+        Ok(())
+    }
+
+    /// Forgets all that a schema change may have outdated.
+    pub(super) fn forget_tables(&mut self) {
+        self.reader.layouts.clear();
+        self.forget_statements();
+    }
+
+    /// Returns the statements, if any, that the caller must run for the settings of the scope.
+    pub(super) fn switch_settings(&mut self) -> Option<String> {
+        let reader = &mut self.reader;
+        if reader.settings == reader.scope.settings {
+            return None;
+        }
+        reader.settings.clone_from(&reader.scope.settings);
+        let mut sql = FORMATS.to_owned();
+        if self.limits_files {
+            sql += "RESET temp_file_limit;";
+        }
+        sql.extend(reader.settings.iter().map(|it| format!("SET {it};")));
+        Some(sql)
+    }
+
+    /// Undoes the settings that the last query has left.
+    pub(super) async fn restore_settings(&mut self) -> Result<(), StorageError> {
+        self.reader.scope.settings.clear();
+        match self.switch_settings() {
+            Some(sql) => self.write(&sql).await.map(drop),
+            None => Ok(()),
+        }
+    }
+}
+
+#[boxed_async]
+impl Pushdown for Session {
+    async fn translate(&mut self, call: QueryCall<'_>) -> Result<PushdownQuery, QueryFailure> {
+        let ids = dialect::tables(call.query);
+        let tables = Vec::from_iter(ids.iter().filter_map(|id| Some(&**call.schema.table(*id)?)));
+        layout::load(self, tables).await?;
+        let mut layouts = ids.iter().filter_map(|id| self.reader.layouts.get(id));
+        let needs_custom_plan = layouts.any(|it| it.has_special_index);
+        let limits = &call.context.limits;
+        let kib = (limits.temporary_bytes() >> 10).min(i32::MAX as u64);
+        self.reader.scope = QueryScope {
+            row_bytes: Some(limits.statement_bytes()),
+            settings: Vec::from_iter(
+                self.limits_files
+                    .then(|| format!("temp_file_limit = {kib}")),
+            ),
+            needs_custom_plan,
+        };
+        Ok(translate::translate(
+            call,
+            self.version(),
+            &self.reader.layouts,
+        )?)
+    }
+
+    async fn run<'a>(
+        &'a mut self,
+        query: &'a PushdownQuery,
+    ) -> Result<RowBatches<'a>, QueryFailure> {
+        running::in_snapshot(self, query).await
+    }
+
+    fn cancellation(&self) -> Box<dyn Cancellation> {
+        self.connection.cancellation()
+    }
+
+    fn pipelined(&mut self) -> Option<&mut dyn Pipelined> {
+        Some(self)
+    }
+
+    async fn end_blocking_readers(&mut self) -> Result<(), StorageError> {
+        self.fetch(END_BLOCKING, Vec::new()).await.map(drop)
+    }
+}
+
+#[boxed_async]
+impl Pipelined for Session {
+    async fn run_checked<'a>(
+        &'a mut self,
+        query: &'a PushdownQuery,
+    ) -> Result<Started<'a>, QueryFailure> {
+        running::checked(self, query).await
+    }
+
+    async fn applied(&mut self) -> Result<Index, StorageError> {
+        let sql = self.reader.applied;
+        running::applied_in(&self.fetch(sql, Vec::new()).await?)
+    }
+
+    async fn look_up(
+        &mut self,
+        all: &[LookUp<'_>],
+        applied: Index,
+    ) -> Result<Option<Vec<Vec<Row>>>, StorageError> {
+        look_up::rows(self, all, applied).await
+    }
+}

@@ -1,0 +1,361 @@
+//! Translates expressions, and finds the conditions that an index can serve.
+
+use pyql_expression::coerce::is_relabel;
+use pyql_expression::evaluate::{evaluate, is_evaluable, walk};
+use pyql_expression::expression::{Aggregate, Expression, ExpressionKind as Kind};
+use pyql_expression::function::Intrinsic;
+use pyql_expression::query::{Body, RelationId};
+use pyql_expression::visit;
+use pyql_plan::point::{comparable, is_fixed};
+use pyql_plan::pushdown::add_terms;
+use pyql_source::layout::PLAIN;
+use pyql_types::fetch::Comparison;
+use pyql_types::{Type, Value};
+
+use super::FUNCTION;
+use super::select::{Term, Translated, Translator, refuse};
+use crate::values::{ENCODED, literal};
+
+/// The relation whose columns are the arguments of a [`Computation`].
+pub(super) const ARGUMENTS: RelationId = RelationId(0);
+
+/// An expression that SQLite hands to pyql's evaluator.
+pub(super) struct Computation {
+    pub(super) expression: Expression,
+    pub(super) arguments: Vec<Term>,
+    pub(super) output: Output,
+}
+
+/// The form in which SQLite gets a value, unless its type [is native](is_native).
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Output {
+    Value,
+    /// Bytes that compare as the values do.
+    Key,
+    /// The key followed by the value, for `min` and `max`.
+    SortedValue,
+}
+
+/// Whether computed values of this type are SQLite's integers.
+pub(super) fn is_native(ty: &Type) -> bool {
+    matches!(ty, Type::Bool | Type::Int2 | Type::Int4 | Type::Int8)
+}
+
+/// Whether SQLite has the values as numbers, whether they are stored or computed.
+fn is_integer(ty: &Type) -> bool {
+    is_native(ty) && *ty != Type::Bool
+}
+
+/// Whether the term is a column that SQLite stores as text.
+fn is_plain_text(term: &Term) -> bool {
+    matches!(term.ty, Type::Text | Type::Varchar(_)) && term.compared == Some(PLAIN)
+}
+
+/// The term for SQL that returns an integer, or else a value in the form [`ENCODED`].
+fn computed(sql: String, ty: &Type) -> Term {
+    Term {
+        name: sql,
+        form: ENCODED.to_owned(),
+        compared: None,
+        ..Term::plain("", ty.clone())
+    }
+}
+
+/// Whether only SQLite can supply the value.
+fn is_supplied(expression: &Expression) -> bool {
+    visit::subquery(expression).is_some()
+        || matches!(
+            expression.kind,
+            Kind::Column { .. } | Kind::Aggregate(_) | Kind::Grouping(_)
+        )
+}
+
+impl Translator<'_> {
+    /// The value of an expression, if it is the same for all rows and does not fail.
+    pub(super) fn fixed(&self, expression: &Expression) -> Option<Value> {
+        let value = || evaluate(expression, self.call.parameters, self.call.context).ok();
+        is_fixed(expression).then(value)?
+    }
+
+    /// Translates an expression. A truth value becomes 0 or 1, however it is stored.
+    pub(super) fn term(&mut self, expression: &Expression) -> Translated<Term> {
+        self.term_as(expression, Output::Value)
+    }
+
+    pub(super) fn term_as(&mut self, expression: &Expression, output: Output) -> Translated<Term> {
+        let ty = &expression.ty;
+        let is_ready = is_integer(ty) || (output == Output::Value && *ty != Type::Bool);
+        if is_ready && is_supplied(expression) {
+            return self.supplied(expression);
+        }
+        let (mut own, mut arguments) = (expression.clone(), Vec::new());
+        self.extract(&mut own, &mut arguments)?;
+        if !is_evaluable(&own) {
+            return refuse("a window or a function that returns a set");
+        }
+        let list: String = arguments
+            .iter()
+            .flat_map(|it| [", ", it.name.as_str()])
+            .collect();
+        let sql = format!("{FUNCTION}({}{list})", self.computations.len());
+        self.computations.push(Computation {
+            expression: own,
+            arguments,
+            output,
+        });
+        Ok(computed(sql, ty))
+    }
+
+    /// Replaces the parts that SQLite supplies by columns of [`ARGUMENTS`].
+    fn extract(
+        &mut self,
+        expression: &mut Expression,
+        arguments: &mut Vec<Term>,
+    ) -> Translated<()> {
+        if is_supplied(expression) {
+            arguments.push(self.supplied(expression)?);
+            *expression = Expression::column(ARGUMENTS, arguments.len() - 1, expression.ty.clone());
+            return Ok(());
+        }
+        let mut outcome = Ok(());
+        walk::each_child(expression, &mut |part| {
+            if outcome.is_ok() {
+                outcome = self.extract(part, arguments);
+            }
+        });
+        outcome
+    }
+
+    fn supplied(&mut self, expression: &Expression) -> Translated<Term> {
+        self.has_subquery |= visit::subquery(expression).is_some();
+        let not = |negated: &bool| if *negated { "NOT " } else { "" };
+        let sql = match &expression.kind {
+            Kind::Column { .. } => {
+                let column = self.column(expression).cloned();
+                return column
+                    .map_or_else(|| refuse("a column that the replica does not store"), Ok);
+            }
+            Kind::Aggregate(call) => self.aggregate(call)?,
+            Kind::Exists { query, negated } => {
+                format!(
+                    "({}EXISTS ({}))",
+                    not(negated),
+                    self.query(query, Output::Value)?.0
+                )
+            }
+            Kind::Scalar(query) => {
+                // SQLite would take the first of several rows instead of failing.
+                let has_one_row = self.row_count(query.limit.as_ref())? == Some(1)
+                    || matches!(&query.body, Body::Select(it) if it.grouped && it.group_by.is_empty());
+                let (sql, mut columns) = self.query(query, Output::Value)?;
+                return match columns.pop().filter(|_| has_one_row) {
+                    Some(column) => Ok(Term {
+                        name: format!("({sql})"),
+                        ..column
+                    }),
+                    None => refuse("a subquery that may return several rows"),
+                };
+            }
+            Kind::AnyQuery {
+                operands,
+                query,
+                operators,
+                all,
+            } => {
+                let symbol = Some(if *all { "<>" } else { "=" });
+                let key = match (&operands[..], &query.columns[..], &operators[..]) {
+                    ([operand], [column], [equal])
+                        if equal.operator == symbol && is_alike(&operand.ty, &column.ty) =>
+                    {
+                        self.term_as(operand, Output::Key)?.name
+                    }
+                    _ => return refuse("ANY or ALL of this form"),
+                };
+                format!(
+                    "({key} {}IN ({}))",
+                    not(all),
+                    self.query(query, Output::Key)?.0
+                )
+            }
+            _ => return refuse("ARRAY over a subquery, or GROUPING"),
+        };
+        Ok(computed(sql, &expression.ty))
+    }
+
+    fn aggregate(&mut self, call: &Aggregate) -> Translated {
+        let function = &call.function;
+        let (name, argument) = match (function.intrinsic, &call.arguments[..]) {
+            (Some(Intrinsic::Count), []) => ("count", "*".to_owned()),
+            (Some(Intrinsic::Count), [only]) if call.distinct => ("count", self.sort_key(only)?),
+            (Some(Intrinsic::Count), [only]) => ("count", self.term(only)?.name),
+            (Some(Intrinsic::Sum), [only]) if is_integer(&only.ty) => {
+                ("sum", self.term(only)?.name)
+            }
+            (Some(Intrinsic::Min), [only]) => {
+                ("min", self.term_as(only, Output::SortedValue)?.name)
+            }
+            (Some(Intrinsic::Max), [only]) => {
+                ("max", self.term_as(only, Output::SortedValue)?.name)
+            }
+            _ => return refuse(&format!("aggregate {}", function.name)),
+        };
+        let distinct = if call.distinct { "DISTINCT " } else { "" };
+        let mut sql = format!("{name}({distinct}{argument})");
+        if let Some(filter) = &call.filter {
+            sql += &format!(" FILTER (WHERE {})", self.term(filter)?.name);
+        }
+        Ok(sql)
+    }
+
+    /// The term of a column, also behind a cast that keeps its values.
+    fn column(&self, expression: &Expression) -> Option<&Term> {
+        match &expression.kind {
+            Kind::Column { relation, column } => self.relations.get(relation)?.get(*column),
+            Kind::Cast { operand, .. } if is_relabel(&operand.ty, &expression.ty) => {
+                self.column(operand)
+            }
+            _ => None,
+        }
+    }
+
+    /// The SQL by which rows are sorted or grouped.
+    pub(super) fn sort_key(&mut self, expression: &Expression) -> Translated {
+        if let Some(column) = self.column(expression).filter(|it| is_plain_text(it)) {
+            return Ok(format!("{} COLLATE BINARY", column.name));
+        }
+        if matches!(expression.ty, Type::Char(None)) {
+            return refuse("comparing values of type bpchar");
+        }
+        Ok(self.term_as(expression, Output::Key)?.name)
+    }
+
+    /// Translates WHERE or ON.
+    pub(super) fn condition(&mut self, all: &Expression) -> Translated {
+        let (mut terms, mut parts) = (Vec::new(), Vec::new());
+        add_terms(all, &mut terms);
+        for term in terms {
+            match (self.search(term), term.as_binary_call()) {
+                (Some((sql, true)), _) => parts.push(sql),
+                (Some((sql, false)), _) => parts.extend([sql, self.term(term)?.name]),
+                // SQLite would compare all pairs of rows, where a node has a hash join.
+                (None, Some((function, left, right)))
+                    if function.operator == Some("=")
+                        && walk::names_outside(left)
+                        && walk::names_outside(right) =>
+                {
+                    return refuse("a join on computed or converted values");
+                }
+                _ if matches!(term.kind, Kind::AnyQuery { .. }) => {
+                    parts.push(self.supplied(term)?.name)
+                }
+                _ => parts.push(self.term(term)?.name),
+            }
+        }
+        Ok(parts.join(" AND "))
+    }
+
+    /// Returns a condition on stored values that holds at least where the given one does, and
+    /// whether it holds only there.
+    fn search(&self, condition: &Expression) -> Option<(String, bool)> {
+        match &condition.kind {
+            Kind::IsNull {
+                operand,
+                negated: false,
+            } if !operand.ty.is_record() => {
+                Some((format!("{} IS NULL", self.column(operand)?.name), true))
+            }
+            Kind::Or(terms) => {
+                let all = terms.iter().map(|it| Some(self.search(it)?.0));
+                Some((
+                    format!("({})", all.collect::<Option<Vec<_>>>()?.join(" OR ")),
+                    false,
+                ))
+            }
+            Kind::InList {
+                operand,
+                list,
+                negated: false,
+                ..
+            } => {
+                let column = self.column(operand)?;
+                let list = list.iter().map(|it| self.compared_with(column, it));
+                among(column, list.collect::<Option<_>>()?)
+            }
+            Kind::AnyArray {
+                operand,
+                array,
+                operator,
+                all: false,
+            } if operator.operator == Some("=") => {
+                let column = self
+                    .column(operand)
+                    .filter(|it| is_alike(&it.ty, array.ty.element()))?;
+                let Value::Array(array) = self.fixed(array)? else {
+                    return None;
+                };
+                among(
+                    column,
+                    array
+                        .values
+                        .iter()
+                        .map(|it| literal(column, it))
+                        .collect::<Option<_>>()?,
+                )
+            }
+            _ => {
+                let (function, left, right) = condition.as_binary_call()?;
+                let comparison = Comparison::of(function.operator?)?;
+                self.comparison(left, comparison, right)
+                    .or_else(|| self.comparison(right, comparison.mirrored(), left))
+            }
+        }
+    }
+
+    fn comparison(
+        &self,
+        left: &Expression,
+        comparison: Comparison,
+        right: &Expression,
+    ) -> Option<(String, bool)> {
+        let column = self.column(left)?;
+        let other = self.compared_with(column, right)?;
+        let collation = match comparison {
+            Comparison::Equal if is_searchable(column) => "",
+            _ if is_integer(&column.ty) => "",
+            _ if is_plain_text(column) => " COLLATE BINARY",
+            _ => return None,
+        };
+        let sql = format!(
+            "{}{collation} {} {other}",
+            column.name,
+            comparison.operator()
+        );
+        Some((sql, is_integer(&column.ty)))
+    }
+
+    /// The SQL of a constant or another column, in the form in which `column` is stored.
+    fn compared_with(&self, column: &Term, other: &Expression) -> Option<String> {
+        match self.column(other) {
+            _ if !is_alike(&column.ty, &other.ty) => None,
+            Some(other) => {
+                (is_integer(&other.ty) || is_plain_text(other)).then(|| other.name.clone())
+            }
+            None => literal(column, &self.fixed(other)?),
+        }
+    }
+}
+
+/// Whether equal values of two types have equal keys.
+fn is_alike(one: &Type, other: &Type) -> bool {
+    comparable(one, other) && !matches!(one, Type::Char(_))
+}
+
+/// Whether equal values are stored alike.
+fn is_searchable(column: &Term) -> bool {
+    is_integer(&column.ty) || (column.compared == Some(PLAIN) && !column.ty.is_citext())
+}
+
+fn among(column: &Term, list: Vec<String>) -> Option<(String, bool)> {
+    let sql = format!("{} IN ({})", column.name, list.join(", "));
+    is_searchable(column).then_some((sql, is_integer(&column.ty)))
+}
