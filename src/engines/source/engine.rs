@@ -1,5 +1,6 @@
 //! The traits that an engine implements for a source.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_base::runtime::Runtime;
@@ -51,6 +52,9 @@ pub trait Engine: Send + Sync {
     ) -> Result<(Box<dyn Connection>, Position)>;
 
     /// Sends the committed changes after a position, until that fails or nobody receives them.
+    ///
+    /// It reads from [`Following::start`], and sends only [`Event::Begin`] and [`Event::Reached`] for the
+    /// transactions before the position.
     async fn stream(
         &self,
         following: &Following,
@@ -70,8 +74,15 @@ pub struct StreamLink {
 /// What an engine reads from the change stream, in commit order.
 #[derive(Debug)]
 pub enum Event {
-    /// A transaction begins. It lies before each position whose offset is higher than this one.
-    Begin(u64),
+    /// A transaction begins.
+    Begin {
+        /// The transaction lies before each position whose offset is higher.
+        offset: u64,
+        /// See [`pyql_engine::source::message::Landmark::stamp`].
+        stamp: u64,
+    },
+    /// The open transaction has written the [heartbeat](crate::capture) with this number.
+    Heartbeat(u64),
     /// Some of the rows that the open transaction has changed.
     Changes(Vec<Change>),
     /// The open transaction may have changed definitions.
@@ -308,6 +319,18 @@ pub trait Capture: Send {
         Ok(false)
     }
 
+    /// Returns the facts that stay the same while the stream is complete, each under the sentence that
+    /// reports its change. A fact is empty if it does not hold yet.
+    async fn capture_facts(&mut self) -> Result<BTreeMap<String, String>> {
+        Ok(BTreeMap::new())
+    }
+
+    /// Repeats the checks of [`Catalog::examine`] on the settings that the stream needs, as far as
+    /// the stream would not fail by itself.
+    async fn stream_obstacles(&mut self) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
     /// Undoes [`Capture::start_capture`], so that the server keeps no log for pyql.
     async fn stop_capture(&mut self) -> Result<()>;
 
@@ -316,6 +339,12 @@ pub trait Capture: Send {
 
     /// See [`pyql_engine::source::message::Poll::retained_bytes`].
     async fn retained_bytes(&mut self) -> Result<Option<u64>>;
+
+    /// The part of [`Capture::retained_bytes`] that the data cluster has not followed yet. The server
+    /// keeps the rest for transactions that are still open.
+    async fn backlog_bytes(&mut self) -> Result<u64> {
+        Ok(0)
+    }
 }
 
 impl SchemaStep<'_> {

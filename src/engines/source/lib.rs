@@ -4,7 +4,7 @@
 //! The leader drives every step with a [message](pyql_engine::source::message), which the [`service`] carries out:
 //! - [`import`] finds out which of its definitions a data cluster accepts;
 //! - `snapshot` reads tables at a known position of the change stream, and [`compare`] sums them up;
-//! - `stream` cuts the change stream into pages;
+//! - `stream` cuts the change stream into pages, and [`capture`] checks that it is complete;
 //! - `switch` closes and opens the write fence, which refuses the writes of other programs;
 //! - `in_place` makes the tables a replica while the write fence is closed.
 //!
@@ -12,6 +12,7 @@
 //!
 //! This crate never decides which side accepts writes, and knows nothing of nodes or the log.
 
+pub mod capture;
 pub mod compare;
 pub mod engine;
 pub mod import;

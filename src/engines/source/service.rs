@@ -10,12 +10,13 @@ use pyql_db_server::connection::Server;
 use pyql_engine::StorageError;
 use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::source::message::{
-    Poll, SnapshotStep, SourceAnswer, SourceError, SourceRequest, SwitchStep,
+    SnapshotStep, SourceAnswer, SourceError, SourceRequest, SwitchStep,
 };
 use pyql_plan::Planner;
 use pyql_types::id::ClusterId;
 use tokio::sync::Mutex;
 
+use crate::capture;
 use crate::engine::{Connection, Engine};
 use crate::in_place::{self, InPlace};
 use crate::ownership;
@@ -217,11 +218,7 @@ impl SourceService {
                 self.may_repair.store(true, Ordering::Relaxed);
                 SourceAnswer::Done
             }
-            SourceRequest::Poll => SourceAnswer::Polled(Poll {
-                fingerprint: connection.fingerprint().await?,
-                retained_bytes: connection.retained_bytes().await?,
-                is_capture_impaired: connection.is_capture_impaired().await?,
-            }),
+            SourceRequest::Poll => SourceAnswer::Polled(capture::poll(connection).await?),
             SourceRequest::Marker => SourceAnswer::Position(connection.marker().await?),
             SourceRequest::Counters(counters) => {
                 SourceAnswer::Counters(connection.counters(&counters).await?)
@@ -298,15 +295,7 @@ impl SourceService {
         {
             return self.release(&SequenceValues::default()).await;
         }
-        if let Some(bytes) = connection.retained_bytes().await?
-            && bytes > self.retained_bytes_max
-        {
-            tracing::error!(
-                bytes,
-                "the source keeps too much of its log for pyql; it is given up, and all tables will be imported again"
-            );
-            connection.stop_capture().await?;
-        }
+        capture::limit_backlog(&mut *connection, self.retained_bytes_max).await?;
         self.keep(connection);
         Ok(())
     }

@@ -5,6 +5,7 @@
 //! | `source` | named entries, each a number and bytes: the claim, the log position, the schema |
 //! | `guard` | whether the write fence is closed, and the owner's switch that lets writes through anyway |
 //! | `edits` | a mark of each session that has written in that way |
+//! | `heartbeat` | a counter that passes through the change stream, see [`crate::capture`] |
 //! | `source_outcomes` | the outcomes of recent log entries |
 //! | `source_rows` | the rows of tables without a key, with the keys that the data cluster gives them |
 
@@ -33,9 +34,14 @@ pub(crate) mod entry {
     pub(crate) const SHAPES: &str = "shapes";
     /// The other replicas of the data cluster, which may have writes that the source lacks.
     pub(crate) const REPLICAS: &str = "replicas";
+    /// Exists while changes are captured, and has the facts that this relies on.
+    pub(crate) const CAPTURE: &str = "capture";
     /// The progress of a schema change that is not transactional.
     pub(crate) const JOURNAL: &str = "journal";
 }
+
+/// The table that only a source with a change stream gets.
+pub const HEARTBEAT: &str = "heartbeat";
 
 /// The tables, in the order in which they can be dropped.
 const TABLES: [&str; 5] = ["source_rows", "source_outcomes", "edits", "guard", "source"];
@@ -123,7 +129,7 @@ pub(crate) async fn create(
 
 /// Drops pyql's own tables, except for the one with the database's identity.
 pub async fn drop_all(connection: &mut dyn Queries) -> Result<()> {
-    for name in TABLES {
+    for name in [HEARTBEAT].into_iter().chain(TABLES) {
         let sql = format!("DROP TABLE IF EXISTS {}", connection.syntax().own(name));
         connection.run(&sql).await?;
     }

@@ -15,6 +15,7 @@ use pyql_engine::position::LogPosition;
 use pyql_engine::source::message::{Counter, KeylessChange, SourceAnswer, SourceError, SwitchStep};
 use pyql_types::id::{SchemaVersion, Term};
 
+use crate::capture;
 use crate::engine::{Connection, Engine};
 use crate::in_place;
 use crate::keyless;
@@ -70,9 +71,9 @@ impl Switch<'_> {
             SwitchStep::StartCapture(schema) => {
                 let statements = self.connection.capture_preparation(&schema).await?;
                 run_each(self.connection, &statements, self.runtime).await?;
-                self.connection.start_capture(&schema).await?;
+                capture::start(self.connection, &schema).await?;
             }
-            SwitchStep::StopCapture => self.connection.stop_capture().await?,
+            SwitchStep::StopCapture => capture::stop(self.connection).await?,
             SwitchStep::InstallFence(schema) => {
                 // Since the last cutback, the owner may have renamed a table out of the imported set.
                 let statements = self.connection.stray_triggers(&schema).await?;

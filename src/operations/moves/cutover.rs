@@ -274,6 +274,7 @@ impl Migration {
             return self.settle().await;
         }
         self.follower = None;
+        self.reset_lag();
         let mut work = Work::begin(&self.site).await?;
         work.drop_progress_table().await?;
         Box::pin(self.adjust_native_mode(&mut work.statements)).await?;

@@ -42,6 +42,9 @@ const COUNTERS_PAUSE: Duration = Duration::from_secs(2);
 /// The interval at which unchanged replicas that did not qualify for native mode are examined again.
 const EXAMINE_EVERY: Duration = Duration::from_secs(60);
 
+/// The interval at which the lag is shown anew, also while a step is stuck.
+const LAG_PAUSE: Duration = Duration::from_millis(250);
+
 /// Starts the driver of a data cluster's term, unless it has one.
 pub(crate) fn start(services: &GroupServices) {
     let (Ok(manager), Ok(site)) = (services.manager(), Site::of(services)) else {
@@ -83,22 +86,49 @@ impl Driver {
         let runtime = self.migration.site.cluster.runtime.clone();
         loop {
             let interrupted = manager.source.interruption.notified();
+            let mut showing = std::pin::pin!(self.show_lag());
             let pause = if !orders.is_empty() {
                 None
             } else {
                 tokio::select! {
                     biased;
                     () = interrupted => None,
+                    () = &mut showing => None,
                     pause = Box::pin(self.step_or_recover()) => pause,
                 }
             };
             let received = match pause {
                 Some(Duration::ZERO) => orders.try_recv().ok(),
-                Some(pause) => runtime.timeout(pause, orders.recv()).await.ok().flatten(),
+                Some(pause) => tokio::select! {
+                    biased;
+                    () = &mut showing => None,
+                    received = runtime.timeout(pause, orders.recv()) => received.ok().flatten(),
+                },
                 None => orders.recv().await,
             };
             if let Some((order, reply)) = received.filter(|(_, reply)| !reply.is_closed()) {
-                Box::pin(self.take(order, reply)).await;
+                tokio::select! {
+                    biased;
+                    () = &mut showing => {}
+                    () = Box::pin(self.take(order, reply)) => {}
+                }
+            }
+        }
+    }
+
+    /// Keeps the lag in the status up to date, for as long as it is polled.
+    fn show_lag(&self) -> impl Future<Output = ()> + use<> {
+        let Migration {
+            site, manager, lag, ..
+        } = &self.migration;
+        let (site, manager, lag) = (site.clone(), manager.clone(), lag.clone());
+        async move {
+            let runtime = &site.cluster.runtime;
+            loop {
+                let is_followed = site.source().is_ok_and(|it| it.phase == Phase::Following);
+                let seconds = lag.lock().seconds(runtime.now());
+                manager.source.status.lock().lag_seconds = seconds.filter(|_| is_followed);
+                runtime.sleep(LAG_PAUSE).await;
             }
         }
     }
@@ -107,12 +137,7 @@ impl Driver {
     async fn step_or_recover(&mut self) -> Option<Duration> {
         let source = self.migration.site.source().ok()?;
         let stepped = self.step(&source).await;
-        let lag = self
-            .migration
-            .lag
-            .seconds(self.migration.now(), stepped.is_err());
-        let manager = self.migration.manager.clone();
-        manager.source.status.lock().lag_seconds = lag.filter(|_| source.phase == Phase::Following);
+        self.migration.lag.lock().is_failing = stepped.is_err();
         match stepped {
             Ok(pause) => {
                 if std::mem::take(&mut self.failures) > 0 {

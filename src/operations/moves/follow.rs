@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use pyql_engine::source::message::{Following, Page, PageRequest, Position, SourceError};
+use pyql_engine::source::message::{Following, Landmark, Page, PageRequest, Position, SourceError};
 use pyql_introspection::definitions::Definitions;
 use pyql_source::layout::stores_rows;
 
@@ -19,7 +19,9 @@ pub(crate) struct Follower {
     links: Vec<Link>,
     /// The position after the last page. No change lies between it and the one that was last stored.
     pub(crate) reached: Position,
-    /// The offset that the log has.
+    /// The last transaction before that position.
+    pub(crate) landmark: Option<Landmark>,
+    /// See [`Work::logged_offset`].
     pub(crate) logged: u64,
     /// Whether definitions may have changed.
     pub(crate) saw_definitions: bool,
@@ -27,7 +29,8 @@ pub(crate) struct Follower {
 }
 
 impl Follower {
-    /// Opens the stream for the loaded tables, from their position.
+    /// Opens the stream for the loaded tables, from their position. Fails if the server has another
+    /// history than they have.
     pub(crate) async fn open(
         agent: &Agent,
         work: &Work,
@@ -45,22 +48,42 @@ impl Follower {
         let tables = BTreeSet::from_iter(loaded.copied());
         let mut links = Link::all(&schema, &definitions.cascades);
         links.retain(|it| tables.contains(&it.child));
-        Ok(Follower {
+        let landmark = work.progress.landmark;
+        let mut follower = Follower {
             agent: agent.clone(),
             stream: agent
                 .follow(Following {
                     schema,
                     tables,
                     from: from.clone(),
+                    landmark,
                 })
                 .await?,
             pages: 0,
             links,
-            reached: from,
+            reached: from.clone(),
+            landmark,
             logged: work.logged_offset(),
             saw_definitions: false,
             keyless: None,
-        })
+        };
+        while follower.read(Some(&from)).await?.end.is_none() {}
+        Ok(follower)
+    }
+
+    /// Records that the log has all that was read.
+    pub(crate) fn mark_logged(&mut self) {
+        self.logged = self.landmark.map_or(self.reached.offset, |it| it.offset);
+    }
+
+    /// Fails if the stream has brought a transaction that a snapshot at this position lacks. A server can
+    /// send a transaction just before it becomes visible.
+    pub(crate) fn check_snapshot(&self, position: &Position) -> Result<()> {
+        if self.landmark.is_some_and(|it| it.offset >= position.offset) {
+            let reason = "the snapshot is older than the change stream";
+            return Err(SourceError::Outdated(Vec::new(), reason.to_owned()).into());
+        }
+        Ok(())
     }
 
     /// Whether the stream has passed a position. Fails if that is one of another server.
@@ -78,7 +101,7 @@ impl Follower {
     pub(crate) async fn next(&mut self, until: Option<&Position>) -> Result<Option<Page>> {
         let page = self.read(until).await?;
         match page.end.filter(|_| page.changes.is_empty()) {
-            Some(end) => self.reach(end).map(|()| None),
+            Some(end) => self.reach(end, page.landmark).map(|()| None),
             None => Ok(Some(page)),
         }
     }
@@ -93,8 +116,8 @@ impl Follower {
         loop {
             apply(work, page.changes, &self.links, &mut self.keyless).await?;
             if let Some(end) = page.end {
-                self.reach(end)?;
-                work.advance_to(&self.reached)?;
+                self.reach(end, page.landmark)?;
+                work.advance_to(&self.reached, self.landmark)?;
                 return Ok(());
             }
             page = self.read(until).await?;
@@ -110,7 +133,7 @@ impl Follower {
                 self.logged = work.logged_offset();
             }
         }
-        work.advance_to(&self.reached)?;
+        work.advance_to(&self.reached, self.landmark)?;
         Ok(work)
     }
 
@@ -127,11 +150,11 @@ impl Follower {
         Ok(page)
     }
 
-    fn reach(&mut self, offset: u64) -> Result<()> {
+    fn reach(&mut self, offset: u64, landmark: Option<Landmark>) -> Result<()> {
         if offset < self.reached.offset {
             return Err(Failure::refused("the change stream goes backwards"));
         }
-        self.reached.offset = offset;
+        (self.reached.offset, self.landmark) = (offset, landmark);
         Ok(())
     }
 }

@@ -95,7 +95,7 @@ impl Migration {
         }
         work.commit().await?;
         if let Some(follower) = &mut follower {
-            follower.logged = follower.reached.offset;
+            follower.mark_logged();
         }
         (self.known, self.follower) = (Some(Arc::new(definitions)), follower);
         (self.doubts.tables, self.doubts.types) = (BTreeSet::new(), false);
@@ -159,6 +159,7 @@ impl Migration {
     ) -> Result<Work> {
         let mut snapshot = None;
         if !work.progress.unloaded.is_empty() || work.progress.position.is_none() {
+            self.show_activity(Some("waiting for open transactions, to take a snapshot"));
             agent
                 .switch(work.source.number, SwitchStep::StartCapture(work.schema()))
                 .await?;
@@ -180,7 +181,11 @@ impl Migration {
                 None => Follower::open(agent, &work, definitions).await?,
             };
             work = open.catch_up(work, &until).await?;
+            open.check_snapshot(&until)?;
             *follower = snapshot.is_none().then_some(open);
+        } else {
+            work.progress.landmark = None;
+            self.reset_lag();
         }
         if let Some(snapshot) = snapshot {
             work.progress.position = Some(until);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use pyql_base::error::ErrorFields;
 use pyql_base::runtime::Instant;
 use pyql_catalog::ReplicaState;
@@ -20,7 +21,7 @@ use crate::agent::Agent;
 use crate::counters;
 use crate::failure::{Failure, Result};
 use crate::follow::Follower;
-use crate::lag::Lag;
+use crate::lag::{Heartbeat, Lag};
 use crate::work::{Site, Work};
 
 /// The shortest interval at which the source's definitions and its lag are looked at.
@@ -48,10 +49,10 @@ pub(crate) struct Migration {
     pub(crate) report: Report,
     pub(crate) doubts: Doubts,
     pub(crate) follower: Option<Follower>,
-    pub(crate) lag: Lag,
+    /// Shared with the driver, which shows it while a step runs.
+    pub(crate) lag: Arc<Mutex<Lag>>,
     /// The number of the last cutover or cutback whose remaining steps this term has made in the source.
     pub(crate) settled: Option<u64>,
-    next_poll: Option<Instant>,
     next_log: Option<Instant>,
 }
 
@@ -73,9 +74,8 @@ impl Migration {
             report: Report::default(),
             doubts: Doubts::default(),
             follower: None,
-            lag: Lag::default(),
+            lag: Arc::default(),
             settled: None,
-            next_poll: None,
             next_log: None,
         }
     }
@@ -135,11 +135,19 @@ impl Migration {
 
     /// Takes the next changes of the source, and looks at it from time to time.
     pub(crate) async fn follow(&mut self) -> Result<()> {
+        let (due, has_missed, is_failing) = {
+            let lag = self.lag.lock();
+            (lag.due, lag.has_missed, lag.is_failing)
+        };
+        if has_missed {
+            // The error must stay until a heartbeat arrives.
+            return self.catch_up_fully().await.map(drop);
+        }
         let saw_definitions = self
             .follower
             .as_mut()
             .is_some_and(|it| std::mem::take(&mut it.saw_definitions));
-        if saw_definitions || self.next_poll.is_none_or(|it| it <= self.now()) {
+        if saw_definitions || is_failing || due.is_none_or(|it| it <= self.now()) {
             self.poll().await?;
         }
         if self.known.is_some() {
@@ -162,11 +170,14 @@ impl Migration {
                 )
                 .await?;
         }
-        if self.lag.needs_marker() {
-            let asked = self.now();
-            self.lag.expect(agent.marker().await?, asked);
-        }
-        self.next_poll = Some(began + POLL_PAUSE.max(self.now().since(began) * POLL_FACTOR));
+        let offset = agent.marker().await?.offset;
+        let mut lag = self.lag.lock();
+        lag.expect(Heartbeat {
+            number: polled.heartbeat.unwrap_or(0),
+            offset,
+            asked: began,
+        });
+        lag.due = Some(began + POLL_PAUSE.max(self.now().since(began) * POLL_FACTOR));
         Ok(())
     }
 
@@ -176,7 +187,8 @@ impl Migration {
             if let Some(follower) = &self.follower
                 && follower.has_reached(position)?
             {
-                return Ok(());
+                follower.check_snapshot(position)?;
+                return self.measure(follower);
             }
             self.advance(Some(position)).await?;
         }
@@ -231,7 +243,7 @@ impl Migration {
                 )
                 .into());
             }
-            work.advance_to(&follower.reached)?;
+            work.advance_to(&follower.reached, follower.landmark)?;
             if let Some(page) = page {
                 follower.write(&mut work, page, until).await?;
                 counters::continue_hidden_keys(&mut work);
@@ -241,11 +253,23 @@ impl Migration {
                 self.next_log = Some(self.now() + IDLE_LOG_PAUSE);
             }
             work.commit().await?;
-            follower.logged = follower.reached.offset;
+            follower.mark_logged();
         }
-        self.lag.reach(&follower.reached, self.now());
+        self.measure(&follower)?;
         self.follower = Some(follower);
         Ok(())
+    }
+
+    /// Updates the lag. Fails if the stream has left out a heartbeat.
+    fn measure(&self, follower: &Follower) -> Result<()> {
+        let heartbeat = follower.landmark.map_or(0, |it| it.heartbeat);
+        let mut lag = self.lag.lock();
+        Ok(lag.reach(follower.reached.offset, heartbeat, self.now())?)
+    }
+
+    /// Forgets the heartbeats, because the next stream begins after them.
+    pub(crate) fn reset_lag(&self) {
+        *self.lag.lock() = Lag::default();
     }
 
     /// Drops the unique index or foreign key for which the replicas have refused rows of the source, and

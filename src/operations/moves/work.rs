@@ -11,7 +11,7 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::source::Source;
 use pyql_dispatch::WriteExecutor;
 use pyql_endpoint::RowStream;
-use pyql_engine::source::message::{Position, Scope};
+use pyql_engine::source::message::{Landmark, Position, Scope};
 use pyql_expression::context::{Calling, Context};
 use pyql_manager::GroupServices;
 use pyql_parser::command::Isolation;
@@ -207,6 +207,9 @@ impl Scan {
 pub(crate) struct Progress {
     /// The position whose rows the loaded tables have; `None` if no table's rows can be trusted.
     pub(crate) position: Option<Position>,
+    /// The last transaction before the position. It is stored as a word among the unloaded tables,
+    /// which version 0.4.0 ignores, and drops when it moves the position.
+    pub(crate) landmark: Option<Landmark>,
     /// The last hidden key that a row of any table has got.
     pub(crate) last_key: i64,
     /// Whether the stream has brought any change.
@@ -218,13 +221,17 @@ pub(crate) struct Progress {
 impl Progress {
     fn row(&self) -> Row {
         let position = self.position.as_ref();
+        let unloaded = self.unloaded.iter().map(|it| it.0.to_string());
+        let landmark = self
+            .landmark
+            .map(|it| format!("{}/{}/{}", it.offset, it.stamp, it.heartbeat));
         vec![
             Value::Int(0),
             position.map_or(Value::Null, |it| Value::text(&*it.origin)),
             Value::Int(position.map_or(0, |it| it.offset.cast_signed())),
             Value::Int(self.last_key),
             Value::Bool(self.has_followed),
-            Value::text(Vec::from_iter(self.unloaded.iter().map(|it| it.0.to_string())).join(" ")),
+            Value::text(Vec::from_iter(unloaded.chain(landmark)).join(" ")),
         ]
     }
 
@@ -248,6 +255,7 @@ impl Progress {
                 }),
                 _ => None,
             },
+            landmark: unloaded.split(' ').find_map(parse_landmark),
             last_key: *last_key,
             has_followed: *has_followed,
             unloaded: unloaded
@@ -256,6 +264,15 @@ impl Progress {
                 .collect(),
         })
     }
+}
+
+fn parse_landmark(word: &str) -> Option<Landmark> {
+    let mut numbers = word.split('/').map_while(|it| it.parse::<u64>().ok());
+    Some(Landmark {
+        offset: numbers.next()?,
+        stamp: numbers.next()?,
+        heartbeat: numbers.next()?,
+    })
 }
 
 /// A transaction with the state of the source, whose changes it stores when it commits.
@@ -309,21 +326,28 @@ impl Work {
     }
 
     /// Moves the position forward along the change stream. Only a snapshot or a cutback sets it freely.
-    pub(crate) fn advance_to(&mut self, position: &Position) -> Result<()> {
+    pub(crate) fn advance_to(
+        &mut self,
+        position: &Position,
+        landmark: Option<Landmark>,
+    ) -> Result<()> {
         if let Some(current) = &self.progress.position {
             check_advance(current, position)?;
         }
         self.progress.position = Some(position.clone());
+        self.progress.landmark = landmark;
         Ok(())
     }
 
-    /// The offset that the log has.
+    /// The offset from which a stream would read, by the progress that the log has.
     pub(crate) fn logged_offset(&self) -> u64 {
-        let logged = self
-            .stored
-            .as_ref()
-            .and_then(|it| Progress::of(it).ok()?.position);
-        logged.map_or(0, |it| it.offset)
+        let logged = self.stored.as_ref().and_then(|it| Progress::of(it).ok());
+        let Progress {
+            position, landmark, ..
+        } = logged.unwrap_or_default();
+        position.map_or(0, |position| {
+            landmark.map_or(position.offset, |it| it.offset)
+        })
     }
 
     pub(crate) async fn create_progress_table(&mut self) -> Result<()> {

@@ -188,6 +188,10 @@ pub struct Poll {
     pub retained_bytes: Option<u64>,
     /// Whether a table needs [`SwitchStep::StartCapture`] again.
     pub is_capture_impaired: bool,
+    /// The number of the heartbeat that this poll has written; `None` if no changes are captured, or
+    /// if the agent runs version 0.4.0.
+    #[serde(default)]
+    pub heartbeat: Option<u64>,
 }
 
 /// A place between two transactions in the change stream.
@@ -197,6 +201,20 @@ pub struct Position {
     pub origin: String,
     /// The offset in the server's write-ahead log or binary log.
     pub offset: u64,
+}
+
+/// The last transaction that the change stream had before a position.
+///
+/// A server that was restored uses the same offsets for other transactions. So a stream reads this
+/// transaction again before it continues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
+pub struct Landmark {
+    /// The offset from which the server sends the transaction.
+    pub offset: u64,
+    /// What tells it from another transaction at that offset, such as the time of its commit.
+    pub stamp: u64,
+    /// The number of the last heartbeat up to this transaction; 0 before the first.
+    pub heartbeat: u64,
 }
 
 /// A sequence, which the source may know only as the counter of a table.
@@ -228,6 +246,9 @@ pub struct Following {
     pub tables: BTreeSet<TableId>,
     /// The position after which the stream starts.
     pub from: Position,
+    /// The last transaction before `from`; `None` just after a snapshot or a cutback.
+    #[serde(default)]
+    pub landmark: Option<Landmark>,
 }
 
 /// The parameters of [`SourceRequest::Changes`].
@@ -237,7 +258,7 @@ pub struct PageRequest {
     pub stream: u64,
     /// The number of earlier pages, so that a lost or repeated request is noticed.
     pub number: u64,
-    /// The offset that the log has. The server may forget what lies before it.
+    /// The offset from which a new stream would read. The server may forget what lies before it.
     pub logged: u64,
     /// The offset beyond which the page must not go.
     pub until: Option<u64>,
@@ -250,6 +271,9 @@ pub struct Page {
     pub changes: Vec<Change>,
     /// The offset after the last transaction; `None` if the page ends within one.
     pub end: Option<u64>,
+    /// The last transaction before `end`, if it is known.
+    #[serde(default)]
+    pub landmark: Option<Landmark>,
     /// Whether a statement was seen that may have changed definitions.
     pub saw_definitions: bool,
 }
@@ -312,6 +336,13 @@ impl SourceRequest {
                 | SourceRequest::Snapshot(_, SnapshotStep::Summarize(_) | SnapshotStep::List(..))
                 | SourceRequest::Switch(_, SwitchStep::NumberKeyless(_) | SwitchStep::Keyless(_))
         )
+    }
+}
+
+impl Following {
+    /// The offset from which the server's log is read.
+    pub fn start(&self) -> u64 {
+        self.landmark.map_or(self.from.offset, |it| it.offset)
     }
 }
 

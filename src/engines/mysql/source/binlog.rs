@@ -15,6 +15,7 @@ use pyql_base::runtime::Runtime;
 use pyql_engine::source::message::{Change, Following, SourceError};
 use pyql_source::engine::{Event, StreamLink};
 use pyql_types::id::TableId;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::capture::{FILE_BITS, HEARTBEAT, log_end, offset_of, read_log};
 use super::connection::SourceConnection;
@@ -72,13 +73,13 @@ pub(super) async fn run(
     }
     let rows = RowDecoder::new(&mut connection, following).await?;
     drop(connection);
-    let mut events = read_log(config, &end, from.offset, runtime).await?;
+    let mut events = read_log(config, &end, following.start(), runtime).await?;
     let mut reader = LogReader {
         config,
         following,
         link,
         rows,
-        offset: from.offset,
+        offset: following.start(),
         has_begun: false,
         group: None,
     };
@@ -96,7 +97,9 @@ pub(super) async fn run(
         };
         match event {
             Err(error) if is_among(&error, &[NO_SUCH_POSITION]) => {
-                return Err(SourceError::Lost(error.to_string()));
+                return Err(SourceError::Lost(format!(
+                    "the binary log was purged, or the server was restored: {error}"
+                )));
             }
             event => reader.read(&event?).await?,
         }
@@ -120,6 +123,8 @@ struct LogReader<'a> {
 struct Group {
     /// Whether it lasts until a commit, and not only until its first statement.
     is_transaction: bool,
+    /// Whether it was followed before, and is only read to recognize the server's history.
+    is_repeated: bool,
     /// The id and the changes of an XA transaction, which wait for its commit, and their bytes.
     xa: Option<(String, Vec<Change>, usize)>,
     written: BTreeSet<TableId>,
@@ -150,6 +155,7 @@ impl LogReader<'_> {
                 let xa = (flags & IS_PREPARED_XA != 0).then(Default::default);
                 self.begin(
                     start,
+                    event,
                     Group {
                         is_transaction: flags & IS_STANDALONE == 0,
                         xa,
@@ -158,7 +164,9 @@ impl LogReader<'_> {
                 )
                 .await?;
             }
-            _ if kind::MYSQL_GTID.contains(&number) => self.begin(start, Group::default()).await?,
+            _ if kind::MYSQL_GTID.contains(&number) => {
+                self.begin(start, event, Group::default()).await?
+            }
             kind::XID => self.group = None,
             kind::XA_PREPARE => self.prepare(event.data().first() == Some(&1)).await?,
             kind::INCIDENT => {
@@ -190,11 +198,26 @@ impl LogReader<'_> {
         }
     }
 
-    async fn begin(&mut self, start: u64, group: Group) -> Result<(), SourceError> {
+    async fn begin(
+        &mut self,
+        start: u64,
+        gtid: &LogEvent,
+        mut group: Group,
+    ) -> Result<(), SourceError> {
         // A transaction without an end was cut off by a crash.
         self.refuse_written("the binary log has a transaction without its end")?;
+        if start < self.following.from.offset {
+            (group.is_repeated, group.xa) = (true, None);
+        }
         self.group = Some(group);
-        Ok(self.link.send(Event::Begin(start)).await?)
+        let stamp = xxh3_64_with_seed(gtid.data(), gtid.header().timestamp().into());
+        Ok(self
+            .link
+            .send(Event::Begin {
+                offset: start,
+                stamp,
+            })
+            .await?)
     }
 
     async fn interpret(&mut self, data: Option<EventData<'_>>) -> Result<(), SourceError> {
@@ -205,8 +228,13 @@ impl LogReader<'_> {
                     next.position() & ((1 << FILE_BITS) - 1),
                 )?);
             }
+            Some(EventData::TableMapEvent(_))
+                if self.group.as_ref().is_some_and(|it| it.is_repeated) => {}
             Some(EventData::TableMapEvent(map)) => self.rows.map(map)?,
             Some(EventData::RowsEvent(rows)) => {
+                if let Some(number) = self.rows.heartbeat(&rows) {
+                    self.link.send(Event::Heartbeat(number)).await?;
+                }
                 let changes = self.rows.decode(&rows)?;
                 self.emit(changes).await?;
             }
@@ -271,7 +299,11 @@ impl LogReader<'_> {
                 .end(id, &following.tables, self.offset)
         };
         let mut ends = !group.is_transaction;
-        match classify(sql, current, self.config.database()) {
+        let mut statement = classify(sql, current, self.config.database());
+        if group.is_repeated {
+            statement = statement.without_effect();
+        }
+        match statement {
             Statement::Begin => (group.is_transaction, ends) = (true, false),
             Statement::XaStart => {
                 (group.is_transaction, group.xa, ends) = (true, Some(Default::default()), false)

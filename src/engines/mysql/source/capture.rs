@@ -1,5 +1,6 @@
 //! Positions in the binary log, and snapshots that have one.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mysql_async::{BinlogStream, BinlogStreamRequest};
@@ -8,14 +9,17 @@ use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
 use pyql_engine::source::message::Position;
+use pyql_introspection::definitions::Report;
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Capture, Queries};
 use pyql_types::name::{joined, quote};
 
 use super::connection::{SYNTAX, SourceConnection};
+use super::settings;
 use crate::Config;
 use crate::errors::storage_error;
 use crate::existing::catalog;
+use crate::names::folded;
 use crate::session::Session;
 
 /// The bits of an offset that have the place in a file. Those above them have the file's number.
@@ -39,12 +43,54 @@ pub(super) struct LogEnd {
 }
 
 impl LogEnd {
-    pub(super) fn has_database(&self, name: &str) -> bool {
-        let [only, except] = self
-            .filters
-            .each_ref()
-            .map(|it| it.split(',').any(|it| it == name));
-        (only || self.filters[0].is_empty()) && !except
+    /// Whether `binlog_do_db` or `binlog_ignore_db` is set.
+    pub(super) fn is_filtered(&self) -> bool {
+        self.filters.iter().any(|it| !it.is_empty())
+    }
+
+    /// Returns the advice if those settings keep the database out of the log.
+    pub(super) fn obstacle(&self, names: &LoggedNames) -> Option<String> {
+        let lists = |filter: &String| filter.split(',').any(|it| names.is_database(it));
+        let [only, except] = &self.filters;
+        let is_logged = if only.is_empty() {
+            !lists(except)
+        } else {
+            lists(only)
+        };
+        let advice = "binlog_do_db or binlog_ignore_db keeps the database out of the binary log. Restart the server without them.";
+        (!is_logged).then(|| advice.to_owned())
+    }
+}
+
+/// Compares the names of databases and tables as the server does.
+pub(super) struct LoggedNames {
+    /// The source's name as the server spells it, which may differ from the URL.
+    pub(super) database: String,
+    ignores_case: bool,
+}
+
+impl LoggedNames {
+    pub(super) async fn read(connection: &mut SourceConnection) -> Result<LoggedNames> {
+        let found = connection
+            .records("SELECT database(), @@lower_case_table_names")
+            .await?;
+        Ok(LoggedNames {
+            database: found.iter().map(|row| row.string(0)).collect(),
+            ignores_case: found.iter().any(|row| row.text(1) != Some("0")),
+        })
+    }
+
+    /// The text that all spellings of a name share.
+    pub(super) fn key(&self, name: &str) -> String {
+        if self.ignores_case {
+            folded(name)
+        } else {
+            name.to_owned()
+        }
+    }
+
+    pub(super) fn is_database(&self, name: &str) -> bool {
+        name == self.database || self.key(name) == self.key(&self.database)
     }
 }
 
@@ -208,6 +254,25 @@ impl Capture for SourceConnection {
 
     async fn start_capture(&mut self, _: &Schema) -> Result<()> {
         Ok(())
+    }
+
+    async fn capture_facts(&mut self) -> Result<BTreeMap<String, String>> {
+        let change = "the server may have replicated changes without log_slave_updates";
+        let replication = settings::unlogged_replication(self).await?;
+        Ok(BTreeMap::from([(change.to_owned(), replication.progress)]))
+    }
+
+    async fn stream_obstacles(&mut self) -> Result<Vec<String>> {
+        let mut report = Report::default();
+        settings::check(self, &mut report).await?;
+        if report.stream_obstacles.is_empty() {
+            settings::check_own_session(self).await?;
+            let names = LoggedNames::read(self).await?;
+            report
+                .stream_obstacles
+                .extend(log_end(self).await?.obstacle(&names));
+        }
+        Ok(report.stream_obstacles)
     }
 
     async fn stop_capture(&mut self) -> Result<()> {

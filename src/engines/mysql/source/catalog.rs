@@ -17,6 +17,7 @@ use pyql_source::layout::{Layout, Layouts, stores_rows};
 use pyql_types::name::quote;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
+use super::capture::LoggedNames;
 use super::connection::SourceConnection;
 use super::{alter, fence, requirements, values};
 use crate::existing::listed::ServerCatalog;
@@ -36,7 +37,8 @@ struct Listing {
 impl Listing {
     async fn read(connection: &mut SourceConnection) -> Result<Listing> {
         let catalog = catalog::read(connection.session().await?).await?;
-        let own = format!("{}.", backquoted(connection.config.database()));
+        let database = LoggedNames::read(connection).await?.database;
+        let own = format!("{}.", backquoted(&database));
         let views = connection.records(VIEWS).await?.into_iter().map(|row| {
             let fields = catalog
                 .tables

@@ -12,6 +12,7 @@ mod fence;
 mod reading;
 mod requirements;
 mod row_events;
+mod settings;
 mod statement;
 pub(crate) mod values;
 

@@ -4,22 +4,12 @@ use pyql_db_server::connection::Result;
 use pyql_introspection::definitions::Report;
 
 use super::connection::SourceConnection;
-use super::{capture, fence};
+use super::{capture, fence, settings};
 use crate::errors::error_number;
 use crate::existing::charset::Charset;
 use crate::existing::listed::ServerCatalog;
 use crate::names::backquoted;
 use crate::requirements::{can_create_fence, is_denied};
-
-/// The settings that the binary log needs: each with its value, and whether it takes a restart.
-const SETTINGS: [(&str, &str, bool); 6] = [
-    ("log_bin", "ON", true),
-    ("binlog_format", "ROW", false),
-    ("binlog_row_image", "FULL", false),
-    ("binlog_row_value_options", "", false),
-    ("log_bin_compress", "OFF", false),
-    ("mysql56_temporal_format", "ON", false),
-];
 
 /// The privileges with which a user can create a trigger in another's name.
 const OF_ANY_DEFINER: [&str; 5] = [
@@ -44,7 +34,7 @@ pub(super) async fn check(
         .unwrap_or_default();
     let (name, host) = user.rsplit_once('@').unwrap_or_default();
     let grantee = format!("{}@{}", backquoted(name), backquoted(host));
-    check_settings(connection, report).await?;
+    settings::check(connection, report).await?;
     if report.stream_obstacles.is_empty() {
         check_privileges(connection, catalog, names, &grantee, report).await?;
     }
@@ -71,44 +61,6 @@ pub(super) async fn check(
     check_references(connection, names, report).await
 }
 
-async fn check_settings(connection: &mut SourceConnection, report: &mut Report) -> Result<()> {
-    let found = connection
-        .records(
-            "SHOW GLOBAL VARIABLES WHERE variable_name REGEXP 'bin|_at_trx_commit|temporal_format'",
-        )
-        .await?;
-    let value = |name: &str| {
-        found
-            .iter()
-            .find(|row| row.text(0) == Some(name))
-            .map(|row| row.string(1))
-    };
-    for (name, wanted, takes_restart) in SETTINGS {
-        if value(name).is_some_and(|it| it != wanted) {
-            let advice = if takes_restart {
-                "Restart the server with --log-bin.".to_owned()
-            } else {
-                format!(
-                    "Run, and then let the application connect again: SET GLOBAL {name} = '{wanted}';"
-                )
-            };
-            report
-                .stream_obstacles
-                .push(format!("{name} is not '{wanted}'. {advice}"));
-        }
-    }
-    let is_logged = value("log_bin").as_deref() == Some("ON");
-    for name in ["innodb_flush_log_at_trx_commit", "sync_binlog"]
-        .into_iter()
-        .take(1 + usize::from(is_logged))
-    {
-        if value(name).is_some_and(|it| it != "1") {
-            report.notes.push(format!("{name} is not 1: after the server's machine has crashed, verify that both sides are equal"));
-        }
-    }
-    Ok(())
-}
-
 async fn check_privileges(
     connection: &mut SourceConnection,
     catalog: &ServerCatalog,
@@ -129,10 +81,7 @@ async fn check_privileges(
         Err(error) => report.stream_obstacles.push(format!(
             "the binary log cannot be read: {error}. Run: GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {grantee};"
         )),
-        Ok(end) if !end.has_database(&database) => {
-            report.stream_obstacles.push("binlog_do_db or binlog_ignore_db keeps the database out of the binary log.".to_owned());
-        }
-        Ok(_) => {}
+        Ok(end) => check_completeness(connection, &end, report).await?,
     }
     let session = connection.session().await?;
     let needs_copies = catalog
@@ -160,6 +109,26 @@ async fn check_privileges(
     }
     if !session.is_mariadb {
         report.notes.push("writers wait for a moment when a snapshot is taken, since MySQL needs LOCK TABLES for its position".to_owned());
+    }
+    Ok(())
+}
+
+/// Reports the changes that the server makes without logging them.
+async fn check_completeness(
+    connection: &mut SourceConnection,
+    end: &capture::LogEnd,
+    report: &mut Report,
+) -> Result<()> {
+    let names = capture::LoggedNames::read(connection).await?;
+    report.stream_obstacles.extend(end.obstacle(&names));
+    if end.is_filtered() {
+        let note = "binlog_do_db or binlog_ignore_db hides a TRUNCATE or ALTER TABLE from pyql if its session has another default database";
+        report.notes.push(note.to_owned());
+    }
+    if settings::unlogged_replication(connection).await?.is_active {
+        let advice = "the server is a replica, and does not log the changes that it replicates. Join its primary, restart it with \
+            --log-slave-updates, or stop and reset its replication.";
+        report.stream_obstacles.push(advice.to_owned());
     }
     Ok(())
 }

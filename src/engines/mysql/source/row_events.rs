@@ -17,12 +17,14 @@ use mysql_async::consts::ColumnType;
 use mysql_common::io::ParseBuf;
 use pyql_engine::source::message::{Change, Following, PartialRow, SourceError};
 use pyql_source::layout::{Layout, is_keyless};
+use pyql_source::state::HEARTBEAT;
 use pyql_types::datetime::{Civil, MICROSECONDS_PER_SECOND, UNIX_EPOCH};
 use pyql_types::id::TableId;
 use pyql_types::{Type, Value};
 
+use super::capture::LoggedNames;
 use super::catalog::layouts;
-use super::connection::SourceConnection;
+use super::connection::{SYNTAX, SourceConnection};
 use super::values;
 use crate::existing::catalog;
 use crate::existing::charset::Charset;
@@ -36,7 +38,9 @@ const LOGS_CASCADES: (u16, u16, u16) = (9, 6, 0);
 const MAPS_MAX: usize = 10_000;
 
 pub(super) struct RowDecoder {
-    database: String,
+    names: LoggedNames,
+    /// The id that events use for the table of the heartbeat.
+    heartbeat: Option<u64>,
     /// The followed tables by their names; without columns if the catalog has none that fit.
     tables: HashMap<String, (TableId, Option<Arc<LoggedTable>>)>,
     /// The followed tables by the ids that events use.
@@ -64,6 +68,7 @@ impl RowDecoder {
         connection: &mut SourceConnection,
         following: &Following,
     ) -> Result<RowDecoder, SourceError> {
+        let names = LoggedNames::read(connection).await?;
         let session = connection.session().await?;
         let mut logs_cascades =
             !session.is_mariadb && session.connection()?.server_version() >= LOGS_CASCADES;
@@ -100,11 +105,11 @@ impl RowDecoder {
                         needs_old_rows: is_keyless(table),
                     })
                 });
-            tables.insert(table.name.clone(), (table.id, logged));
+            tables.insert(names.key(&table.name), (table.id, logged));
         }
-        let database = connection.config.database().to_owned();
         Ok(RowDecoder {
-            database,
+            names,
+            heartbeat: None,
             tables,
             maps: HashMap::new(),
             leaves_out_cascades: !logs_cascades,
@@ -118,11 +123,15 @@ impl RowDecoder {
             let oldest = self.maps.keys().min().copied().unwrap_or_default();
             self.maps.remove(&oldest);
         }
-        let found = self
-            .tables
-            .get(&*map.table_name())
-            .filter(|_| map.database_name() == self.database);
-        let Some((id, logged)) = found else {
+        self.heartbeat.take_if(|it| *it == map.table_id());
+        if !self.names.is_database(&map.database_name()) {
+            return Ok(());
+        }
+        let name = self.names.key(&map.table_name());
+        if name.strip_prefix(SYNTAX.own_prefix) == Some(HEARTBEAT) {
+            self.heartbeat = Some(map.table_id());
+        }
+        let Some((id, logged)) = self.tables.get(&name) else {
             return Ok(());
         };
         // The server may add hidden columns for its indexes.
@@ -137,6 +146,14 @@ impl RowDecoder {
         })?;
         self.maps.insert(map.table_id(), (logged, map.into_owned()));
         Ok(())
+    }
+
+    /// The number of the heartbeat that an event writes, which is the last value of its row.
+    pub(super) fn heartbeat(&self, event: &RowsEventData<'_>) -> Option<u64> {
+        let is_update =
+            event.columns_before_image().is_some() && event.columns_after_image().is_some();
+        let number = u64::from_le_bytes(*event.rows_data().last_chunk::<8>()?);
+        (is_update && self.heartbeat == Some(event.table_id())).then_some(number)
     }
 
     /// Whether the body of an event with rows is about a followed table.

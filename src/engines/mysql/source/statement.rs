@@ -20,6 +20,20 @@ pub(super) enum Statement<'a> {
     Harmless,
 }
 
+impl Statement<'_> {
+    /// Keeps only whether the statement begins or ends a transaction.
+    pub(super) fn without_effect(self) -> Self {
+        match self {
+            Statement::Begin | Statement::XaStart => Statement::Begin,
+            Statement::Commit | Statement::XaCommit(_) | Statement::XaRollback(_) => {
+                Statement::Commit
+            }
+            Statement::Rollback => Statement::Rollback,
+            _ => Statement::Harmless,
+        }
+    }
+}
+
 /// The words and quoted names of a statement in lower case, without comments and texts.
 fn words(mut sql: &str) -> Vec<String> {
     let is_letter = |it: char| it.is_alphanumeric() || it == '_' || it == '$';

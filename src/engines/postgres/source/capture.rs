@@ -3,6 +3,8 @@
 //! Tables are published by name, and only once the server can identify their rows. Otherwise it would
 //! refuse the application's updates.
 
+use std::collections::BTreeMap;
+
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
@@ -103,7 +105,13 @@ impl Capture for SourceConnection {
              JOIN pg_publication p ON p.oid = prpubid WHERE pubname = '{PUBLICATION}' AND prrelid = c.oid)",
             publishable(schema)
         );
-        for table in self.list(&sql).await? {
+        let mut tables = self.list(&sql).await?;
+        let heartbeat = format!(
+            "SELECT 'pyql.heartbeat' WHERE NOT EXISTS (SELECT FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid \
+             WHERE pubname = '{PUBLICATION}' AND prrelid = 'pyql.heartbeat'::regclass)"
+        );
+        tables.extend(self.list(&heartbeat).await?);
+        for table in tables {
             self.run(&format!(
                 "ALTER PUBLICATION {PUBLICATION} ADD TABLE ONLY {table}"
             ))
@@ -123,6 +131,20 @@ impl Capture for SourceConnection {
              AND EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate))"
         );
         Ok(state::number(self, &sql).await?.is_some())
+    }
+
+    /// A table's entry in the publication gets a new oid with a row filter or a column list.
+    async fn capture_facts(&mut self) -> Result<BTreeMap<String, String>> {
+        let sql = format!(
+            "WITH own AS (SELECT * FROM pg_publication WHERE pubname = '{PUBLICATION}') \
+             SELECT 'the publication {PUBLICATION} was altered or dropped', \
+                 (SELECT concat(oid, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot) FROM own) \
+             UNION ALL SELECT format('table %s (oid %s) was filtered or removed in the publication {PUBLICATION}', relname, c.oid), r.oid::text \
+             FROM pg_class c LEFT JOIN pg_publication_rel r ON prrelid = c.oid AND prpubid = (SELECT oid FROM own) \
+             WHERE relkind = 'r' AND relpersistence = 'p' AND c.oid >= 16384"
+        );
+        let facts = self.texts::<2>(&sql).await?.into_iter();
+        Ok(facts.map(|[change, fact]| (change, fact)).collect())
     }
 
     async fn stop_capture(&mut self) -> Result<()> {
@@ -148,6 +170,15 @@ impl Capture for SourceConnection {
             .parse()
             .map_err(|_| StorageError::failed("the server's log has no end"))?;
         Ok(Position { origin, offset })
+    }
+
+    async fn backlog_bytes(&mut self) -> Result<u64> {
+        let sql = format!(
+            "SELECT (pg_current_wal_lsn() - coalesce(confirmed_flush_lsn, restart_lsn))::int8 \
+             FROM pg_replication_slots WHERE slot_name = {SLOT}"
+        );
+        let bytes = state::number(self, &sql).await?;
+        Ok(bytes.map_or(0, |it| it.max(0).unsigned_abs()))
     }
 
     async fn retained_bytes(&mut self) -> Result<Option<u64>> {

@@ -9,6 +9,7 @@ use bytes::{Buf, Bytes};
 use pyql_engine::source::message::{Change, Following, PartialRow, SourceError};
 use pyql_source::engine::Event;
 use pyql_source::layout::{Assignment, Layout, Layouts, is_keyless};
+use pyql_source::state::HEARTBEAT;
 use pyql_types::Value;
 
 use super::connection::decode;
@@ -17,9 +18,19 @@ use super::replication::malformed;
 pub(super) struct Decoder<'a> {
     following: &'a Following,
     layouts: Layouts,
-    /// The tables that the server has described, by oid; `None` for those that are not followed.
-    relations: HashMap<u32, Option<Relation>>,
+    /// The tables that the server has described, by oid.
+    relations: HashMap<u32, Described>,
+    /// The offset of the commit of the last transaction that has begun.
+    offset: u64,
     pub(super) is_in_transaction: bool,
+}
+
+enum Described {
+    Followed(Relation),
+    Heartbeat,
+    Ignored,
+    /// The table's rows cannot be read. That is no failure in a transaction that was followed before.
+    Unfit(SourceError),
 }
 
 struct Relation {
@@ -57,6 +68,13 @@ impl Input {
         Ok(self.0.split_to(length))
     }
 
+    /// The value of a row's last column, if that is a bigint. The length before it is no digit.
+    fn last_number(&self) -> Result<u64, SourceError> {
+        let digits = self.0.rsplit(|it| !it.is_ascii_digit()).next();
+        let number = String::from_utf8_lossy(digits.unwrap_or_default()).parse::<u64>();
+        Ok(number.map_err(|_| malformed())?)
+    }
+
     fn name(&mut self) -> Result<String, SourceError> {
         let length = self
             .0
@@ -73,6 +91,7 @@ impl<'a> Decoder<'a> {
             following,
             layouts,
             relations: HashMap::new(),
+            offset: 0,
             is_in_transaction: false,
         }
     }
@@ -82,7 +101,11 @@ impl<'a> Decoder<'a> {
         Ok(match input.byte()? {
             b'B' => {
                 self.is_in_transaction = true;
-                Some(Event::Begin(u64::from_be_bytes(input.take()?)))
+                self.offset = u64::from_be_bytes(input.take()?);
+                Some(Event::Begin {
+                    offset: self.offset,
+                    stamp: u64::from_be_bytes(input.take()?),
+                })
             }
             b'C' => {
                 self.is_in_transaction = false;
@@ -91,28 +114,29 @@ impl<'a> Decoder<'a> {
             }
             b'R' => {
                 let oid = input.number()?;
-                let relation = self.describe(&mut input)?;
+                let relation = self.describe(&mut input).unwrap_or_else(Described::Unfit);
                 self.relations.insert(oid, relation);
                 None
             }
+            b'T' | b'I' | b'U' | b'D' if self.offset < self.following.from.offset => None,
             b'T' => {
                 let count = input.number()?;
                 input.byte()?;
                 let mut changes = Vec::new();
                 for _ in 0..count {
-                    changes.extend(
-                        self.relation(&mut input)?
-                            .map(|it| Change::Truncate(it.layout.table.id)),
-                    );
+                    if let Described::Followed(it) = self.relation(&mut input)? {
+                        changes.push(Change::Truncate(it.layout.table.id));
+                    }
                 }
                 Some(Event::Changes(changes))
             }
-            kind @ (b'I' | b'U' | b'D') => {
-                let change = self
-                    .relation(&mut input)?
-                    .map(|it| it.change(kind, &mut input));
-                change.transpose()?.map(|it| Event::Changes(vec![it]))
-            }
+            kind @ (b'I' | b'U' | b'D') => match self.relation(&mut input)? {
+                Described::Followed(it) => Some(Event::Changes(vec![it.change(kind, &mut input)?])),
+                Described::Heartbeat if kind == b'U' => {
+                    Some(Event::Heartbeat(input.last_number()?))
+                }
+                _ => None,
+            },
             // Origins and the names of types.
             b'O' | b'Y' => None,
             other => {
@@ -123,22 +147,24 @@ impl<'a> Decoder<'a> {
         })
     }
 
-    fn relation(&self, input: &mut Input) -> Result<Option<&Relation>, SourceError> {
-        Ok(self
-            .relations
-            .get(&input.number()?)
-            .ok_or_else(malformed)?
-            .as_ref())
+    fn relation(&self, input: &mut Input) -> Result<&Described, SourceError> {
+        match self.relations.get(&input.number()?).ok_or_else(malformed)? {
+            Described::Unfit(failure) => Err(failure.clone()),
+            described => Ok(described),
+        }
     }
 
-    fn describe(&self, input: &mut Input) -> Result<Option<Relation>, SourceError> {
+    fn describe(&self, input: &mut Input) -> Result<Described, SourceError> {
         let (namespace, name, identity) = (input.name()?, input.name()?, input.byte()?);
+        if namespace == "pyql" && name == HEARTBEAT {
+            return Ok(Described::Heartbeat);
+        }
         let schema = &self.following.schema;
         let table = schema
             .namespace_named(&namespace)
             .and_then(|it| schema.table_named(it, &name));
         let Some(table) = table.filter(|it| self.following.tables.contains(&it.id)) else {
-            return Ok(None);
+            return Ok(Described::Ignored);
         };
         let outdated = || {
             SourceError::Outdated(
@@ -166,7 +192,7 @@ impl<'a> Decoder<'a> {
         {
             return Err(outdated());
         }
-        Ok(Some(Relation {
+        Ok(Described::Followed(Relation {
             layout,
             positions,
             absent,

@@ -35,10 +35,12 @@ pub(super) async fn run(
             "the server is another one, or was restored".to_owned(),
         ));
     }
-    let slot = usable_slot(&mut connection, from.offset).await?;
+    let slot = usable_slot(&mut connection, following.start()).await?;
     let mut decoder = Decoder::new(following, connection.layouts(&following.schema).await?);
     drop(connection);
-    replication.start(&slot, PUBLICATION, from.offset).await?;
+    replication
+        .start(&slot, PUBLICATION, following.start())
+        .await?;
     let (mut told, mut heard) = (runtime.now(), runtime.now());
     loop {
         if runtime.now().since(told) >= STATUS_PERIOD {
