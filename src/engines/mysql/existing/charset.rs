@@ -1,7 +1,5 @@
 //! The character sets of columns.
 
-use std::borrow::Cow;
-
 use encoding_rs::Encoding;
 use pyql_source::layout::NUL_SUBSTITUTE;
 
@@ -12,7 +10,7 @@ pub(crate) enum Charset {
     BasicPlane,
     Ascii,
     Other(&'static Encoding),
-    /// One that the binary log cannot be read in.
+    /// Only the server knows which characters it has.
     Unknown,
 }
 
@@ -33,19 +31,6 @@ impl Charset {
         };
         Encoding::for_label(label.replace("utf16le", "utf-16le").as_bytes())
             .map_or(Charset::Unknown, Charset::Other)
-    }
-
-    /// Converts a stored text to UTF-8.
-    pub(crate) fn decode(self, bytes: &[u8]) -> Cow<'_, [u8]> {
-        match self {
-            Charset::Other(encoding) => encoding
-                .decode_without_bom_handling(bytes)
-                .0
-                .into_owned()
-                .into_bytes()
-                .into(),
-            _ => bytes.into(),
-        }
     }
 
     /// Whether a text can be stored, as far as that is known.

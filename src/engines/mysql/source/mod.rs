@@ -9,11 +9,13 @@ mod capture;
 mod catalog;
 mod connection;
 mod fence;
+mod json;
 mod reading;
 mod requirements;
 mod row_events;
 mod settings;
 mod statement;
+mod text;
 pub(crate) mod values;
 
 use pyql_base::runtime::Runtime;

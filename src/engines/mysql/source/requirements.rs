@@ -4,9 +4,8 @@ use pyql_db_server::connection::Result;
 use pyql_introspection::definitions::Report;
 
 use super::connection::SourceConnection;
-use super::{capture, fence, settings};
+use super::{capture, fence, settings, text};
 use crate::errors::error_number;
-use crate::existing::charset::Charset;
 use crate::existing::listed::ServerCatalog;
 use crate::names::backquoted;
 use crate::requirements::{can_create_fence, is_denied};
@@ -40,7 +39,7 @@ pub(super) async fn check(
     }
     for table in catalog.chosen(names) {
         let unknown = table.fields.iter().filter(|it| {
-            Charset::of(&it.collation) == Charset::Unknown
+            text::charset(&it.collation) == text::UNREADABLE
                 || it.declared.contains("COMPRESSED")
                 || it.declared.contains("mariadb-5.3")
         });

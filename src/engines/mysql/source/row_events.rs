@@ -25,11 +25,12 @@ use pyql_types::{Type, Value};
 use super::capture::LoggedNames;
 use super::catalog::layouts;
 use super::connection::{SYNTAX, SourceConnection};
-use super::values;
+use super::text::{TextDecoder, charset};
+use super::{json, values};
 use crate::existing::catalog;
-use crate::existing::charset::Charset;
-use crate::existing::listed::ListedColumn;
+use crate::existing::listed::{ListedColumn, ServerCatalog};
 use crate::existing::printed::labels;
+use crate::session::Session;
 
 /// The first version of MySQL that logs the effects of foreign keys.
 const LOGS_CASCADES: (u16, u16, u16) = (9, 6, 0);
@@ -60,7 +61,7 @@ struct LoggedField {
     /// The position in the data cluster's rows, if the column is carried.
     position: Option<usize>,
     labels: Vec<String>,
-    charset: Charset,
+    text: Arc<TextDecoder>,
 }
 
 impl RowDecoder {
@@ -80,6 +81,7 @@ impl RowDecoder {
                 .all(|it| it.text(1) != Some("ON"));
         }
         let mut catalog = catalog::read(session).await?;
+        let decoders = text_decoders(session, &catalog).await?;
         let mut layouts = layouts(&catalog, &following.schema);
         let mut tables = HashMap::new();
         for table in following
@@ -96,7 +98,7 @@ impl RowDecoder {
                             .column_named(&listed.name)
                             .map(|(position, _)| position),
                         labels: labels(&listed.declared),
-                        charset: Charset::of(&listed.collation),
+                        text: decoders[charset(&listed.collation)].clone(),
                         listed,
                     });
                     Arc::new(LoggedTable {
@@ -216,6 +218,24 @@ impl RowDecoder {
     }
 }
 
+/// A decoder for the character set of each column.
+async fn text_decoders(
+    session: &mut Session,
+    catalog: &ServerCatalog,
+) -> Result<HashMap<String, Arc<TextDecoder>>, SourceError> {
+    let mut decoders = HashMap::new();
+    for table in catalog.tables.values() {
+        for field in &table.fields {
+            let name = charset(&field.collation);
+            if !decoders.contains_key(name) {
+                let decoder = TextDecoder::new(session, name).await?;
+                decoders.insert(name.to_owned(), Arc::new(decoder));
+            }
+        }
+    }
+    Ok(decoders)
+}
+
 impl LoggedTable {
     fn row(
         &self,
@@ -326,7 +346,7 @@ impl LoggedField {
             MYSQL_TYPE_TIME2 => time(raw),
             MYSQL_TYPE_TIMESTAMP2 => timestamp(raw),
             _ => match ParseBuf(raw).parse::<BinlogValue<'_>>((kind, meta, true, false))? {
-                BinlogValue::Jsonb(json) => serde_json::Value::from(json.parse()?).to_string(),
+                BinlogValue::Jsonb(document) => json::print(&document.parse()?),
                 BinlogValue::Value(Sent::Float(number)) => format!("{:e}", f64::from(number)),
                 BinlogValue::Value(Sent::Double(number)) => format!("{number:e}"),
                 BinlogValue::Value(Sent::Date(year, month, day, ..)) if *ty == Type::Date => {
@@ -337,7 +357,7 @@ impl LoggedField {
                         "{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}.{micros:06}"
                     )
                 }
-                BinlogValue::Value(Sent::Bytes(bytes)) => return Ok(self.of_bytes(bytes).into()),
+                BinlogValue::Value(Sent::Bytes(bytes)) => return Ok(self.of_bytes(bytes)?.into()),
                 _ => {
                     return Err(io::Error::other(format!(
                         "column {} has a value of an unknown format",
@@ -350,7 +370,7 @@ impl LoggedField {
     }
 
     /// The log leaves out the zeros at the end of a value whose size is fixed.
-    fn of_bytes(&self, mut bytes: Vec<u8>) -> Vec<u8> {
+    fn of_bytes(&self, mut bytes: Vec<u8>) -> io::Result<Vec<u8>> {
         let mut fixed = [0; 16];
         fixed
             .iter_mut()
@@ -362,14 +382,17 @@ impl LoggedField {
             "inet4" => IpAddr::from([fixed[0], fixed[1], fixed[2], fixed[3]]).to_string(),
             "binary" => {
                 bytes.resize(self.listed.size as usize, 0);
-                return bytes;
+                return Ok(bytes);
             }
-            _ if matches!(self.charset, Charset::Other(_)) => {
-                return self.charset.decode(&bytes).into_owned();
+            _ => {
+                let invalid = || format!("column {} has an invalid character", self.listed.name);
+                return self
+                    .text
+                    .decode(bytes)
+                    .ok_or_else(|| io::Error::other(invalid()));
             }
-            _ => return bytes,
         };
-        text.into_bytes()
+        Ok(text.into_bytes())
     }
 }
 
