@@ -28,3 +28,5 @@ pub mod state;
 pub mod statement;
 mod stream;
 mod switch;
+
+pub use self::switch::run_each;

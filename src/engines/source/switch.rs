@@ -32,7 +32,8 @@ const LOCK_PAUSE: Duration = Duration::from_millis(100);
 const CLOSE_ATTEMPTS: u32 = 2;
 
 /// Runs statements one by one, without making the writers of their tables wait for long.
-pub(crate) async fn run_each(
+#[pyql_macros::boxed_async]
+pub async fn run_each(
     connection: &mut dyn Connection,
     statements: &[String],
     runtime: &Runtime,

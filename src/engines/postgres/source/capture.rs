@@ -12,7 +12,7 @@ use pyql_engine::source::message::Position;
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Capture, Queries};
 use pyql_source::layout::stores_rows;
-use pyql_source::state;
+use pyql_source::{run_each, state};
 use pyql_types::name::joined;
 
 use super::connection::{SourceConnection, locking, text};
@@ -111,11 +111,16 @@ impl Capture for SourceConnection {
              WHERE pubname = '{PUBLICATION}' AND prrelid = 'pyql.heartbeat'::regclass)"
         );
         tables.extend(self.list(&heartbeat).await?);
+        let runtime = self.runtime.clone();
         for table in tables {
-            self.run(&format!(
-                "ALTER PUBLICATION {PUBLICATION} ADD TABLE ONLY {table}"
-            ))
-            .await?;
+            let add = format!("ALTER PUBLICATION {PUBLICATION} ADD TABLE ONLY {table}");
+            if is_new {
+                self.run(&add).await?;
+            } else {
+                // What an open transaction has written would be in neither the stream nor the snapshot.
+                let alone = format!("LOCK TABLE ONLY {table} IN SHARE MODE; {add}");
+                run_each(self, &[locking(&table, &alone)], &runtime).await?;
+            }
         }
         if is_new {
             // This waits for the open transactions of the server, but none waits for it.

@@ -1,7 +1,7 @@
 //! A PostgreSQL database as a [source](pyql_source).
 //!
 //! Its changes come from a logical replication slot and a publication of the imported tables, both
-//! named after pyql. A snapshot at a known position is that of a temporary slot.
+//! named after pyql.
 
 mod alter;
 mod capture;
@@ -16,6 +16,7 @@ mod queries;
 mod reading;
 mod replication;
 mod requirements;
+mod snapshot;
 mod stream;
 
 use std::sync::Arc;
@@ -27,10 +28,9 @@ use pyql_db_server::connection::Result;
 use pyql_db_server::index_builder::IndexBuilder;
 use pyql_engine::source::message::{Following, Position, SourceError};
 use pyql_macros::boxed_async;
-use pyql_source::engine::{Connection, Engine, Queries, StreamLink};
+use pyql_source::engine::{Connection, Engine, StreamLink};
 
-use self::connection::{SYNTAX, SourceConnection};
-use self::replication::Replication;
+use self::connection::SourceConnection;
 use crate::Config;
 use crate::index_build::ConcurrentBuilder;
 
@@ -65,17 +65,8 @@ impl Engine for Config {
         runtime: &Runtime,
     ) -> Result<(Box<dyn Connection>, Position)> {
         let mut connection = SourceConnection::open(self, runtime).await?;
-        let mut replication = Replication::connect(self, runtime).await?;
-        let origin = replication.identify().await?.origin;
-        // This waits for the open transactions of the server, but none waits for it.
-        let (offset, name) = replication.export_snapshot(runtime.random_u64()).await?;
-        let import = format!(
-            "{}; SET TRANSACTION SNAPSHOT {}",
-            SYNTAX.begin_read,
-            connection::text(&name)
-        );
-        connection.run(&import).await?;
-        Ok((Box::new(connection), Position { origin, offset }))
+        let position = snapshot::open(&mut connection).await?;
+        Ok((Box::new(connection), position))
     }
 
     async fn stream(

@@ -169,7 +169,15 @@ impl Replication {
 
     /// Returns an offset and the name of a snapshot that has all transactions before it. The snapshot
     /// can be imported until this connection is used or closed.
-    pub(super) async fn export_snapshot(&mut self, random: u64) -> Result<(u64, String)> {
+    ///
+    /// It waits for the open transactions of the server, each for `lock_timeout` unless that is zero.
+    pub(super) async fn export_snapshot(
+        &mut self,
+        lock_timeout: Duration,
+    ) -> Result<(u64, String)> {
+        let setting = format!("SET lock_timeout = {}", lock_timeout.as_millis());
+        self.query(&setting).await?;
+        let random = self.runtime.random_u64();
         let sql = format!(
             "CREATE_REPLICATION_SLOT pyql_snapshot_{random:x} TEMPORARY LOGICAL pgoutput EXPORT_SNAPSHOT"
         );
