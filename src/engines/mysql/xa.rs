@@ -49,6 +49,15 @@ impl PreparedTransactions {
         }
     }
 
+    /// The ids of the transactions that have written to followed tables, and have not ended.
+    pub(crate) fn waiting(&self) -> Vec<String> {
+        let waiting = self
+            .0
+            .iter()
+            .filter(|(_, it)| it.ended.is_none() && !it.changes.is_empty());
+        waiting.map(|(id, _)| id.clone()).collect()
+    }
+
     /// Returns the changes of these tables by a transaction that ends at an offset, if they are known.
     pub(crate) fn end(
         &mut self,

@@ -282,6 +282,11 @@ pub trait WriteFence: Send {
     /// by [`Queries::exchange`], to which an engine may leave the check.
     async fn prove_ownership(&mut self, table: &Table, is_whole: bool) -> Result<()>;
 
+    /// Returns the ids of the prepared transactions that may have written to the database.
+    async fn prepared_transactions(&mut self) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+
     /// Returns the statements that undo all that pyql has done to the user's tables.
     async fn removal(&mut self) -> Result<Vec<String>>;
 

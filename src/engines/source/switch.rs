@@ -31,6 +31,9 @@ const LOCK_PAUSE: Duration = Duration::from_millis(100);
 /// The number of times that closing the write fence waits for the open writers, each for up to a second.
 const CLOSE_ATTEMPTS: u32 = 2;
 
+/// The time for which a cutover waits until prepared transactions end.
+const PREPARED_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// Runs statements one by one, without making the writers of their tables wait for long.
 #[pyql_macros::boxed_async]
 pub async fn run_each(
@@ -76,6 +79,7 @@ impl Switch<'_> {
             }
             SwitchStep::StopCapture => capture::stop(self.connection).await?,
             SwitchStep::InstallFence(schema) => {
+                self.await_prepared().await?;
                 // Since the last cutback, the owner may have renamed a table out of the imported set.
                 let statements = self.connection.stray_triggers(&schema).await?;
                 run_each(self.connection, &statements, self.runtime).await?;
@@ -156,6 +160,7 @@ impl Switch<'_> {
                 Err(SourceError::Busy(_)) => self.runtime.sleep(LOCK_PAUSE).await,
                 closed => {
                     closed?;
+                    self.await_prepared().await?;
                     return state::expect_fenced(self.connection)
                         .await
                         .map_err(lost_if_tampered);
@@ -165,6 +170,25 @@ impl Switch<'_> {
         Err(SourceError::Busy(
             "a transaction that has written to the source stays open".to_owned(),
         ))
+    }
+
+    /// Waits for the transactions that are prepared now. Those that are older than the write fence's
+    /// triggers hold none of its locks, and could commit after the cutover.
+    async fn await_prepared(&mut self) -> Result<(), SourceError> {
+        let began = self.runtime.now();
+        let mut waiting = self.connection.prepared_transactions().await?;
+        while !waiting.is_empty() {
+            if self.runtime.now().since(began) > PREPARED_WAIT_MAX {
+                return Err(SourceError::Busy(format!(
+                    "the source has prepared (XA) transactions. Commit them or roll them back: {}",
+                    waiting.join(", ")
+                )));
+            }
+            self.runtime.sleep(LOCK_PAUSE).await;
+            let present = self.connection.prepared_transactions().await?;
+            waiting.retain(|it| present.contains(it));
+        }
+        Ok(())
     }
 
     /// The replica ends first, so that no late delivery fires the user's triggers.

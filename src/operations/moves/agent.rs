@@ -22,6 +22,7 @@ use crate::failure::{Failure, Result};
 pub(crate) struct Agent(pub(crate) Arc<dyn Endpoint>);
 
 /// An open snapshot of the source. The agent has one at a time.
+#[derive(Clone)]
 pub(crate) struct Snapshot {
     agent: Agent,
     id: u64,

@@ -5,8 +5,10 @@
 //! unfinished completes it if that has happened, and otherwise opens the write fence again under a
 //! higher number.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::try_join;
 use pyql_catalog::ReplicaState;
 use pyql_catalog::source::{CutoverOptions, Phase};
 use pyql_engine::source::message::{SnapshotRequest, SourceError, SwitchStep};
@@ -58,6 +60,16 @@ pub(crate) fn refuse_any<'a>(title: &str, reasons: impl Iterator<Item = &'a Stri
     }
 }
 
+/// Fails if an automatic cutover would take the source away from programs that write to it.
+fn check_unattended(work: &Work) -> Result<()> {
+    if work.source.automatic.is_some() && work.progress.has_followed {
+        return Err(Failure::refused(
+            "other programs write to the source, so it is only followed. Stop them or let them retry, and CALL pyql.cutover()",
+        ));
+    }
+    Ok(())
+}
+
 impl Migration {
     /// Cuts over from a source that is followed. Returns notices.
     pub(crate) async fn cut_over(&mut self, options: CutoverOptions) -> Result<Vec<String>> {
@@ -65,19 +77,8 @@ impl Migration {
         self.import().await?;
         check_report(&self.report, options)?;
         let source = self.site.source()?;
-        let mut notices = Vec::new();
-        match &source.verification {
-            Some(verification) => drop(verdict(verification)?),
-            None if source.automatic.is_some() => {}
-            None => {
-                let verification = self.open_comparison().await?.run().await?;
-                let result = verdict(&verification);
-                self.site
-                    .update(|it| it.verification = Some(verification))
-                    .await?;
-                notices.push(result?);
-            }
-        }
+        check_unattended(&Work::begin(&self.site).await?)?;
+        let mut notices = vec![Box::pin(self.verify_while_following()).await?];
         self.show_activity(Some("preparing the cutover"));
         let agent = self.agent()?;
         self.approach(&agent, source.number).await?;
@@ -94,6 +95,42 @@ impl Migration {
         ));
         self.settle().await?;
         Ok(notices)
+    }
+
+    /// Compares all rows, and records the result. Fails if they differ.
+    async fn verify_while_following(&mut self) -> Result<String> {
+        self.show_activity(Some("verifying"));
+        self.catch_up_fully().await?;
+        let comparison = self.open_comparison().await?;
+        let (snapshot, is_done) = (comparison.source.clone(), AtomicBool::new(false));
+        let comparing = async {
+            let compared = comparison.run().await;
+            is_done.store(true, Ordering::Relaxed);
+            // Its failure must not interrupt a commit of the stream.
+            Result::Ok(compared)
+        };
+        let following = async {
+            while !is_done.load(Ordering::Relaxed) {
+                self.follow().await?;
+                if self.known.is_none() {
+                    let reason = "the source's definitions have changed during the verification";
+                    return Err(SourceError::Outdated(Vec::new(), reason.to_owned()).into());
+                }
+            }
+            Result::Ok(())
+        };
+        let verification = match try_join(comparing, following).await {
+            Ok((Ok(verification), ())) => verification,
+            Ok((Err(failure), ())) | Err(failure) => {
+                snapshot.close().await;
+                return Err(failure);
+            }
+        };
+        let result = verdict(&verification);
+        self.site
+            .update(|it| it.verification = Some(verification))
+            .await?;
+        result
     }
 
     /// Does all that is possible while the source is written.
@@ -152,11 +189,7 @@ impl Migration {
             )
         })?;
         let mut work = Work::begin(&self.site).await?;
-        if source.automatic.is_some() && work.progress.has_followed {
-            return Err(Failure::refused(
-                "other programs write to the source, so it is only followed. Stop them or let them retry, and CALL pyql.cutover()",
-            ));
-        }
+        check_unattended(&work)?;
         let schema = work.schema();
         let again = unstreamed(&schema, &known);
         if !again.is_empty() {

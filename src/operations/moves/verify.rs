@@ -36,7 +36,7 @@ const DIFFERENCES_MAX: usize = 20;
 
 /// The snapshots of both sides.
 pub(crate) struct Comparison {
-    source: Snapshot,
+    pub(crate) source: Snapshot,
     cluster: Statements,
     tables: BTreeSet<TableId>,
     time: i64,

@@ -276,6 +276,8 @@ impl Capture for SourceConnection {
     }
 
     async fn stop_capture(&mut self) -> Result<()> {
+        // No stream will see the end of these transactions.
+        *self.config.shared.prepared.lock() = Default::default();
         Ok(())
     }
 

@@ -16,6 +16,7 @@ use pyql_types::name::quote;
 use serde::{Deserialize, Serialize};
 
 use super::connection::{AFTER_SETTINGS, SourceConnection};
+use crate::errors::error_number;
 use crate::native::Literal;
 
 /// The beginning of the names of the write fence's triggers.
@@ -139,6 +140,21 @@ impl WriteFence for SourceConnection {
             .await?;
         self.proofs = proofs;
         Ok(())
+    }
+
+    /// The server does not say to which databases they have written.
+    async fn prepared_transactions(&mut self) -> Result<Vec<String>> {
+        let is_mariadb = self.session().await?.is_mariadb;
+        match self.records("XA RECOVER").await {
+            // Without XA_RECOVER_ADMIN, only the binary log tells.
+            Err(error) if !is_mariadb && error_number(&error).is_some() => {
+                Ok(self.config.shared.prepared.lock().waiting())
+            }
+            listed => Ok(listed?
+                .iter()
+                .map(|row| row.string(3).escape_debug().to_string())
+                .collect()),
+        }
     }
 
     async fn removal(&mut self) -> Result<Vec<String>> {

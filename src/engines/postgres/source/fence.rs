@@ -143,6 +143,11 @@ impl WriteFence for SourceConnection {
         Ok(())
     }
 
+    async fn prepared_transactions(&mut self) -> Result<Vec<String>> {
+        let sql = "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()";
+        self.list(sql).await
+    }
+
     async fn removal(&mut self) -> Result<Vec<String>> {
         let mut statements = self.stray_triggers(&Schema::empty()).await?;
         for [_, index, table] in self.texts::<3>(crate::index_build::PROVISIONAL).await? {
