@@ -16,8 +16,8 @@ use pyql_manager::joining::known_replica;
 use pyql_manager::source::Attachment;
 
 use crate::agent::Agent;
-use crate::cutover::{check_report, refuse_any};
-use crate::failure::{Failure, Result};
+use crate::cutover::check_report;
+use crate::failure::{Failure, Result, refuse_any};
 use crate::migration::Migration;
 use crate::work::{Statements, Work};
 use crate::{counters, define, losses};

@@ -15,7 +15,7 @@ use pyql_engine::source::message::{SnapshotRequest, SourceError, SwitchStep};
 use pyql_introspection::definitions::Report;
 
 use crate::agent::Agent;
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, refuse_any};
 use crate::import::refresh_views;
 use crate::migration::Migration;
 use crate::verify::{unstreamed, verdict};
@@ -37,9 +37,6 @@ const CLOSED_MAX: Duration = Duration::from_secs(15);
 const APPLIED_MAX: Duration = Duration::from_secs(10);
 const APPLIED_POLL: Duration = Duration::from_millis(2);
 
-/// The maximum number of obstacles that an error names.
-const NAMED_MAX: usize = 50;
-
 /// Fails if a report rules out a cutover with these options.
 pub(crate) fn check_report(report: &Report, options: CutoverOptions) -> Result<()> {
     refuse_any(
@@ -51,13 +48,6 @@ pub(crate) fn check_report(report: &Report, options: CutoverOptions) -> Result<(
         consent,
         report.set_aside.iter().filter(|_| !options.sets_aside),
     )
-}
-
-pub(crate) fn refuse_any<'a>(title: &str, reasons: impl Iterator<Item = &'a String>) -> Result<()> {
-    match Vec::from_iter(reasons.take(NAMED_MAX).map(String::as_str)).join("\n") {
-        reasons if reasons.is_empty() => Ok(()),
-        reasons => Err(Failure::refused(format!("{title}:\n{reasons}"))),
-    }
 }
 
 /// Fails if an automatic cutover would take the source away from programs that write to it.

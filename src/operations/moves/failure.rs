@@ -4,6 +4,9 @@ use pyql_base::error::{Error, Kind, SqlState};
 use pyql_engine::source::message::SourceError;
 use pyql_transaction::error::StatementError;
 
+/// The maximum number of obstacles that an error names.
+const NAMED_MAX: usize = 50;
+
 #[derive(Clone, Debug)]
 pub(crate) enum Failure {
     Source(SourceError),
@@ -11,6 +14,14 @@ pub(crate) enum Failure {
 }
 
 pub(crate) type Result<T> = std::result::Result<T, Failure>;
+
+/// Fails with 55000 if there are any reasons.
+pub(crate) fn refuse_any<'a>(title: &str, reasons: impl Iterator<Item = &'a String>) -> Result<()> {
+    match Vec::from_iter(reasons.take(NAMED_MAX).map(String::as_str)).join("\n") {
+        reasons if reasons.is_empty() => Ok(()),
+        reasons => Err(Failure::refused(format!("{title}:\n{reasons}"))),
+    }
+}
 
 impl Failure {
     /// The error 55000, for a step that the state of either side rules out.

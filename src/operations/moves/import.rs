@@ -13,6 +13,7 @@ use pyql_catalog::source::{Phase, Source};
 use pyql_engine::source::message::{SnapshotRequest, SourceError, SourceRequest, SwitchStep};
 use pyql_introspection::definitions::{Definitions, Report};
 
+use crate::admit::admit;
 use crate::agent::Agent;
 use crate::define::{self, row_tables};
 use crate::failure::{Failure, Result};
@@ -55,11 +56,14 @@ impl Migration {
         } else {
             self.site.schema()?
         };
-        let definitions = agent
+        let mut definitions = agent
             .examine(self.site.scope(&source.chosen, known)?)
             .await?;
         let mut report = definitions.report.clone();
         let work = Work::begin(&self.site).await?;
+        if !is_fenced(&source) {
+            admit(&work, &mut definitions)?;
+        }
         let mut work = self.define_tables(work, &definitions, &mut report).await?;
         let is_same = earlier.is_some_and(|it| it.fingerprint == definitions.fingerprint)
             && work.progress.unloaded.is_empty();

@@ -9,7 +9,7 @@
 //! The modules, from the driver down to its helpers:
 //! - `driver` takes orders and chooses the next step;
 //! - `attachment`, `cutover` and `cutback` change the phase, and `losses` checks a release;
-//! - `import` brings definitions and rows up to date, and `verify` compares the rows;
+//! - `import` brings definitions and rows up to date as far as `admit` allows, and `verify` compares the rows;
 //! - `migration` is what the steps share, with `lag`;
 //! - `define` creates objects, `load` copies rows through a `pipeline`, `counters` carries sequences;
 //! - `follow` reads the change stream, and `apply` writes its changes;
@@ -20,6 +20,7 @@
 // The futures of statements that run other statements are deeply nested.
 #![recursion_limit = "256"]
 
+mod admit;
 mod agent;
 mod apply;
 mod attachment;

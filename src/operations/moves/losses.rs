@@ -7,8 +7,7 @@ use pyql_expression::function::large_object;
 use pyql_expression::stored;
 use pyql_introspection::generated::is_generated;
 
-use crate::cutover::refuse_any;
-use crate::failure::Result;
+use crate::failure::{Result, refuse_any};
 
 /// Names what is left out. Fails if rows would not be where applications look for them, or if something
 /// is left out without the owner's consent.

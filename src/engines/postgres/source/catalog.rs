@@ -74,7 +74,8 @@ impl Catalog for SourceConnection {
         let names = pyql_types::name::joined(counters.iter().map(|it| text(&it.sequence)));
         let sql = format!(
             "SELECT n - 1 FROM unnest(ARRAY[{names}]::text[]) WITH ORDINALITY AS s (name, n) \
-             WHERE has_sequence_privilege(to_regclass(name), 'SELECT')"
+             JOIN pg_namespace p ON nspname = (parse_ident(name))[1] \
+             WHERE CASE WHEN has_schema_privilege(p.oid, 'USAGE') THEN has_sequence_privilege(to_regclass(name), 'SELECT') END"
         );
         let readable = Vec::from_iter(
             self.list(&sql)

@@ -82,7 +82,8 @@ pub(super) async fn may_silence_triggers(connection: &mut SourceConnection) -> R
 async fn check_stream(connection: &mut SourceConnection, report: &mut Report) -> Result<()> {
     let sql = format!(
         "SELECT current_setting('wal_level'), current_setting('max_slot_wal_keep_size'), quote_ident(current_user), \
-         current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots WHERE slot_name <> {SLOT} AND NOT temporary) >= 2"
+         current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots WHERE slot_name <> {SLOT} AND NOT temporary) >= 2 \
+             OR EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = {SLOT})"
     );
     for [level, kept, user, has_slots] in connection.texts(&sql).await? {
         let obstacles = &mut report.stream_obstacles;

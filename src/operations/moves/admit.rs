@@ -1,0 +1,54 @@
+//! Applies the checks of a join to the definitions that a source has now.
+//!
+//! A new table that a join would refuse is left out, and its refusal blocks a cutover. The same flaw in
+//! an imported table stops following, because clients would read rows that may be wrong.
+
+use std::collections::BTreeSet;
+
+use pyql_introspection::definitions::Definitions;
+
+use crate::failure::{Result, refuse_any};
+use crate::work::Work;
+
+/// Removes the refused tables from the definitions. Fails if the others cannot be followed.
+pub(crate) fn admit(work: &Work, definitions: &mut Definitions) -> Result<()> {
+    let (report, title) = (
+        &definitions.report,
+        "the source cannot be followed any more",
+    );
+    refuse_any(title, report.stream_obstacles.iter())?;
+    let mut left_out = BTreeSet::new();
+    for table in &definitions.tables {
+        let (whole, part) = (
+            format!("{}: ", table.object),
+            format!(" of {}: ", table.object),
+        );
+        let is_own = |it: &&String| {
+            it.starts_with(&whole) || it.starts_with("column ") && it.contains(&part)
+        };
+        let Some(refusal) = report.refusals.iter().find(is_own) else {
+            continue;
+        };
+        let is_part_of_imported = definitions.before_rows.iter().any(|it| {
+            it.object == table.object
+                && it.create.contains(" PARTITION OF ")
+                && work.statements.plan(&it.create).is_ok()
+        });
+        if is_part_of_imported || work.source.imported.contains_key(&table.object) {
+            refuse_any(title, std::iter::once(refusal))?;
+        }
+        left_out.insert(table.object.clone());
+    }
+    definitions
+        .tables
+        .retain(|it| !left_out.contains(&it.object));
+    let is_kept = |object: &str| {
+        let owner = object
+            .rfind(" of table ")
+            .map_or(object, |at| &object[at + " of ".len()..]);
+        !left_out.contains(object) && !left_out.contains(owner)
+    };
+    definitions.before_rows.retain(|it| is_kept(&it.object));
+    definitions.after_rows.retain(|it| is_kept(&it.object));
+    Ok(())
+}
