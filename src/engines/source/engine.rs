@@ -208,6 +208,11 @@ pub trait Catalog: Send {
     /// Returns the relations that depend on these objects, such as by a foreign key.
     async fn dependents(&mut self, names: &[ObjectName]) -> Result<Vec<ObjectName>>;
 
+    /// Returns each partition or inheriting table, with its parent.
+    async fn partitions(&mut self) -> Result<Vec<[ObjectName; 2]>> {
+        Ok(Vec::new())
+    }
+
     /// Reads the position of each counter that the database has.
     async fn counters(&mut self, counters: &[Counter]) -> Result<Vec<Option<SequenceValue>>>;
 

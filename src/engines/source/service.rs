@@ -218,6 +218,11 @@ impl SourceService {
                 self.may_repair.store(true, Ordering::Relaxed);
                 SourceAnswer::Done
             }
+            SourceRequest::CheckPartitions => match ownership::changed_partition(connection).await?
+            {
+                Some(change) => return Err(SourceError::Refused(change)),
+                None => SourceAnswer::Done,
+            },
             SourceRequest::Poll => SourceAnswer::Polled(capture::poll(connection).await?),
             SourceRequest::Marker => SourceAnswer::Position(connection.marker().await?),
             SourceRequest::Counters(counters) => {

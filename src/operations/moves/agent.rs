@@ -59,6 +59,14 @@ impl Agent {
         ask!(self, SourceRequest::Poll, SourceAnswer::Polled(it) => it)
     }
 
+    /// Fails only if partitions are known to differ. An agent of version 0.4.0 cannot tell.
+    pub(crate) async fn check_partitions(&self) -> Result<()> {
+        match self.tell(SourceRequest::CheckPartitions).await {
+            Err(failure) if failure.is_lasting() => Err(failure),
+            _ => Ok(()),
+        }
+    }
+
     pub(crate) async fn marker(&self) -> Result<Position> {
         ask!(self, SourceRequest::Marker, SourceAnswer::Position(it) => it)
     }

@@ -207,7 +207,7 @@ impl Driver {
     }
 
     /// Keeps the sequences of a PostgreSQL source near those of the data cluster, in case that is lost.
-    /// The other engines raise their counters with the rows.
+    /// The other engines raise their counters with the rows. Also reports partitions of other programs.
     async fn serve(&mut self, source: &Source) -> Result<()> {
         let migration = &mut self.migration;
         migration.settle().await?;
@@ -226,6 +226,12 @@ impl Driver {
                 .await?;
             self.told_counters = counters;
         }
+        // The replica's own tables are intact, so it stays in sync.
+        let mut changed = None;
+        if is_in_sync && !migration.site.schema()?.partitioning.is_empty() {
+            changed = migration.agent()?.check_partitions().await.err();
+        }
+        self.show_error(changed.as_ref());
         Ok(())
     }
 
@@ -362,7 +368,10 @@ impl Driver {
                 database,
                 sets_aside,
             } => self.migration.release_to(database, sets_aside).await,
-            Order::Cutback { discards } => self.migration.cut_back(discards).await,
+            Order::Cutback { discards } => {
+                self.show_error(None);
+                self.migration.cut_back(discards).await
+            }
             Order::SetNativeMode(is_on) => self.migration.set_native_mode(is_on).await,
             Order::Repair => self.migration.repair_source().await,
             Order::Record(verification) => {

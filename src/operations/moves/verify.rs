@@ -80,6 +80,7 @@ impl Migration {
             }
             (Phase::Serving, _) => {
                 self.await_sync().await?;
+                agent.check_partitions().await?;
                 let opened = cluster.runtime.timeout(PAUSE_MAX, async {
                     let _paused = cluster.sequencer.pause().await;
                     while cluster.replicas.end_of_writes().is_none() {

@@ -62,6 +62,9 @@ pub enum SourceRequest {
     AllowReplace(bool),
     /// Fails with [`SourceError::Refused`] if a repair with this schema would touch a table of the owner.
     CheckRepair(Arc<Schema>),
+    /// Fails with [`SourceError::Refused`] if the source is a replica, and another program has added or
+    /// detached a partition.
+    CheckPartitions,
     /// Stores the endpoint id and a description of each other replica of the data cluster.
     ListReplicas(Vec<(uuid::Uuid, String)>),
 }

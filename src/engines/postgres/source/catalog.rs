@@ -69,6 +69,21 @@ impl Catalog for SourceConnection {
         ownership::dependents(self.idle_session(), names).await
     }
 
+    async fn partitions(&mut self) -> Result<Vec<[ObjectName; 2]>> {
+        let sql = "SELECT n.nspname, c.relname, m.nspname, p.relname FROM pg_inherits \
+            JOIN pg_class c ON c.oid = inhrelid JOIN pg_namespace n ON n.oid = c.relnamespace \
+            JOIN pg_class p ON p.oid = inhparent JOIN pg_namespace m ON m.oid = p.relnamespace \
+            WHERE p.relkind IN ('r', 'p') AND c.relpersistence <> 't'";
+        let named = |schema: String, name: String| ObjectName {
+            schema,
+            ..ObjectName::flat(&name)
+        };
+        let found = self.texts::<4>(sql).await?.into_iter();
+        Ok(found
+            .map(|[own, child, other, parent]| [named(own, child), named(other, parent)])
+            .collect())
+    }
+
     async fn counters(&mut self, counters: &[Counter]) -> Result<Vec<Option<SequenceValue>>> {
         let mut found = vec![None; counters.len()];
         let names = pyql_types::name::joined(counters.iter().map(|it| text(&it.sequence)));
