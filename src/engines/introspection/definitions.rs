@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use pyql_catalog::collation;
 use pyql_catalog::schema::Action;
+use pyql_expression::function::string::quote_literal;
 use pyql_macros::Msgpack;
+use pyql_types::name::quote;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -53,6 +55,30 @@ pub struct Definition {
     pub is_property: bool,
     /// What it means if `create` fails.
     pub importance: Importance,
+    /// Set for a table that has columns which the data cluster's table lacks.
+    #[serde(default)]
+    pub growth: Option<Growth>,
+}
+
+/// How an imported table gets new columns and keeps its rows.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Msgpack)]
+pub struct Growth {
+    /// The [hash](Definition::hash) of the table without these columns. It is `None` if their values in
+    /// existing rows are unknown, so that the table must be copied again.
+    pub from: Option<u64>,
+    /// The statements that add the columns. A partition gets them from its parent.
+    pub statements: Vec<String>,
+}
+
+impl Growth {
+    /// Adds a column, as CREATE TABLE `declares` it, with the text of its value in existing rows.
+    pub fn add_column(&mut self, table: &str, name: &str, declares: &str, fill: Option<&str>) {
+        let fill = fill.map_or("NULL".to_owned(), quote_literal);
+        self.statements.extend([
+            format!("ALTER TABLE {table} ADD COLUMN {declares} DEFAULT {fill}"),
+            format!("ALTER TABLE {table} ALTER {} DROP DEFAULT", quote(name)),
+        ]);
+    }
 }
 
 /// What it means if an object cannot be carried.

@@ -1,7 +1,8 @@
 //! Brings the data cluster's objects in line with the source's definitions.
 //!
 //! An object whose definition has changed is dropped with all that depends on it. Then all objects
-//! are created that do not exist. A table that is created anew needs its rows again.
+//! are created that do not exist. A table that is created anew needs its rows again. A table that has
+//! only got more columns is altered instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +11,7 @@ use pyql_catalog::collation;
 use pyql_catalog::named::ObjectChange;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::ImportedObject;
+use pyql_engine::source::message::SourceError;
 use pyql_introspection::definitions::{Definition, Definitions, Importance, Report};
 use pyql_source::layout::stores_rows;
 use pyql_types::id::TableId;
@@ -46,6 +48,45 @@ fn imported(definition: &Definition) -> ImportedObject {
     }
 }
 
+/// Whether an imported object fits its definition, or will after [`grow`].
+fn is_kept(work: &Work, old: &ImportedObject, definition: &Definition) -> bool {
+    match &definition.growth {
+        // The stream confirms the values of the new columns, so nothing may commit before it has.
+        Some(growth) => growth.from == Some(old.hash) && !work.is_hidden(),
+        None => definition.hash() == old.hash,
+    }
+}
+
+/// Adds the new columns to a table that was kept. If the data cluster refuses that, the next attempt
+/// copies the table.
+async fn grow(work: &mut Work, definition: &Definition) -> Result<()> {
+    let Some(growth) = &definition.growth else {
+        return Ok(());
+    };
+    for sql in &growth.statements {
+        match work.statements.define(sql).await {
+            Err(failure) if is_of_definition(&failure) => {
+                let schema = work.schema();
+                let tables = schema
+                    .tables
+                    .values()
+                    .filter(|it| definition.object == format!("table {}", it.flat_name()));
+                return Err(SourceError::Outdated(
+                    tables.map(|it| it.id).collect(),
+                    failure.reason(),
+                )
+                .into());
+            }
+            added => added?,
+        }
+    }
+    let object = definition.object.clone();
+    work.source_mut()
+        .imported
+        .insert(object, imported(definition));
+    Ok(())
+}
+
 /// Drops the objects that have changed or are gone, and the `stale` tables. So go the tables that have
 /// lost a column by that, and those whose rows the dropped ones would change by their cascades.
 pub(crate) async fn drop_outdated(
@@ -54,9 +95,9 @@ pub(crate) async fn drop_outdated(
     mut stale: BTreeSet<TableId>,
 ) -> Result<()> {
     let before = work.schema();
-    let present = remembered(definitions);
+    let present = BTreeMap::from_iter(definitions.all().map(|it| (&it.object, it)));
     for (object, old) in &work.source.clone().imported {
-        if present.get(object).is_none_or(|it| it.hash != old.hash) {
+        if present.get(object).is_none_or(|it| !is_kept(work, old, it)) {
             drop_object(work, &old.drop).await?;
             work.source_mut().imported.remove(object);
         }
@@ -141,10 +182,11 @@ pub(crate) async fn create(
     {
         let is_known = work.source.imported.contains_key(&definition.object);
         if is_known && !definition.is_property && work.statements.plan(&definition.drop).is_ok() {
+            grow(&mut work, definition).await?;
             continue;
         }
         match create_one(&mut work, definition, report).await {
-            Ok(()) if is_known => {}
+            Ok(()) if is_known && definition.growth.is_none() => {}
             Ok(()) => drop(
                 work.source_mut()
                     .imported

@@ -29,7 +29,7 @@ impl Catalog for SourceConnection {
         let fingerprint = self.fingerprint().await?;
         let chosen = Chosen(&scope.chosen);
         self.run("SET search_path = ''").await?;
-        let mut draft = definitions::read(self, chosen, planner).await?;
+        let mut draft = definitions::read(self, chosen, &scope.known, planner).await?;
         requirements::check(self, chosen, draft.report()).await?;
         self.run("RESET search_path").await?;
         draft.found.fingerprint = fingerprint;

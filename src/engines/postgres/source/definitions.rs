@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
-use pyql_introspection::definitions::{Definition, Importance, ImportedTable};
+use pyql_introspection::definitions::{Definition, Growth, Importance, ImportedTable};
 use pyql_plan::Planner;
 use pyql_source::import::Draft;
 use pyql_types::name::{joined, quote};
 
+use super::added::Attributes;
 use super::connection::SourceConnection;
 use super::queries::{self, COMMON};
 use crate::release_collations::{LOCALE, locale};
@@ -29,6 +31,7 @@ type ListedColumn = [String; 10];
 pub(super) async fn read(
     connection: &mut SourceConnection,
     chosen: Chosen<'_>,
+    known: &Schema,
     planner: Planner,
 ) -> Result<Draft> {
     let mut draft = match connection.texts::<4>(LOCALE).await?.first() {
@@ -54,9 +57,16 @@ pub(super) async fn read(
         .report()
         .refusals
         .extend(missing.map(|name| format!("table {name}: the database has none")));
+    let attributes = Attributes::read(connection).await?;
     for table in tables.iter().filter(|it| chosen.has(&it[1])) {
         let own = columns.remove(&table[0]).unwrap_or_default();
-        add_table(&mut draft, table, &own, connection.session.version());
+        add_table(
+            &mut draft,
+            table,
+            &own,
+            connection.session.version(),
+            (known, &attributes),
+        );
     }
     draft.offer(objects(connection, queries::BEFORE_ROWS, chosen).await?);
     draft.begin_after_rows();
@@ -109,40 +119,121 @@ async fn objects(
     Ok(rows.map(definition).collect())
 }
 
-fn add_table(draft: &mut Draft, table: &[String; 14], columns: &[ListedColumn], version: i32) {
+/// The definition of a table as it was without its last `added` columns. `parts` has the definitions of
+/// the columns, unless the table is a partition.
+fn table_definition(
+    table: &[String; 14],
+    columns: &[ListedColumn],
+    parts: &[String],
+    added: usize,
+) -> Definition {
     let [
         oid,
         _,
         flat,
-        namespace,
-        name,
+        _,
+        _,
         qualified,
-        persistence,
+        _,
         file,
         by,
         parent,
         bound,
         key,
+        ..,
+    ] = table;
+    let key = Some(key.clone()).filter(|it| !it.is_empty());
+    let create = if parent.is_empty() {
+        let parts = parts.iter().take(parts.len().saturating_sub(added));
+        format!(
+            "CREATE TABLE {qualified} ({}) {by}",
+            joined(parts.cloned().chain(key))
+        )
+    } else {
+        let own = key.map_or_else(String::new, |it| format!("({it})"));
+        format!("CREATE TABLE {qualified} PARTITION OF {parent} {own} {bound} {by}")
+    };
+    // An array with the id of the file, and the number of each column.
+    let file = file
+        .trim_end_matches('}')
+        .rsplitn(added + 1, ',')
+        .last()
+        .unwrap_or_default();
+    let columns = columns.iter().take(columns.len().saturating_sub(added));
+    Definition {
+        version: format!(
+            "{oid} {file}}} {}",
+            joined(columns.map(|it| it[1..6].join(" ")))
+        ),
+        ..Definition::new(
+            format!("table {flat}"),
+            create,
+            format!("DROP TABLE {qualified} CASCADE"),
+        )
+    }
+}
+
+/// The data cluster's schema, and what the server knows of added columns.
+type Known<'a> = (&'a Schema, &'a Attributes);
+
+fn growth(
+    table: &[String; 14],
+    columns: &[ListedColumn],
+    parts: &[String],
+    (schema, attributes): Known<'_>,
+) -> Option<Growth> {
+    let [_, _, _, namespace, name, qualified, ..] = table;
+    let known = schema.table_named(schema.namespace_named(namespace)?, name)?;
+    let is_new = |it: &ListedColumn| it[4].is_empty() && known.column_named(&it[1]).is_none();
+    let added = &columns[columns.iter().position(is_new)?..];
+    let mut declared = parts.iter().skip(parts.len().saturating_sub(added.len()));
+    let mut growth = Growth::default();
+    for [_, name, _, not_null, _, _, identity, ..] in added {
+        let attribute = attributes.added(schema, known, name);
+        let Some(attribute) =
+            attribute.filter(|it| identity.is_empty() && (it.fill.is_some() || not_null != "t"))
+        else {
+            return Some(Growth::default());
+        };
+        if let Some(part) = declared.next() {
+            growth.add_column(qualified, name, part, attribute.fill.as_deref());
+        }
+    }
+    growth.from = Some(table_definition(table, columns, parts, added.len()).hash());
+    Some(growth)
+}
+
+fn add_table(
+    draft: &mut Draft,
+    table: &[String; 14],
+    columns: &[ListedColumn],
+    version: i32,
+    known: Known<'_>,
+) {
+    let [
+        _,
+        _,
+        flat,
+        namespace,
+        name,
+        _,
+        persistence,
+        ..,
+        parent,
+        _,
+        key,
         rows,
         bytes,
     ] = table;
     let object = format!("table {flat}");
-    let key = Some(key.clone()).filter(|it| !it.is_empty());
-    let create = if parent.is_empty() {
-        let parts = column_definitions(draft, &object, columns);
-        format!(
-            "CREATE TABLE {qualified} ({}) {by}",
-            joined(parts.into_iter().chain(key.clone()))
-        )
+    let parts = if parent.is_empty() {
+        column_definitions(draft, &object, columns)
     } else {
-        let own = key
-            .as_ref()
-            .map_or_else(String::new, |it| format!("({it})"));
-        format!("CREATE TABLE {qualified} PARTITION OF {parent} {own} {bound} {by}")
+        Vec::new()
     };
     // The server refuses to update a published table that it must identify by such a column.
     let is_virtual = version >= 18
-        && key.is_none()
+        && key.is_empty()
         && parent.is_empty()
         && columns.iter().any(|it| it[5] == "v");
     let is_streamed = persistence == "p" && !is_virtual;
@@ -150,15 +241,8 @@ fn add_table(draft: &mut Draft, table: &[String; 14], columns: &[ListedColumn], 
         draft.report().notes.push(format!("{object} is not followed, since the server does not send its changes: each cutover copies it again"));
     }
     let definition = Definition {
-        version: format!(
-            "{oid} {file} {}",
-            joined(columns.iter().map(|it| it[1..6].join(" ")))
-        ),
-        ..Definition::new(
-            object.clone(),
-            create,
-            format!("DROP TABLE {qualified} CASCADE"),
-        )
+        growth: growth(table, columns, &parts, known),
+        ..table_definition(table, columns, &parts, 0)
     };
     let imported = ImportedTable {
         object,

@@ -3,6 +3,7 @@
 //! Its changes come from a logical replication slot and a publication of the imported tables, both
 //! named after pyql.
 
+mod added;
 mod alter;
 mod capture;
 mod catalog;

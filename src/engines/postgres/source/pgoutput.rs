@@ -6,18 +6,23 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use pyql_catalog::schema::Table;
 use pyql_engine::source::message::{Change, Following, PartialRow, SourceError};
 use pyql_source::engine::Event;
-use pyql_source::layout::{Assignment, Layout, Layouts, is_keyless};
+use pyql_source::layout::{Layout, Layouts, is_keyless};
 use pyql_source::state::HEARTBEAT;
 use pyql_types::Value;
 
+use super::added::Attributes;
 use super::connection::decode;
 use super::replication::malformed;
 
 pub(super) struct Decoder<'a> {
     following: &'a Following,
     layouts: Layouts,
+    attributes: Attributes,
+    /// The end of the server's log when those two were read.
+    catalog_offset: u64,
     /// The tables that the server has described, by oid.
     relations: HashMap<u32, Described>,
     /// The offset of the commit of the last transaction that has begun.
@@ -37,8 +42,8 @@ struct Relation {
     layout: Arc<Layout>,
     /// For each column of the messages, its position in the data cluster's rows.
     positions: Vec<Option<usize>>,
-    /// The positions of the generated columns that the messages lack.
-    absent: Vec<usize>,
+    /// What the messages lack: generated columns, and the values of columns that were added later.
+    blank: PartialRow,
 }
 
 /// The rest of a message.
@@ -86,10 +91,17 @@ impl Input {
 }
 
 impl<'a> Decoder<'a> {
-    pub(super) fn new(following: &'a Following, layouts: Layouts) -> Decoder<'a> {
+    pub(super) fn new(
+        following: &'a Following,
+        layouts: Layouts,
+        attributes: Attributes,
+        catalog_offset: u64,
+    ) -> Decoder<'a> {
         Decoder {
             following,
             layouts,
+            attributes,
+            catalog_offset,
             relations: HashMap::new(),
             offset: 0,
             is_in_transaction: false,
@@ -173,30 +185,63 @@ impl<'a> Decoder<'a> {
             )
         };
         let layout = self.layouts.get(&table.id).ok_or_else(outdated)?.clone();
-        let (mut positions, mut key) = (Vec::new(), Vec::new());
+        let (mut positions, mut key, mut names) = (Vec::new(), Vec::new(), Vec::new());
         for _ in 0..u16::from_be_bytes(input.take()?) {
             let (flags, column) = (input.byte()?, input.name()?);
             input.take::<8>()?;
             let position = table.column_named(&column).map(|(position, _)| position);
             key.extend(position.filter(|_| flags & 1 != 0));
             positions.push(position);
+            names.push(column);
         }
-        let absent =
-            Vec::from_iter((0..layout.columns.len()).filter(|it| !positions.contains(&Some(*it))));
+        self.check_columns(table, &names)?;
         let is_identified = identity == b'f'
             || !is_keyless(table) && table.key_positions().iter().all(|it| key.contains(it));
-        if !is_identified
-            || absent
-                .iter()
-                .any(|it| layout.columns[*it].assignment != Assignment::Never)
-        {
+        if !is_identified {
             return Err(outdated());
+        }
+        let mut blank = PartialRow {
+            values: vec![Value::Null; layout.columns.len()],
+            unknown: Vec::new(),
+        };
+        let attributes = self.attributes.of(table).iter();
+        for absent in attributes.filter(|it| !names.contains(&it.name)) {
+            match (table.column_named(&absent.name), &absent.fill) {
+                (Some((position, _)), _) if absent.is_generated => blank.unknown.push(position),
+                (Some((position, _)), Some(fill)) => {
+                    blank.values[position] =
+                        decode(fill, &layout.columns[position]).map_err(|_| outdated())?;
+                }
+                _ => {}
+            }
         }
         Ok(Described::Followed(Relation {
             layout,
             positions,
-            absent,
+            blank,
         }))
+    }
+
+    /// Fails unless the data cluster has these columns, and they are the first ones of the source's table.
+    fn check_columns(&self, table: &Table, names: &[String]) -> Result<(), SourceError> {
+        let attributes = self.attributes.of(table);
+        let is_generated = |name: &String| {
+            attributes
+                .iter()
+                .any(|it| it.is_generated && it.name == *name)
+        };
+        let sent = Vec::from_iter(names.iter().filter(|it| !is_generated(it)));
+        let stored = attributes.iter().filter(|it| !it.is_generated);
+        let is_beginning = Vec::from_iter(stored.map(|it| &it.name)).starts_with(&sent);
+        if is_beginning && sent.iter().all(|it| table.column_named(it).is_some()) {
+            return Ok(());
+        }
+        // The next import may add columns, and so keep the rows.
+        let may_have_grown = is_beginning || self.offset >= self.catalog_offset;
+        Err(SourceError::Outdated(
+            Vec::from_iter((!may_have_grown).then_some(table.id)),
+            format!("the columns of table {} have changed", table.flat_name()),
+        ))
     }
 }
 
@@ -235,10 +280,7 @@ impl Relation {
             return Err(malformed().into());
         }
         let columns = &self.layout.columns;
-        let mut row = PartialRow {
-            values: vec![Value::Null; columns.len()],
-            unknown: self.absent.clone(),
-        };
+        let mut row = self.blank.clone();
         for position in &self.positions {
             match (input.byte()?, position) {
                 (b'n', _) => {}

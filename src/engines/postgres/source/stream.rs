@@ -7,6 +7,7 @@ use pyql_base::runtime::Runtime;
 use pyql_engine::source::message::{Following, SourceError};
 use pyql_source::engine::{Catalog, Event, StreamLink};
 
+use super::added::Attributes;
 use super::capture::{PUBLICATION, SLOT, free_slot};
 use super::connection::SourceConnection;
 use super::pgoutput::Decoder;
@@ -36,7 +37,9 @@ pub(super) async fn run(
         ));
     }
     let slot = usable_slot(&mut connection, following.start()).await?;
-    let mut decoder = Decoder::new(following, connection.layouts(&following.schema).await?);
+    let layouts = connection.layouts(&following.schema).await?;
+    let attributes = Attributes::read(&mut connection).await?;
+    let mut decoder = Decoder::new(following, layouts, attributes, end.offset);
     drop(connection);
     replication
         .start(&slot, PUBLICATION, following.start())
