@@ -1,6 +1,6 @@
 //! The address of a database, and the state that an agent's connections to it share.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -60,6 +60,7 @@ pub(super) struct SessionDirectory {
     /// Shared while a snapshot is opened, and exclusive while tables are changed.
     pub(super) tables: RwLock<()>,
     pub(super) prepared: Mutex<super::xa::PreparedTransactions>,
+    pub(super) fills: Mutex<Fills>,
     pub(super) trigger_error: Mutex<super::trigger_error::TriggerError>,
     /// Whether the log already says that triggers cannot be created.
     pub(super) has_warned_of_triggers: AtomicBool,
@@ -67,6 +68,10 @@ pub(super) struct SessionDirectory {
     /// a connection, which the server logs and counts against the host.
     lacks_tls: AtomicBool,
 }
+
+/// The value that a source's older rows have in each new column, by the names of the table and the
+/// column. It is the text that the server prints, or `None` for NULL.
+pub(super) type Fills = BTreeMap<(String, String), Option<String>>;
 
 /// A random name of a session, which holds a lock of this name. The server's own numbers
 /// are used again after a restart.

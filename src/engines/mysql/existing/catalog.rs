@@ -10,8 +10,8 @@ use super::printed;
 use crate::names::{OWN, folded};
 use crate::session::{Record, Session};
 
-const TABLES: &str = "SELECT table_name, table_type, engine, create_options, table_rows, table_comment, data_length + index_length \
-    FROM information_schema.tables WHERE table_schema = database()";
+const TABLES: &str = "SELECT table_name, table_type, engine, create_options, table_rows, table_comment, data_length + index_length, \
+    table_collation FROM information_schema.tables WHERE table_schema = database()";
 
 const COLUMNS: &str = "SELECT table_name, column_name, data_type, column_type, is_nullable, column_default, \
     extra, generation_expression, collation_name, coalesce(character_maximum_length, numeric_precision), \
@@ -99,6 +99,7 @@ fn table(row: &Record) -> ListedTable {
         rows: row.parsed(4).unwrap_or(0),
         bytes: row.parsed(6).unwrap_or(0),
         comment: row.string(5),
+        collation: row.string(7),
         ..ListedTable::default()
     }
 }

@@ -28,6 +28,8 @@ pub(crate) struct ListedTable {
     pub(crate) kind: String,
     pub(crate) engine: String,
     pub(crate) is_partitioned: bool,
+    /// The collation of the columns that declare none.
+    pub(crate) collation: String,
     pub(crate) comment: String,
     pub(crate) fields: Vec<ListedColumn>,
     pub(crate) keys: BTreeMap<String, ListedKey>,
@@ -222,6 +224,14 @@ impl ListedTable {
             &format!("{mode}ALTER TABLE {} {change}", backquoted(&self.name)),
         )
     }
+}
+
+/// The [`Table::version`] of a table with these columns.
+pub(crate) fn storage_version(fields: &[ListedColumn]) -> String {
+    let each = fields
+        .iter()
+        .map(|it| format!("{} {} {}", it.name, it.declared, it.collation));
+    Vec::from_iter(each).join(",")
 }
 
 impl ListedColumn {

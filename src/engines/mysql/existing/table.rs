@@ -9,7 +9,7 @@ use pyql_types::name::{joined, public, quote};
 use super::collation;
 use super::column::SourceColumn;
 use super::keys::{add_indexes, foreign_key};
-use super::listed::{Findings, ListedTable, ServerCatalog};
+use super::listed::{Findings, ListedTable, ServerCatalog, storage_version};
 use super::naming::{Naming, UsedNames};
 use super::printed::is_complete;
 
@@ -35,13 +35,7 @@ pub(super) fn describe(catalog: &ServerCatalog, names: &[String], findings: &Fin
         add_comments(listed, &mut found);
         let mut table = Table {
             name: listed.name.clone(),
-            version: Vec::from_iter(
-                listed
-                    .fields
-                    .iter()
-                    .map(|it| format!("{} {} {}", it.name, it.declared, it.collation)),
-            )
-            .join(","),
+            version: storage_version(&listed.fields),
             rows: listed.rows,
             bytes: listed.bytes,
             ..Table::default()

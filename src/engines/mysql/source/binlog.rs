@@ -18,6 +18,7 @@ use pyql_types::id::TableId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::capture::{FILE_BITS, HEARTBEAT, log_end, offset_of, read_log};
+use super::clauses::AlterTable;
 use super::connection::SourceConnection;
 use super::row_events::RowDecoder;
 use super::statement::{Statement, classify};
@@ -81,6 +82,7 @@ pub(super) async fn run(
         rows,
         offset: following.start(),
         has_begun: false,
+        catalog_offset: end.offset,
         group: None,
     };
     loop {
@@ -115,6 +117,8 @@ struct LogReader<'a> {
     offset: u64,
     /// Whether an event has come before. The first only repeats the position that was asked for.
     has_begun: bool,
+    /// The end of the log when the columns were read from the catalog.
+    catalog_offset: u64,
     group: Option<Group>,
 }
 
@@ -128,6 +132,13 @@ struct Group {
     /// The id and the changes of an XA transaction, which wait for its commit, and their bytes.
     xa: Option<(String, Vec<Change>, usize)>,
     written: BTreeSet<TableId>,
+}
+
+/// Whether no column was added since a change was decoded.
+fn has_all_columns(change: &Change, following: &Following) -> bool {
+    let table = following.schema.table(change.table());
+    let width = table.map(|it| it.visible().count());
+    change.rows().all(|it| Some(it.values.len()) == width)
 }
 
 fn unreadable(error: impl std::fmt::Display) -> SourceError {
@@ -317,6 +328,7 @@ impl LogReader<'_> {
                     )
                 };
                 let changes = end_xa(id)
+                    .filter(|changes| changes.iter().all(|it| has_all_columns(it, following)))
                     .or(following.tables.is_empty().then(Vec::new))
                     .ok_or_else(unknown)?;
                 self.emit(changes).await?;
@@ -332,19 +344,7 @@ impl LogReader<'_> {
                 return Err(SourceError::Refused("the binary log has a statement in place of its rows: a session does not have binlog_format = ROW".to_owned()));
             }
             Statement::Rewrite(names) => {
-                let is_named = |id: &&TableId| {
-                    following
-                        .schema
-                        .table(**id)
-                        .is_some_and(|it| names.contains(&it.name.to_lowercase()))
-                };
-                let tables = Vec::from_iter(following.tables.iter().filter(is_named).copied());
-                if !tables.is_empty() {
-                    return Err(SourceError::Outdated(
-                        tables,
-                        "a statement has altered, emptied or dropped a table".to_owned(),
-                    ));
-                }
+                self.check_rewrite(sql, current, &names)?;
                 self.link.send(Event::Definitions).await?;
             }
             Statement::Definition => self.link.send(Event::Definitions).await?,
@@ -354,6 +354,31 @@ impl LogReader<'_> {
             self.group = None;
         }
         Ok(())
+    }
+
+    /// Fails unless the followed tables keep their rows in a statement that has these names.
+    fn check_rewrite(&self, sql: &str, current: &str, names: &[String]) -> Result<(), SourceError> {
+        if let Some(statement) = AlterTable::parse(sql) {
+            let is_recent = self.offset > self.catalog_offset;
+            let mut fills = self.config.shared.fills.lock();
+            return self
+                .rows
+                .check_alteration(&statement, current, is_recent, &mut fills);
+        }
+        // A statement is logged in the character set of its client.
+        let is_garbled = sql.contains(char::REPLACEMENT_CHARACTER);
+        let is_named = |id: &&TableId| {
+            let table = self.following.schema.table(**id);
+            table.is_some_and(|it| {
+                names.contains(&it.name.to_lowercase()) || is_garbled && !it.name.is_ascii()
+            })
+        };
+        let tables = Vec::from_iter(self.following.tables.iter().filter(is_named).copied());
+        if tables.is_empty() {
+            return Ok(());
+        }
+        let reason = "a statement has altered, emptied or dropped a table";
+        Err(SourceError::Outdated(tables, reason.to_owned()))
     }
 
     /// Fails if the open transaction has changed followed tables, since it is unknown what remains.

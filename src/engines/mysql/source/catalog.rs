@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::capture::LoggedNames;
 use super::connection::SourceConnection;
-use super::{alter, fence, requirements, values};
+use super::{added, alter, fence, requirements, values};
 use crate::existing::listed::ServerCatalog;
 use crate::existing::{self, catalog};
 use crate::names::backquoted;
@@ -140,6 +140,14 @@ impl Catalog for SourceConnection {
             ..found
         };
         let mut examined = examine(&existing, Dialect::Mysql, planner);
+        let fills = &self.config.shared.fills;
+        added::offer(
+            &mut examined,
+            &existing,
+            &catalog,
+            &scope.known,
+            &mut fills.lock(),
+        );
         examined.definitions.fingerprint = fingerprint;
         let report = &mut examined.definitions.report;
         let missing = scope.chosen.iter().filter(|it| !names.contains(it));

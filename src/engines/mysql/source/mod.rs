@@ -3,10 +3,12 @@
 //! Its changes come from the binary log, in which a position is a file's number and an offset. The
 //! server keeps that log as long as its own settings say, whatever pyql has read.
 
+mod added;
 mod alter;
 mod binlog;
 mod capture;
 mod catalog;
+mod clauses;
 mod connection;
 mod fence;
 mod json;

@@ -1,7 +1,7 @@
 //! Decodes the rows in the binary log to the texts that a query would return.
 //!
 //! The columns are taken from the catalog, so the log need not name them. That is right as long as the
-//! table is not altered, which ends the stream before.
+//! table only gets more columns at its end. Any other change of its columns ends the stream before.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -24,12 +24,15 @@ use pyql_types::{Type, Value};
 
 use super::capture::LoggedNames;
 use super::catalog::layouts;
+use super::clauses::{AlterTable, Verb};
 use super::connection::{SYNTAX, SourceConnection};
 use super::text::{TextDecoder, charset};
-use super::{json, values};
+use super::{added, json, values};
+use crate::config::Fills;
 use crate::existing::catalog;
-use crate::existing::listed::{ListedColumn, ServerCatalog};
+use crate::existing::listed::{ListedColumn, ListedTable, ServerCatalog};
 use crate::existing::printed::labels;
+use crate::names::folded;
 use crate::session::Session;
 
 /// The first version of MySQL that logs the effects of foreign keys.
@@ -46,12 +49,15 @@ pub(super) struct RowDecoder {
     tables: HashMap<String, (TableId, Option<Arc<LoggedTable>>)>,
     /// The followed tables by the ids that events use.
     maps: HashMap<u64, (Arc<LoggedTable>, TableMapEvent<'static>)>,
+    /// The number of columns in the last rows of each table.
+    widths: HashMap<TableId, usize>,
     leaves_out_cascades: bool,
 }
 
 struct LoggedTable {
     layout: Arc<Layout>,
     fields: Vec<LoggedField>,
+    collation: String,
     /// Whether an old row is identified by all its values.
     needs_old_rows: bool,
 }
@@ -61,6 +67,8 @@ struct LoggedField {
     /// The position in the data cluster's rows, if the column is carried.
     position: Option<usize>,
     labels: Vec<String>,
+    /// The value in older rows, if the last import has [added] the column.
+    fill: Option<Value>,
     text: Arc<TextDecoder>,
 }
 
@@ -83,6 +91,7 @@ impl RowDecoder {
         let mut catalog = catalog::read(session).await?;
         let decoders = text_decoders(session, &catalog).await?;
         let mut layouts = layouts(&catalog, &following.schema);
+        let fills = connection.config.shared.fills.lock().clone();
         let mut tables = HashMap::new();
         for table in following
             .tables
@@ -93,19 +102,7 @@ impl RowDecoder {
                 .remove(&table.id)
                 .zip(catalog.tables.remove(&table.name))
                 .map(|(layout, listed)| {
-                    let fields = listed.fields.into_iter().map(|listed| LoggedField {
-                        position: table
-                            .column_named(&listed.name)
-                            .map(|(position, _)| position),
-                        labels: labels(&listed.declared),
-                        text: decoders[charset(&listed.collation)].clone(),
-                        listed,
-                    });
-                    Arc::new(LoggedTable {
-                        layout,
-                        fields: fields.collect(),
-                        needs_old_rows: is_keyless(table),
-                    })
+                    Arc::new(LoggedTable::new(layout, listed, &decoders, &fills))
                 });
             tables.insert(names.key(&table.name), (table.id, logged));
         }
@@ -114,6 +111,7 @@ impl RowDecoder {
             heartbeat: None,
             tables,
             maps: HashMap::new(),
+            widths: HashMap::new(),
             leaves_out_cascades: !logs_cascades,
         })
     }
@@ -136,10 +134,9 @@ impl RowDecoder {
         let Some((id, logged)) = self.tables.get(&name) else {
             return Ok(());
         };
-        // The server may add hidden columns for its indexes.
-        let logged = logged
-            .clone()
-            .filter(|it| it.fields.len() as u64 <= map.columns_count());
+        let width = map.columns_count() as usize;
+        self.widths.insert(*id, width);
+        let logged = logged.clone().filter(|it| it.reads(width));
         let logged = logged.ok_or_else(|| {
             SourceError::Outdated(
                 vec![*id],
@@ -148,6 +145,59 @@ impl RowDecoder {
         })?;
         self.maps.insert(map.table_id(), (logged, map.into_owned()));
         Ok(())
+    }
+
+    /// Fails unless the data cluster's table has the effect of a statement that was run in the database
+    /// `current`. `is_recent` says that the statement is newer than this decoder.
+    pub(super) fn check_alteration(
+        &self,
+        statement: &AlterTable,
+        current: &str,
+        is_recent: bool,
+        fills: &mut Fills,
+    ) -> Result<(), SourceError> {
+        let database = statement.database.as_deref().unwrap_or(current);
+        let found = self.tables.get(&self.names.key(&statement.table));
+        let Some((id, table)) = found.filter(|_| self.names.is_database(database)) else {
+            return Ok(());
+        };
+        let reason = format!("the columns of table {} have changed", statement.table);
+        let needs_copy = || SourceError::Outdated(vec![*id], reason.clone());
+        let needs_columns = || SourceError::Outdated(Vec::new(), reason.clone());
+        let table = table.as_ref().ok_or_else(needs_copy)?;
+        let mut is_confirmed = true;
+        for clause in &statement.columns {
+            let index = match table.index_of(&clause.name) {
+                None if is_recent => return Err(needs_columns()),
+                index => index.ok_or_else(needs_copy)?,
+            };
+            let field = &table.fields[index];
+            let stays = |after: &String| table.index_of(after).is_some_and(|it| it + 1 == index);
+            if !clause.declares(&field.listed, &table.collation) || !clause.after.iter().all(stays)
+            {
+                return Err(needs_copy());
+            }
+            if clause.verb == Verb::Modify {
+                continue;
+            }
+            let column = &table.layout.columns[field.position.ok_or_else(needs_columns)?];
+            let fill = added::logged(clause, &field.listed).ok_or_else(needs_copy)?;
+            let value = added::value(fill.as_deref(), column).ok_or_else(needs_copy)?;
+            match &field.fill {
+                // A hidden column of earlier rows was taken for this one.
+                _ if self.widths.get(id).is_some_and(|it| *it > index) => return Err(needs_copy()),
+                Some(assumed) if *assumed == value => {}
+                Some(_) if clause.verb == Verb::Add => {
+                    fills.insert(
+                        (table.layout.table.name.clone(), field.listed.name.clone()),
+                        fill,
+                    );
+                    is_confirmed = false;
+                }
+                _ => return Err(needs_copy()),
+            }
+        }
+        is_confirmed.then_some(()).ok_or_else(needs_columns)
     }
 
     /// The number of the heartbeat that an event writes, which is the last value of its row.
@@ -237,6 +287,51 @@ async fn text_decoders(
 }
 
 impl LoggedTable {
+    fn new(
+        layout: Arc<Layout>,
+        listed: ListedTable,
+        decoders: &HashMap<String, Arc<TextDecoder>>,
+        fills: &Fills,
+    ) -> LoggedTable {
+        let table = layout.table.clone();
+        let fields = Vec::from_iter(listed.fields.into_iter().map(|listed| {
+            let position = table.column_named(&listed.name).map(|(at, _)| at);
+            let fill = fills.get(&(table.name.clone(), listed.name.clone()));
+            LoggedField {
+                position,
+                labels: labels(&listed.declared),
+                fill: fill.and_then(|it| added::value(it.as_deref(), &layout.columns[position?])),
+                text: decoders[charset(&listed.collation)].clone(),
+                listed,
+            }
+        }));
+        LoggedTable {
+            layout,
+            fields,
+            collation: listed.collation,
+            needs_old_rows: is_keyless(&table),
+        }
+    }
+
+    /// Whether rows with so many columns can be decoded. They have more if the server hides some for
+    /// its indexes, and fewer if columns were added later.
+    fn reads(&self, width: usize) -> bool {
+        let (logged, later) = self.fields.split_at(width.min(self.fields.len()));
+        logged
+            .iter()
+            .all(|it| it.position.is_some() || it.listed.generated.is_some())
+            && later
+                .iter()
+                .all(|it| it.position.is_none() || it.fill.is_some())
+    }
+
+    fn index_of(&self, name: &str) -> Option<usize> {
+        let name = folded(name);
+        self.fields
+            .iter()
+            .position(|it| folded(&it.listed.name) == name)
+    }
+
     fn row(
         &self,
         map: &TableMapEvent<'_>,
@@ -249,6 +344,11 @@ impl LoggedTable {
         let columns = &self.layout.columns;
         let key = self.layout.table.key_positions();
         let mut values = vec![Value::Null; columns.len()];
+        for field in self.fields.iter().skip(present.len()) {
+            if let Some((position, fill)) = field.position.zip(field.fill.clone()) {
+                values[position] = fill;
+            }
+        }
         for (_, index) in indexes
             .into_iter()
             .enumerate()

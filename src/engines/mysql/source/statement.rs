@@ -35,9 +35,21 @@ impl Statement<'_> {
 }
 
 /// The words and quoted names of a statement in lower case, without comments and texts.
-fn words(mut sql: &str) -> Vec<String> {
-    let is_letter = |it: char| it.is_alphanumeric() || it == '_' || it == '$';
-    let mut words = Vec::new();
+fn words(sql: &str) -> Vec<String> {
+    let is_word = |it: &&str| it.starts_with(is_letter) || it.starts_with(['`', '"']);
+    let words = tokens(sql).into_iter().filter(is_word);
+    words
+        .map(|it| it.trim_matches(['`', '"']).to_lowercase())
+        .collect()
+}
+
+fn is_letter(it: char) -> bool {
+    it.is_alphanumeric() || it == '_' || it == '$'
+}
+
+/// The words, quoted names, texts and signs of a statement, without its comments.
+pub(super) fn tokens(mut sql: &str) -> Vec<&str> {
+    let mut tokens = Vec::new();
     while let Some(first) = sql.chars().next() {
         let until = |end: &str, from: usize| {
             sql[from..]
@@ -56,22 +68,25 @@ fn words(mut sql: &str) -> Vec<String> {
             '/' if sql.starts_with("/*") => until("*/", 2),
             '#' => until("\n", 0),
             '-' if sql.starts_with("-- ") => until("\n", 0),
-            '\'' => until("'", 1),
-            '`' | '"' => {
-                let length = until(&sql[..1], 1);
-                words.push(sql[..length].trim_matches(first).to_lowercase());
+            '\'' | '`' | '"' => {
+                let mut length = until(&sql[..1], 1);
+                while sql[length..].starts_with(first) {
+                    length = until(&sql[..1], length + 1);
+                }
+                tokens.push(&sql[..length]);
                 length
             }
-            _ if is_letter(first) => {
-                let length = sql.find(|it| !is_letter(it)).unwrap_or(sql.len());
-                words.push(sql[..length].to_lowercase());
+            _ if first.is_whitespace() => first.len_utf8(),
+            _ => {
+                let word = sql.find(|it| !is_letter(it)).unwrap_or(sql.len());
+                let length = word.max(first.len_utf8());
+                tokens.push(&sql[..length]);
                 length
             }
-            _ => first.len_utf8(),
         };
         sql = &sql[length..];
     }
-    words
+    tokens
 }
 
 /// Classifies a statement that was run in the database `current`, for the tables of `database`.

@@ -6,7 +6,7 @@ mod planning;
 mod tests;
 
 use pyql_expression::function::string::quote_literal;
-use pyql_introspection::definitions::{Definition, Importance, ImportedTable};
+use pyql_introspection::definitions::{Cascade, Definition, Importance, ImportedTable};
 use pyql_introspection::expression::Dialect;
 use pyql_introspection::translate::{self, Rewriter};
 use pyql_introspection::{Column, Existing, MAX_NAME_BYTES, Table};
@@ -46,6 +46,30 @@ pub fn examine(found: &Existing, dialect: Dialect, planner: Planner) -> Examinat
     draft.finish()
 }
 
+/// SQLite has no stream, so nobody has to derive its cascades.
+fn cascades(table: &Table, dialect: Dialect) -> Vec<Cascade> {
+    table
+        .cascades()
+        .filter(|_| dialect == Dialect::Mysql)
+        .collect()
+}
+
+/// The definition of a table with its columns and its primary key.
+pub fn table_definition(table: &Table, dialect: Dialect) -> Definition {
+    let name = public(&table.name);
+    let key = table.primary_key().map(|it| it.definition.clone());
+    let parts = joined(table.columns.iter().map(Column::definition).chain(key));
+    let create = format!("CREATE TABLE {name} ({parts})");
+    Definition {
+        version: format!("{} {:?}", table.version, cascades(table, dialect)),
+        ..Definition::new(
+            format!("table {}", table.name),
+            create,
+            format!("DROP TABLE {name} CASCADE"),
+        )
+    }
+}
+
 fn add_table(table: &Table, dialect: Dialect, draft: &mut Draft) {
     let object = format!("table {}", table.name);
     let names = table.columns.iter().map(|it| &it.name).chain([&table.name]);
@@ -54,17 +78,7 @@ fn add_table(table: &Table, dialect: Dialect, draft: &mut Draft) {
             "{object}: the name {long} has more than {MAX_NAME_BYTES} bytes. Rename it."
         ));
     }
-    // SQLite has no stream, so nobody has to derive its cascades.
-    let cascades = table.cascades().filter(|_| dialect == Dialect::Mysql);
-    let cascades = Vec::from_iter(cascades);
-    let name = public(&table.name);
-    let key = table.primary_key().map(|it| it.definition.clone());
-    let parts = joined(table.columns.iter().map(Column::definition).chain(key));
-    let create = format!("CREATE TABLE {name} ({parts})");
-    let definition = Definition {
-        version: format!("{} {cascades:?}", table.version),
-        ..Definition::new(object.clone(), create, format!("DROP TABLE {name} CASCADE"))
-    };
+    let definition = table_definition(table, dialect);
     let imported = ImportedTable {
         object,
         namespace: "public".to_owned(),
@@ -74,7 +88,7 @@ fn add_table(table: &Table, dialect: Dialect, draft: &mut Draft) {
         bytes: table.bytes,
     };
     draft.add_table(&definition, imported);
-    draft.found.cascades.extend(cascades);
+    draft.found.cascades.extend(cascades(table, dialect));
 }
 
 fn add_views_and_triggers(found: &Existing, dialect: Dialect, draft: &mut Draft) {
