@@ -2,11 +2,13 @@
 //!
 //! The source belongs to a user who is no superuser, as `docs/guides/move.md` describes.
 
+mod altered;
 mod backups;
 mod bank;
 mod collations;
 mod direct;
 mod endings;
+mod following;
 mod mysql;
 mod ownership;
 mod postgres;
@@ -48,6 +50,11 @@ struct Move {
 
 impl Move {
     async fn new(kind: Kind, name: &'static str, script: &str) -> Move {
+        Move::with_options(kind, name, script, &[]).await
+    }
+
+    /// Starts a MySQL server with more options.
+    async fn with_options(kind: Kind, name: &'static str, script: &str, more: &[&str]) -> Move {
         let bed = Testbed::start().await;
         match kind {
             Kind::Postgres => {
@@ -61,9 +68,8 @@ impl Move {
                     "--binlog-format=ROW",
                     "--log-bin-trust-function-creators=1",
                 ];
-                let server = bed
-                    .mysql
-                    .get_or_init(|| Mysql::with(&options.map(str::to_owned)));
+                let options = Vec::from_iter(options.iter().chain(more).map(|it| (*it).to_owned()));
+                let server = bed.mysql.get_or_init(|| Mysql::with(&options));
                 server.run("mysql", "CREATE USER app@'127.0.0.1'; GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO app@'127.0.0.1'");
             }
             Kind::File => {}
@@ -258,6 +264,14 @@ tests! {
     rest_contract_on_tables_imported_from_postgresql: self::rest_contract::rest_contract(Kind::Postgres).await,
     rest_contract_on_tables_imported_from_mysql: self::rest_contract::rest_contract(Kind::Mysql).await,
     rest_contract_on_tables_imported_from_sqlite: self::rest_contract::rest_contract(Kind::File).await,
+    following_notices_a_restored_postgresql: self::following::restored_server(Kind::Postgres).await,
+    following_notices_a_restored_mysql: self::following::restored_server(Kind::Mysql).await,
+    following_postgresql_goes_on_beside_other_users: self::following::other_users().await,
+    following_postgresql_reports_what_it_misses: self::following::gaps_of_postgres().await,
+    following_mysql_reports_what_it_misses: self::following::gaps_of_mysql().await,
+    following_mysql_keeps_names_and_values: self::following::names_and_values().await,
+    following_postgresql_adds_columns_in_place: self::altered::columns(Kind::Postgres).await,
+    following_mysql_adds_columns_in_place: self::altered::columns(Kind::Mysql).await,
     move_can_be_backed_up: self::backups::backups().await,
     move_can_end_without_pyql: self::endings::endings().await,
     move_of_postgresql_follows_random_writes: self::random::random_writes(Kind::Postgres, seed()).await,
