@@ -77,7 +77,7 @@ pub(super) struct Agent {
     /// programs can then write to the tables, and a repair erases their writes
     #[arg(long, env = "PYQL_ALLOW_UNGUARDED", help_heading = "Replication")]
     allow_unguarded: bool,
-    /// The maximum write-ahead log that a PostgreSQL source retains for pyql. Beyond this size, the
+    /// How far pyql may fall behind a PostgreSQL source's write-ahead log. Beyond this size, the
     /// replication slot is dropped and all tables are imported again
     #[arg(long, env = "PYQL_RETAINED_MAX", value_name = "SIZE", default_value = "10GB",
         value_parser = super::quantities::bytes, help_heading = "Replication")]
