@@ -10,7 +10,7 @@ use pyql_macros::boxed_async;
 use pyql_types::id::{ClusterId, Index, Term};
 
 use crate::message::{CallResult, EndpointRequest};
-use crate::{ApplyEndpoint, CopyEndpoint, Endpoint, Fault, LeaseEndpoint, VerifyEndpoint};
+use crate::{Apply, ApplyEndpoint, CopyEndpoint, Endpoint, Fault, LeaseEndpoint, VerifyEndpoint};
 
 /// A replica that this process, a node or an agent, has open and serves to the leader.
 #[boxed_async]
@@ -24,6 +24,10 @@ pub trait LocalEndpoint: ApplyEndpoint + LeaseEndpoint + CopyEndpoint + VerifyEn
 
     /// Carries out [`AgentEndpoint::release`](crate::AgentEndpoint::release) in the database.
     async fn release(&self, sequence_values: SequenceValues) -> bool;
+
+    /// [`ApplyEndpoint::speculate`] for a replica that has no thread of its own. `None` discards what
+    /// was prepared, in case its leader is gone.
+    async fn prepare(&self, _request: Option<Apply>) {}
 
     /// Finishes the queued work and closes the database.
     async fn close(&self);

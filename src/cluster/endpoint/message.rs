@@ -96,6 +96,9 @@ pub enum EndpointRequest {
     Apply(DeliveryHeader),
     /// Like [`EndpointRequest::Apply`], with the content of each entry.
     Deliver(DeliveryHeader, Vec<EntryContent>),
+    /// Announces a delivery; see [`super::ApplyEndpoint::speculate`]. Only an agent in the leader's
+    /// process gets it.
+    Speculate(DeliveryHeader, Vec<EntryContent>),
     /// Stores a part of a large transaction before the delivery that needs it.
     StoreChunk(EntryChunk),
     /// Ends the replica: its tables belong to the database's owner again. Their

@@ -190,6 +190,11 @@ pub trait WriteConnection: Send {
     /// schema, or `None` if another program has damaged one of them.
     async fn recover(&mut self) -> Result<Option<(LogPosition, Arc<Schema>)>>;
 
+    /// Ends an open transaction that has only written rows, and in which no call has failed.
+    async fn roll_back(&mut self) -> Result<()> {
+        self.recover().await.map(drop)
+    }
+
     /// Reads the position. Fails with [`StorageError::Tampered`] if another program has
     /// edited rows, or if the database lacks the entry `applied`.
     async fn check(&mut self, applied: Index) -> Result<LogPosition>;

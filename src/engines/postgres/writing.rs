@@ -32,6 +32,11 @@ impl WriteConnection for Session {
         position::load_intact(self).await
     }
 
+    async fn roll_back(&mut self) -> Result<()> {
+        self.clear_queue();
+        self.fetch("ROLLBACK", Vec::new()).await.map(drop)
+    }
+
     async fn check(&mut self, applied: Index) -> Result<LogPosition> {
         edits::expect_none(self, applied).await?;
         position::load(self).await

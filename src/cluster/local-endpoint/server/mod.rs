@@ -435,7 +435,7 @@ impl ApplyEndpoint for ServerEndpoint {
         })
     }
 
-    /// A server applies only committed entries.
+    /// Its agent calls [`LocalEndpoint::prepare`] instead.
     fn speculate(&self, _: Apply) {}
 
     async fn build_ahead(&self, request: BuildRequest) -> Result<BuildState, Fault> {
@@ -647,6 +647,18 @@ impl LocalEndpoint for ServerEndpoint {
         state.writer = None;
         self.begin_incarnation(state);
         is_released
+    }
+
+    async fn prepare(&self, request: Option<Apply>) {
+        if let Ok(mut state) = self.state.try_lock()
+            && let Some(writer) = &mut state.writer
+            && writer.cluster() == Some(self.cluster)
+        {
+            match &request {
+                Some(request) => writer.speculate(&batch_of(request)).await,
+                None => writer.discard_speculation().await,
+            }
+        }
     }
 
     async fn close(&self) {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt;
 use parking_lot::Mutex;
 use pyql_base::error::Result;
 use pyql_base::limits::NodeLimits;
@@ -306,7 +307,18 @@ impl ApplyEndpoint for Remote {
     }
 
     /// Only a replica in the process of the leader applies entries before they are committed.
-    fn speculate(&self, _: Apply) {}
+    fn speculate(&self, request: Apply) {
+        if self.engine == EngineKind::Postgres
+            && self.calls.transport.in_process().is_some()
+            && let [entry] = &request.entries[..]
+            && let DeliveryContent::Batch(batch) = &entry.content
+        {
+            let contents = vec![EntryContent::Batch(batch.clone())];
+            let request = EndpointRequest::Speculate(order(request), contents);
+            // The agent finishes a call that its caller has dropped.
+            let _ = self.ask_within(SHORT_MAX.get(), request).now_or_never();
+        }
+    }
 
     /// Only the replicas of nodes and PostgreSQL build in advance.
     async fn build_ahead(&self, request: BuildRequest) -> Result<BuildState, Fault> {

@@ -169,9 +169,12 @@ impl Sender {
         if replica.incarnation != Some(position.incarnation) {
             return self.incarnation_check().run(&position).await;
         }
-        self.source_first()
-            .await_turn(position.applied, TICK.get())
-            .await;
+        if self.source_first().is_held(position.applied) {
+            self.speculate_on_held(&position).await;
+            self.source_first()
+                .await_turn(position.applied, TICK.get())
+                .await;
+        }
         let more = self.deliver(&position, replica).await;
         // A delivery that failed for good has cleared the position.
         if self.handle.status().position.is_some() {

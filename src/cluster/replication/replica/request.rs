@@ -128,7 +128,11 @@ impl DeliveryBuilder<'_> {
 
     /// The entries of this data cluster after an index, and the index up to
     /// which they were read.
-    async fn entries_after(self, after: Index, target: Index) -> Result<(Vec<Delivery>, Index)> {
+    pub(super) async fn entries_after(
+        self,
+        after: Index,
+        target: Index,
+    ) -> Result<(Vec<Delivery>, Index)> {
         let replicas = self.replicas;
         let mut deliveries = Vec::new();
         let mut upto = after;

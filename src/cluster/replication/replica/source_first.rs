@@ -82,23 +82,23 @@ impl SourceFirst<'_> {
         }
     }
 
-    /// Waits for at most `timeout` while all writes after the index `applied` are held.
+    /// Whether there are writes after the index `applied`, and all of them are held.
+    pub(super) fn is_held(self, applied: Index) -> bool {
+        self.limit().is_some_and(|limit| limit <= applied)
+            && self
+                .replicas
+                .definition()
+                .is_some_and(|it| it.last_write > applied)
+    }
+
+    /// Waits for at most `timeout` while the replica [is held](Self::is_held).
     pub(super) async fn await_turn(self, applied: Index, timeout: Duration) {
         let replicas = self.replicas;
-        let is_held = || {
-            self.limit().is_some_and(|limit| limit <= applied)
-                && replicas
-                    .definition()
-                    .is_some_and(|it| it.last_write > applied)
-        };
-        if !is_held() {
-            return;
-        }
         let released = async {
             loop {
                 // It is created before the check, so that no notification is missed.
                 let moved = replicas.source_progress.moved.notified();
-                if !is_held() {
+                if !self.is_held(applied) {
                     return;
                 }
                 moved.await;

@@ -13,7 +13,7 @@
 
 use pyql_catalog::ReplicaState;
 use pyql_endpoint::delivery::{DELIVERY_BYTES_MAX, delivery};
-use pyql_endpoint::{Apply, DeliveryContent};
+use pyql_endpoint::{Apply, Delivery, DeliveryContent, ReplicaPosition};
 use tokio::sync::watch;
 
 use super::deliver::Sender;
@@ -36,6 +36,24 @@ impl Sender {
         }
     }
 
+    /// Announces the entry that the [source](super::source_first) is applying to an external replica.
+    pub(super) async fn speculate_on_held(&self, position: &ReplicaPosition) {
+        if self.handle.endpoint.agent().is_none() {
+            return;
+        }
+        let logged = *self.replicas.log.applied().borrow();
+        let held = self
+            .deliveries()
+            .entries_after(position.applied, logged)
+            .await;
+        let next = held
+            .ok()
+            .and_then(|(entries, _)| entries.into_iter().next());
+        if let Some(request) = next.and_then(|it| self.announcement(position, it)) {
+            self.handle.endpoint.speculate(request);
+        }
+    }
+
     /// The delivery that will probably come next, for a replica that has
     /// applied everything before it.
     fn next_uncommitted(&self) -> Option<Apply> {
@@ -52,7 +70,11 @@ impl Sender {
         }
         let ahead = replicas.log.unapplied_entries(DELIVERY_BYTES_MAX);
         let next = ahead.into_iter().next()?;
-        let entry = delivery(&replicas.log, replicas.cluster, next)?;
+        self.announcement(&position, delivery(&replicas.log, replicas.cluster, next)?)
+    }
+
+    fn announcement(&self, position: &ReplicaPosition, entry: Delivery) -> Option<Apply> {
+        let replicas = &self.replicas;
         if !matches!(entry.content, DeliveryContent::Batch(_)) {
             return None;
         }

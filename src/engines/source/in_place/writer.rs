@@ -284,6 +284,11 @@ impl WriteConnection for Writer {
         Ok(Some((position, schema)))
     }
 
+    async fn roll_back(&mut self) -> Result<()> {
+        self.batch = Batch::default();
+        self.connection().run("ROLLBACK").await.map(drop)
+    }
+
     async fn check(&mut self, _: Index) -> Result<LogPosition> {
         state::expect_fenced(self.connection()).await?;
         self.check_shapes().await?;

@@ -262,6 +262,11 @@ impl AgentReplica {
             EndpointRequest::StoreChunk(chunk) => {
                 self.store(chunk).await.map(|()| EndpointAnswer::Done)
             }
+            EndpointRequest::Speculate(order, contents) => {
+                let apply = self.delivered(call.cluster, order, contents)?;
+                replica.prepare(Some(apply)).await;
+                Ok(EndpointAnswer::Done)
+            }
             EndpointRequest::Deliver(order, contents) => {
                 self.expect_leader();
                 // Reads need not wait until the delivery is applied.
@@ -376,8 +381,10 @@ impl AgentReplica {
     /// Closes the snapshots that are not read any more, and does the same for a source as
     /// [`SourceService::tend`].
     pub async fn tend(&self) {
-        if let Some((_, opened)) = &*self.open.lock().await {
+        let open = self.open.lock().await.clone();
+        if let Some((_, opened)) = open {
             opened.reads.forget_idle();
+            opened.replica.prepare(None).await;
         }
         if let Err(setback) = self.source.tend().await {
             tracing::debug!(reason = setback.reason(), "the source was not looked after");

@@ -7,6 +7,8 @@
 //! Applying entries uses the CPU on the thread that polls the future, for
 //! some microseconds for each row.
 
+mod speculation;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -54,6 +56,7 @@ pub struct Writer {
     is_damaged: bool,
     /// Whether the delivery is being repeated to find the transaction that the source refuses.
     seeks_refusal: bool,
+    speculation: Option<speculation::Speculation>,
     cluster: Option<ClusterId>,
     recent: Arc<ChangeHistory>,
 }
@@ -102,6 +105,7 @@ impl Writer {
             durable: born,
             unsettled: false,
             seeks_refusal: false,
+            speculation: None,
             is_damaged,
         };
         writer.durable().await?;
@@ -178,6 +182,7 @@ impl Writer {
     /// Checks whether the position in the database is still that of this writer.
     /// It is not if a backup was restored. Also fails after an edit by another program.
     pub async fn check(&mut self) -> Result<(), StorageError> {
+        self.discard_speculation().await;
         if self.unsettled {
             return self.settle().await.and(self.expect_intact());
         }
@@ -208,6 +213,7 @@ impl Writer {
     /// The index up to which the data survive a power loss of the server. It
     /// reaches the applied index within a few calls.
     pub async fn durable(&mut self) -> Result<Index, StorageError> {
+        self.discard_speculation().await;
         let (written, flushed) = self.session.log_ends().await?;
         let applied = self.log_position.applied;
         let (index, end) = *self.unflushed.get_or_insert((applied, written));
@@ -226,7 +232,9 @@ impl Writer {
         batch: &ApplyBatch<'_>,
         announce: Announce<'_>,
     ) -> Result<Vec<Outcome>, StorageError> {
-        self.settle().await?;
+        if !self.has_speculated(batch) {
+            self.settle().await?;
+        }
         self.expect_intact()?;
         self.unsettled = true;
         self.seeks_refusal = false;
@@ -290,18 +298,11 @@ impl Writer {
         entries: &[ApplyEntry<'_>],
         announce: Announce<'_>,
     ) -> Result<Vec<Outcome>, StorageError> {
-        self.session.begin(self.log_position.applied).await?;
-        let mut run = OpenDelivery {
-            schema: Arc::clone(&self.schema),
-            outcomes: entries.iter().map(|it| (it.index, Vec::new())).collect(),
-            changed: BTreeMap::new(),
-            touched: BTreeMap::new(),
-            rewritten: Vec::new(),
-        };
+        let (mut run, rest) = self.begin_or_resume(entries).await?;
         let divided = if self.seeks_refusal {
-            single_groups(entries)
+            single_groups(rest)
         } else {
-            groups(entries)
+            groups(rest)
         };
         for group in divided {
             match group[..] {
@@ -621,6 +622,7 @@ impl Writer {
     /// Ends the transaction that a failed or abandoned call may have left, and reads
     /// the position, since a failed commit may have succeeded after all.
     async fn settle(&mut self) -> Result<(), StorageError> {
+        self.discard_speculation().await;
         if !self.unsettled {
             return Ok(());
         }
