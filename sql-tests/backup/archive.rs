@@ -57,7 +57,7 @@ pub(super) fn founder(data: &Path, more: &[String]) -> Sandbox {
     Sandbox::node(data, &[&founds.map(str::to_owned), more].concat())
 }
 
-pub(super) fn tool(directory: &Arc<tempfile::TempDir>, node: &Sandbox) -> Tool {
+pub(crate) fn tool(directory: &Arc<tempfile::TempDir>, node: &Sandbox) -> Tool {
     let (variables, directory) = (Vec::new(), directory.clone());
     Tool {
         variables,
@@ -72,7 +72,7 @@ pub(super) async fn as_admin(node: &Sandbox, database: &str) -> tokio_postgres::
 }
 
 /// Waits until the nodes have had nothing to archive for a second.
-pub(super) async fn is_archived(nodes: &[Sandbox]) {
+pub(crate) async fn is_archived(nodes: &[Sandbox]) {
     eventually("the archive", async || {
         for _ in 0..5 {
             tokio::time::sleep(Duration::from_millis(250)).await;

@@ -141,7 +141,7 @@ fn urls(moved: &Move) -> [String; 2] {
     ]
 }
 
-fn further_node(moved: &Move, number: usize) -> Sandbox {
+pub(super) fn further_node(moved: &Move, number: usize) -> Sandbox {
     let bed = &moved.bed;
     let flags = [
         "--peer",
@@ -158,7 +158,7 @@ fn further_node(moved: &Move, number: usize) -> Sandbox {
 }
 
 /// Waits until one of some nodes leads the data cluster.
-async fn leader(nodes: &[&mut Sandbox]) -> usize {
+pub(super) async fn leader(nodes: &[&mut Sandbox]) -> usize {
     eventually("a node leads", async || {
         for (number, node) in nodes.iter().enumerate() {
             if node

@@ -13,8 +13,10 @@ mod mysql;
 mod ownership;
 mod postgres;
 mod random;
+mod refusals;
 mod rest_contract;
 mod round_trip;
+mod writes;
 
 use std::process::Command;
 

@@ -267,6 +267,19 @@ mod tests {
         applied.into_iter().enumerate().map(reporter).collect()
     }
 
+    #[test]
+    fn source_wins_a_tie_but_not_against_a_majority() {
+        let all = reporters([5, 5, 5]);
+        let source = Reporter {
+            is_source: true,
+            notices_edits: false,
+            ..all[0]
+        };
+        let reports = [(source, &1), (all[1], &2), (all[2], &2)];
+        assert_eq!(minority(&reports[..2], |a, b| a == b), [all[1].replica]);
+        assert_eq!(minority(&reports, |a, b| a == b), [source.replica]);
+    }
+
     fn outcome(rows: u64) -> Vec<Outcome> {
         let id = TransactionId {
             node: NodeId(1),

@@ -1,0 +1,202 @@
+//! A source decides first: what it refuses fails on all replicas, and for good.
+
+use futures::future::join_all;
+use tokio_postgres::Client;
+
+use super::bank::{further_node, leader};
+use super::{Kind, Move, STATE, failure, refused};
+use crate::backup::archive;
+use crate::harness::group::PASSWORD;
+use crate::harness::query::{answer, becomes, run};
+use crate::harness::testbed::Testbed;
+use crate::harness::tests;
+
+const TABLES: &str =
+    "CREATE TABLE t (id int PRIMARY KEY, n int, k text); CREATE TABLE notes (n int);
+    INSERT INTO t VALUES (1, 1, 'a'), (2, 2, 'b')";
+const IDS: &str = "SELECT id FROM t ORDER BY id";
+const DUPLICATE: &str = "INSERT INTO t VALUES (3, 1, 'c')";
+
+/// Joins, and then gives the source a unique index that pyql does not know.
+async fn serve(moved: &mut Move) -> Client {
+    moved.join(&["--action=init"]).await;
+    moved
+        .direct()
+        .await
+        .run("CREATE UNIQUE INDEX own ON t (n)")
+        .await;
+    moved
+        .bed
+        .is_in_sync(moved.name)
+        .await
+        .expect("the source is a replica");
+    moved.client().await
+}
+
+async fn refusals(kind: Kind) {
+    let mut moved = Move::new(kind, "strict", TABLES).await;
+    let client = serve(&mut moved).await;
+    for sql in [
+        DUPLICATE,
+        "UPDATE t SET n = 1 WHERE id = 2",
+        "INSERT INTO notes VALUES (1); DELETE FROM t WHERE id = 2; INSERT INTO t VALUES (4, 1, 'd')",
+        "INSERT INTO t SELECT i, 40 - i, repeat('x', 60000) FROM generate_series(10, 39) AS i",
+    ] {
+        assert_eq!(answer(&client, sql).await, "23505", "{sql}");
+    }
+    // Only the order in which the rows are written would violate the index.
+    run(&client, "UPDATE t SET n = 3 - n").await;
+
+    // These share log entries, and every second one fails.
+    let clients = join_all((0..6).map(|_| moved.client())).await;
+    let inserts = clients.iter().zip(10_usize..).map(async |(client, id)| {
+        answer(
+            client,
+            &format!("INSERT INTO t VALUES ({id}, {}, '')", [id, 1][id % 2]),
+        )
+        .await
+    });
+    assert_eq!(join_all(inserts).await, ["", "23505"].repeat(3));
+
+    if kind == Kind::Postgres {
+        refusals_of_postgres(&moved, &client).await;
+    }
+    if kind != Kind::File {
+        let mut reader = moved.direct().await;
+        reader.run("BEGIN; SELECT count(*) FROM t").await;
+        refused(
+            failure(&client, "ALTER TABLE t ADD late int").await,
+            "55P03",
+        );
+        run(&client, "UPDATE t SET k = 'meanwhile'").await;
+        reader.run("COMMIT").await;
+        run(&client, "ALTER TABLE t ADD late int").await;
+    }
+    assert_eq!(answer(&client, STATE).await, "in_sync");
+    for (sql, expected) in [(IDS, "1 2 10 12 14"), ("SELECT count(*) FROM notes", "0")] {
+        assert_eq!(answer(&client, sql).await, expected);
+        assert_eq!(moved.direct().await.run(sql).await, expected);
+    }
+}
+
+async fn refusals_of_postgres(moved: &Move, client: &Client) {
+    let mut owner = moved.direct().await;
+    owner.run("CREATE INDEX ON t (lower(k)); CREATE INDEX ON notes ((1 / n)); CREATE VIEW mine AS SELECT k FROM t").await;
+    for (sql, state) in [
+        (
+            "INSERT INTO t SELECT 5, 5, string_agg(md5(i::text), '') FROM generate_series(1, 400) AS i",
+            "54000",
+        ),
+        ("INSERT INTO notes VALUES (0)", "22012"),
+        (
+            "CREATE TABLE undone (id int); INSERT INTO notes VALUES (0)",
+            "22012",
+        ),
+        ("TABLE undone", "42P01"),
+        ("ALTER TABLE t DROP k", "2BP01"),
+    ] {
+        assert_eq!(answer(client, sql).await, state, "{sql}");
+    }
+    let error = client
+        .batch_execute(DUPLICATE)
+        .await
+        .expect_err("it is refused");
+    let error = error.as_db_error().expect("it has fields");
+    assert_eq!((error.constraint(), error.detail()), (Some("own"), None));
+}
+
+/// The leader is lost after it has logged a row, and before the source has refused it.
+async fn failover() {
+    let mut moved = Move::new(Kind::Postgres, "strict", TABLES).await;
+    let mut others = [1, 2].map(|number| further_node(&moved, number));
+    let client = serve(&mut moved).await;
+    let in_sync = "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync'";
+    becomes(&client, in_sync, "4").await;
+    assert_eq!(answer(&client, DUPLICATE).await, "23505");
+    let owner = moved.bed.database("strict").await;
+    let slow_check = "CREATE FUNCTION slow(n int) RETURNS bool LANGUAGE sql SET lock_timeout = 0
+        AS 'SELECT pg_advisory_xact_lock_shared(7); SELECT n > 0';
+        ALTER TABLE t ADD CHECK (slow(n)); SELECT pg_advisory_lock(7)";
+    run(&owner, slow_check).await;
+    let mut nodes = Vec::from_iter(others.iter_mut().chain([&mut moved.bed.node]));
+    let killed = nodes.remove(leader(&nodes).await);
+    let client = nodes[0]
+        .client_as("admin", PASSWORD, "strict")
+        .await
+        .expect("it serves");
+    let killing = async {
+        becomes(
+            &owner,
+            "SELECT count(*) FROM pg_locks WHERE objid = 7 AND NOT granted",
+            "1",
+        )
+        .await;
+        killed.kill();
+        run(&owner, "SELECT pg_advisory_unlock(7)").await;
+    };
+    let (state, ()) = tokio::join!(
+        answer(&client, "INSERT INTO t VALUES (4, -4, 'd')"),
+        killing
+    );
+    assert_eq!(state, "23514");
+    run(&client, "INSERT INTO t VALUES (5, 5, 'e')").await;
+    killed.restart();
+    becomes(&client, in_sync, "4").await;
+    let replayed = killed
+        .client_as("admin", PASSWORD, "strict")
+        .await
+        .expect("it serves");
+    for side in [&client, &replayed, &owner] {
+        assert_eq!(answer(side, IDS).await, "1 2 5");
+    }
+}
+
+async fn recovery() {
+    let directory = archive::directory();
+    let flags = archive::flags(directory.path(), &["--keep-log=1h"]);
+    let bed = Testbed::start_with(&Vec::from_iter(flags.iter().map(String::as_str))).await;
+    let mut moved = Move {
+        bed,
+        kind: Kind::File,
+        name: "strict",
+        agent: None,
+    };
+    moved.create("strict", TABLES).await;
+    let client = serve(&mut moved).await;
+    let tool = archive::tool(&directory, &moved.bed.node);
+    let nodes = std::slice::from_ref(&moved.bed.node);
+    tool.run("backup --cluster strict --to here")
+        .expect("it is backed up");
+    archive::is_archived(nodes).await;
+    assert_eq!(answer(&client, DUPLICATE).await, "23505");
+    run(&client, "INSERT INTO t VALUES (5, 5, 'e')").await;
+    let now = answer(&client, "SELECT clock_timestamp()").await;
+    archive::is_archived(nodes).await;
+    for (copy, restore) in [
+        (
+            "from_log",
+            format!("restore --from here --at '{now}' --cluster"),
+        ),
+        (
+            "from_archive",
+            "archive restore --from store --key-file key --cluster strict --as".to_owned(),
+        ),
+    ] {
+        tool.run(&format!("{restore} {copy}"))
+            .expect("it is restored");
+        assert_eq!(
+            answer(&moved.bed.client(copy).await, IDS).await,
+            "1 2 5",
+            "{copy}"
+        );
+    }
+}
+
+tests! {
+    #![ignore = "run by ./test"]
+    refusal_by_postgresql_fails_only_its_transaction: refusals(Kind::Postgres).await,
+    refusal_by_mysql_fails_only_its_transaction: refusals(Kind::Mysql).await,
+    refusal_by_sqlite_fails_only_its_transaction: refusals(Kind::File).await,
+    refusal_survives_failover_and_replay: failover().await,
+    refusal_survives_point_in_time_recovery: recovery().await,
+}

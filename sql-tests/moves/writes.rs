@@ -1,0 +1,251 @@
+//! What a write costs in a source and in a mirror, and what an index build does to writers.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use pyql_fixtures::Postgres;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_postgres::Client;
+
+use super::direct::Direct;
+use super::{Kind, Move};
+use crate::harness::proxied::Proxied;
+use crate::harness::query::{answer, becomes, run};
+use crate::harness::testbed::{Engine, Testbed};
+use crate::harness::tests;
+use crate::harness::wait::eventually;
+
+const TABLES: &str = "CREATE TABLE accounts (id int PRIMARY KEY, note text, balance numeric(9, 2));
+    CREATE TABLE history (id int, note text); INSERT INTO accounts VALUES (0, '', 0)";
+
+/// A table that is too large to be indexed while a schema change is applied.
+const LARGE: &str = "CREATE TABLE large (id int PRIMARY KEY, n int, note text);
+    INSERT INTO large SELECT i, i, repeat('x', 1000) FROM generate_series(1, 1500) AS i";
+
+/// Opens a snapshot, for which a concurrent index build waits at its end.
+const SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1";
+const BUILDING: &str =
+    "SELECT count(*) FROM pg_index WHERE indexrelid::regclass::text ~ '_pyql_build' AND indisready";
+
+/// The requests of each connection, one for each round trip.
+type Requests = Arc<Mutex<HashMap<u16, Vec<Vec<u8>>>>>;
+
+/// Passes connections on to a port. Returns its own port.
+async fn recording(target: u16) -> (u16, Requests) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let port = listener.local_addr().expect("it is bound").port();
+    let requests = Requests::default();
+    let shared = requests.clone();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(record(client, target, shared.clone()));
+        }
+    });
+    (port, requests)
+}
+
+async fn record(mut client: TcpStream, target: u16, requests: Requests) -> std::io::Result<()> {
+    let mut server = TcpStream::connect(("127.0.0.1", target)).await?;
+    client.set_nodelay(true).and(server.set_nodelay(true))?;
+    let id = client.peer_addr()?.port();
+    let (mut up, mut down) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+    loop {
+        let (is_request, mut length) = tokio::select! {
+            read = client.read(&mut up) => (true, read?),
+            read = server.read(&mut down) => (false, read?),
+        };
+        if length == 0 {
+            return Ok(());
+        } else if is_request {
+            // What is sent without waiting for an answer belongs to the same round trip.
+            tokio::time::sleep(Duration::from_millis(2)).await;
+            length += client.try_read(&mut up[length..]).unwrap_or(0);
+            requests
+                .lock()
+                .entry(id)
+                .or_default()
+                .push(up[..length].to_vec());
+            server.write_all(&up[..length]).await?;
+        } else {
+            client.write_all(&down[..length]).await?;
+        }
+    }
+}
+
+/// Checks what the writers send for a transaction: the number of round trips, and whether they
+/// have SQL. Periodic checks and the first use of a statement add more, so the best try counts.
+async fn expect_trips(client: &Client, requests: &Requests, expected: &[(usize, bool)]) {
+    let has =
+        |trips: &[Vec<u8>], text: &str| String::from_utf8_lossy(&trips.concat()).contains(text);
+    let mut id = 0;
+    for sql in [
+        "INSERT INTO accounts VALUES (#, 'marked', 0)",
+        "UPDATE accounts SET note = 'marked #' WHERE id = 0",
+        "UPDATE accounts SET balance = balance + 1 WHERE id = 0; DELETE FROM accounts WHERE id = # - 1;
+         INSERT INTO accounts VALUES (#, '', 0); INSERT INTO history VALUES (#, 'marked')",
+    ] {
+        eventually(sql, async || {
+            id += 1;
+            requests.lock().clear();
+            run(client, &sql.replace('#', &id.to_string())).await;
+            let all = requests.lock();
+            let writers = all.values().filter(|it| has(it, "marked"));
+            let found = Vec::from_iter(writers.map(|it| (it.len(), has(it, "accounts"))));
+            (found == expected).then_some(()).ok_or(format!("{found:?}"))
+        })
+        .await;
+    }
+}
+
+/// Creates the databases `main` and `copy`, and connects to them.
+async fn databases(server: &Postgres, script: &str) -> [Direct; 2] {
+    let open = async |name: &str| {
+        Direct::open(&Engine::Postgres.url(server.port, name))
+            .await
+            .expect("it serves")
+    };
+    let mut admin = open("postgres").await;
+    for sql in [
+        "CREATE DATABASE main",
+        "CREATE DATABASE copy",
+        "ALTER DATABASE main SET synchronous_commit = off",
+    ] {
+        admin.run(sql).await;
+    }
+    let mut both = [open("main").await, open("copy").await];
+    both[0].run(script).await;
+    both
+}
+
+async fn proxy(port: u16) -> Proxied {
+    let [main, copy] = ["main", "copy"].map(|it| Engine::Postgres.url(port, it));
+    Proxied::start(&main, &[&copy]).await
+}
+
+async fn trips_of_postgres() {
+    let server = Postgres::start();
+    let [mut main, mut copy] = databases(&server, TABLES).await;
+    let (port, requests) = recording(server.port).await;
+    let proxy = proxy(port).await;
+    let client = proxy.client().await;
+    // Only the source waits for an fsync, whatever the default of its database is.
+    let commit = "ALTER TABLE history ADD CHECK (current_setting('synchronous_commit')";
+    main.run(&format!("{commit} <> 'off' AND id > 0)")).await;
+    copy.run(&format!("{commit} = 'off')")).await;
+    expect_trips(&client, &requests, &[(2, false); 2]).await;
+
+    // The mirror has prepared this row before the source refuses it.
+    assert_eq!(
+        answer(&client, "INSERT INTO history VALUES (-1)").await,
+        "23514"
+    );
+    run(&client, "UPDATE history SET note = 'kept'").await;
+    let rows = "SELECT id, note FROM history ORDER BY id";
+    assert_eq!(main.run(rows).await, copy.run(rows).await);
+}
+
+async fn trips_of_mysql() {
+    let moved = Move::new(Kind::Mysql, "trips", TABLES).await;
+    let (port, requests) = recording(moved.bed.mysql().port).await;
+    let url = format!("mysql://app@127.0.0.1:{port}/trips");
+    let joined = moved
+        .bed
+        .join_at(&url, "trips", "trips", &["--action=init"])
+        .await;
+    let _agent = joined.expect("it joins");
+    let client = moved.client().await;
+    // One more for each table, by which a writer that was idle proves that it is still pyql's.
+    let sql = "UPDATE accounts SET note = 'marked', balance = balance + 1 WHERE id = 0";
+    eventually("at most three round trips", async || {
+        requests.lock().clear();
+        run(&client, sql).await;
+        let most = requests.lock().values().map(Vec::len).max();
+        matches!(most, Some(2 | 3))
+            .then_some(())
+            .ok_or(format!("{most:?}"))
+    })
+    .await;
+}
+
+async fn index_builds() {
+    let server = Postgres::start();
+    let [mut main, mut copy] = databases(&server, LARGE).await;
+    let proxy = proxy(server.port).await;
+    let (builder, writer) = (proxy.client().await, proxy.client().await);
+    let mut reader = Direct::open(&Engine::Postgres.url(server.port, "main"))
+        .await
+        .expect("it serves");
+    reader.run(SNAPSHOT).await;
+    let writing = async {
+        let mut built = Vec::new();
+        for database in [&mut main, &mut copy] {
+            eventually("a build", async || database.run(BUILDING).await == "1").await;
+            built.push(
+                database
+                    .run("SELECT oid FROM pg_class WHERE relname ~ '_pyql_build'")
+                    .await,
+            );
+        }
+        run(&writer, "INSERT INTO large VALUES (0, 0, 'meanwhile')").await;
+        reader.run("COMMIT").await;
+        built
+    };
+    let ((), built) = tokio::join!(
+        run(&builder, "CREATE INDEX \"by n\" ON large (n DESC, note)"),
+        writing
+    );
+    let index =
+        "SELECT indexrelid FROM pg_index WHERE indexrelid = '\"by n\"'::regclass AND indisvalid";
+    assert_eq!(built, [main.run(index).await, copy.run(index).await]);
+
+    run(
+        &builder,
+        "BEGIN; CREATE UNIQUE INDEX ON large (n); ROLLBACK",
+    )
+    .await;
+    becomes(&writer, "INSERT INTO large VALUES (-1, 1, 'duplicate')", "").await;
+    assert_eq!(
+        answer(&builder, "CREATE UNIQUE INDEX ON large (n)").await,
+        "23505"
+    );
+    let indexes = "SELECT count(*) FROM pg_indexes WHERE tablename = 'large'";
+    for database in [&mut main, &mut copy] {
+        eventually("nothing is left", async || {
+            database.run(indexes).await == "2"
+        })
+        .await;
+    }
+    proxy.await_sync().await;
+}
+
+/// A row that violates a unique index before that is logged belongs into every replica.
+async fn mirror_gives_way() {
+    let bed = Testbed::start().await;
+    let _agent = bed.fill("built", LARGE).await;
+    let (mirror, reader) = (bed.database("built").await, bed.database("built").await);
+    let (builder, writer) = (bed.client("built").await, bed.client("built").await);
+    let table = answer(&mirror, "SELECT 'large'::regclass::oid").await;
+    run(&reader, SNAPSHOT).await;
+    let writing = async {
+        becomes(&mirror, BUILDING, "1").await;
+        run(&writer, "INSERT INTO large VALUES (0, 1, 'duplicate')").await;
+    };
+    let (state, ()) = tokio::join!(
+        answer(&builder, "CREATE UNIQUE INDEX ON large (n)"),
+        writing
+    );
+    assert_eq!(state, "23505");
+    // A repair would have made another table.
+    becomes(&mirror, "SELECT tableoid FROM large WHERE id = 0", &table).await;
+}
+
+tests! {
+    #![ignore = "run by ./test"]
+    write_takes_two_prepared_round_trips_in_postgresql: trips_of_postgres().await,
+    write_is_batched_in_a_mysql_source: trips_of_mysql().await,
+    index_build_in_postgresql_stops_no_writer: index_builds().await,
+    unlogged_index_of_a_mirror_refuses_no_row: mirror_gives_way().await,
+}
