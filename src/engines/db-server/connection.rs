@@ -243,6 +243,11 @@ pub trait WriteConnection: Send {
         Ok(())
     }
 
+    /// Whether readers see each [`WriteConnection::change`] before the commit.
+    fn shows_changes_at_once(&self) -> bool {
+        false
+    }
+
     /// Applies one change of the schema.
     async fn change(&mut self, change: &SchemaChange, schemas: Schemas<'_>) -> Result<()>;
 

@@ -225,8 +225,8 @@ impl ChangeHistory {
         while state.bytes > KEYS_BYTES_MAX && state.forget_largest() {}
     }
 
-    /// Records a schema change that is about to become visible. It alters the tables whose names or
-    /// columns differ, and the `rewritten` tables.
+    /// Records a change from the committed schema that is about to become visible. It alters the
+    /// tables whose names or columns differ, and the `rewritten` tables.
     pub fn announce(&self, before: &Schema, after: &Schema, rewritten: &[TableId]) {
         let differs = |old: &Table| {
             after.table(old.id).is_none_or(|new| {
@@ -236,10 +236,11 @@ impl ChangeHistory {
         let altered = before.tables.values().filter(|it| differs(it));
         let altered = altered.map(|it| it.id).chain(rewritten.iter().copied());
         let mut state = self.state.lock();
-        state.altered.extend(altered.map(|id| (id, after.version)));
+        let next = SchemaVersion(state.schema.0 + 1);
+        state.altered.extend(altered.map(|id| (id, next)));
         if state.altered.len() > ALTERED_MAX {
             state.altered.clear();
-            state.altered_baseline = after.version;
+            state.altered_baseline = next;
         }
     }
 

@@ -511,6 +511,12 @@ impl Writer {
                     },
                 )
                 .await?;
+            // The next change may give a freed name to another column or table.
+            if self.session.shows_changes_at_once()
+                && !matches!(change, SchemaChange::AddColumn { .. })
+            {
+                self.recent.announce(&before, &after, &[]);
+            }
             before = after;
         }
         // All changes together increase the schema version by one.

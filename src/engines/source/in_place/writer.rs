@@ -409,6 +409,10 @@ impl WriteConnection for Writer {
         self.can_roll_back
     }
 
+    fn shows_changes_at_once(&self) -> bool {
+        !self.tables.connection.syntax().has_transactional_ddl
+    }
+
     async fn begin_steps(&mut self, before: &Schema, steps: &[DdlBatch<'_>]) -> Result<()> {
         // Otherwise only the journal shows whether an earlier attempt has committed something.
         self.can_roll_back = self.connection().syntax().has_transactional_ddl;
