@@ -118,6 +118,12 @@ impl StoredColumn {
         }
     }
 
+    /// The template by which the server can find a range of values, if there is one.
+    pub(crate) fn range_template(&self) -> Option<&str> {
+        let is_text = matches!(self.ty, Type::Text | Type::Varchar(_)) && self.compared.is_some();
+        (is_text || self.sorted == PLAIN).then_some(self.sorted.as_str())
+    }
+
     fn fill(&self, template: &str) -> String {
         template.replace(PLAIN, &self.name)
     }
@@ -178,7 +184,12 @@ impl Syntax {
         }
         let literal = (self.literal)(column, &condition.value)?;
         let operator = condition.comparison.operator();
-        (column.sorted == PLAIN).then(|| format!("{} {operator} {literal}", column.name))
+        let sorted = column.range_template()?;
+        Some(format!(
+            "{} {operator} {}",
+            column.fill(sorted),
+            sorted.replace(PLAIN, &literal)
+        ))
     }
 
     /// The condition for the rows that may have these values at these positions.

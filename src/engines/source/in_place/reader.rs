@@ -170,9 +170,9 @@ impl QueryConnection for Reader {
             .conditions
             .iter()
             .map(|it| Some(format!(" AND {}", syntax.condition(&layout, it)?)));
-        let Some(filter) = tested
+        let Some((filter, sorted)) = tested
             .collect::<Option<String>>()
-            .filter(|_| column.sorted == PLAIN)
+            .zip(column.range_template())
         else {
             return Ok(None);
         };
@@ -180,7 +180,7 @@ impl QueryConnection for Reader {
             "{} WHERE NOT ({}){filter} ORDER BY {} {} LIMIT 1 OFFSET {}",
             layout.select(),
             column.is_null.replace(PLAIN, &column.name),
-            column.name,
+            sorted.replace(PLAIN, &column.name),
             if descending { "DESC" } else { "ASC" },
             search.offset
         );
