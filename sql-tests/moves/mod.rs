@@ -12,6 +12,8 @@ mod following;
 mod mysql;
 mod ownership;
 mod postgres;
+mod pushdown;
+mod pushdown_races;
 mod random;
 mod refusals;
 mod rest_contract;

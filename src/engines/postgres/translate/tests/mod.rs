@@ -10,7 +10,7 @@ use pyql_base::error::SqlState;
 use pyql_base::runtime::Runtime;
 use pyql_conformance::{ReplicaPair, row};
 use pyql_db_server::connection::{QueryConnection, Server as _};
-use pyql_db_server::query::{PushdownQuery, QueryCall, QueryFailure, Untranslatable};
+use pyql_db_server::query::{PushdownQuery, QueryCall, QueryFailure, Started, Untranslatable};
 use pyql_expression::binding::Binding;
 use pyql_expression::context::constant_context;
 use pyql_parser::parse::parse;
@@ -242,4 +242,27 @@ async fn running_queries_are_ended() {
         pair.define("ALTER TABLE t ADD more int").await;
     });
     assert!(matches!(ended, Err(QueryFailure::Database(_))));
+}
+
+/// Runs a query with a small result outside of a snapshot.
+async fn checked_rows(reader: &mut dyn QueryConnection, query: &PushdownQuery) -> Vec<Row> {
+    let pipelined = reader.pushdown().pipelined().unwrap();
+    match pipelined.run_checked(query).await.unwrap() {
+        Started::Complete(rows, _) => rows.unwrap(),
+        Started::Unchecked(_) => panic!("a large result"),
+    }
+}
+
+#[tokio::test]
+#[ignore = "run by ./test"]
+async fn readers_are_read_only_and_have_the_planner_settings_of_the_server() {
+    let pair = filled(3).await;
+    let mut reader = reader(&pair).await;
+    reader.close_snapshot().await.unwrap();
+    let settings = verbatim(
+        "SELECT string_agg(setting, ' ' ORDER BY name) FROM pg_settings WHERE name IN \
+         ('enable_hashjoin', 'enable_seqscan', 'plan_cache_mode', 'row_security', 'transaction_read_only')",
+    );
+    let found = checked_rows(&mut *reader, &settings).await;
+    assert_eq!(found, [[Value::text("on on auto off on")]]);
 }
