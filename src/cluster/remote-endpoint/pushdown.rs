@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::network::transfer_max;
 use pyql_base::runtime::{Instant, TaskSet};
+use pyql_catalog::EngineKind;
 use pyql_catalog::group::Format;
 use pyql_endpoint::message::{EndpointAnswer, EndpointRequest};
 use pyql_endpoint::pushdown::codec;
@@ -20,6 +21,8 @@ use pyql_endpoint::pushdown::message::{
     ResultPart, SentContext, SentError, UNANNOUNCED_BYTES_MAX,
 };
 use pyql_endpoint::{Fault, QueryRows, Read, ReadError, ReadLevel, RowStream, sees_overlay};
+use pyql_engine::pending::PendingRows;
+use pyql_executor::dialect::tables;
 use pyql_executor::read::{ReadFailure, cancelled};
 use pyql_expression::query::Query;
 use pyql_types::id::Index;
@@ -60,6 +63,7 @@ type Begun = Result<(QueryRows, Index), ReadError>;
 
 /// The queries that a node sends to one agent.
 pub(crate) struct PushdownClient {
+    engine: EngineKind,
     calls: Arc<ReplicaClient>,
     /// By the hash of the encoded query.
     refusals: Arc<Mutex<HashMap<u64, Refusal>>>,
@@ -73,9 +77,10 @@ struct Refusal {
 }
 
 impl PushdownClient {
-    pub(crate) fn new(calls: &Arc<ReplicaClient>) -> PushdownClient {
+    pub(crate) fn new(calls: &Arc<ReplicaClient>, engine: EngineKind) -> PushdownClient {
         codec::prepare();
         PushdownClient {
+            engine,
             calls: calls.clone(),
             refusals: Arc::default(),
             tasks: TaskSet::new(&calls.runtime),
@@ -86,7 +91,8 @@ impl PushdownClient {
     /// Dropping the future or the stream ends the query.
     pub(crate) async fn read(&self, read: &Read) -> Begun {
         let request = self.request(read).map_err(ReadError::NotSent)?;
-        let hash = xxh3_64(&request.query);
+        // Uncommitted rows may be the only reason for a refusal.
+        let hash = xxh3_64(&request.query) ^ request.pending.len() as u64;
         let now = self.calls.runtime.now();
         if let Some(refusal) = self.refusals.lock().get(&hash)
             && refusal.count >= REFUSALS_IN_A_ROW
@@ -132,6 +138,18 @@ impl PushdownClient {
         }
     }
 
+    /// The rows of its own transaction that a read must see, or the reason why they cannot be sent.
+    fn pending_rows(&self, read: &Read) -> Result<Vec<PendingRows>, &'static str> {
+        let is_unaltered = read.context.schema.stored().version == read.schema;
+        match read.overlay.as_deref() {
+            Some(overlay) if self.engine == EngineKind::Postgres && is_unaltered => {
+                PendingRows::of(overlay, &tables(&read.query))
+            }
+            overlay if sees_overlay(overlay, &read.query) => Err("rows that only this session has"),
+            _ => Ok(Vec::new()),
+        }
+    }
+
     /// Returns the request for a read, or the reason why it is not pushed down.
     fn request(&self, read: &Read) -> Result<QueryRequest, String> {
         let reasons = [
@@ -139,10 +157,6 @@ impl PushdownClient {
             (
                 read.delegation.is_guarded,
                 "row policies, a security barrier or a system relation",
-            ),
-            (
-                sees_overlay(read.overlay.as_deref(), &read.query),
-                "rows that only this session has",
             ),
         ];
         if let Some((_, reason)) = reasons.into_iter().find(|(holds, _)| *holds) {
@@ -162,7 +176,8 @@ impl PushdownClient {
             knows_stable: self.calls.is_leader(),
             may_wait: !read.delegation.pushdown_only,
             explains: false,
-            query: codec::encode(&read.query, &read.parameters, &read.context.schema)?,
+            pending: self.pending_rows(read)?,
+            query: codec::encode_in(&read.query, &read.parameters, &read.context)?,
             parameters: read.parameters.clone(),
             context: SentContext::of(&read.context),
         })

@@ -256,6 +256,16 @@ pub trait WriteConnection: Send {
         Ok(())
     }
 
+    /// After a failed transaction has ended, drops the indexes that only speed up queries and may
+    /// have refused one of its rows. Returns whether there were any.
+    async fn drop_refusing_indexes(
+        &mut self,
+        _schema: &Schema,
+        _error: &StorageError,
+    ) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Stores the position and the outcomes, and commits the open transaction.
     async fn commit(&mut self, commit: Commit<'_>) -> Result<()>;
 

@@ -9,6 +9,7 @@ use futures::stream::BoxStream;
 use pyql_base::error::Error;
 use pyql_catalog::schema::Schema;
 use pyql_engine::StorageError;
+use pyql_engine::pending::PendingRows;
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
 use pyql_macros::boxed_async;
@@ -28,6 +29,8 @@ pub struct QueryCall<'a> {
     pub query: &'a Query,
     /// The values of `$1`, `$2` and so on.
     pub parameters: &'a [Value],
+    /// The uncommitted rows that the query must see. Nodes send them only to PostgreSQL.
+    pub pending: &'a [PendingRows],
     /// The schema of the open snapshot.
     pub schema: &'a Arc<Schema>,
     /// Only the settings, the times and the limits are those of the client's statement.

@@ -21,6 +21,7 @@ pub mod hash;
 pub mod index_build;
 pub mod ownership;
 pub mod partial;
+pub mod pending;
 pub mod position;
 pub mod recent;
 pub mod source;

@@ -25,13 +25,15 @@ use super::index_build::adopting;
 use super::room::{has_dependents, make_room, move_aside};
 use super::rows::next_page;
 use super::schema::{
-    add_primary_key, column_type, create_index, create_namespace, create_side_table, create_table,
-    definition, drop_folded_key, drop_namespace, key_name, literal, names, side_table,
+    add_primary_key, create_index, create_namespace, create_side_table, create_table, definition,
+    drop_folded_key, drop_namespace, key_name, literal, names, side_table,
 };
 use super::server_table::ServerTable;
 use super::session::Session;
 use super::staged::StagedColumn;
-use super::{edits, failed, identity, ownership, privileges, statistics};
+use super::{
+    collations, edits, extra_indexes, failed, identity, ownership, privileges, statistics,
+};
 
 /// Proves that the steps of an entry touch only pyql's tables, and frees the names that they need.
 pub(super) async fn check_ownership(
@@ -108,7 +110,10 @@ pub(super) async fn finish(
     schema: &Arc<Schema>,
     table: &Arc<Table>,
 ) -> Result<(), StorageError> {
-    // This comes first, since building an index records the table's size without statistics.
+    collations::assign(session, schema, table, &table.columns).await?;
+    let key = extra_indexes::key_id(table).map(|id| (table.id, id));
+    session.extra_work.due.extend(key);
+    // This precedes the indexes, since building an index records the table's size without statistics.
     statistics::refresh(session, table).await?;
     if let Some(sql) = add_primary_key(table) {
         free_hidden_key_name(session, table).await?;
@@ -141,6 +146,7 @@ async fn add_index(
     table: &Arc<Table>,
     index: &Index,
 ) -> Result<(), StorageError> {
+    session.extra_work.due.insert((table.id, index.id));
     if let Some(sql) = create_index(table, index) {
         session
             .run(&adopting(table, &index.name, &sql, &sql))
@@ -233,10 +239,13 @@ impl ServerSchemaChange<'_> {
             | SchemaChange::DropIndex { .. }
             | SchemaChange::RenameIndex { .. }
             | SchemaChange::RenameConstraint { .. } => self.run_within_table(change).await,
+            SchemaChange::SetCollation { table, column, .. } => self.collate(*table, *column).await,
+            SchemaChange::Objects(_) | SchemaChange::Extension { .. } => {
+                extra_indexes::create_prerequisites(self.session, self.after).await
+            }
             SchemaChange::SetDefault { .. }
             | SchemaChange::SetGenerated { .. }
             | SchemaChange::Redeclare { .. }
-            | SchemaChange::SetCollation { .. }
             | SchemaChange::PutTypes(_)
             | SchemaChange::DropType(_)
             | SchemaChange::SetIdentity { .. }
@@ -247,7 +256,6 @@ impl ServerSchemaChange<'_> {
             | SchemaChange::PutRoutine(_)
             | SchemaChange::Privileges(_)
             | SchemaChange::DropRoutine(_)
-            | SchemaChange::Objects(_)
             | SchemaChange::Validate { .. }
             | SchemaChange::AddCheck { .. }
             | SchemaChange::DropConstraint { .. }
@@ -258,7 +266,6 @@ impl ServerSchemaChange<'_> {
             | SchemaChange::DropSequence(_)
             | SchemaChange::Source(_)
             | SchemaChange::Import { .. }
-            | SchemaChange::Extension { .. }
             | SchemaChange::Comment { .. } => Ok(()),
         }
     }
@@ -279,7 +286,10 @@ impl ServerSchemaChange<'_> {
                 table,
                 column,
                 fill,
-            } => self.add_column(*table, column, fill).await,
+            } => {
+                self.add_column(*table, column, fill).await?;
+                self.collate(*table, column.id).await
+            }
             SchemaChange::DropColumn { table, column } => {
                 let old = self.table_before(*table)?;
                 let column = names(&old, &[*column]);
@@ -314,6 +324,12 @@ impl ServerSchemaChange<'_> {
             } => self.rename_index(*table, *index, name).await,
             _ => Ok(()),
         }
+    }
+
+    async fn collate(&mut self, id: TableId, column: ColumnId) -> Result<(), StorageError> {
+        let table = self.table_after(id)?;
+        let columns = table.column(column).map_or(&[][..], std::slice::from_ref);
+        collations::assign(self.session, self.after, &table, columns).await
     }
 
     async fn rename_table(&mut self, id: TableId, name: &str) -> Result<(), StorageError> {
@@ -408,7 +424,8 @@ impl ServerSchemaChange<'_> {
         }
         let column = table.column(column);
         let column = column.ok_or_else(|| StorageError::failed("no such column"))?;
-        let (name, ty) = (quote(&column.name), column_type(&column.ty));
+        let name = quote(&column.name);
+        let ty = collations::widened(self.session, &table, column).await?;
         let change = format!("ALTER COLUMN {name} TYPE {ty}");
         self.alter(id, &change).await.map(|()| true)
     }
@@ -480,6 +497,11 @@ impl ServerSchemaChange<'_> {
             free_hidden_key_name(self.session, new).await?;
             self.session.run(&sql).await?;
         }
+        if let Some(id) = extra_indexes::key_id(old) {
+            self.session.run(&extra_indexes::drop_one(old, id)).await?;
+        }
+        let key = extra_indexes::key_id(new).map(|id| (new.id, id));
+        self.session.extra_work.due.extend(key);
         drop_entries(self.session, old).await?;
         for index in &new.indexes {
             create_entries(self.session, self.after, new, index).await?;
@@ -491,7 +513,7 @@ impl ServerSchemaChange<'_> {
         let table = self.table_before(table)?;
         let index = table.indexes.iter().find(|index| index.id == id);
         let index = index.ok_or_else(|| StorageError::failed("no such index"))?;
-        let mut dropped = Vec::new();
+        let mut dropped = vec![extra_indexes::drop_one(&table, id)];
         if has_side_table(index) {
             dropped.push(format!("DROP TABLE {}", side_table(id)));
         }

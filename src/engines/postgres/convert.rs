@@ -7,11 +7,11 @@ use pyql_engine::StorageError;
 use pyql_engine::expression::TypeConversion;
 use pyql_types::name::quote;
 
-use super::failed;
 use super::rows::{insert, next_page};
 use super::schema::{create_index, create_unlogged, drop_folded_key, key_name};
 use super::session::Session;
 use super::staged::StagedColumn;
+use super::{extra_indexes, failed};
 
 /// The temporary name of a table that is to replace another.
 const REBUILT: &str = "_pyql_rebuilt";
@@ -70,6 +70,7 @@ fn strip(table: &Table) -> String {
         format!("ALTER TABLE {name} DROP CONSTRAINT IF EXISTS {key}"),
     ];
     all.extend(drop_folded_key(table));
+    all.push(extra_indexes::drop_all(table));
     let indexes = table
         .indexes
         .iter()

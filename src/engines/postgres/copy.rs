@@ -14,7 +14,7 @@ use super::ownership::{self, MIRROR};
 use super::room::make_room;
 use super::schema::{create_namespace, create_table, drop_namespace};
 use super::session::Session;
-use super::{edits, position, privileges};
+use super::{collations, edits, extra_indexes, position, privileges};
 
 pub(super) async fn replace(
     session: &mut Session,
@@ -55,7 +55,11 @@ pub(super) async fn replace(
     let mut statements: Vec<String> = gone.copied().map(drop_namespace).collect();
     statements.extend(namespaces.iter().copied().map(create_namespace));
     session.run(&statements.join("; ")).await?;
+    let schema = Arc::clone(source.schema());
+    session.run(collations::DROP_COPIES).await?;
+    extra_indexes::create_prerequisites(session, &schema).await?;
     copy_tables(session, source, on_progress).await?;
+    extra_indexes::build_due(session, &schema).await?;
     session.run(edits::FORGET).await?;
     position::store_schema(session, source.schema()).await?;
     position::store(session, &source.log_position(), Vec::new()).await?;

@@ -32,6 +32,14 @@ pub(crate) fn reason(message: &str, state: SqlState) -> Reason {
     )
 }
 
+/// Whether a message that [`reason`] has made names a SQLSTATE of this class. The error of a schema
+/// change keeps only that message.
+pub(crate) fn has_class(message: &str, class: &str) -> bool {
+    message
+        .rsplit_once("(SQLSTATE ")
+        .is_some_and(|it| it.1.starts_with(class))
+}
+
 /// The server's message and SQLSTATE, for operators and logs.
 pub(crate) fn storage_error(error: tokio_postgres::Error) -> StorageError {
     let Some(found) = error.as_db_error() else {

@@ -21,7 +21,7 @@ use super::errors::RowFields;
 use super::schema::create_index;
 use super::session::Session;
 use super::values::Parameter;
-use super::{Config, ownership};
+use super::{Config, extra_indexes, ownership};
 
 /// The time for which a build waits for an older transaction. No reader or writer queues behind it.
 const WAIT_MAX: &str = "10s";
@@ -121,12 +121,13 @@ impl IndexBuilder for ConcurrentBuilder {
         planned: &PlannedChange,
         runtime: &Runtime,
     ) -> Result<Option<ProvisionalIndex>> {
-        let defined = planned
-            .index()
-            .and_then(|it| Some((it, self.definition(schema, planned, it)?)));
-        let Some((index, create)) = defined else {
+        let Some(index) = planned.index() else {
             return Ok(None);
         };
+        let create = self.definition(schema, planned, index);
+        if create.is_none() && self.is_source {
+            return Ok(None);
+        }
         let mut session = self.connect(runtime).await?;
         ownership::queue_proof(&mut session, &planned.table).await?;
         let sql = format!(
@@ -137,23 +138,38 @@ impl IndexBuilder for ConcurrentBuilder {
             return Ok(None);
         };
         let rows = size.field::<i64>(0)?.unsigned_abs();
-        let name = provisional_name(&planned.table, &create);
+        let extra = if self.is_source {
+            None
+        } else {
+            extra_indexes::definition(&mut session, schema, &planned.changed_table, index).await?
+        };
+        let name_for = |sql: &String| provisional_name(&planned.table, sql);
         // A mirror leaves predicates and some kinds of uniqueness to pyql.
-        let is_whole =
-            index.predicate.is_none() && index.unique == create.starts_with("CREATE UNIQUE");
-        let proves_rows = self.is_source || is_whole;
-        let statement = concurrently(&create, index, &name);
-        Ok(statement.map(|statement| ProvisionalIndex {
-            name,
+        let is_whole = |sql: &String| {
+            index.predicate.is_none() && index.unique == sql.starts_with("CREATE UNIQUE")
+        };
+        let statement = create
+            .as_ref()
+            .and_then(|sql| concurrently(sql, index, &name_for(sql)));
+        let found = ProvisionalIndex {
+            name: Vec::from_iter(create.iter().chain(&extra).map(name_for)).join(" "),
+            proves_rows: statement.is_some() && (self.is_source || create.iter().any(is_whole)),
             statement,
+            extra: extra.map(|sql| format!("CREATE INDEX CONCURRENTLY {} {sql}", name_for(&sql))),
             rows,
-            proves_rows,
-        }))
+        };
+        Ok((found.statement.is_some() || found.extra.is_some()).then_some(found))
     }
 
     async fn build(&self, index: &ProvisionalIndex, runtime: &Runtime) -> Result<()> {
         let mut session = self.connect(runtime).await?;
-        session.run(&index.statement).await
+        if let Some(sql) = &index.statement {
+            session.run(sql).await?;
+        }
+        match &index.extra {
+            Some(sql) => session.run(sql).await,
+            None => Ok(()),
+        }
     }
 
     async fn drop_except(&self, names: &[String], runtime: &Runtime) -> Result<()> {
@@ -163,7 +179,7 @@ impl IndexBuilder for ConcurrentBuilder {
         let found = session.fetch(PROVISIONAL, Vec::new()).await?;
         for row in found {
             let (name, index): (String, String) = (row.field(0)?, row.field(1)?);
-            if !names.contains(&name) {
+            if !names.iter().any(|it| it.contains(&name)) {
                 session
                     .run(&format!("DROP INDEX CONCURRENTLY IF EXISTS {index}"))
                     .await?;

@@ -13,6 +13,7 @@
 
 mod bulk;
 mod change;
+mod collations;
 mod config;
 mod connection;
 mod convert;
@@ -21,6 +22,7 @@ pub mod database;
 mod edits;
 mod errors;
 mod existing;
+mod extra_indexes;
 mod fetch;
 mod identity;
 mod index_build;

@@ -40,6 +40,9 @@ pub(super) struct ReaderState {
     /// The query for the applied index, which has no row if another program has written.
     pub(super) applied: &'static str,
     pub(super) layouts: Layouts,
+    pub(super) is_source: bool,
+    /// Whether the log says that the database does not qualify for native mode.
+    has_warned: bool,
     /// That of the query which was translated last.
     pub(super) scope: QueryScope,
     /// The [`QueryScope::settings`] that the session has.
@@ -74,6 +77,15 @@ impl Session {
             tracing::debug!(%error, "PostgreSQL cannot watch the connection during a query");
         }
         Ok(())
+    }
+
+    /// What the translator must know of this connection's database.
+    pub(super) fn server(&self) -> translate::Server<'_> {
+        translate::Server {
+            profile: self.profile(),
+            layouts: &self.reader.layouts,
+            is_source: self.reader.is_source,
+        }
     }
 
     /// Forgets all that a schema change may have outdated.
@@ -117,19 +129,25 @@ impl Pushdown for Session {
         let needs_custom_plan = layouts.any(|it| it.has_special_index);
         let limits = &call.context.limits;
         let kib = (limits.temporary_bytes() >> 10).min(i32::MAX as u64);
+        let expected = call.schema.native.profile();
+        if let Some(difference) = expected.and_then(|it| self.profile().difference(it))
+            && !std::mem::replace(&mut self.reader.has_warned, true)
+        {
+            tracing::warn!(
+                "queries are not pushed down in native mode, because the database has {difference}"
+            );
+        }
+        let (query, mut settings) = translate::translate(call, self.server())?;
+        settings.extend(
+            self.limits_files
+                .then(|| format!("temp_file_limit = {kib}")),
+        );
         self.reader.scope = QueryScope {
             row_bytes: Some(limits.statement_bytes()),
-            settings: Vec::from_iter(
-                self.limits_files
-                    .then(|| format!("temp_file_limit = {kib}")),
-            ),
+            settings,
             needs_custom_plan,
         };
-        Ok(translate::translate(
-            call,
-            self.version(),
-            &self.reader.layouts,
-        )?)
+        Ok(query)
     }
 
     async fn run<'a>(

@@ -30,8 +30,8 @@ use super::release_types::{self, OwnType};
 use super::schema::{create_index, drop_folded_key, names};
 use super::session::Session;
 use super::{
-    edits, named_objects, objects, ownership, privileges, release_collations, release_names,
-    release_partitions,
+    collations, edits, extra_indexes, named_objects, objects, ownership, privileges,
+    release_collations, release_names, release_partitions,
 };
 
 /// Ends the replica in a database.
@@ -62,6 +62,7 @@ pub(super) async fn release(
     session.run(&ownership::remove_labels()).await?;
     let schema = &Arc::new(schema.without_imports());
     for table in schema.tables.values() {
+        session.run(&extra_indexes::drop_all(table)).await?;
         if let PrimaryKey::Hidden { column, .. } = &table.key {
             // Its owner could not insert rows without it.
             let name = table.qualified();
@@ -78,6 +79,7 @@ pub(super) async fn release(
             session.run("ROLLBACK TO completion").await?;
         }
     }
+    session.run(collations::DROP_COPIES).await?;
     for function in ["fold_case", "upper_case"] {
         // A function stays if an index over it could not be replaced.
         let drop = format!("SAVEPOINT completion; DROP FUNCTION IF EXISTS pyql.{function}");

@@ -22,6 +22,7 @@ use tokio_postgres::{
 
 use super::config::Config;
 use super::connection::{KEEP_ALIVE, WatchedConnection};
+use super::extra_indexes::ExtraWork;
 use super::pushdown::ReaderState;
 use super::statements::Statements;
 use super::values::Parameter;
@@ -51,6 +52,7 @@ pub(super) const FORMATS: &str = "
 SET timezone = 'UTC';
 SET datestyle = 'ISO, MDY';
 SET intervalstyle = 'postgres';
+SET bytea_output = 'hex';
 SET extra_float_digits = 1;";
 
 /// More settings of every session.
@@ -99,6 +101,7 @@ pub struct Session {
     pub(super) limits_files: bool,
     pub(super) statements: Statements,
     pub(super) reader: ReaderState,
+    pub(super) extra_work: ExtraWork,
     queue: Vec<QueuedStatement>,
 }
 
@@ -126,6 +129,7 @@ impl Session {
                 limits_files: false,
                 statements: Statements::new(STATEMENTS_MAX),
                 reader: ReaderState::default(),
+                extra_work: ExtraWork::default(),
                 queue: Vec::new(),
             };
             session
@@ -259,6 +263,27 @@ impl Session {
         self.send().await?;
         self.forget_statements();
         self.ask(sql, |client| client.batch_execute(sql)).await
+    }
+
+    /// Creates an object without which a mirror is only slower. If the server refuses it, the log
+    /// says so and the open transaction goes on.
+    pub(super) async fn run_optional(
+        &mut self,
+        object: &str,
+        sql: &str,
+    ) -> Result<(), StorageError> {
+        self.send().await?;
+        match self
+            .run(&format!("SAVEPOINT optional; {sql}; RELEASE optional"))
+            .await
+        {
+            Err(error) if !matches!(error, StorageError::Locked { .. }) => {
+                self.run("ROLLBACK TO optional; RELEASE optional").await?;
+                tracing::warn!(%error, "the mirror lacks {object}");
+                Ok(())
+            }
+            done => done,
+        }
     }
 
     /// Returns the prepared statement with this text.

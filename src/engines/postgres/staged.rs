@@ -116,7 +116,13 @@ impl<'a> StagedColumn<'a> {
             key.iter()
                 .map(|it| format!("{name}.{}%TYPE", quote(&it.name))),
         );
-        let parameters = joined((1..=key.len()).map(|it| format!("${it}")));
+        let parameters = joined(key.iter().zip(1..).map(|(column, number)| {
+            if column.ty.is_citext() {
+                format!("${number}")
+            } else {
+                stored::by_bytes(&format!("${number}"), &column.ty)
+            }
+        }));
         let find = format!("SELECT _pyql_value FROM {name} WHERE ({key_names}) = ({parameters})");
         let (table, column) = (self.table.qualified(), quote(&self.column.name));
         let (ty, find) = (column_type(&self.column.ty), quote_literal(&find));

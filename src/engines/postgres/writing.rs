@@ -17,7 +17,7 @@ use pyql_types::id::{ClusterId, Index};
 
 use super::session::Session;
 use super::values::Parameter;
-use super::{change, copy, edits, locks, position, release, write};
+use super::{change, copy, edits, extra_indexes, locks, position, release, write};
 use crate::errors::{RowFields, storage_error};
 
 #[boxed_async]
@@ -87,6 +87,7 @@ impl WriteConnection for Session {
     }
 
     async fn begin(&mut self, applied: Index) -> Result<()> {
+        self.extra_work = Default::default();
         self.queue("BEGIN ISOLATION LEVEL REPEATABLE READ", Vec::new())
             .await?;
         edits::expect_none(self, applied).await
@@ -97,6 +98,7 @@ impl WriteConnection for Session {
     }
 
     async fn write(&mut self, changes: &TableChanges) -> Result<()> {
+        self.extra_work.written.insert(changes.table.id);
         write::write(self, changes).await
     }
 
@@ -115,6 +117,18 @@ impl WriteConnection for Session {
 
     async fn change(&mut self, change: &SchemaChange, schemas: Schemas<'_>) -> Result<()> {
         change::apply(self, change, schemas).await
+    }
+
+    async fn end_steps(&mut self, after: &Schema) -> Result<()> {
+        extra_indexes::build_due(self, after).await
+    }
+
+    async fn drop_refusing_indexes(
+        &mut self,
+        schema: &Schema,
+        error: &StorageError,
+    ) -> Result<bool> {
+        extra_indexes::drop_refusing(self, schema, error).await
     }
 
     async fn commit(&mut self, commit: Commit<'_>) -> Result<()> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::group::Format;
+use pyql_engine::pending::PendingRows;
 use pyql_executor::read::ReadFailure;
 use pyql_macros::Msgpack;
 use pyql_types::id::{Incarnation, Index, SchemaVersion};
@@ -85,6 +86,9 @@ pub struct QueryRequest {
     pub query: Vec<u8>,
     /// The values of `$1`, `$2` and so on.
     pub parameters: Arc<[Value]>,
+    /// The uncommitted rows that the query must see. Nodes send them only to PostgreSQL.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pending: Vec<PendingRows>,
     /// The settings, clock and limits of the statement.
     pub context: SentContext,
 }

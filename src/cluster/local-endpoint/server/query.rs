@@ -174,6 +174,7 @@ impl Run<'_, '_> {
         let call = QueryCall {
             query: &query,
             parameters: &request.parameters,
+            pending: &request.pending,
             schema,
             context: &context,
         };

@@ -45,7 +45,7 @@ impl RemoteReads {
         RemoteReads {
             is_leader: calls.is_leader(),
             point_reads: (engine != EngineKind::Sqlite).then(|| PointReads::new(calls, engine)),
-            pushdown: PushdownClient::new(calls),
+            pushdown: PushdownClient::new(calls, engine),
             fetching: RowFetcher::new(calls, directory, limits),
             pins: Pins::new(calls),
         }

@@ -239,6 +239,19 @@ impl Writer {
         self.unsettled = true;
         self.seeks_refusal = false;
         let mut done = self.apply_batch(batch, announce).await;
+        // Each round drops at least one index.
+        while let Err(error) = &done
+            && (error.data_error().is_some() || matches!(error, StorageError::Transaction { .. }))
+            && !self.session.may_refuse()
+            && self.settle().await.is_ok()
+            && self
+                .session
+                .drop_refusing_indexes(&self.schema, error)
+                .await?
+        {
+            self.unsettled = true;
+            done = self.apply_batch(batch, announce).await;
+        }
         if self.session.may_refuse() && done.as_ref().is_err_and(|it| it.data_error().is_some()) {
             self.settle().await?;
             self.expect_intact()?;

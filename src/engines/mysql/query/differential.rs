@@ -188,6 +188,7 @@ impl Comparison {
             panic!("no query: {sql}");
         };
         let call = QueryCall {
+            pending: &[],
             query: &query,
             parameters: &[],
             schema,

@@ -53,6 +53,7 @@ fn translate(sql: &str, parameters: &[Value]) -> Result<Translated, Untranslatab
         panic!("no query: {sql}");
     };
     let call = QueryCall {
+        pending: &[],
         query: &query,
         parameters,
         schema: &schema,

@@ -15,6 +15,7 @@ const APPLIED: &str = "SELECT number FROM pyql.source WHERE name = 'position' \
 #[boxed_async]
 impl Reading for SourceConnection {
     async fn become_reader(&mut self) -> Result<()> {
+        self.session.reader.is_source = true;
         self.idle_session().become_reader(APPLIED).await
     }
 

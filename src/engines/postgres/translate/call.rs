@@ -8,9 +8,7 @@ use pyql_types::{Type, Value};
 
 use super::Translator;
 use super::functions::{COUNT_MAX, FIELDS, INTERVAL_FIELDS, PATTERNS, Rule, rule};
-use super::types::{
-    Translated, collated, is_plain, is_utc, refuse, require_equality, require_order,
-};
+use super::types::{Translated, collated, is_plain, is_utc, refuse, require_order};
 use crate::stored::compared;
 
 /// The first version in which `extract` returns a numeric.
@@ -85,7 +83,7 @@ impl Translator<'_> {
         for ty in types {
             match rule {
                 Rule::AnyType => {}
-                Rule::Equality => require_equality(ty)?,
+                Rule::Equality => self.target.require_equality(ty)?,
                 Rule::Order => require_order(ty)?,
                 Rule::Prints | Rule::Object if !target.prints_alike(ty) => {
                     return refuse(format_args!("the text of type {ty}"));
@@ -115,6 +113,11 @@ impl Translator<'_> {
         result: &Type,
     ) -> Translated<Rule> {
         let types: Vec<&Type> = arguments.iter().map(|it| &it.ty).collect();
+        if self.target.is_native {
+            return self
+                .allow_native(function, &types, result)
+                .map(|()| Rule::Plain);
+        }
         let rule = self.allow_types(function, &types, result)?;
         let is_allowed = match (rule, arguments) {
             (Rule::Field, [field, source]) => {
@@ -162,11 +165,16 @@ impl Translator<'_> {
     pub(super) fn aggregate(&mut self, aggregate: &Aggregate, ty: &Type) -> Translated {
         let function = &*aggregate.function;
         self.allow_call(function, &aggregate.arguments, ty)?;
+        if self.target.is_native
+            && let Some(sql) = self.sorting_aggregate(aggregate, ty)?
+        {
+            return Ok(sql);
+        }
         let mut inside = String::new();
-        if aggregate.distinct {
+        if aggregate.distinct && !self.target.is_native {
             for argument in &aggregate.arguments {
                 if function.is(Intrinsic::Count) {
-                    require_equality(&argument.ty)?;
+                    self.target.require_equality(&argument.ty)?;
                 } else {
                     // The distinct values are aggregated in their order.
                     require_order(&argument.ty)?;
@@ -203,21 +211,25 @@ impl Translator<'_> {
         if arguments.is_empty() && function.is_aggregate() {
             return Ok("*".to_owned());
         }
+        if self.target.is_native
+            && matches!(function.intrinsic, Some(Intrinsic::Min | Intrinsic::Max))
+        {
+            return self.extreme_arguments(arguments);
+        }
         self.list(arguments)
     }
 
-    fn filter(&mut self, filter: Option<&Expression>) -> Translated {
+    pub(super) fn filter(&mut self, filter: Option<&Expression>) -> Translated {
         Ok(match filter {
             Some(filter) => format!(" FILTER (WHERE {})", self.expression(filter)?),
             None => String::new(),
         })
     }
 
-    fn sorted(&mut self, keys: &[(Expression, bool, bool)]) -> Translated {
+    pub(super) fn sorted(&mut self, keys: &[(Expression, bool, bool)]) -> Translated {
         let mut sorted = Vec::with_capacity(keys.len());
         for (key, descending, nulls_first) in keys {
-            require_order(&key.ty)?;
-            sorted.push((self.expression(key)?, *descending, *nulls_first));
+            sorted.push((self.sort_key(key)?, *descending, *nulls_first));
         }
         Ok(order_by(&sorted))
     }
@@ -240,7 +252,9 @@ impl Translator<'_> {
             FrameBound::UnboundedPreceding => "UNBOUNDED PRECEDING".to_owned(),
             FrameBound::CurrentRow => "CURRENT ROW".to_owned(),
             FrameBound::UnboundedFollowing => "UNBOUNDED FOLLOWING".to_owned(),
-            _ if units == FrameUnits::Range => return refuse("RANGE with an offset"),
+            _ if units == FrameUnits::Range && !self.target.is_native => {
+                return refuse("RANGE with an offset");
+            }
             FrameBound::Preceding(offset) => format!("{} PRECEDING", self.expression(offset)?),
             FrameBound::Following(offset) => format!("{} FOLLOWING", self.expression(offset)?),
         })
@@ -267,7 +281,7 @@ pub(super) fn order_by(keys: &[(String, bool, bool)]) -> String {
     clause
 }
 
-fn refuse_function<T>(function: &Function) -> Translated<T> {
+pub(super) fn refuse_function<T>(function: &Function) -> Translated<T> {
     match function.operator {
         _ if function.calls_routine() => refuse("a user's function"),
         Some(symbol) => refuse(format_args!("operator {symbol}")),

@@ -13,7 +13,9 @@ use pyql_types::text::to_text;
 use pyql_types::{Type, Value};
 
 use super::Translator;
-use super::types::{Translated, collated, is_collatable, refuse, require_equality};
+use super::native::settings::print_exactly;
+use super::types::{Translated, collated, is_collatable, refuse};
+use crate::collations::DEFAULT;
 use crate::layout::{ColumnLayout, Form};
 use crate::stored::compared;
 
@@ -34,11 +36,36 @@ impl<'a> Translator<'a> {
         if stored.form == Form::Converted && !self.is_returned(expression) {
             return refuse("a column whose type the import has converted");
         }
-        let sql = stored.value(&format!("r{}.", relation.0), &expression.ty);
+        let sql = stored.value(&self.prefix(relation), &expression.ty);
+        if self.target.is_native {
+            let element = expression.ty.element();
+            let is_printed = stored.form == Form::Converted
+                || stored.form == Form::Cast
+                    && (element.is_composite() || element.kind().is_some());
+            if is_printed && !print_exactly(self.target.settings) {
+                return refuse(format_args!(
+                    "the session's format of type {}",
+                    expression.ty
+                ));
+            }
+            return Ok(in_collation(
+                sql,
+                (!stored.is_deterministic).then_some(DEFAULT),
+            ));
+        }
         Ok(match (&stored.form, &stored.collation) {
             (Form::Same, None) => sql,
             _ => collated(sql, &expression.ty),
         })
+    }
+
+    /// What precedes the name of a table's column.
+    pub(super) fn prefix(&self, relation: RelationId) -> String {
+        if self.is_for_index {
+            String::new()
+        } else {
+            format!("r{}.", relation.0)
+        }
     }
 
     /// The relation and the layout, if the expression is a column that the server has.
@@ -49,7 +76,12 @@ impl<'a> Translator<'a> {
         let table = self.tables.get(&relation)?;
         let planned = table.columns.get(column)?;
         let declared = self.call.schema.table(table.id)?.column(planned.id)?;
-        let stored = self.layouts.get(&table.id)?.columns.get(&planned.id)?;
+        let stored = self
+            .server
+            .layouts
+            .get(&table.id)?
+            .columns
+            .get(&planned.id)?;
         (declared.ty == planned.ty).then_some((relation, stored))
     }
 
@@ -64,7 +96,9 @@ impl<'a> Translator<'a> {
     pub(super) fn group_keys(&mut self, keys: &[Expression]) -> Translated {
         let mut all = Vec::with_capacity(keys.len());
         for key in keys {
-            require_equality(&key.ty)?;
+            if !self.is_determined(key, keys) {
+                self.target.require_equality(&key.ty)?;
+            }
             let sql = self.expression(key)?;
             all.push(match self.stored(key) {
                 Some((relation, it)) if it.is_deterministic => {
@@ -73,7 +107,25 @@ impl<'a> Translator<'a> {
                 _ => sql,
             });
         }
+        all.extend(self.dependent_columns(keys));
         Ok(all.join(", "))
+    }
+
+    /// Whether the keys of GROUP BY have the primary key of a column's table, so that it makes no
+    /// difference which values of the column are equal.
+    fn is_determined(&self, column: &Expression, keys: &[Expression]) -> bool {
+        matches!(column.kind, Kind::Column { relation, .. } if self.has_key_among(relation, keys))
+    }
+
+    /// Whether a relation is a table whose whole primary key is among these expressions.
+    pub(super) fn has_key_among(&self, relation: RelationId, keys: &[Expression]) -> bool {
+        let is_listed = |column: usize| {
+            keys.iter()
+                .any(|it| it.kind == Kind::Column { relation, column })
+        };
+        self.tables
+            .get(&relation)
+            .is_some_and(|it| it.key_positions().into_iter().all(is_listed))
     }
 
     /// The collation in which an index may find texts that equal this expression, unless it is "C".
@@ -87,7 +139,7 @@ impl<'a> Translator<'a> {
                 own(self.stored(expression)?.1)
             }
             Kind::Column { .. } => {
-                let layouts = self.layouts;
+                let layouts = self.server.layouts;
                 let tables = self.tables.values().filter_map(|it| layouts.get(&it.id));
                 let mut used = tables.flat_map(|it| it.columns.values()).filter_map(own);
                 used.find(|it| *it == "pg_catalog.\"default\"")
@@ -149,7 +201,7 @@ impl<'a> Translator<'a> {
                 Some(format!("({own}::{name} IN ({}))", labels.join(", ")))
             }
             // The server's locale decides about the case of other letters.
-            (Form::Citext(schema), [text]) if text.is_ascii() => {
+            (Form::Citext(schema), [text]) if text.is_ascii() && !self.target.is_native => {
                 let value = self.parameter(Value::text(text.as_str()), &Type::Text)?;
                 let found = in_collation(
                     format!("{value}::{schema}.citext"),

@@ -3,8 +3,13 @@
 use pyql_base::limits::scope;
 use pyql_expression::evaluate::{evaluate, is_evaluable, walk};
 use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::portable::is_portable;
+use pyql_expression::function::string::quote_literal;
 use pyql_expression::function::{Function, Intrinsic, Volatility};
-use pyql_types::{Type, Value, binary};
+use pyql_types::packed::configuration::Configuration;
+use pyql_types::settings::Io;
+use pyql_types::text::to_text;
+use pyql_types::{Type, Value, binary, packed};
 
 use super::Translator;
 use super::functions::rule;
@@ -16,10 +21,32 @@ const PARAMETERS_MAX: usize = i16::MAX as usize;
 
 impl Translator<'_> {
     /// The value of an expression, unless it depends on a row or takes long to compute.
+    /// In native mode, calls are left to the server.
     pub(super) fn constant(&mut self, expression: &Expression) -> Translated<Option<Value>> {
+        use ExpressionKind as Kind;
+        let mut is_value = |it: &Expression| {
+            !it.ty.element().is_record()
+                && matches!(
+                    it.kind,
+                    Kind::Constant(_) | Kind::Parameter(_) | Kind::Cast { .. } | Kind::Array(_)
+                )
+        };
+        if self.target.is_native && !walk::all(expression, &mut is_value) {
+            return Ok(None);
+        }
+        self.evaluated(expression)
+    }
+
+    /// Like [`Translator::constant`], with calls in any mode.
+    pub(super) fn evaluated(&mut self, expression: &Expression) -> Translated<Option<Value>> {
+        let is_native = self.target.is_native;
+        let mut is_known = |part: &Expression| match &part.kind {
+            ExpressionKind::Call { function, .. } if is_native => is_portable(function),
+            _ => is_native || needs_no_session(part),
+        };
         if walk::names_outside(expression)
             || !is_evaluable(expression)
-            || !walk::all(expression, &mut needs_no_session)
+            || !walk::all(expression, &mut is_known)
         {
             return Ok(None);
         }
@@ -36,24 +63,56 @@ impl Translator<'_> {
 
     /// The SQL that stands for a value.
     pub(super) fn parameter(&mut self, value: Value, ty: &Type) -> Translated {
+        if self.target.is_native {
+            return self.uncollated(value, ty);
+        }
+        if !value.is_null() && !is_sendable(ty) {
+            return refuse(format_args!("a value of type {ty}"));
+        }
+        Ok(collated(self.uncollated(value, ty)?, ty))
+    }
+
+    fn uncollated(&mut self, value: Value, ty: &Type) -> Translated {
         let name = stored::server_type(ty);
         if value.is_null() {
-            return Ok(collated(format!("NULL::{name}"), ty));
+            return Ok(format!("NULL::{name}"));
         }
-        if !is_sendable(ty) {
+        if name.element().is_record() {
             return refuse(format_args!("a value of type {ty}"));
+        }
+        if ty.element().kind() == Some(packed::Kind::Regconfig) {
+            // Its oid differs between servers.
+            return match Configuration::parse(&to_text(&value, ty, Io::stored())) {
+                Ok(built_in) => Ok(format!("'pg_catalog.{}'::{name}", built_in.name())),
+                Err(_) => refuse("a user's text search configuration"),
+            };
+        }
+        if self.is_for_index {
+            return Ok(format!(
+                "{}::{name}",
+                quote_literal(&to_text(&value, ty, Io::stored()))
+            ));
         }
         let mut bytes = Vec::new();
         stored::send(&value, ty, binary::send, &mut bytes);
         let next = self.parameters.len() + 1;
-        let number = *self.numbers.entry((name.clone(), bytes)).or_insert(next);
-        if number > PARAMETERS_MAX {
+        match *self.numbers.entry((name.clone(), bytes)).or_insert(next) {
+            number if number < next => Ok(format!("${number}::{name}")),
+            _ => self.new_parameter(value, ty),
+        }
+    }
+
+    /// A parameter that no equal value shares. The value must not be NULL.
+    pub(super) fn new_parameter(&mut self, value: Value, ty: &Type) -> Translated {
+        if self.parameters.len() >= PARAMETERS_MAX {
             return refuse("the number of values");
         }
-        if number == next {
-            self.parameters.push((ty.clone(), value));
-        }
-        Ok(collated(format!("${number}::{name}"), ty))
+        self.parameters.push((ty.clone(), value));
+        Ok(format!(
+            "${}::{}",
+            self.parameters.len(),
+            stored::server_type(ty)
+        ))
     }
 }
 

@@ -9,14 +9,17 @@ use pyql_types::{Array, Type, Value};
 
 use super::Translator;
 use super::column::in_collation;
-use super::types::{Translated, is_ordered, is_stored, refuse, require_equality, require_order};
-use crate::stored::server_type;
+use super::types::{Translated, is_ordered, is_stored, refuse, require_order};
+use crate::stored::{compared, server_type};
 
 /// The maximum size of all copies of the operands of simple CASEs, which multiply when nested.
 const REPEATED_BYTES_MAX: usize = 1 << 20;
 
 impl Translator<'_> {
     pub(super) fn expression(&mut self, expression: &Expression) -> Translated {
+        if self.target.is_native {
+            return self.native_expression(expression);
+        }
         let ty = &expression.ty;
         if !is_stored(ty) {
             return refuse(format_args!("type {ty}"));
@@ -27,6 +30,12 @@ impl Translator<'_> {
         if let Some(sql) = self.typed_search(expression)? {
             return Ok(sql);
         }
+        self.by_kind(expression)
+    }
+
+    /// Translates an expression that is not constant.
+    pub(super) fn by_kind(&mut self, expression: &Expression) -> Translated {
+        let ty = &expression.ty;
         match &expression.kind {
             Kind::Column { relation, column } => self.column(expression, *relation, *column),
             Kind::Call {
@@ -63,8 +72,25 @@ impl Translator<'_> {
 
     /// Translates the keys by which rows are grouped.
     pub(super) fn keys(&mut self, keys: &[Expression]) -> Translated {
-        keys.iter().try_for_each(|it| require_equality(&it.ty))?;
-        self.list(keys)
+        let all = keys.iter().map(|it| self.equality_key(it));
+        Ok(all.collect::<Translated<Vec<_>>>()?.join(", "))
+    }
+
+    /// Translates a value to SQL that is equal for equal values.
+    pub(super) fn equality_key(&mut self, key: &Expression) -> Translated {
+        if !(self.target.is_native && key.ty.is_citext()) {
+            self.target.require_equality(&key.ty)?;
+        }
+        Ok(compared(&self.expression(key)?, &key.ty))
+    }
+
+    /// Translates a value to SQL that sorts like it.
+    pub(super) fn sort_key(&mut self, key: &Expression) -> Translated {
+        if self.target.is_native {
+            return self.native_sort_key(key);
+        }
+        require_order(&key.ty)?;
+        self.expression(key)
     }
 
     fn test(&mut self, expression: &Expression) -> Translated {
@@ -89,7 +115,7 @@ impl Translator<'_> {
                 right,
                 negated,
             } => {
-                require_equality(&left.ty)?;
+                self.target.require_equality(&left.ty)?;
                 let (left, right) = (self.expression(left)?, self.expression(right)?);
                 Ok(format!(
                     "({left} IS {}DISTINCT FROM {right})",

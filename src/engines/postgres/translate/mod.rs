@@ -5,12 +5,15 @@
 //!
 //! Every text in a translation has the collation "C", except in the searches of [`mod@column`].
 //! The parts that depend on no row are evaluated here, and are sent as parameters.
+//! In [`native`] mode the server defines the answer, so other rules apply.
 
 mod call;
 mod column;
 mod constant;
 mod expression;
 mod functions;
+mod native;
+mod pending;
 mod query;
 #[cfg(test)]
 mod tests;
@@ -19,46 +22,84 @@ mod types;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use pyql_catalog::native::ServerProfile;
 use pyql_catalog::schema::Table;
 use pyql_db_server::query::{PushdownQuery, QueryCall, Untranslatable};
-use pyql_expression::context::FOLDING_UNITS;
-use pyql_expression::query::RelationId;
+use pyql_expression::context::{Context, FOLDING_UNITS};
+use pyql_expression::expression::Expression;
+use pyql_expression::query::{Query, RelationId};
 use pyql_types::{Type, Value};
 
 use crate::layout::Layouts;
-use types::Target;
+use native::KeyColumns;
+use types::{Target, is_stored, refuse};
 
-/// Translates a query for a server with this major version.
+/// The database for which a query is translated.
+#[derive(Clone, Copy)]
+pub(super) struct Server<'a> {
+    pub(super) profile: &'a ServerProfile,
+    pub(super) layouts: &'a Layouts,
+    pub(super) is_source: bool,
+}
+
+/// Translates a query. Also returns the settings that it needs, each as `name = value`.
 pub(super) fn translate(
     call: QueryCall<'_>,
-    version: i32,
-    layouts: &Layouts,
-) -> Result<PushdownQuery, Untranslatable> {
-    let mut translator = Translator {
-        call,
-        target: Target {
-            version,
-            settings: &call.context.settings,
-        },
-        layouts,
-        tables: HashMap::new(),
-        parameters: Vec::new(),
-        numbers: HashMap::new(),
-        folding_units: FOLDING_UNITS,
-        case_operand: None,
-        repeated_bytes: 0,
-    };
-    Ok(PushdownQuery {
+    server: Server<'_>,
+) -> Result<(PushdownQuery, Vec<String>), Untranslatable> {
+    let mut translator = Translator::new(call, server);
+    if let Some(expected) = call.schema.native.profile() {
+        if let Some(difference) = server.profile.difference(expected) {
+            return refuse(format_args!("a replica with {difference}"));
+        }
+        if let Some(column) = call.query.columns.iter().find(|it| !is_stored(&it.ty)) {
+            return refuse(format_args!("type {}", column.ty));
+        }
+        translator.settings = native::settings::formats(&call.context.settings);
+    }
+    let query = PushdownQuery {
         text: translator.query(call.query)?,
         parameters: translator.parameters,
         columns: call.query.columns.iter().map(|it| it.ty.clone()).collect(),
-    })
+    };
+    Ok((query, translator.settings))
+}
+
+/// Translates a key or the predicate of an index on a table, so that translated queries match it.
+pub(super) fn indexed(
+    expression: &Expression,
+    relation: RelationId,
+    table: &Arc<Table>,
+    context: &Context,
+    server: Server<'_>,
+) -> Result<String, Untranslatable> {
+    let query = Query::nothing();
+    let call = QueryCall {
+        query: &query,
+        parameters: &[],
+        pending: &[],
+        schema: &context.schema,
+        context,
+    };
+    let mut translator = Translator::new(call, server);
+    translator.tables.insert(relation, table.clone());
+    translator.is_for_index = true;
+    if translator.target.is_native {
+        translator.argument(expression)
+    } else {
+        translator.expression(expression)
+    }
 }
 
 struct Translator<'a> {
     call: QueryCall<'a>,
     target: Target<'a>,
-    layouts: &'a Layouts,
+    server: Server<'a>,
+    /// Whether values are literals and columns have no alias, as CREATE INDEX needs them.
+    is_for_index: bool,
+    key_columns: KeyColumns,
+    /// The settings that the query needs.
+    settings: Vec<String>,
     /// The tables in FROM so far. The columns of other relations are named by their positions.
     tables: HashMap<RelationId, Arc<Table>>,
     parameters: Vec<(Type, Value)>,
@@ -71,4 +112,27 @@ struct Translator<'a> {
     case_operand: Option<String>,
     /// The total size of the copies of such operands.
     repeated_bytes: usize,
+}
+
+impl<'a> Translator<'a> {
+    fn new(call: QueryCall<'a>, server: Server<'a>) -> Translator<'a> {
+        Translator {
+            call,
+            server,
+            target: Target {
+                version: server.profile.version,
+                settings: &call.context.settings,
+                is_native: call.schema.native.is_on(),
+            },
+            is_for_index: false,
+            tables: HashMap::new(),
+            key_columns: KeyColumns::default(),
+            settings: Vec::new(),
+            parameters: Vec::new(),
+            numbers: HashMap::new(),
+            folding_units: FOLDING_UNITS,
+            case_operand: None,
+            repeated_bytes: 0,
+        }
+    }
 }

@@ -12,7 +12,7 @@ use pyql_types::name::joined;
 
 use super::Translator;
 use super::call::order_by;
-use super::types::{Translated, refuse, require_equality, require_order};
+use super::types::{Translated, refuse, require_order};
 
 impl Translator<'_> {
     pub(super) fn query(&mut self, query: &Query) -> Translated {
@@ -20,7 +20,7 @@ impl Translator<'_> {
             return refuse("a locking clause");
         }
         let mut sql = self.with(&query.with)?;
-        sql += &match &query.body {
+        let body = match &query.body {
             Body::Select(select) => self.select(select, &query.columns)?,
             Body::Values(rows) => self.values(rows)?,
             Body::SetOperation {
@@ -30,7 +30,8 @@ impl Translator<'_> {
                 right,
             } => {
                 if !all || *operator != SetOperator::Union {
-                    require_distinct(&query.columns)?;
+                    let mut columns = query.columns.iter();
+                    columns.try_for_each(|it| self.target.require_equality(&it.ty))?;
                 }
                 let operator = match operator {
                     SetOperator::Union => "UNION",
@@ -42,7 +43,11 @@ impl Translator<'_> {
                 format!("({left}) {operator}{all} ({right})")
             }
         };
-        sql += &self.order(query)?;
+        sql += &if self.target.is_native {
+            self.native_order(body, query)?
+        } else {
+            body + &self.order(query)?
+        };
         // A prepared statement whose limit is a parameter would be planned for each run.
         let limit = query.limit.as_ref();
         sql += &match limit.map(|it| self.constant(it)).transpose()?.flatten() {
@@ -73,6 +78,7 @@ impl Translator<'_> {
             };
             let columns = column_names(table.query.columns.len());
             let query = self.query(&table.query)?;
+            self.key_columns.note_common(table.id, &table.query);
             let id = table.id.0;
             all.push(format!("w{id}{columns} AS {materialized}({query})"));
         }
@@ -97,8 +103,20 @@ impl Translator<'_> {
         let mut sql = match &select.distinct {
             Distinct::No => "SELECT ".to_owned(),
             Distinct::Rows => {
-                require_distinct(columns)?;
+                // `native_order` removes the duplicates that differ in the case of a `citext`.
+                let mut exact = columns
+                    .iter()
+                    .filter(|it| !(self.target.is_native && it.ty.is_citext()));
+                exact.try_for_each(|it| self.target.require_equality(&it.ty))?;
                 "SELECT DISTINCT ".to_owned()
+            }
+            Distinct::On(keys) if self.target.is_native => {
+                // They must equal the keys of ORDER BY.
+                let keys = keys.iter().map(|it| self.sort_key(it));
+                format!(
+                    "SELECT DISTINCT ON ({}) ",
+                    joined(keys.collect::<Translated<Vec<_>>>()?)
+                )
             }
             Distinct::On(keys) => format!("SELECT DISTINCT ON ({}) ", self.keys(keys)?),
         };
@@ -146,15 +164,23 @@ impl Translator<'_> {
                 relation, table, ..
             } => {
                 let stored = self.call.schema.table(table.id);
-                let Some(stored) = stored.filter(|it| self.layouts.contains_key(&it.id)) else {
+                let Some(stored) = stored.filter(|it| self.server.layouts.contains_key(&it.id))
+                else {
                     return refuse("a table that the replica does not store");
                 };
                 self.tables.insert(*relation, table.clone());
-                Ok(format!("{} AS r{}", stored.qualified(), relation.0))
+                Ok(format!(
+                    "{} AS r{}",
+                    self.with_pending_rows(stored)?,
+                    relation.0
+                ))
             }
             From::Common {
                 relation, common, ..
-            } => Ok(format!("w{}{}", common.0, self.alias(*relation, 0))),
+            } => {
+                self.key_columns.note_reference(*relation, *common);
+                Ok(format!("w{}{}", common.0, self.alias(*relation, 0)))
+            }
             From::Subquery {
                 relation,
                 query,
@@ -162,6 +188,7 @@ impl Translator<'_> {
                 ..
             } => {
                 let sql = self.query(query)?;
+                self.key_columns.note_subquery(*relation, query);
                 let alias = self.alias(*relation, query.columns.len());
                 let lateral = if *lateral { "LATERAL " } else { "" };
                 Ok(format!("{lateral}({sql}){alias}"))
@@ -170,11 +197,15 @@ impl Translator<'_> {
                 relation,
                 call,
                 more,
+                columns,
                 ordinality,
                 ..
             } => {
+                if columns.iter().any(|it| it.ty.is_record()) {
+                    return refuse("a function in FROM that returns whole rows");
+                }
                 let sql = self.set_call(call, more)?;
-                let alias = self.alias(*relation, 1 + usize::from(*ordinality));
+                let alias = self.alias(*relation, columns.len());
                 let ordinality = if *ordinality { " WITH ORDINALITY" } else { "" };
                 Ok(format!("{sql}{ordinality}{alias}"))
             }
@@ -198,8 +229,11 @@ impl Translator<'_> {
         }
     }
 
-    /// Translates the calls of a function in FROM. The listed functions return one column.
+    /// Translates the calls of a function in FROM.
     fn set_call(&mut self, call: &Expression, more: &[Expression]) -> Translated {
+        if self.target.is_native {
+            return self.rows_from(call, more);
+        }
         match &call.kind {
             ExpressionKind::Call {
                 function,
@@ -216,14 +250,9 @@ impl Translator<'_> {
     }
 }
 
-fn column_names(count: usize) -> String {
+pub(super) fn column_names(count: usize) -> String {
     match count {
         0 => String::new(),
         _ => format!(" ({})", joined((0..count).map(|at| format!("c{at}")))),
     }
-}
-
-/// Fails unless the server finds the same duplicates among rows with these columns.
-fn require_distinct(columns: &[OutputColumn]) -> Translated<()> {
-    columns.iter().try_for_each(|it| require_equality(&it.ty))
 }

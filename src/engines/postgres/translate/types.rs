@@ -6,7 +6,7 @@ use pyql_db_server::query::Untranslatable;
 use pyql_types::Type;
 use pyql_types::settings::{DateFormat, IntervalStyle, Settings};
 
-use crate::stored::server_type;
+use crate::stored::{self, server_type};
 
 /// SQL, or the reason why there is none.
 pub(super) type Translated<T = String> = Result<T, Untranslatable>;
@@ -66,6 +66,19 @@ pub(super) fn is_sendable(ty: &Type) -> bool {
     is_plain(element) || element.is_enum() || element.is_citext()
 }
 
+/// Whether the server has this very type. Rows do not count, since their fields may be stored as text.
+pub(super) fn is_built_in(ty: &Type) -> bool {
+    !stored::is_text(ty) && !ty.element().is_record()
+}
+
+/// Whether the server finds the same values equal in native mode.
+pub(super) fn has_equality(ty: &Type) -> bool {
+    match ty.element() {
+        Type::Row(fields) => fields.iter().all(|it| has_equality(&it.1)),
+        element => is_built_in(element) || element.is_enum(),
+    }
+}
+
 pub(super) fn require_order(ty: &Type) -> Translated<()> {
     if is_ordered(ty) {
         Ok(())
@@ -74,12 +87,9 @@ pub(super) fn require_order(ty: &Type) -> Translated<()> {
     }
 }
 
-pub(super) fn require_equality(ty: &Type) -> Translated<()> {
-    if is_ordered(ty) || *ty == Type::Jsonb || ty.is_enum() {
-        Ok(())
-    } else {
-        refuse(format_args!("the equality of type {ty}"))
-    }
+/// The name of the type that the server has for a type, without a modifier.
+pub(super) fn type_name(ty: &Type) -> String {
+    server_type(ty).to_string()
 }
 
 pub(super) fn is_collatable(ty: &Type) -> bool {
@@ -107,9 +117,20 @@ pub(super) struct Target<'a> {
     /// The major version.
     pub(super) version: i32,
     pub(super) settings: &'a Settings,
+    /// Whether the server defines the answer. Its session then gets the client's settings.
+    pub(super) is_native: bool,
 }
 
 impl Target<'_> {
+    pub(super) fn require_equality(self, ty: &Type) -> Translated<()> {
+        let is_portable = is_ordered(ty) || *ty == Type::Jsonb || ty.is_enum();
+        if is_portable || self.is_native && has_equality(ty) {
+            Ok(())
+        } else {
+            refuse(format_args!("the equality of type {ty}"))
+        }
+    }
+
     pub(super) fn require_utc(self) -> Translated<()> {
         if is_utc(&self.settings.time_zone) {
             Ok(())

@@ -6,15 +6,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use pyql_base::limits::{Limits, NodeLimits};
+use pyql_base::limits::{Limits, NodeLimits, scope};
 use pyql_base::msgpack;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_executor::dialect::stored_tables;
 use pyql_expression::context::{Context, Variables, constant_context};
 use pyql_expression::evaluate::cast::prints_names;
+use pyql_expression::evaluate::{evaluate, is_evaluable, walk};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::portable::is_portable;
-use pyql_expression::function::{FunctionRef, registry};
+use pyql_expression::function::{Function, FunctionRef, Volatility, registry};
 use pyql_expression::query::{Body, From, Query};
 use pyql_expression::{text_order, visit};
 use pyql_types::id::TableId;
@@ -38,6 +39,16 @@ const VARIABLES: [&str; 4] = [
     "max_parallel_workers_per_gather",
 ];
 
+/// The settings of `pg_trgm`, which a server needs in native mode.
+const THRESHOLDS: [&str; 3] = [
+    "pg_trgm.similarity_threshold",
+    "pg_trgm.word_similarity_threshold",
+    "pg_trgm.strict_word_similarity_threshold",
+];
+
+/// The work that may be spent on one expression that needs the session.
+const SESSION_VALUE_UNITS: usize = 1 << 12;
+
 const TOO_LARGE: &str = "its size";
 
 /// The hash of the columns of each table that a query reads.
@@ -48,13 +59,52 @@ pub fn prepare() {
     registry::all().find(|function| is_portable(function));
 }
 
+/// Like [`encode`]. In native mode it first evaluates the parts that need the session but no row, as
+/// in `tenant = current_setting('app.tenant')`.
+pub fn encode_in(
+    query: &Query,
+    parameters: &[Value],
+    context: &Context,
+) -> Result<Vec<u8>, String> {
+    let encoded = encode(query, parameters, &context.schema);
+    if encoded.is_ok() || !context.schema.native.is_on() || stored_tables(query).is_empty() {
+        return encoded;
+    }
+    let mut folded = query.clone();
+    visit::each_expression_mut(&mut folded, &mut |part| {
+        if let Some(value) = session_value(part, parameters, context) {
+            part.kind = ExpressionKind::Constant(value);
+        }
+    });
+    encode(&folded, parameters, &context.schema)
+}
+
+/// The value of an expression that only a node can evaluate, if it is the same for all rows.
+fn session_value(part: &Expression, parameters: &[Value], context: &Context) -> Option<Value> {
+    need_for_node(part, true)?;
+    let mut is_harmless = |it: &Expression| match &it.kind {
+        ExpressionKind::Call { function, .. } => {
+            function.volatility != Volatility::Volatile
+                && !function.calls_routine()
+                && !function.is_outward
+        }
+        _ => true,
+    };
+    if walk::names_outside(part) || !is_evaluable(part) || !walk::all(part, &mut is_harmless) {
+        return None;
+    }
+    let entered = scope::enter_brief(SESSION_VALUE_UNITS);
+    let value = evaluate(part, parameters, context);
+    value.ok().filter(|_| entered.ended().is_none())
+}
+
 /// Encodes a query that was bound with this schema. Fails if only a node can run it.
 pub fn encode(
     query: &Query,
     parameters: &[Value],
     schema: &Arc<Schema>,
 ) -> Result<Vec<u8>, String> {
-    check_expressions(query)?;
+    check_expressions(query, schema.native.is_on())?;
     let mut layouts = Layouts::new();
     for (id, table) in stored_tables(query) {
         if schema.stored().table(id).is_none() {
@@ -73,7 +123,7 @@ pub fn encode(
 }
 
 /// Fails if an expression needs the node. It also stops early at a query that is too large.
-fn check_expressions(query: &Query) -> Result<(), String> {
+fn check_expressions(query: &Query, is_native: bool) -> Result<(), String> {
     let mut bytes = 0;
     let mut reason = None;
     visit::any_within(query, &mut |part| {
@@ -81,14 +131,15 @@ fn check_expressions(query: &Query) -> Result<(), String> {
         if let ExpressionKind::Constant(value) = &part.kind {
             bytes += value.heap_bytes();
         }
-        reason = need_for_node(part).or_else(|| (bytes > BYTES_MAX).then(|| TOO_LARGE.to_owned()));
+        reason = need_for_node(part, is_native)
+            .or_else(|| (bytes > BYTES_MAX).then(|| TOO_LARGE.to_owned()));
         reason.is_some()
     });
     reason.map_or(Ok(()), Err)
 }
 
 /// The reason why only a node can evaluate an expression, apart from its operands.
-fn need_for_node(part: &Expression) -> Option<String> {
+fn need_for_node(part: &Expression, is_native: bool) -> Option<String> {
     use ExpressionKind as Kind;
     use std::slice::from_ref;
     if prints_names(&part.ty) {
@@ -111,12 +162,20 @@ fn need_for_node(part: &Expression) -> Option<String> {
         Kind::Window(window) => from_ref(&window.function),
         _ => &[],
     };
-    let function = functions.iter().find(|function| !is_portable(function))?;
+    let function = functions
+        .iter()
+        .find(|it| !(is_portable(it) || is_native && is_of_server(it)))?;
     Some(if function.calls_routine() {
         "a user's function".to_owned()
     } else {
         format!("function {}", function.name)
     })
+}
+
+/// Whether PostgreSQL needs nothing of pyql for a function that is not portable.
+fn is_of_server(function: &Function) -> bool {
+    function.extension == Some("pg_trgm") && function.volatility != Volatility::Volatile
+        || matches!(function.name, "num_nulls" | "num_nonnulls")
 }
 
 /// Hashes what a query relies on when it names columns by their positions.
@@ -170,11 +229,17 @@ impl SentContext {
     /// Extracts what an agent needs from the context of a statement.
     pub fn of(context: &Context) -> SentContext {
         let variable = |name: &str| Some((name.to_owned(), context.variables.get(name)?));
+        let has_trigrams = context.schema.extensions.contains_key("pg_trgm");
+        let thresholds = THRESHOLDS.into_iter().filter(|_| has_trigrams);
         SentContext {
             settings: context.settings.clone(),
             transaction_time: context.transaction_time,
             statement_time: context.statement_time,
-            variables: VARIABLES.into_iter().filter_map(variable).collect(),
+            variables: VARIABLES
+                .into_iter()
+                .chain(thresholds)
+                .filter_map(variable)
+                .collect(),
             statement_bytes: context.limits.statement_bytes() as u64,
             temporary_bytes: context.limits.temporary_bytes(),
         }

@@ -155,6 +155,7 @@ impl Comparison {
         let schema = self.pair.embedded.schema();
         let context = constant_context(schema);
         let call = QueryCall {
+            pending: &[],
             query: &over_row(expression, row),
             parameters: &[],
             schema,

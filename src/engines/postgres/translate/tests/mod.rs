@@ -55,12 +55,21 @@ fn translated_for(
         panic!("no query: {sql}");
     };
     let call = QueryCall {
+        pending: &[],
         query: &query,
         parameters: &[],
         schema,
         context: &context,
     };
-    translate(call, version, &crate::layout::of_mirror(schema))
+    let server = super::Server {
+        profile: &pyql_catalog::native::ServerProfile {
+            version,
+            ..Default::default()
+        },
+        layouts: &crate::layout::of_mirror(schema),
+        is_source: false,
+    };
+    translate(call, server).map(|it| it.0)
 }
 
 fn translated(pair: &Pair, sql: &str) -> PushdownQuery {

@@ -1,0 +1,291 @@
+//! Translates calls in native mode. Every function is sent that needs neither a session nor a catalog.
+
+use pyql_catalog::collation::Collation;
+use pyql_expression::collated::{as_call, as_server_key};
+use pyql_expression::evaluate::walk;
+use pyql_expression::expression::{Aggregate, Expression, ExpressionKind as Kind};
+use pyql_expression::function::{CollationCall, Function, Intrinsic, Volatility};
+use pyql_types::name::quote;
+use pyql_types::{Type, Value};
+
+use super::cast::prints_as_stored;
+use super::comparison::without_key;
+use crate::collations::DEFAULT;
+use crate::translate::Translator;
+use crate::translate::call::refuse_function;
+use crate::translate::types::{
+    Translated, has_equality, is_built_in, is_collatable, refuse, type_name,
+};
+
+/// The functions with these prefixes read the catalog or the session, which are not the client's.
+const CATALOG_PREFIXES: [&str; 5] = ["pg_", "_pg_", "enum_", "ts_debug", "ts_lexize"];
+
+/// The functions that only pass values on, or count them.
+const PASSING: [&str; 5] = [
+    "array_agg",
+    "array_length",
+    "cardinality",
+    "count",
+    "unnest",
+];
+
+impl Translator<'_> {
+    /// Fails unless the server can call a function with arguments of these types.
+    pub(in crate::translate) fn allow_native(
+        &mut self,
+        function: &Function,
+        types: &[&Type],
+        result: &Type,
+    ) -> Translated<()> {
+        use Intrinsic::{ArraySearch, LocalTime, Now};
+        let is_stable = function.volatility == Volatility::Stable;
+        if function.volatility == Volatility::Volatile
+            || !function.is_listed()
+            || function.is_keyword
+            || matches!(function.intrinsic, Some(Now | LocalTime))
+            || is_stable && function.is_scalar() && types.is_empty() && !function.variadic
+            || CATALOG_PREFIXES
+                .iter()
+                .any(|it| function.name.starts_with(it))
+        {
+            return refuse_function(function);
+        }
+        let passes = function.is_window() || PASSING.contains(&function.name);
+        let compares = function.is(ArraySearch)
+            || matches!(
+                function.name,
+                "array_position" | "array_positions" | "array_remove" | "array_replace"
+            )
+            || function.operator.is_some() && *result == Type::Bool;
+        let all = [types, &[result]].concat();
+        for ty in &all {
+            let is_allowed = match function.extension {
+                Some("citext") => false,
+                Some(_) => is_built_in(ty) || ty.is_hstore(),
+                None if compares => has_equality(ty),
+                None => passes || prints_as_stored(ty),
+            };
+            if !is_allowed {
+                return refuse(format_args!("function {} of type {ty}", function.name));
+            }
+        }
+        self.add_settings_of(function, &all)
+    }
+
+    pub(in crate::translate) fn native_call(
+        &mut self,
+        function: &Function,
+        arguments: &[Expression],
+        ty: &Type,
+    ) -> Translated {
+        let is_cast = function.is(Intrinsic::Conversion) || function.name.starts_with("pyql_as_");
+        if let (true, [operand]) = (is_cast, arguments) {
+            return self.native_cast(operand, ty, true);
+        }
+        let types = Vec::from_iter(arguments.iter().map(|it| &it.ty));
+        let symbol = self.native_operator(function, &types, ty)?;
+        let mut sql = Vec::with_capacity(arguments.len());
+        for argument in arguments {
+            sql.push(match function.extension {
+                Some("hstore") => self.argument(argument)?,
+                _ if sql.is_empty() => self.first_argument(function, argument)?,
+                _ => self.expression(argument)?,
+            });
+        }
+        let call = match (symbol, &sql[..]) {
+            (Some(symbol), [left, right]) => format!("({left} {symbol} {right})"),
+            (Some(symbol), [operand]) => format!("({symbol} {operand})"),
+            _ => {
+                let schema = self.schema_of(function.extension)?;
+                format!("{schema}.{}({})", function.name, sql.join(", "))
+            }
+        };
+        let is_hstore = ty.is_hstore() && function.extension.is_some();
+        Ok(if is_hstore {
+            format!("CAST({call} AS text)")
+        } else {
+            call
+        })
+    }
+
+    /// Translates the calls of functions in FROM.
+    pub(in crate::translate) fn rows_from(
+        &mut self,
+        first: &Expression,
+        more: &[Expression],
+    ) -> Translated {
+        let mut all = Vec::new();
+        for call in std::iter::once(first).chain(more) {
+            all.push(match &call.kind {
+                _ if call.is_spread() || call.ty.is_hstore() => {
+                    return refuse(format_args!("a function of type {} in FROM", call.ty));
+                }
+                Kind::Call {
+                    function,
+                    arguments,
+                } if function.is_set() => self.native_call(function, arguments, &call.ty)?,
+                _ => format!("COALESCE({})", self.expression(call)?),
+            });
+        }
+        Ok(format!("ROWS FROM ({})", all.join(", ")))
+    }
+
+    /// Like [`Translator::allow_native`], and returns the function's operator if it has one.
+    pub(super) fn native_operator(
+        &mut self,
+        function: &Function,
+        types: &[&Type],
+        result: &Type,
+    ) -> Translated<Option<String>> {
+        if let (Some("citext"), Some(symbol @ ("~~" | "!~~" | "~" | "!~"))) =
+            (function.extension, function.operator)
+        {
+            return Ok(Some(format!("{symbol}*")));
+        }
+        self.allow_native(function, types, result)?;
+        Ok(match (function.operator, function.extension) {
+            (Some(symbol), Some(_)) => Some(format!(
+                "OPERATOR({}.{symbol})",
+                self.schema_of(function.extension)?
+            )),
+            (symbol, _) => symbol.map(str::to_owned),
+        })
+    }
+
+    /// The quoted schema of the objects of an extension, or else `pg_catalog`.
+    fn schema_of(&self, extension: Option<&str>) -> Translated {
+        match (extension, self.call.schema.namespace_of(extension)) {
+            (None, _) => Ok("pg_catalog".to_owned()),
+            (_, Some(namespace)) => Ok(quote(namespace.name())),
+            (_, None) => refuse("an extension that was not created"),
+        }
+    }
+
+    /// Like [`Translator::expression`], but an `hstore` gets its real type.
+    pub(in crate::translate) fn argument(&mut self, value: &Expression) -> Translated {
+        if !value.ty.is_hstore() {
+            return self.expression(value);
+        }
+        let sql = match self.stored(value) {
+            Some((relation, stored)) => self.prefix(relation) + &stored.name,
+            None => self.expression(value)?,
+        };
+        Ok(format!(
+            "CAST({sql} AS {}.hstore)",
+            self.schema_of(Some("hstore"))?
+        ))
+    }
+
+    /// Gives a text the default collation if the function asks it about letters. The column may
+    /// have "C" in an older mirror. Where "C" is meant, the binder has chosen other functions.
+    pub(super) fn first_argument(&mut self, function: &Function, text: &Expression) -> Translated {
+        let sql = self.expression(text)?;
+        let knows_letters = function.takes_regex
+            || function.extension == Some("citext")
+            || function.sql_id == "substring_text_text"
+            || matches!(function.name, "lower" | "upper" | "initcap")
+            || matches!(
+                function.operator,
+                Some("~~*" | "!~~*" | "~" | "!~" | "~*" | "!~*")
+            );
+        let needs_default = knows_letters
+            && is_collatable(&text.ty)
+            && walk::names_outside(text)
+            && !self.has_column_in(text, |it| it.is_some_and(|name| name != DEFAULT));
+        Ok(if needs_default {
+            format!("({sql} COLLATE {DEFAULT})")
+        } else {
+            sql
+        })
+    }
+
+    /// Translates the calls that the binder adds for collations. `None` for any other expression.
+    pub(super) fn collation_call(&mut self, call: &Expression) -> Translated<Option<String>> {
+        if let Some((text, collation)) = as_server_key(call) {
+            if !is_collatable(&text.ty) || !is_built_in(&text.ty) {
+                return refuse(format_args!("the order of type {}", text.ty));
+            }
+            let (sql, name) = (self.expression(text)?, self.collation(collation)?);
+            return Ok(Some(format!("({sql} COLLATE {name})")));
+        }
+        let Some((kind, text)) = as_call(call) else {
+            return Ok(None);
+        };
+        let (name, collation) = match kind {
+            CollationCall::FromSortKey | CollationCall::Clause => {
+                return self.expression(text).map(Some);
+            }
+            CollationCall::Lower => ("lower", self.collation_for_case(call)?),
+            CollationCall::Upper => ("upper", self.collation_for_case(call)?),
+            CollationCall::AsciiLower => ("lower", Collation::C),
+            CollationCall::AsciiUpper => ("upper", Collation::C),
+            CollationCall::AsciiInitcap => ("initcap", Collation::C),
+            CollationCall::AsciiPattern => {
+                return refuse("a computed pattern under the collation \"C\"");
+            }
+            _ => return refuse("a nondeterministic collation"),
+        };
+        let (sql, collation) = (self.expression(text)?, self.collation(collation)?);
+        Ok(Some(format!(
+            "pg_catalog.{name}({sql} COLLATE {collation})"
+        )))
+    }
+
+    /// A collation that maps case by the locale which a call has as its second argument.
+    fn collation_for_case(&self, call: &Expression) -> Translated<Collation> {
+        let Some(Kind::Constant(Value::Text(tag))) = call.as_binary_call().map(|it| &it.2.kind)
+        else {
+            return refuse("a computed locale");
+        };
+        let default = self
+            .call
+            .schema
+            .locale
+            .as_ref()
+            .and_then(|it| it.collator.as_ref());
+        if default.is_some_and(|it| it.maps_case && it.locale.tag() == &**tag) {
+            return Ok(Collation::Default);
+        }
+        let language = tag.split("-u-").next().unwrap_or_default();
+        let found = Collation::built_in_named(&format!("{language}-x-icu"));
+        found.map_or_else(|| refuse("the case of letters in a rare language"), Ok)
+    }
+
+    /// Translates an aggregate with WITHIN GROUP, or with DISTINCT. `None` for any other.
+    pub(in crate::translate) fn sorting_aggregate(
+        &mut self,
+        aggregate: &Aggregate,
+        ty: &Type,
+    ) -> Translated<Option<String>> {
+        let function = &*aggregate.function;
+        let is_extreme = matches!(function.intrinsic, Some(Intrinsic::Min | Intrinsic::Max));
+        if is_extreme || !aggregate.distinct && !function.is_ordered_set() {
+            return Ok(None);
+        }
+        let (order, mut sql) = (self.sorted(&aggregate.order_by)?, Vec::new());
+        for argument in &aggregate.arguments {
+            // The server wants each sort key among the arguments.
+            let mut keys = aggregate.order_by.iter().map(|it| &it.0);
+            let key = keys.find(|it| without_key(it) == without_key(argument));
+            sql.push(if function.is(Intrinsic::Count) {
+                self.equality_key(argument)?
+            } else {
+                self.extreme_arguments(std::slice::from_ref(key.unwrap_or(argument)))?
+            });
+            if key.is_some() && matches!(argument.ty, Type::Char(_)) {
+                return refuse("sorted values of type character");
+            }
+        }
+        let inside = if aggregate.distinct {
+            format!("DISTINCT {}{order}", sql.join(", "))
+        } else {
+            sql.truncate(aggregate.direct);
+            format!("{}) WITHIN GROUP ({}", sql.join(", "), order.trim_start())
+        };
+        let filter = self.filter(aggregate.filter.as_ref())?;
+        let (name, ty) = (function.name, type_name(ty));
+        Ok(Some(format!(
+            "CAST(pg_catalog.{name}({inside}){filter} AS {ty})"
+        )))
+    }
+}

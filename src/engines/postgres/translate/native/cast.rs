@@ -1,0 +1,52 @@
+//! Translates casts in native mode.
+
+use pyql_expression::expression::Expression;
+use pyql_types::Type;
+use pyql_types::packed::Kind;
+
+use crate::stored::is_text;
+use crate::translate::Translator;
+use crate::translate::types::{Translated, is_built_in, refuse, type_name};
+
+/// Whether the text and the JSON of a value are the same as for its declared type.
+pub(super) fn prints_as_stored(ty: &Type) -> bool {
+    !is_text(ty) || ty.element().is_enum() || ty.element().is_citext()
+}
+
+impl Translator<'_> {
+    pub(super) fn native_cast(
+        &mut self,
+        operand: &Expression,
+        to: &Type,
+        explicit: bool,
+    ) -> Translated {
+        let from = &operand.ty;
+        let refused = || refuse(format_args!("a cast from {from} to {to}"));
+        if from == to || *to == Type::Record && matches!(from, Type::Row(_)) {
+            return self.expression(operand);
+        }
+        let element = to.element();
+        let is_possible = (prints_as_stored(from) || from.is_hstore())
+            && (is_built_in(to) || element.is_citext())
+            // A mirror lacks the configurations of users.
+            && element.kind() != Some(Kind::Regconfig);
+        if !is_possible {
+            return refused();
+        }
+        let (sql, name) = (self.argument(operand)?, type_name(to));
+        // An assignment fails where CAST would truncate.
+        let assigned = |function: &str, length: u32| {
+            let modifier = length.saturating_add(4);
+            Ok(format!(
+                "pg_catalog.\"{function}\"(CAST({sql} AS {name}), {modifier}, false)"
+            ))
+        };
+        match (to, element) {
+            _ if to.without_modifier() == *to => Ok(format!("CAST({sql} AS {name})")),
+            (Type::Varchar(Some(length)), _) if !explicit => assigned("varchar", *length),
+            (Type::Char(Some(length)), _) if !explicit => assigned("bpchar", *length),
+            (_, Type::Varchar(_) | Type::Char(_) | Type::Packed(..)) if !explicit => refused(),
+            _ => Ok(format!("CAST({sql} AS {to})")),
+        }
+    }
+}

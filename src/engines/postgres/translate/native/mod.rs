@@ -1,0 +1,116 @@
+//! Translates expressions in [native mode](pyql_catalog::native), where the server defines the
+//! answer. So all built-in types, casts and functions are sent.
+//!
+//! Texts keep the collations of their columns, so that equality finds the indexes. Each operation
+//! that orders texts names its collation. Enums, `citext` and `hstore` travel as text, as they do
+//! outside the mode.
+
+mod call;
+mod cast;
+mod comparison;
+mod order;
+pub(super) mod settings;
+
+use pyql_expression::expression::{Expression, ExpressionKind as Kind};
+use pyql_types::Type;
+use pyql_types::name::{joined, quote};
+
+use super::Translator;
+use super::types::{Translated, refuse};
+
+pub(super) use order::KeyColumns;
+
+impl Translator<'_> {
+    pub(super) fn native_expression(&mut self, expression: &Expression) -> Translated {
+        if let Some(value) = self.constant(expression)? {
+            return self.parameter(value, &expression.ty);
+        }
+        // For example, `now()` is the time of the client's transaction, which the server lacks.
+        self.operation(expression)
+            .or_else(|refusal| match self.evaluated(expression)? {
+                Some(value) => self.parameter(value, &expression.ty),
+                None => Err(refusal),
+            })
+    }
+
+    fn operation(&mut self, expression: &Expression) -> Translated {
+        if let Some(sql) = self.comparison(expression)? {
+            return Ok(sql);
+        }
+        let ty = &expression.ty;
+        let has_elements = |ty: &Type| matches!(ty, Type::Array(_) | Type::Jsonb);
+        match &expression.kind {
+            Kind::Call {
+                function,
+                arguments,
+            } => match self.collation_call(expression)? {
+                Some(sql) => Ok(sql),
+                None => self.native_call(function, arguments, ty),
+            },
+            Kind::Cast { operand, explicit } => self.native_cast(operand, ty, *explicit),
+            Kind::Record(fields) if !ty.is_composite() => self.row(fields, ty),
+            Kind::IsNull { operand, negated } if !operand.ty.is_composite() => {
+                let not = if *negated { "NOT " } else { "" };
+                Ok(format!("({} IS {not}NULL)", self.expression(operand)?))
+            }
+            Kind::Extreme {
+                greatest,
+                arguments,
+            } => {
+                let name = if *greatest { "GREATEST" } else { "LEAST" };
+                Ok(format!("{name}({})", self.extreme_arguments(arguments)?))
+            }
+            Kind::Array(items) => Ok(format!("ARRAY[{}]", self.list(items)?)),
+            Kind::ArrayQuery(query) => Ok(format!("ARRAY({})", self.query(query)?)),
+            Kind::Subscript { array, indexes } if has_elements(&array.ty) => {
+                let array = self.expression(array)?;
+                Ok(format!("(({array})[{}])", self.each(indexes)?.join("][")))
+            }
+            Kind::Slice {
+                array,
+                lower,
+                upper,
+            } if has_elements(&array.ty) => {
+                let array = self.expression(array)?;
+                let lower = lower.as_deref().map(|it| self.expression(it)).transpose()?;
+                let upper = upper.as_deref().map(|it| self.expression(it)).transpose()?;
+                let (lower, upper) = (lower.unwrap_or_default(), upper.unwrap_or_default());
+                Ok(format!("(({array})[{lower} : {upper}])"))
+            }
+            _ => self.by_kind(expression),
+        }
+    }
+
+    /// Translates a row. Only a subquery can name its fields, as `to_json` needs it.
+    fn row(&mut self, fields: &[Expression], ty: &Type) -> Translated {
+        if !fields.iter().all(|it| cast::prints_as_stored(&it.ty)) {
+            return refuse("a row with a composite value or hstore");
+        }
+        let values = self.each(fields)?;
+        let names = ty.fields().map_or(&[][..], |it| &it[..]);
+        if names
+            .iter()
+            .zip(1..)
+            .all(|(it, number)| it.0 == format!("f{number}"))
+        {
+            return Ok(format!("ROW({})", values.join(", ")));
+        }
+        // An aggregate or a window function would belong to the subquery.
+        let is_grouped = |it: &Expression| {
+            pyql_expression::visit::any(it, &mut |part| {
+                matches!(part.kind, Kind::Aggregate(_) | Kind::Window(_))
+            })
+        };
+        if fields.iter().any(is_grouped) {
+            return refuse("a row of aggregates");
+        }
+        let named = values
+            .iter()
+            .zip(names)
+            .map(|(sql, it)| format!("{sql} AS {}", quote(&it.0)));
+        Ok(format!(
+            "(SELECT s.*::record FROM (SELECT {}) AS s)",
+            joined(named)
+        ))
+    }
+}
