@@ -146,6 +146,7 @@ impl Table {
         }
         let head = format!("BEFORE {events}");
         translate::trigger_definitions(
+            format!("{}_{ASSIGNING_TRIGGER}", self.name),
             ASSIGNING_TRIGGER,
             &self.name,
             &head,
@@ -169,13 +170,18 @@ impl Collation {
 }
 
 impl Column {
-    /// The column as CREATE TABLE has it, without its default.
-    pub fn definition(&self) -> String {
-        let ty = match &self.ty {
+    /// The type in a data cluster, as SQL names it.
+    pub(crate) fn type_name(&self) -> String {
+        match &self.ty {
             _ if self.ignores_case => "public.citext".to_owned(),
             Some(ty) => ty.to_string(),
             None => self.declared.clone(),
-        };
+        }
+    }
+
+    /// The column as CREATE TABLE has it, without its default.
+    pub fn definition(&self) -> String {
+        let ty = self.type_name();
         let mut text = format!("{} {ty}", quote(&self.name));
         if let Some(collation) = &self.collation {
             text += &format!(" COLLATE {}", public(&collation.name));

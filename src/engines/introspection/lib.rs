@@ -2,7 +2,7 @@
 //!
 //! The engines read tables into one plain form, [`Existing`], from which the REST API describes
 //! them. An import needs [`definitions`]: PostgreSQL's engine takes them from its server, and for
-//! MySQL and SQLite they are built here, with [`expression`] and [`translate`].
+//! MySQL and SQLite they are built here, with [`translate`].
 //!
 //! This crate knows no driver and plans no SQL. The crate `pyql-source` finds out which
 //! definitions a data cluster accepts.
@@ -11,7 +11,7 @@ mod assemble;
 mod catalog;
 mod ddl;
 pub mod definitions;
-pub mod expression;
+mod form;
 pub mod generated;
 pub mod translate;
 
@@ -23,6 +23,7 @@ use pyql_types::Type;
 use crate::definitions::Importance;
 
 pub use catalog::unknown_type;
+pub use form::Form;
 
 /// The maximum length of a name in PostgreSQL.
 pub const MAX_NAME_BYTES: usize = 63;
@@ -30,13 +31,17 @@ pub const MAX_NAME_BYTES: usize = 63;
 /// The tables of a database, in the order of their names.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Existing {
+    /// The name with which a MySQL database qualifies its own tables.
+    pub database: String,
+    /// Whether the server rounds each quotient at once, as MySQL 9 does, or only the final result.
+    pub rounds_quotients: bool,
     /// The tables, without pyql's own.
     pub tables: Vec<Table>,
     /// The enum types that columns need.
     pub types: Vec<TypeDefinition>,
     /// The views, not yet translated.
     pub views: Vec<ForeignView>,
-    /// The triggers, not yet translated.
+    /// The triggers, not yet translated, in the order in which they fire.
     pub triggers: Vec<ForeignTrigger>,
     /// The comments on the tables and their parts.
     pub comments: Vec<Comment>,
@@ -60,7 +65,7 @@ pub struct TypeDefinition {
 }
 
 /// A view in the language of its database.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ForeignView {
     /// The name, unqualified and without quotes.
     pub name: String,
@@ -68,6 +73,8 @@ pub struct ForeignView {
     pub columns: Vec<String>,
     /// The SELECT statement.
     pub query: String,
+    /// `LOCAL` or `CASCADED`, if the view has WITH CHECK OPTION.
+    pub check_option: Option<String>,
 }
 
 /// A trigger for each row, in the language of its database.
@@ -81,8 +88,10 @@ pub struct ForeignTrigger {
     pub head: String,
     /// The expression after WHEN.
     pub condition: Option<String>,
-    /// The statements that the trigger runs.
+    /// The statements that the trigger runs, or the whole CREATE TRIGGER of MySQL.
     pub body: String,
+    /// The `sql_mode` in which MySQL runs the trigger.
+    pub mode: String,
 }
 
 /// An object that prevents a database from becoming part of a data cluster.
@@ -125,6 +134,8 @@ pub struct Table {
     pub name: String,
     /// The columns in the order of their declaration.
     pub columns: Vec<Column>,
+    /// The names of the generated columns that are not among `columns`.
+    pub omitted_columns: Vec<String>,
     /// The keys and checks, including the primary key.
     pub constraints: Vec<Constraint>,
     /// The indexes that do not belong to a constraint.
@@ -163,6 +174,10 @@ pub struct Column {
     pub on_update: Option<String>,
     /// The function of PostgreSQL that gives a value the form in which the database stores it.
     pub normalization: Option<&'static str>,
+    /// How SQLite stores the values.
+    pub form: Form,
+    /// The name of the collation in MySQL, also if it is not carried.
+    pub declared_collation: String,
 }
 
 /// A collation of the database that takes some different texts as equal.
@@ -235,6 +250,12 @@ pub struct Index {
 }
 
 impl Table {
+    /// Leaves out the columns with these names.
+    pub fn omit_columns(&mut self, names: Vec<String>) {
+        self.columns.retain(|it| !names.contains(&it.name));
+        self.omitted_columns.extend(names);
+    }
+
     /// The columns of the primary key.
     pub fn primary_key(&self) -> Option<&Constraint> {
         let mut constraints = self.constraints.iter();

@@ -1,8 +1,10 @@
 //! Chooses the types of a file's columns: for each the first that holds all its values, beginning with
 //! what it declares.
 
+use std::collections::BTreeSet;
+
 use pyql_db_server::connection::Result;
-use pyql_introspection::Column;
+use pyql_introspection::{Column, Form};
 use pyql_types::name::{joined, quote};
 use pyql_types::{Type, Value};
 use rusqlite::Connection;
@@ -17,6 +19,9 @@ const EPOCH_MAX: i64 = 100_000_000_000;
 /// The most digits of a decimal number that a float keeps.
 const FLOAT_DIGITS: u16 = 15;
 
+/// So many shapes of values in one column show that it has no single [`Form`].
+const SHAPES_MAX: usize = 3;
+
 /// The declared type of a column that keeps numbers as texts.
 pub(super) const DIGITS_TYPE: &str = "NUMERIC TEXT";
 
@@ -26,6 +31,10 @@ struct Candidates {
     form: &'static str,
     is_in_key: bool,
     sample: Option<String>,
+    /// The shapes of the values, as long as these may be booleans or times.
+    shapes: BTreeSet<String>,
+    has_numbers: bool,
+    has_texts: bool,
 }
 
 /// Reads all rows of a table, and sets the types of its columns. Returns the column that is NULL in the
@@ -61,6 +70,7 @@ pub(super) fn choose(
     }
     for (column, candidates) in columns.iter_mut().zip(all) {
         let ty = candidates.best(column);
+        column.form = candidates.form_as(&ty);
         column.normalization =
             (ty == Type::NUMERIC && column.declared != DIGITS_TYPE).then_some("trim_scale");
         column.ty = Some(ty);
@@ -109,10 +119,19 @@ impl Candidates {
             form: if declared == DIGITS_TYPE { DIGITS } else { "" },
             is_in_key,
             sample: None,
+            shapes: BTreeSet::new(),
+            has_numbers: false,
+            has_texts: false,
         }
     }
 
     fn narrow(&mut self, stored: ValueRef<'_>) {
+        self.has_numbers |= matches!(stored, ValueRef::Integer(_) | ValueRef::Real(_));
+        self.has_texts |= matches!(stored, ValueRef::Text(_));
+        if has_shapes(&self.types[0]) && self.shapes.len() < SHAPES_MAX {
+            self.shapes
+                .extend(printed(stored).map(|it| Form::shape(&it)));
+        }
         if self.types[0] == Type::Bytea {
             return;
         }
@@ -141,13 +160,31 @@ impl Candidates {
         });
     }
 
-    fn best(self, column: &Column) -> Type {
-        match (self.sample, self.types.into_iter().next()) {
+    fn form_as(&self, ty: &Type) -> Form {
+        match ty {
+            _ if has_shapes(ty) => Form::of_shapes(ty, &self.shapes),
+            Type::Numeric(_) if self.form == DIGITS => Form::Mixed,
+            Type::Text | Type::Json | Type::Bytea if self.has_numbers => Form::Mixed,
+            Type::Bytea if self.has_texts => Form::Mixed,
+            _ => Form::Usual,
+        }
+    }
+
+    fn best(&self, column: &Column) -> Type {
+        match (&self.sample, self.types.first().cloned()) {
             (None, Some(Type::Timestamp(_))) => Type::TIMESTAMP,
             (None, _) if column.ty.is_none() => Type::Text,
             (_, ty) => ty.unwrap_or(Type::Bytea),
         }
     }
+}
+
+/// Whether programs store the values of a type in several ways.
+fn has_shapes(ty: &Type) -> bool {
+    matches!(
+        ty,
+        Type::Bool | Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::Timestamptz(_)
+    )
 }
 
 /// The type for `DECIMAL(10, 2)`, if a float keeps so many digits.

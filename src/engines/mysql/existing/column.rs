@@ -1,7 +1,7 @@
 //! Describes a column with its default and its numbering.
 
-use pyql_introspection::expression::Dialect;
-use pyql_introspection::{Column, Existing, Identity, TypeDefinition, expression};
+use pyql_introspection::translate::Dialect;
+use pyql_introspection::{Column, Existing, Identity, TypeDefinition, translate};
 use pyql_types::Type;
 use pyql_types::name::{public, quote};
 
@@ -53,7 +53,8 @@ impl SourceColumn<'_> {
                 0 => "date_trunc('second', statement_timestamp())".to_owned(),
                 _ => "statement_timestamp()".to_owned(),
             }),
-            normalization: None,
+            declared_collation: field.collation.clone(),
+            ..Column::default()
         };
         if field.is_numbered() {
             column.identity = self.numbering(&column, found);
@@ -145,7 +146,7 @@ impl SourceColumn<'_> {
             _ if field.has_zero_default() || field.generated.is_some() => return None,
             // The server takes the first label, also in its strict mode.
             None if field.base == "enum" && !field.is_nullable => {
-                return expression::constant(labels(&field.declared).first()?, ty);
+                return translate::constant(labels(&field.declared).first()?, ty);
             }
             None => return None,
             Some(ListedDefault::Constant(bytes)) => {
@@ -154,16 +155,16 @@ impl SourceColumn<'_> {
                     bytes.resize(field.size as usize, 0);
                 }
                 if *ty == Type::Bytea {
-                    return Some(expression::bytes(&bytes));
+                    return Some(translate::bytes(&bytes));
                 }
                 let text = String::from_utf8_lossy(&bytes);
                 (
-                    native::read(&bytes, ty).and(expression::constant(&text, ty)),
+                    native::read(&bytes, ty).and(translate::constant(&text, ty)),
                     format!("{text:?}"),
                 )
             }
             Some(ListedDefault::Expression(sql)) => (
-                expression::value(sql, Dialect::Mysql, &[], ty).filter(|_| is_complete(sql)),
+                translate::default(sql, Dialect::Mysql, ty).filter(|_| is_complete(sql)),
                 sql.clone(),
             ),
         };

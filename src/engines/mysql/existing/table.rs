@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use pyql_introspection::expression::Dialect;
-use pyql_introspection::{Column, Comment, Constraint, Existing, Table, expression};
+use pyql_introspection::translate::Dialect;
+use pyql_introspection::{Comment, Constraint, Existing, Table, translate};
 use pyql_types::name::{joined, public, quote};
 
 use super::collation;
@@ -118,7 +118,11 @@ fn add_generated(listed: &ListedTable, table: &mut Table, found: &mut Existing) 
         .iter()
         .zip(&listed.fields)
         .filter(|(column, it)| it.generated.is_none() && column.ty.is_some());
-    let plain: Vec<_> = plain.map(|(column, _)| column.clone()).collect();
+    let plain = Table {
+        columns: plain.map(|(column, _)| column.clone()).collect(),
+        ..Table::default()
+    };
+    let mut omitted = Vec::new();
     for (column, field) in table.columns.iter_mut().zip(&listed.fields) {
         let Some(sql) = &field.generated else {
             continue;
@@ -126,7 +130,7 @@ fn add_generated(listed: &ListedTable, table: &mut Table, found: &mut Existing) 
         let translated = column
             .ty
             .as_ref()
-            .and_then(|ty| expression::value(sql, Dialect::Mysql, &plain, ty));
+            .and_then(|ty| translate::generated(sql, Dialect::Mysql, &plain, ty));
         column.generated = translated.filter(|_| is_complete(sql));
         if column.generated.is_none() {
             found.note(
@@ -134,15 +138,10 @@ fn add_generated(listed: &ListedTable, table: &mut Table, found: &mut Existing) 
                 "not carried",
                 &format!("its expression {sql} may differ in PostgreSQL"),
             );
+            omitted.push(field.name.clone());
         }
     }
-    let is_left_out = |it: &Column| {
-        it.generated.is_none()
-            && listed
-                .field(&it.name)
-                .is_some_and(|it| it.generated.is_some())
-    };
-    table.columns.retain(|it| !is_left_out(it));
+    table.omit_columns(omitted);
 }
 
 /// The checks and foreign keys, each after its name.
@@ -156,9 +155,7 @@ fn constraints(
     for check in &listed.checks {
         let object = listed.object("constraint", &check.name);
         let sql = &check.condition;
-        match expression::condition(sql, Dialect::Mysql, &table.columns)
-            .filter(|_| is_complete(sql))
-        {
+        match translate::condition(sql, Dialect::Mysql, table).filter(|_| is_complete(sql)) {
             _ if !check.is_enforced => found.note(&object, "ignored", "it is not enforced"),
             Some(condition) => {
                 constraints.push((check.name.clone(), Constraint::check(&condition)))

@@ -6,7 +6,7 @@
 
 use pyql_catalog::schema::{Namespace, Schema};
 use pyql_introspection::definitions::Growth;
-use pyql_introspection::expression::Dialect;
+use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Existing, Table};
 use pyql_source::import::{Examination, table_definition};
 use pyql_source::layout::StoredColumn;

@@ -7,14 +7,14 @@ use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::source::message::{Counter, Scope};
-use pyql_introspection::expression::Dialect;
+use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Existing, ForeignTrigger, ForeignView};
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
 use pyql_source::engine::{Alteration, Catalog, SchemaStep, Translation};
 use pyql_source::import::{Examination, examine};
 use pyql_source::layout::{Layout, Layouts, stores_rows};
-use pyql_types::name::quote;
+use pyql_types::name::{joined, quote};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::capture::LoggedNames;
@@ -25,10 +25,12 @@ use crate::existing::{self, catalog};
 use crate::names::backquoted;
 use crate::ownership;
 
-const VIEWS: &str = "SELECT table_name, view_definition FROM information_schema.views WHERE table_schema = database() ORDER BY 1";
+const VIEWS: &str = "SELECT table_name, view_definition, check_option FROM information_schema.views WHERE table_schema = database() ORDER BY 1";
 
 /// All that the definitions depend on.
 struct Listing {
+    /// The name of the database, as the server spells it.
+    database: String,
     catalog: ServerCatalog,
     views: Vec<ForeignView>,
     triggers: Vec<ForeignTrigger>,
@@ -38,7 +40,6 @@ impl Listing {
     async fn read(connection: &mut SourceConnection) -> Result<Listing> {
         let catalog = catalog::read(connection.session().await?).await?;
         let database = LoggedNames::read(connection).await?.database;
-        let own = format!("{}.", backquoted(&database));
         let views = connection.records(VIEWS).await?.into_iter().map(|row| {
             let fields = catalog
                 .tables
@@ -48,7 +49,8 @@ impl Listing {
             ForeignView {
                 name: row.string(0),
                 columns: fields.map(|it| it.name.clone()).collect(),
-                query: row.string(1).replace(&own, ""),
+                query: row.string(1),
+                check_option: Some(row.string(2)).filter(|it| it != "NONE"),
             }
         });
         let views = views.collect();
@@ -58,6 +60,7 @@ impl Listing {
             .map(|it| it.trigger)
             .collect();
         Ok(Listing {
+            database,
             catalog,
             views,
             triggers,
@@ -79,7 +82,19 @@ impl Listing {
             );
             hash.update(format!("{parts:?}").as_bytes());
         }
-        hash.update(format!("{:?}", (&self.views, &self.triggers)).as_bytes());
+        // The journal of an unfinished schema change can have a fingerprint that 0.4.0 computed.
+        let own = format!("{}.", backquoted(&self.database));
+        let views = joined(self.views.iter().map(|it| {
+            let (name, columns, query) = (&it.name, &it.columns, it.query.replace(&own, ""));
+            format!("ForeignView {{ name: {name:?}, columns: {columns:?}, query: {query:?} }}")
+        }));
+        let triggers = joined(self.triggers.iter().map(|it| {
+            format!(
+                "ForeignTrigger {{ name: {:?}, table: {:?}, head: {:?}, condition: None, body: {:?} }}",
+                it.name, it.table, it.head, it.body
+            )
+        }));
+        hash.update(format!("([{views}], [{triggers}])").as_bytes());
         hash.digest()
     }
 }
@@ -124,6 +139,7 @@ impl Catalog for SourceConnection {
         // With NO_BACKSLASH_ESCAPES, MySQL cannot open a table whose expressions have a quote.
         session.run("SET sql_mode = 'ANSI_QUOTES'").await?;
         let Listing {
+            database,
             catalog,
             views,
             mut triggers,
@@ -134,7 +150,13 @@ impl Catalog for SourceConnection {
         let session = self.session().await?;
         let found = existing::examine(session, &catalog, &names, scope).await?;
         session.run(crate::session::SETTINGS).await?;
+        for trigger in &mut triggers {
+            fence::read_exactly(self, trigger).await?;
+        }
+        let probe = self.records("SELECT round(2 / 3 * 3, 4) > 2").await?;
         let existing = Existing {
+            rounds_quotients: probe.iter().any(|it| it.string(0) == "1"),
+            database,
             views,
             triggers,
             ..found

@@ -17,7 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use super::connection::{AFTER_SETTINGS, SourceConnection};
 use crate::errors::error_number;
+use crate::names::backquoted;
 use crate::native::Literal;
+use crate::session::Record;
 
 /// The beginning of the names of the write fence's triggers.
 const PREFIX: &str = "_pyql_guard_";
@@ -57,12 +59,35 @@ pub(super) async fn user_triggers(connection: &mut SourceConnection) -> Result<V
             name: row.string(0),
             table: row.string(1),
             head: format!("{} {}", row.string(3), row.string(2)),
-            condition: None,
             body: row.string(4),
+            ..ForeignTrigger::default()
         },
         definer: row.string(5),
     });
     Ok(triggers.collect())
+}
+
+/// The result of SHOW CREATE TRIGGER.
+async fn shown(connection: &mut SourceConnection, name: &str) -> Result<Vec<Record>> {
+    // MySQL quotes the names in its answer as the session's mode says, not the trigger's.
+    connection.run("SET sql_mode = ''").await?;
+    let shown = connection
+        .records(&format!("SHOW CREATE TRIGGER {}", backquoted(name)))
+        .await;
+    connection.run(crate::session::SETTINGS).await?;
+    shown
+}
+
+/// Gives a trigger its `sql_mode`, and its text as it was written. The body in `information_schema`
+/// lacks some backslashes and quotes in texts.
+pub(super) async fn read_exactly(
+    connection: &mut SourceConnection,
+    trigger: &mut ForeignTrigger,
+) -> Result<()> {
+    for row in shown(connection, &trigger.name).await? {
+        (trigger.mode, trigger.body) = (row.string(1), row.string(2));
+    }
+    Ok(())
 }
 
 #[derive(Serialize, Deserialize)]
@@ -189,16 +214,7 @@ impl WriteFence for SourceConnection {
         let mut statements = Vec::new();
         for ForeignTrigger { name, table, .. } in triggers.into_iter().map(|it| it.trigger) {
             statements.push(format!("DROP TRIGGER IF EXISTS {}", quote(&name)));
-            // MySQL quotes the names in its answer as the session's mode says, not the trigger's.
-            self.run("SET sql_mode = ''").await?;
-            let shown = self
-                .records(&format!(
-                    "SHOW CREATE TRIGGER `{}`",
-                    name.replace('`', "``")
-                ))
-                .await;
-            self.run(crate::session::SETTINGS).await?;
-            for row in shown? {
+            for row in shown(self, &name).await? {
                 let (mode, text, collation) = (row.string(1), row.string(2), row.string(4));
                 // The text is sent in UTF-8.
                 let charset = if text.is_ascii() {

@@ -7,8 +7,7 @@ mod tests;
 
 use pyql_expression::function::string::quote_literal;
 use pyql_introspection::definitions::{Cascade, Definition, Importance, ImportedTable};
-use pyql_introspection::expression::Dialect;
-use pyql_introspection::translate::{self, Rewriter};
+use pyql_introspection::translate::{Dialect, Translator};
 use pyql_introspection::{Column, Existing, MAX_NAME_BYTES, Table};
 use pyql_plan::Planner;
 use pyql_types::name::{joined, public};
@@ -92,28 +91,36 @@ fn add_table(table: &Table, dialect: Dialect, draft: &mut Draft) {
 }
 
 fn add_views_and_triggers(found: &Existing, dialect: Dialect, draft: &mut Draft) {
-    let rewriter = Rewriter::new(found, dialect);
-    let mut views = Vec::new();
-    for it in &found.views {
-        match translate::view(it, &rewriter) {
-            Ok(definition) => views.push(definition),
-            Err(reason) => {
-                let object = format!("view {}", it.name);
-                draft
-                    .report()
-                    .leave_out(&object, Importance::Usable, &reason, &it.query);
-            }
-        }
+    let mut translator = Translator::new(found, dialect);
+    let (views, refused) = translator.views();
+    for (it, reason) in refused {
+        let object = format!("view {}", it.name);
+        draft
+            .report()
+            .leave_out(&object, Importance::Usable, &reason, &it.query);
     }
     draft.offer(views);
     for it in &found.triggers {
+        let object = format!("trigger {} of table {}", it.name, it.table);
         let context = definition_context(draft.schema());
-        let planner = draft.planner;
-        let check = |sql: &str| plan(&context, sql, planner).map(drop);
-        match translate::trigger(it, &rewriter, &context.schema, &check) {
-            Ok(definitions) => draft.offer(definitions),
+        let planned = translator.trigger(it).and_then(|translated| {
+            for sql in &translated.statements {
+                plan(&context, sql, draft.planner).map_err(|error| error.message().to_owned())?;
+            }
+            Ok(translated)
+        });
+        match planned {
+            Ok(translated) => {
+                if let Some(name) = translated.new_name {
+                    draft.report().notes.push(format!("{object} is altered: it is named {name}, since triggers fire in the order of their names"));
+                }
+                if let Some(table) = translated.unsettled_table {
+                    draft.report().set_aside.push(format!("{object} is carried, but sees other rows in table {table} if a statement writes several rows: \
+                         AFTER triggers run after all rows, not after each row"));
+                }
+                draft.offer(translated.definitions);
+            }
             Err(reason) => {
-                let object = format!("trigger {} of table {}", it.name, it.table);
                 draft
                     .report()
                     .leave_out(&object, Importance::Rule, &reason, &it.body);

@@ -1,6 +1,6 @@
 //! Tests of the translation of views and triggers.
 
-use pyql_introspection::expression::Dialect;
+use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Column, Existing, ForeignTrigger, ForeignView, Table};
 use pyql_types::Type;
 
@@ -35,27 +35,27 @@ fn outcome(found: &Existing, dialect: Dialect) -> String {
 }
 
 #[test]
-fn views_are_rewritten_or_reported() {
+fn views_are_translated_or_reported() {
     let cases = [
         (
             Dialect::Mysql,
             "select if(`Item`.`active`,concat(`name`,_utf8mb4'!'),'') from `Item`",
-            "CASE WHEN (\"Item\" . \"active\")::integer <> 0 THEN ((\"name\")::text || ('!')::text)",
+            "CASE WHEN \"Item\".\"active\" THEN (\"Item\".\"name\" || '!')",
         ),
         (
             Dialect::Mysql,
             "select a.Id / 2 from (Item a join Item b) where b.active = 1",
-            "* 1.0 / 2 FROM (\"Item\" a CROSS JOIN \"Item\" b) WHERE b . \"active\" = '1'",
+            "round(div(\"a\".\"Id\" * 1e9, 2) * 1e-9, 4)",
         ),
         (
             Dialect::Mysql,
             "select group_concat(name order by Id separator '; ') from Item",
-            "string_agg((\"name\")::text, '; ' ORDER BY \"Id\")",
+            "string_agg(\"Item\".\"name\", '; ' ORDER BY \"Item\".\"Id\" NULLS FIRST)",
         ),
         (
             Dialect::Sqlite,
             "select id from item where NAME like 'a%' and id is not 3",
-            "ILIKE 'a%' AND \"Id\" IS DISTINCT FROM 3",
+            "ILIKE 'a%') AND (NOT (\"Item\".\"Id\" IS NOT DISTINCT FROM 3))",
         ),
         (
             Dialect::Mysql,
@@ -79,6 +79,7 @@ fn views_are_rewritten_or_reported() {
             name: "v".to_owned(),
             columns: vec!["c".to_owned()],
             query: query.to_owned(),
+            check_option: None,
         };
         let found = outcome(
             &Existing {
@@ -92,7 +93,7 @@ fn views_are_rewritten_or_reported() {
 }
 
 #[test]
-fn simple_triggers_are_rewritten_and_others_reported() {
+fn simple_triggers_are_translated_and_others_reported() {
     let cases = [
         (
             Dialect::Mysql,
@@ -102,7 +103,7 @@ fn simple_triggers_are_rewritten_and_others_reported() {
         (
             Dialect::Sqlite,
             "SELECT RAISE(ABORT, 'no') WHERE new.name = ''; UPDATE item SET name = 'x' WHERE id = old.id;",
-            "UPDATE \"Item\" SET",
+            "UPDATE public.\"Item\" AS \"Item\" SET",
         ),
         (
             Dialect::Mysql,
@@ -124,9 +125,13 @@ fn simple_triggers_are_rewritten_and_others_reported() {
         let trigger = ForeignTrigger {
             name: "t".to_owned(),
             table: "Item".to_owned(),
-            head: "BEFORE UPDATE".to_owned(),
-            condition: None,
+            head: match dialect {
+                Dialect::Mysql => "BEFORE UPDATE",
+                Dialect::Sqlite => "AFTER UPDATE",
+            }
+            .to_owned(),
             body: body.to_owned(),
+            ..ForeignTrigger::default()
         };
         let found = outcome(
             &Existing {

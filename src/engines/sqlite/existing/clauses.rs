@@ -1,7 +1,7 @@
 //! Finds the expressions in the text of a CREATE TABLE, and has them translated.
 
-use pyql_introspection::expression::Dialect;
-use pyql_introspection::{Column, Constraint, Existing, Index, Table, expression};
+use pyql_introspection::translate::Dialect;
+use pyql_introspection::{Column, Constraint, Existing, Index, Table, translate};
 use pyql_types::Type;
 use pyql_types::name::quote;
 
@@ -22,21 +22,22 @@ pub(super) fn add_expressions(definition: &[Token], table: &mut Table, found: &m
         note_collation(column, part, &table.name, found);
     }
     // In PostgreSQL, one generated column cannot use another.
-    let plain = table
+    let generated = table
         .columns
         .iter()
         .zip(&parts)
-        .filter(|(_, part)| after("AS", part).next().is_none());
-    let plain: Vec<Column> = plain.map(|(column, _)| column.clone()).collect();
-    let mut parts = parts.iter();
-    table.columns.retain_mut(|column| {
-        let Some(sql) = parts.next().and_then(|part| after("AS", part).next()) else {
-            return true;
+        .filter(|(_, part)| after("AS", part).next().is_some());
+    let mut plain = table.clone();
+    plain.omit_columns(generated.map(|(column, _)| column.name.clone()).collect());
+    let mut omitted = Vec::new();
+    for (column, part) in table.columns.iter_mut().zip(&parts) {
+        let Some(sql) = after("AS", part).next() else {
+            continue;
         };
         column.generated = column
             .ty
             .as_ref()
-            .and_then(|ty| expression::value(&sql, Dialect::Sqlite, &plain, ty));
+            .and_then(|ty| translate::generated(&sql, Dialect::Sqlite, &plain, ty));
         if column.generated.is_none() {
             let object = format!("generated column {} of table {}", column.name, table.name);
             found.note(
@@ -44,12 +45,13 @@ pub(super) fn add_expressions(definition: &[Token], table: &mut Table, found: &m
                 "not carried",
                 &format!("its expression {sql} may differ in PostgreSQL"),
             );
+            omitted.push(column.name.clone());
         }
-        column.generated.is_some()
-    });
+    }
+    table.omit_columns(omitted);
     let object = |what: &str| format!("{what} of table {}", table.name);
     for sql in after("CHECK", body) {
-        match expression::condition(&sql, Dialect::Sqlite, &table.columns) {
+        match translate::condition(&sql, Dialect::Sqlite, table) {
             Some(condition) if is_boolean_range(&condition, &table.columns) => {}
             Some(condition) => table.constraints.push(Constraint::check(&condition)),
             None => found.omit(
@@ -124,7 +126,7 @@ pub(super) fn index(
             .any(|it| Some(&it.name) == column.as_ref() && it.ignores_case);
         let key = match column {
             Some(column) => quote(column),
-            None => expression::any_value(&written(text), Dialect::Sqlite, &table.columns)?,
+            None => translate::index_key(&written(text), Dialect::Sqlite, table)?,
         };
         keys.push(match (collation.to_uppercase().as_str(), ignores_case) {
             ("BINARY", false) | ("NOCASE", true) => (format!("({key})"), *descends),
@@ -137,11 +139,7 @@ pub(super) fn index(
     if let Some(at) = definition.iter().position(|it| it.is("WHERE")) {
         index.definition += &format!(
             " WHERE {}",
-            expression::condition(
-                &written(&definition[at + 1..]),
-                Dialect::Sqlite,
-                &table.columns
-            )?
+            translate::condition(&written(&definition[at + 1..]), Dialect::Sqlite, table)?
         );
     }
     Some(index)

@@ -10,7 +10,7 @@ pub mod programs;
 mod token;
 
 use pyql_engine::StorageError;
-use pyql_introspection::expression::{self, Dialect};
+use pyql_introspection::translate::{self, Dialect};
 use pyql_introspection::{
     Column, Constraint, ConstraintKind, Existing, Identity, Index, MAX_NAME_BYTES, Table,
 };
@@ -367,7 +367,7 @@ fn default(sql: &str, ty: &Type) -> Option<String> {
         (Type::Bool, "'f'") => Some("false".to_owned()),
         (Type::Timestamptz(_), _) if is_now => Some("statement_timestamp()".to_owned()),
         (Type::Timestamptz(_), _) if plain.parse::<i64>() == Ok(0) => Some("'epoch'".to_owned()),
-        _ => expression::value(sql, Dialect::Sqlite, &[], ty),
+        _ => translate::default(sql, Dialect::Sqlite, ty),
     }
 }
 

@@ -10,9 +10,15 @@ use super::clauses::written;
 use super::token::{Token, tokens};
 
 /// The name, the table and the text of each object of a type that is not pyql's.
-fn objects(connection: &Connection, kind: &str) -> Result<Vec<[String; 3]>, StorageError> {
-    let sql = "SELECT name, tbl_name, sql FROM main.sqlite_schema WHERE type = ?1 AND instr(name, ?2) <> 1 ORDER BY name";
-    let mut statement = connection.prepare(sql)?;
+fn objects(
+    connection: &Connection,
+    kind: &str,
+    order: &str,
+) -> Result<Vec<[String; 3]>, StorageError> {
+    let sql = format!(
+        "SELECT name, tbl_name, sql FROM main.sqlite_schema WHERE type = ?1 AND instr(name, ?2) <> 1 ORDER BY {order}"
+    );
+    let mut statement = connection.prepare(&sql)?;
     let rows = statement.query_map([kind, RESERVED_PREFIX], |row| {
         Ok([row.get(0)?, row.get(1)?, row.get(2)?])
     })?;
@@ -21,7 +27,7 @@ fn objects(connection: &Connection, kind: &str) -> Result<Vec<[String; 3]>, Stor
 
 /// Adds the views, and the triggers of the tables and views that are `found`.
 pub fn add(connection: &Connection, found: &mut Existing) -> Result<(), StorageError> {
-    for [name, _, sql] in objects(connection, "view")? {
+    for [name, _, sql] in objects(connection, "view", "name")? {
         let all = tokens(&sql);
         let query = all
             .iter()
@@ -34,13 +40,15 @@ pub fn add(connection: &Connection, found: &mut Existing) -> Result<(), StorageE
                     name,
                     columns,
                     query,
+                    check_option: None,
                 });
             }
             Err(error) => found.note(&format!("view {name}"), "not carried", &error.to_string()),
         }
     }
     let kept = of_virtual_tables(connection)?;
-    for [name, table, sql] in objects(connection, "trigger")? {
+    // SQLite fires the newest trigger first.
+    for [name, table, sql] in objects(connection, "trigger", "rowid DESC")? {
         let mut names = found
             .tables
             .iter()
@@ -110,7 +118,7 @@ fn parts(all: &[Token], columns: &[&str]) -> Option<ForeignTrigger> {
 
 /// The texts of the triggers that write only to virtual tables, such as those of a full-text index.
 pub fn of_virtual_tables(connection: &Connection) -> Result<Vec<String>, StorageError> {
-    let mut tables = objects(connection, "table")?;
+    let mut tables = objects(connection, "table", "name")?;
     tables.retain(|[.., sql]| sql.starts_with("CREATE VIRTUAL"));
     let is_virtual = |token: &Token| match token {
         Token::Word(name) | Token::Name(name) | Token::Text(name) => {
@@ -135,7 +143,7 @@ pub fn of_virtual_tables(connection: &Connection) -> Result<Vec<String>, Storage
                     .any(is_virtual)
         })
     };
-    Ok(objects(connection, "trigger")?
+    Ok(objects(connection, "trigger", "name")?
         .into_iter()
         .map(|[.., sql]| sql)
         .filter(fills_them)

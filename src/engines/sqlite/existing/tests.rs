@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use pyql_introspection::expression::Dialect;
+use pyql_introspection::translate::Dialect;
 use pyql_source::import::{Examination, examine};
 
 use super::*;

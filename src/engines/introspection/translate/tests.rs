@@ -1,18 +1,24 @@
 //! What is translated, and what is not.
 
+use pyql_types::Type;
+
 use super::Dialect::{Mysql, Sqlite};
 use super::*;
+use crate::{Column, Table};
 
-fn columns() -> [Column; 3] {
-    [("N", Type::Int2), ("ok", Type::Bool), ("t", Type::Text)].map(|(name, ty)| Column {
-        name: name.to_owned(),
-        declared: ty.to_string(),
-        ty: Some(ty),
-        not_null: false,
-        default: None,
-        identity: None,
-        ..Column::default()
-    })
+fn table() -> Table {
+    let columns =
+        [("N", Type::Int2), ("ok", Type::Bool), ("t", Type::Text)].map(|(name, ty)| Column {
+            name: name.to_owned(),
+            declared: ty.to_string(),
+            ty: Some(ty),
+            ..Column::default()
+        });
+    Table {
+        columns: columns.into(),
+        omitted_columns: vec!["gone".to_owned()],
+        ..Table::default()
+    }
 }
 
 #[test]
@@ -34,7 +40,7 @@ fn defaults() {
     ];
     for (sql, ty, expected) in cases {
         assert_eq!(
-            value(sql, Sqlite, &[], &ty).as_deref(),
+            default(sql, Sqlite, &ty).as_deref(),
             expected,
             "{sql} as {ty}"
         );
@@ -46,7 +52,12 @@ fn conditions_keep_their_meaning() {
     let cases = [
         (Sqlite, "n > 0 AND [n] == 1", r#"("N" > 0) AND ("N" = 1)"#),
         (Sqlite, "n / 2", r#"("N"::bigint / 2) <> 0"#),
-        (Sqlite, "t LIKE 'a%'", r#""t" ILIKE 'a%'"#),
+        (Sqlite, "t LIKE 'a%'", r#"("t" COLLATE "C") ILIKE 'a%'"#),
+        (Sqlite, "t > 1", r#""t" > 1::text"#),
+        (Sqlite, "1 % n", r#"(1::bigint % nullif("N", 0)) <> 0"#),
+        (Sqlite, "n = 1 < 2", r#""N" = (1 < 2)::integer"#),
+        (Mysql, "n = 1 < 2", r#"("N" = 1)::integer < 2"#),
+        (Mysql, "n = 1 xor ok", r#"("N" = 1) <> "ok""#),
         (Sqlite, "length(t) > 1", r#"length("t") > 1"#),
         (Mysql, "length(`t`) > 1", r#"octet_length("t") > 1"#),
         (
@@ -59,7 +70,7 @@ fn conditions_keep_their_meaning() {
     ];
     for (dialect, sql, expected) in cases {
         assert_eq!(
-            condition(sql, dialect, &columns()).as_deref(),
+            condition(sql, dialect, &table()).as_deref(),
             Some(expected),
             "{sql}"
         );
@@ -68,31 +79,36 @@ fn conditions_keep_their_meaning() {
 
 #[test]
 fn other_meanings_and_large_expressions_are_refused() {
+    let thread = std::thread::Builder::new().stack_size(pyql_base::runtime::STACK_BYTES);
+    thread.spawn(check_refusals).unwrap().join().unwrap();
+}
+
+fn check_refusals() {
     let nested = format!("{}n{}", "abs((".repeat(500), "))".repeat(500));
     let [long, longer] = [2000, 20_000].map(|count| format!("n{}", "+1".repeat(count)));
+    let doubling = format!("{}n{}", "nullif(".repeat(40), ", 1)".repeat(40));
     let both = [
-        "t > 1",
-        "n LIKE 'a'",
-        "1 % n",
-        "n = 1 < 2",
         "t",
+        "t > n",
         "n; n",
-        "2 * n || t = t",
+        "2 * n || t",
+        "\"gone\" = 'a'",
         &nested,
         &long,
         &longer,
+        &doubling,
     ];
     let mysql = [
-        "n / 2 > 1",
-        "lower(t) = t",
+        "t > 1",
+        "1 % n",
+        "nullif(rand(), 1)",
         "t regexp 'a'",
-        "n = 1 xor ok",
         "t = _latin1'é'",
     ];
     for sql in both.iter().chain(&mysql) {
-        assert_eq!(condition(sql, Mysql, &columns()), None, "{sql}");
+        assert_eq!(condition(sql, Mysql, &table()), None, "{sql}");
     }
     for sql in both {
-        assert_eq!(condition(sql, Sqlite, &columns()), None, "{sql}");
+        assert_eq!(condition(sql, Sqlite, &table()), None, "{sql}");
     }
 }
