@@ -20,7 +20,7 @@ use pyql_engine::StorageError;
 use tokio::sync::mpsc;
 
 use super::config::{Config, SessionName};
-use crate::errors::{is_broken_trigger, storage_error};
+use crate::errors::{error_number, is_broken_trigger, storage_error};
 
 /// The oldest supported versions, which change tables atomically and tell what is on disk.
 const MARIADB_MIN: (u16, u16, u16) = (10, 11, 0);
@@ -201,6 +201,24 @@ impl Session {
     ) -> Result<()> {
         self.send().await?;
         let mut connection = self.connection.take().ok_or_else(closed)?;
+        let read = self.stream_on(&mut connection, sql, pages).await;
+        // After the server's own error the session and its snapshot go on.
+        if read
+            .as_ref()
+            .err()
+            .is_none_or(|it| error_number(it).is_some())
+        {
+            self.connection = Some(connection);
+        }
+        read
+    }
+
+    async fn stream_on(
+        &mut self,
+        connection: &mut Conn,
+        sql: &str,
+        pages: mpsc::Sender<Vec<Record>>,
+    ) -> Result<()> {
         let mut answer = self
             .wait(sql.len(), connection.query_iter(sql))
             .await?
@@ -230,7 +248,6 @@ impl Session {
             }
             let _ = pages.send(page).await;
         }
-        self.connection = Some(connection);
         Ok(())
     }
 

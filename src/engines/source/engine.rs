@@ -202,6 +202,14 @@ pub trait Catalog: Send {
     /// Finds the tables of a schema. One that lacks a column is left out.
     async fn layouts(&mut self, schema: &Schema) -> Result<Layouts>;
 
+    /// Starts a query for all rows of the original of a translated view, like [`Queries::open`].
+    /// The database ends it after [`crate::views::VIEW_TIME_MAX`].
+    async fn open_view(&mut self, _heading: &Table) -> Result<()> {
+        Err(pyql_engine::StorageError::failed(
+            "the view is no translation",
+        ))
+    }
+
     /// Looks up names for the [ownership checks](pyql_engine::ownership), also in a mirror.
     async fn inventory(&mut self, names: &[ObjectName]) -> Result<Inventory>;
 

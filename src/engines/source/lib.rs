@@ -28,5 +28,6 @@ pub mod state;
 pub mod statement;
 mod stream;
 mod switch;
+pub mod views;
 
 pub use self::switch::run_each;

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use pyql_base::runtime::Runtime;
 use pyql_engine::source::message::{
-    Position, SnapshotRequest, SnapshotStep, SourceAnswer, SourceError,
+    ComparedView, Position, SnapshotRequest, SnapshotStep, SourceAnswer, SourceError, ViewSummary,
 };
 use pyql_engine::{Reason, StorageError};
 use pyql_types::id::TableId;
 use pyql_types::{Row, row_bytes};
 
-use crate::compare;
 use crate::engine::{Connection, Engine};
 use crate::layout::{Layout, Layouts};
+use crate::{compare, views};
 
 /// A page gets no more rows from this size in bytes, or from this number of rows.
 const PAGE_BYTES: usize = 2 << 20;
@@ -82,8 +82,24 @@ impl Snapshot {
                 .await?;
                 SourceAnswer::Listed(listed)
             }
+            SnapshotStep::View(view) => match self.summarize_view(&view).await {
+                Ok(summary) => SourceAnswer::View(summary),
+                Err(error) => SourceAnswer::ViewFailed(error.to_string()),
+            },
             SnapshotStep::Close => SourceAnswer::Done,
         })
+    }
+
+    async fn summarize_view(&mut self, view: &ComparedView) -> Result<ViewSummary, StorageError> {
+        self.reading = None;
+        self.connection.open_view(&view.heading).await?;
+        let mut summary = ViewSummary::default();
+        while let rows = self.connection.next().await?
+            && !rows.is_empty()
+        {
+            views::summarize(view, &rows, &mut summary);
+        }
+        Ok(summary)
     }
 
     async fn page(&mut self, table: TableId, number: u64) -> Result<Vec<Row>, SourceError> {

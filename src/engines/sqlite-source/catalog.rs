@@ -14,9 +14,10 @@ use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Constraint, ConstraintKind, Existing};
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
-use pyql_source::engine::{Alteration, Catalog, SchemaStep, Translation};
+use pyql_source::engine::{Alteration, Catalog, Queries, SchemaStep, Translation};
 use pyql_source::import::{Examination, examine};
 use pyql_source::layout::{Assignment, Layout, Layouts, PLAIN, StoredColumn, stores_rows};
+use pyql_source::views::VIEW_TIME_MAX;
 use pyql_sqlite::existing::{column_type, programs, read_typed};
 use pyql_types::Type;
 use pyql_types::name::quote;
@@ -282,6 +283,16 @@ impl Catalog for FileConnection {
                 .collect()
         })
         .await
+    }
+
+    async fn open_view(&mut self, heading: &Table) -> Result<()> {
+        self.limit_time(VIEW_TIME_MAX).await?;
+        let columns = Vec::from_iter(heading.columns.iter().map(|it| StoredColumn {
+            form: values::DIGITS.to_owned(),
+            ..StoredColumn::plain(&it.name, it.ty.clone())
+        }));
+        let sql = format!("SELECT * FROM {}", quote(&heading.name));
+        Queries::open(self, &sql, &columns.into()).await
     }
 
     async fn inventory(&mut self, names: &[ObjectName]) -> Result<Inventory> {

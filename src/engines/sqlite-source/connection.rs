@@ -167,6 +167,19 @@ impl FileConnection {
         let _ = self.runtime.disk().remove(&self.lock_path);
     }
 
+    /// Interrupts all statements that run after this time.
+    pub(super) async fn limit_time(&mut self, limit: Duration) -> Result<()> {
+        const STEPS_PER_CHECK: i32 = 10_000;
+        self.end_query().await;
+        let (runtime, began) = (self.runtime.clone(), self.runtime.now());
+        let is_late = move || runtime.now().since(began) > limit;
+        let set = self
+            .connection
+            .lock()
+            .progress_handler(STEPS_PER_CHECK, Some(is_late));
+        set.map_err(storage_error)
+    }
+
     /// Ends the open query, and works with the connection.
     pub(super) async fn with<T: Send + 'static>(
         &mut self,

@@ -8,8 +8,8 @@ use pyql_catalog::SequenceValue;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_endpoint::Endpoint;
 use pyql_engine::source::message::{
-    Counter, Following, Page, PageRequest, Poll, Position, Scope, SnapshotRequest, SnapshotStep,
-    SourceAnswer, SourceError, SourceRequest, SwitchStep,
+    ComparedView, Counter, Following, Page, PageRequest, Poll, Position, Scope, SnapshotRequest,
+    SnapshotStep, SourceAnswer, SourceError, SourceRequest, SwitchStep, ViewSummary,
 };
 use pyql_introspection::definitions::Definitions;
 use pyql_types::digest::Digest;
@@ -125,6 +125,21 @@ impl Snapshot {
 
     pub(crate) async fn summarize(&self, table: TableId) -> Result<BTreeMap<u32, Digest>> {
         ask!(self.agent, self.step(SnapshotStep::Summarize(table)), SourceAnswer::Buckets(it) => it)
+    }
+
+    pub(crate) async fn summarize_view(&self, view: ComparedView) -> Result<ViewSummary> {
+        match self
+            .agent
+            .0
+            .ask_source(self.step(SnapshotStep::View(view)))
+            .await?
+        {
+            SourceAnswer::View(summary) => Ok(summary),
+            SourceAnswer::ViewFailed(reason) => {
+                Err(SourceError::Refused(reason).shortened().into())
+            }
+            _ => Err(Failure::refused("the agent has answered another request")),
+        }
     }
 
     pub(crate) async fn list(

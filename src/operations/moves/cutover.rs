@@ -18,7 +18,7 @@ use crate::agent::Agent;
 use crate::failure::{Failure, Result, refuse_any};
 use crate::import::refresh_views;
 use crate::migration::Migration;
-use crate::verify::{unstreamed, verdict};
+use crate::verify::{Compared, unstreamed};
 use crate::work::Work;
 use crate::{counters, load};
 
@@ -68,7 +68,8 @@ impl Migration {
         check_report(&self.report, options)?;
         let source = self.site.source()?;
         check_unattended(&Work::begin(&self.site).await?)?;
-        let mut notices = vec![Box::pin(self.verify_while_following()).await?];
+        let compared = Box::pin(self.verify_while_following()).await?;
+        let mut notices = compared.verdict(options.sets_aside)?;
         self.show_activity(Some("preparing the cutover"));
         let agent = self.agent()?;
         self.approach(&agent, source.number).await?;
@@ -87,8 +88,8 @@ impl Migration {
         Ok(notices)
     }
 
-    /// Compares all rows, and records the result. Fails if they differ.
-    async fn verify_while_following(&mut self) -> Result<String> {
+    /// Compares all rows, and records the result.
+    async fn verify_while_following(&mut self) -> Result<Compared> {
         self.show_activity(Some("verifying"));
         self.catch_up_fully().await?;
         let comparison = self.open_comparison().await?;
@@ -109,18 +110,17 @@ impl Migration {
             }
             Result::Ok(())
         };
-        let verification = match try_join(comparing, following).await {
-            Ok((Ok(verification), ())) => verification,
+        let compared = match try_join(comparing, following).await {
+            Ok((Ok(compared), ())) => compared,
             Ok((Err(failure), ())) | Err(failure) => {
                 snapshot.close().await;
                 return Err(failure);
             }
         };
-        let result = verdict(&verification);
         self.site
-            .update(|it| it.verification = Some(verification))
+            .update(|it| it.verification = Some(compared.record()))
             .await?;
-        result
+        Ok(compared)
     }
 
     /// Does all that is possible while the source is written.

@@ -20,7 +20,6 @@ use crate::failure::{Failure, Result};
 use crate::import::is_fenced;
 use crate::migration::Migration;
 use crate::native::has_only_postgres;
-use crate::verify::verdict;
 use crate::work::{Site, Statements, Work};
 
 /// The pause after a failure. It doubles with each failure, up to the second value; and for one
@@ -375,12 +374,10 @@ impl Driver {
             Order::SetNativeMode(is_on) => self.migration.set_native_mode(is_on).await,
             Order::Repair => self.migration.repair_source().await,
             Order::Record(verification) => {
-                let result = verdict(&verification).map(|it| vec![it]);
-                self.migration
-                    .site
-                    .update(|it| it.verification = Some(verification))
+                let site = &self.migration.site;
+                site.update(|it| it.verification = Some(verification))
                     .await
-                    .and(result)
+                    .and(Ok(Vec::new()))
             }
             Order::Reimport(tables) => match self.reimport(&tables).await {
                 Ok(()) => return self.awaiting.push(reply),
@@ -537,7 +534,10 @@ impl Driver {
                 compared = Box::pin(comparison.run()) => compared,
             };
             let recorded = match compared {
-                Ok(verification) => manager.source.order(Order::Record(verification)).await,
+                Ok(compared) => {
+                    let recorded = manager.source.order(Order::Record(compared.record())).await;
+                    recorded.and(compared.verdict(false).map_err(Failure::into_error))
+                }
                 Err(failure) => Err(failure.into_error()),
             };
             drop(running);

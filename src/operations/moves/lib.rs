@@ -40,6 +40,7 @@ mod migration;
 mod native;
 mod pipeline;
 mod verify;
+mod verify_views;
 mod work;
 
 use std::sync::Arc;

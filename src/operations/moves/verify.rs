@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use futures::future::try_join;
 use pyql_base::error::{Error, SqlState};
-use pyql_catalog::ReplicaState;
+use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::source::{Phase, Verification, VerifiedTable};
+use pyql_catalog::{EngineKind, ReplicaState};
 use pyql_engine::source::message::{SnapshotRequest, SourceError};
 use pyql_introspection::definitions::Definitions;
 use pyql_parser::command::Isolation;
@@ -22,6 +23,7 @@ use crate::agent::Snapshot;
 use crate::define::row_tables;
 use crate::failure::{Failure, Result};
 use crate::migration::Migration;
+use crate::verify_views::ViewResults;
 use crate::work::Statements;
 
 /// The maximum time for which writes wait while both snapshots are opened.
@@ -40,6 +42,31 @@ pub(crate) struct Comparison {
     cluster: Statements,
     tables: BTreeSet<TableId>,
     time: i64,
+    /// Whether the views are translations, and so have to be compared too.
+    has_translations: bool,
+    runtime: Runtime,
+}
+
+/// The result of a [`Comparison`].
+pub(crate) struct Compared {
+    tables: Verification,
+    views: ViewResults,
+}
+
+impl Compared {
+    /// What is stored for `pyql.verification`.
+    pub(crate) fn record(&self) -> Verification {
+        let mut all = self.tables.clone();
+        all.tables.extend_from_slice(&self.views.compared);
+        all
+    }
+
+    /// Describes the result, as an error if something differs. `sets_aside` excuses views.
+    pub(crate) fn verdict(&self, sets_aside: bool) -> Result<Vec<String>> {
+        let mut notices = vec![verdict(&self.tables)?];
+        notices.extend(self.views.verdict(sets_aside)?);
+        Ok(notices)
+    }
 }
 
 /// The tables whose changes the stream does not have.
@@ -119,6 +146,8 @@ impl Migration {
             cluster: statements,
             tables,
             time,
+            has_translations: agent.0.engine() != EngineKind::Postgres,
+            runtime: cluster.runtime.clone(),
         })
     }
 
@@ -130,7 +159,7 @@ impl Migration {
 }
 
 impl Comparison {
-    pub(crate) async fn run(mut self) -> Result<Verification> {
+    pub(crate) async fn run(mut self) -> Result<Compared> {
         let schema = self.cluster.schema.clone();
         let mut tables = Vec::new();
         for table in std::mem::take(&mut self.tables)
@@ -139,12 +168,17 @@ impl Comparison {
         {
             tables.push(self.compare(table).await?);
         }
-        self.source.close().await;
         tables.sort_by(|one, other| one.name.cmp(&other.name));
-        Ok(Verification {
+        let tables = Verification {
             time: self.time,
             tables,
-        })
+        };
+        let mut views = ViewResults::default();
+        if self.has_translations && tables.unequal().next().is_none() {
+            views = ViewResults::of(&self.source, &mut self.cluster, &self.runtime).await;
+        }
+        self.source.close().await;
+        Ok(Compared { tables, views })
     }
 
     async fn compare(&mut self, table: &Arc<Table>) -> Result<VerifiedTable> {
@@ -201,7 +235,7 @@ fn total(buckets: &BTreeMap<u32, Digest>) -> Digest {
 }
 
 /// Describes the result in a sentence, as an error if tables differ.
-pub(crate) fn verdict(verification: &Verification) -> Result<String> {
+fn verdict(verification: &Verification) -> Result<String> {
     let unequal = Vec::from_iter(verification.unequal().map(|it| &*it.name));
     if unequal.is_empty() {
         let rows = verification

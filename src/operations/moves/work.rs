@@ -15,11 +15,11 @@ use pyql_engine::source::message::{Landmark, Position, Scope};
 use pyql_expression::context::{Calling, Context};
 use pyql_manager::GroupServices;
 use pyql_parser::command::Isolation;
-use pyql_plan::statement::SchemaStatement;
+use pyql_plan::statement::{SchemaStatement, Statement};
 use pyql_plpgsql::RoutineCache;
 use pyql_replication::cluster::DataCluster;
 use pyql_replication::transaction::{OpenTransaction, WaitLimits};
-use pyql_source::import::{definition_context, plan_definition};
+use pyql_source::import::{definition_context, plan, plan_definition};
 use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::TableId;
 use pyql_types::{Row, Value};
@@ -181,6 +181,24 @@ impl Statements {
     /// Starts to read all rows of a table, with their hidden keys.
     pub(crate) async fn scan(&mut self, table: &Arc<Table>) -> Result<Scan> {
         Ok(Scan(self.executor().scan(table).await?.stream))
+    }
+
+    /// Starts to read all rows of a view.
+    pub(crate) async fn scan_view(&mut self, heading: &Table) -> Result<Scan> {
+        let sql = format!("SELECT * FROM {}", heading.qualified());
+        let plan = self.limits.run_on(sql.len(), || {
+            plan(&self.context(), &sql, pyql_planner::plan)
+        })?;
+        // No user's privileges apply here, and the owner gets to see the rows.
+        let (Statement::Query(query), false) = (plan.statement, plan.system) else {
+            return Err(Failure::refused("it reads system relations"));
+        };
+        Ok(Scan(
+            self.executor()
+                .start_query(query.into(), plan.tables)
+                .await?
+                .stream,
+        ))
     }
 
     pub(crate) async fn commit(self) -> Result<()> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::Schema;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_introspection::definitions::Definitions;
 use pyql_macros::Msgpack;
 use pyql_types::digest::Digest;
@@ -123,6 +123,29 @@ pub enum SnapshotStep {
     List(TableId, BTreeSet<u32>),
     /// Ends the snapshot.
     Close,
+    /// Answered by [`SourceAnswer::View`] or [`SourceAnswer::ViewFailed`]. It changes the session's
+    /// settings, so tables come first. An agent of version 0.4.0 cannot read this request.
+    View(ComparedView),
+}
+
+/// A translated view whose rows are compared with those of its original.
+#[derive(Clone, Debug, Serialize, Deserialize, Msgpack)]
+pub struct ComparedView {
+    /// The view's name and columns in the data cluster.
+    pub heading: Arc<Table>,
+    /// Whether the view joins the texts of several rows, whose order may be undefined.
+    pub concatenates: bool,
+    /// Whether the view may return any one of several texts that differ only in case.
+    pub picks_spellings: bool,
+}
+
+/// The rows of a view, summed up in any order.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, Msgpack)]
+pub struct ViewSummary {
+    /// The count and hash of all rows.
+    pub digest: Digest,
+    /// The rows with the lowest hashes, each with its text and its number of copies.
+    pub sample: BTreeMap<u64, (String, u64)>,
 }
 
 /// The result of a successful [`SourceRequest`].
@@ -152,6 +175,10 @@ pub enum SourceAnswer {
     Changes(Page),
     /// Which of the requested names exist, and who owns them.
     Inventory(Inventory),
+    /// The rows of a view.
+    View(ViewSummary),
+    /// Why the source could not compute a view. The snapshot stays open.
+    ViewFailed(String),
 }
 
 /// Why a request was not carried out.
@@ -336,7 +363,10 @@ impl SourceRequest {
         matches!(
             self,
             SourceRequest::Examine(_)
-                | SourceRequest::Snapshot(_, SnapshotStep::Summarize(_) | SnapshotStep::List(..))
+                | SourceRequest::Snapshot(
+                    _,
+                    SnapshotStep::Summarize(_) | SnapshotStep::List(..) | SnapshotStep::View(_)
+                )
                 | SourceRequest::Switch(_, SwitchStep::NumberKeyless(_) | SwitchStep::Keyless(_))
         )
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pyql_catalog::SequenceValue;
-use pyql_catalog::schema::Schema;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::source::message::{Counter, Scope};
@@ -11,9 +11,10 @@ use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Existing, ForeignTrigger, ForeignView};
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
-use pyql_source::engine::{Alteration, Catalog, SchemaStep, Translation};
+use pyql_source::engine::{Alteration, Catalog, Queries, SchemaStep, Translation};
 use pyql_source::import::{Examination, examine};
-use pyql_source::layout::{Layout, Layouts, stores_rows};
+use pyql_source::layout::{Layout, Layouts, PLAIN, stores_rows};
+use pyql_source::views::VIEW_TIME_MAX;
 use pyql_types::name::{joined, quote};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
@@ -193,6 +194,27 @@ impl Catalog for SourceConnection {
             }
         }
         Ok(layouts)
+    }
+
+    async fn open_view(&mut self, heading: &Table) -> Result<()> {
+        let session = self.session().await?;
+        let limit = if session.is_mariadb {
+            format!("max_statement_time = {}", VIEW_TIME_MAX.as_secs())
+        } else {
+            format!("max_execution_time = {}", VIEW_TIME_MAX.as_millis())
+        };
+        // NO_BACKSLASH_ESCAPES would change the meaning of LIKE.
+        session
+            .run(&format!("SET sql_mode = 'ANSI_QUOTES', {limit}"))
+            .await?;
+        let columns = Vec::from_iter(heading.columns.iter().map(values::of_view));
+        let list = joined(
+            columns
+                .iter()
+                .map(|it| it.selected.replace(PLAIN, &it.name)),
+        );
+        let sql = format!("SELECT {list} FROM {}", quote(&heading.name));
+        Queries::open(self, &sql, &columns.into()).await
     }
 
     async fn inventory(&mut self, names: &[ObjectName]) -> Result<Inventory> {

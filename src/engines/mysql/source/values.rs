@@ -95,6 +95,20 @@ pub(super) fn stored(table: &Table, column: &Column, field: &ListedColumn) -> St
     }
 }
 
+/// Describes a column of a view, which is only read.
+pub(super) fn of_view(column: &Column) -> StoredColumn {
+    StoredColumn {
+        form: format!(" {AS_NULL}"),
+        selected: match &column.ty {
+            Type::Float4 | Type::Float8 => "CAST({} AS DOUBLE) + 0e0",
+            // The value may consist of bits.
+            ty if ty.is_number() || *ty == Type::Bool => "{} + 0",
+            _ => PLAIN,
+        },
+        ..StoredColumn::plain(&column.name, column.ty.clone())
+    }
+}
+
 fn labels_of(ty: &Type) -> Vec<String> {
     let Type::Defined(defined) = ty else {
         return Vec::new();

@@ -12,10 +12,8 @@ use pyql_introspection::{Column, Existing, MAX_NAME_BYTES, Table};
 use pyql_plan::Planner;
 use pyql_types::name::{joined, public};
 
-use self::planning::plan;
-
 pub use self::draft::{Draft, Examination};
-pub use self::planning::{applied, definition_context, plan_definition};
+pub use self::planning::{applied, definition_context, plan, plan_definition};
 
 /// Returns the definitions that create these tables, views and triggers in a data cluster.
 pub fn examine(found: &Existing, dialect: Dialect, planner: Planner) -> Examination {

@@ -28,7 +28,7 @@ pub fn definition_context(schema: &Arc<Schema>) -> Context {
 }
 
 /// Plans exactly one statement of any kind.
-pub(crate) fn plan(context: &Context, sql: &str, planner: Planner) -> Result<Plan> {
+pub fn plan(context: &Context, sql: &str, planner: Planner) -> Result<Plan> {
     let [parsed] = &parse::parse(sql)?[..] else {
         return Err(not_a_definition());
     };

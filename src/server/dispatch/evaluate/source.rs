@@ -7,6 +7,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Table;
 use pyql_endpoint::QueryRows;
 use pyql_engine::source::message::{SourceError, SourceRequest};
+use pyql_expression::query::Query;
 use pyql_plan::constraints::Rules;
 use pyql_plan::constraints::lookup::{lookup, lookup_any};
 use pyql_plan::statement::SchemaStatement;
@@ -211,8 +212,17 @@ impl WriteExecutor<'_> {
 
     /// Reads all rows of a table, as the transaction sees them.
     pub async fn scan(&mut self, table: &Arc<Table>) -> Result<QueryRows, StatementError> {
-        self.tables = vec![table.id];
-        let request = self.read_request(all_rows(table)).await?;
+        self.start_query(all_rows(table), vec![table.id]).await
+    }
+
+    /// Starts a query that reads these tables.
+    pub async fn start_query(
+        &mut self,
+        query: Arc<Query>,
+        tables: Vec<TableId>,
+    ) -> Result<QueryRows, StatementError> {
+        self.tables = tables;
+        let request = self.read_request(query).await?;
         read::read(&self.transaction.cluster, &request).await
     }
 
