@@ -6,6 +6,7 @@ mod altered;
 mod backups;
 mod bank;
 mod collations;
+mod dialect;
 mod direct;
 mod endings;
 mod following;
