@@ -150,7 +150,8 @@ struct Cluster {
     /// the schema pyql_kept in PostgreSQL, and is renamed in SQLite and MySQL
     #[arg(long, help_heading = "Replication")]
     replace: bool,
-    /// With --action init: allows pyql to disable your database's triggers until you cut back
+    /// With --action init: allows pyql to disable your database's triggers until you cut back.
+    /// For a mirror: allows it to end native mode
     #[arg(long, env = "PYQL_SET_ASIDE", help_heading = "Replication")]
     set_aside: bool,
     /// Stores the tables only in external replicas, and not on the nodes

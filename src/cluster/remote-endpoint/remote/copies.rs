@@ -223,7 +223,7 @@ impl RemoteCopies {
         Ok(file)
     }
 
-    fn expected(&self) -> Option<ExpectedCopy> {
+    pub(super) fn expected(&self) -> Option<ExpectedCopy> {
         self.expectation
             .as_ref()
             .and_then(|expectation| expectation())

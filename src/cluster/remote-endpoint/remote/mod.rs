@@ -482,7 +482,11 @@ impl ReadEndpoint for Remote {
             schema,
             adopted: None,
         };
-        self.reads.open_snapshot(request, user).await
+        let is_native = self
+            .copies
+            .expected()
+            .is_some_and(|it| it.schema.native.is_on());
+        self.reads.open_snapshot(request, user, is_native).await
     }
 
     async fn open_snapshot_for(

@@ -138,7 +138,12 @@ impl RemoteReads {
         &self,
         request: PinRequest,
         user: Option<UserId>,
+        is_native: bool,
     ) -> Result<(SnapshotId, Index), ReadError> {
+        // In native mode the server is to answer, however small the tables are.
+        if is_native && let Ok(pin) = self.pins.open(request, user).await {
+            return Ok((pin.id, pin.index));
+        }
         let copy =
             self.fetching
                 .open_snapshot(request.level, request.incarnation, request.schema, user);

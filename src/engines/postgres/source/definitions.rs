@@ -84,7 +84,7 @@ fn in_locale(listed: &[String; 4], planner: Planner) -> Draft {
     let (mut draft, note) = match locale(listed) {
         Ok(found) if provider == "libc" && found.collator.is_some() => (
             Draft::in_locale(found, planner),
-            "is altered: texts sort as with ICU, which differs from the C library mainly for punctuation",
+            "is altered outside native mode: texts then sort as with ICU, which differs from the C library mainly for punctuation",
         ),
         Ok(found) => return Draft::in_locale(found, planner),
         Err(_) => (

@@ -48,6 +48,11 @@ pub(super) async fn before_start(setup: &Setup<'_>) -> Result<()> {
             for mirror in setup.mirrors {
                 check_mirror(setup, mirror, &schema).await?;
             }
+            if let Some(obstacle) = native_obstacle(setup).await? {
+                print(&format!(
+                    "Native mode will be off, because {obstacle}. pyql's collator will sort text, and fewer queries are pushed down.\n"
+                ));
+            }
             ask(setup)
         }
         None if setup.consent.force => Ok(()),
@@ -105,6 +110,34 @@ async fn report(setup: &Setup<'_>) -> Result<Schema> {
         );
     }
     Ok(Schema::clone(&examined.schema))
+}
+
+/// Names the first mirror that rules out native mode for a PostgreSQL source.
+pub(super) async fn native_obstacle(setup: &Setup<'_>) -> Result<Option<String>> {
+    let (source, runtime) = (setup.source, setup.runtime);
+    let Some(expected) = source
+        .engine
+        .profile(runtime)
+        .await
+        .map_err(|it| source.unread(&it))?
+    else {
+        return Ok(None);
+    };
+    for mirror in setup.mirrors {
+        let difference = match mirror
+            .engine
+            .profile(runtime)
+            .await
+            .map_err(|it| mirror.unread(&it))?
+        {
+            Some(found) => found.difference(&expected),
+            None => Some("another engine".to_owned()),
+        };
+        if let Some(difference) = difference {
+            return Ok(Some(format!("{} has {difference}", mirror.name)));
+        }
+    }
+    Ok(None)
 }
 
 async fn check_mirror(setup: &Setup<'_>, mirror: &Database, schema: &Schema) -> Result<()> {

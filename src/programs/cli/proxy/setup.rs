@@ -20,7 +20,7 @@ use pyql_session::joining::{self, JoinOptions};
 use pyql_types::id::ClusterId;
 use serde::{Deserialize, Serialize};
 
-use super::checks::of_another_cluster;
+use super::checks::{native_obstacle, of_another_cluster};
 use super::database::Database;
 use super::{Consent, refused};
 use crate::agent::encoded;
@@ -93,7 +93,17 @@ impl Setup<'_> {
         };
         if !progress.has_served {
             self.store_progress(id, false)?;
+            // The owner has confirmed this with the report.
+            let ends_native_mode = native_obstacle(self).await?.is_some();
             self.take_over(node, id).await?;
+            if ends_native_mode {
+                let services = lead(node, id).await?;
+                services
+                    .manager()?
+                    .source
+                    .order(Order::SetNativeMode(false))
+                    .await?;
+            }
             self.store_progress(id, true)?;
         }
         if let Err(error) = self.update_password(node, id).await {
@@ -181,6 +191,7 @@ impl Setup<'_> {
             tables: None,
             embedded: Some(false),
             imports_empty: true,
+            set_aside: self.consent.set_aside,
             ..self.options(applicant)
         };
         let notes = join(node, id, options).await?;
@@ -305,7 +316,7 @@ impl Setup<'_> {
             tables: Some(Vec::new()),
             embedded: None,
             follow: false,
-            set_aside: self.consent.set_aside,
+            set_aside: false,
             imports_empty: false,
             cancel: Default::default(),
         }
