@@ -16,6 +16,7 @@ mod journey;
 mod large;
 mod mixed;
 pub(crate) mod mysql;
+mod native;
 mod network;
 mod pooled;
 mod procedures;

@@ -1,0 +1,318 @@
+//! Native mode: a source and a mirror with the locale `en_US.UTF-8` must answer as a plain
+//! PostgreSQL database does.
+
+use tokio_postgres::Client;
+
+use super::external_only::{counted_reads, print_share};
+use crate::harness::agent::Agent;
+use crate::harness::group::PASSWORD;
+use crate::harness::query::{answer, becomes, check, rows, run};
+use crate::harness::testbed::Testbed;
+use crate::harness::wire::Login;
+use crate::harness::{seed, tests};
+use crate::sql::differential;
+
+const SCHEMA: &str = include_str!("schema.sql");
+const PENDING: &str = include_str!("pending.sql");
+const IS_NATIVE: &str = "SELECT enabled FROM pyql.native_mode";
+const NAMES: &str = "SELECT name FROM people ORDER BY name";
+
+tests! {
+    #![ignore = "run by ./test"]
+    native_mode_gives_the_answers_of_postgresql: same_answers().await,
+    native_mode_checks_replicas_and_ends_only_with_consent: checks_and_consent().await,
+    mirrors_have_extra_indexes_until_a_row_is_refused: extra_indexes().await,
+    random_statements_agree_in_native_mode: random_statements(Some(60)).await,
+}
+
+tests! {
+    #![ignore = "run by ./test all"]
+    random_statements_agree_in_native_mode_nightly: random_statements(None).await,
+}
+
+/// Creates a database with the locale `en_US.UTF-8`.
+async fn create(testbed: &Testbed, name: &str, sql: &str) -> Client {
+    let create = format!("CREATE DATABASE {name} TEMPLATE template0 LOCALE 'en_US.UTF-8'");
+    run(&testbed.database("postgres").await, &create).await;
+    let database = testbed.database(name).await;
+    run(&database, sql).await;
+    database
+}
+
+/// Makes a data cluster of a source with the same name, and of the mirror `NAME_mirror`.
+async fn start(testbed: &Testbed, name: &str, sql: &str) -> Result<[Agent; 2], String> {
+    let mirror = format!("{name}_mirror");
+    create(testbed, name, sql).await;
+    create(testbed, &mirror, "").await;
+    let source = testbed
+        .join(name, &["--action", "init", "--no-embedded"])
+        .await?;
+    let mirror = testbed.join_as(&mirror, name, &[]).await?;
+    testbed.is_in_sync(name).await?;
+    assert_eq!(answer(&testbed.client(name).await, IS_NATIVE).await, "t");
+    Ok([source, mirror])
+}
+
+/// Connects to `shop` once for its source, and once for its mirror.
+async fn on_each_replica(testbed: &Testbed) -> Vec<Client> {
+    let mut clients = Vec::new();
+    for id in rows(
+        &testbed.client("shop").await,
+        "SELECT id FROM pyql.replicas ORDER BY 1",
+    )
+    .await
+    {
+        let client = testbed.client("shop").await;
+        run(&client, &format!("SET pyql.replica = {}", id[0])).await;
+        clients.push(client);
+    }
+    clients
+}
+
+/// Runs a script on both sides. With an `observer`, each query must be pushed down.
+async fn compare(
+    script: &str,
+    ours: &Client,
+    theirs: &Client,
+    observer: Option<&Client>,
+) -> Vec<String> {
+    let mut wrong = Vec::new();
+    let pushdowns = async || Some(counted_reads(observer?).await.1);
+    for sql in script.lines().filter(|it| !it.starts_with("--")) {
+        let before = pushdowns().await;
+        let (found, expected) = (answer(ours, sql).await, answer(theirs, sql).await);
+        let is_query = sql.starts_with("SELECT") || sql.starts_with("WITH");
+        if found != expected {
+            wrong.push(format!("{sql}: {found:.300}, not {expected:.300}"));
+        } else if is_query && before.is_some() && pushdowns().await == before {
+            let plan = answer(ours, &format!("EXPLAIN {sql}")).await;
+            wrong.push(format!("{sql} was not pushed down: {plan:.1500}"));
+        }
+    }
+    wrong
+}
+
+async fn same_answers() -> Result<Vec<String>, String> {
+    let testbed = Testbed::start().await;
+    let _agents = start(&testbed, "shop", SCHEMA).await?;
+    let plain = create(&testbed, "plain", SCHEMA).await;
+    let owner = testbed.client("shop").await;
+    let mut wrong = Vec::new();
+    for client in on_each_replica(&testbed).await {
+        for script in [include_str!("pushed.sql"), PENDING] {
+            wrong.extend(compare(script, &client, &plain, Some(&owner)).await);
+        }
+    }
+    wrong.extend(compare(include_str!("on_node.sql"), &owner, &plain, None).await);
+    let ranges = "CREATE TABLE parts (k text) PARTITION BY RANGE (k);
+        CREATE TABLE part PARTITION OF parts FOR VALUES FROM ('a') TO ('m')";
+    let expected = [
+        (ranges, "0A000"),
+        (
+            "CREATE UNIQUE INDEX ON people (id) WHERE name > 'm'",
+            "0A000",
+        ),
+        ("CREATE INDEX ON people (id) WHERE name > 'm'", ""),
+        ("CALL pyql.verify()", ""),
+    ];
+    check(&owner, &expected, &mut wrong).await;
+    wrong.extend(testbed.is_in_sync("shop").await.err());
+    Ok(wrong)
+}
+
+/// Makes the next connections to a database find indexes of another version of the C library.
+async fn change_collation_version(testbed: &Testbed, name: &str) {
+    let server = testbed.database("postgres").await;
+    run(
+        &server,
+        &format!("UPDATE pg_database SET datcollversion = '1.0' WHERE datname = '{name}'"),
+    )
+    .await;
+    let end = format!(
+        "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity \
+         WHERE datname = '{name}' AND application_name = 'pyql reader'"
+    );
+    run(&server, &end).await;
+}
+
+async fn checks_and_consent() -> Result<Vec<String>, String> {
+    let testbed = Testbed::start().await;
+    let _agents = start(&testbed, "shop", SCHEMA).await?;
+    let plain = create(&testbed, "plain", SCHEMA).await;
+    let (owner, clients) = (
+        testbed.client("shop").await,
+        on_each_replica(&testbed).await,
+    );
+    let sorted = answer(&plain, NAMES).await;
+    let mut wrong = Vec::new();
+
+    change_collation_version(&testbed, "shop_mirror").await;
+    becomes(&clients[1], NAMES, &sorted).await;
+    let plan = answer(&clients[1], &format!("EXPLAIN {NAMES}")).await;
+    assert!(plan.contains("a replica with collation version"), "{plan}");
+    check(
+        &owner,
+        &[("CALL pyql.set_native_mode(true)", "55000")],
+        &mut wrong,
+    )
+    .await;
+    change_collation_version(&testbed, "shop").await;
+    becomes(&owner, NAMES, "0A000").await;
+    let expected = [
+        ("INSERT INTO spans VALUES ('a', 'b')", "0A000"),
+        ("SELECT count(*) FROM people", "14"),
+        (
+            "SELECT state FROM pyql.replicas ORDER BY state",
+            "in_sync in_sync",
+        ),
+        ("CALL pyql.set_native_mode(true)", ""),
+        ("CALL pyql.set_embedded(true)", "55000"),
+    ];
+    check(&owner, &expected, &mut wrong).await;
+    becomes(&owner, NAMES, &sorted).await;
+
+    testbed.create("bytes", "").await;
+    let refusal = testbed
+        .join_as("bytes", "shop", &[])
+        .await
+        .err()
+        .unwrap_or_default();
+    assert!(refusal.contains("would end native mode"), "{refusal}");
+    assert_eq!(answer(&owner, IS_NATIVE).await, "t");
+    let _third = testbed.join_as("bytes", "shop", &["--set-aside"]).await?;
+    testbed.is_in_sync("shop").await?;
+    assert_eq!(answer(&owner, IS_NATIVE).await, "f");
+    // Otherwise these tests could not tell pyql's collator from the server's.
+    assert_ne!(answer(&owner, NAMES).await, sorted);
+    let by_bytes =
+        "SELECT name FROM people WHERE name COLLATE \"C\" > 'B' ORDER BY name COLLATE \"C\"";
+    for client in &clients {
+        for script in [by_bytes, PENDING] {
+            wrong.extend(compare(script, client, &plain, Some(&owner)).await);
+        }
+    }
+    Ok(wrong)
+}
+
+async fn extra_indexes() -> Result<Vec<String>, String> {
+    let testbed = Testbed::start().await;
+    let [_source, mirror_agent] = start(&testbed, "shop", SCHEMA).await?;
+    let mirror = testbed.database("shop_mirror").await;
+    let mut wrong = Vec::new();
+    for (client, name) in on_each_replica(&testbed)
+        .await
+        .iter()
+        .zip(["shop", "shop_mirror"])
+    {
+        wrong.extend(unused_indexes(client, &testbed.database(name).await).await);
+    }
+    let extras = "SELECT count(*), bool_or(indexdef ~ 'UNIQUE|same') FROM pg_indexes \
+        WHERE tablename = 'people' AND indexname ~ '^_pyql_extra'";
+    check(&mirror, &[(extras, "6 f")], &mut wrong).await;
+
+    // Without its own index, the source accepts the row.
+    let owner = testbed.client("shop").await;
+    run(&owner, "CREATE INDEX people_bio ON people (upper(bio))").await;
+    check(&mirror, &[(extras, "7 f")], &mut wrong).await;
+    let oid = "SELECT 'people'::regclass::oid";
+    let table = answer(&mirror, oid).await;
+    run(
+        &testbed.database("shop").await,
+        "DROP INDEX people_bio, people_same",
+    )
+    .await;
+    let long = "INSERT INTO people (id, name, bio) \
+        SELECT 30, 'long', string_agg(md5(n::text), ' ') FROM generate_series(1, 120) AS n";
+    run(&owner, long).await;
+    becomes(&mirror, "SELECT count(*) FROM people", "15").await;
+    // A repair would have made the table anew.
+    check(&mirror, &[(extras, "6 f"), (oid, &table)], &mut wrong).await;
+    assert!(mirror_agent.log.text().contains("dropped an extra index"));
+
+    let endpoint = answer(
+        &owner,
+        "SELECT endpoint FROM pyql.replicas ORDER BY id DESC LIMIT 1",
+    )
+    .await;
+    run(&owner, &format!("CALL pyql.remove('{endpoint}')")).await;
+    becomes(&mirror, extras, "0 NULL").await;
+    Ok(wrong)
+}
+
+/// Lets a database explain the translations of queries, each of which should find an index.
+async fn unused_indexes(client: &Client, database: &Client) -> Vec<String> {
+    let searches = [
+        ("name > 'a' ORDER BY name LIMIT 1", "'a'"),
+        ("(name, id) > ('a', 3) ORDER BY name, id LIMIT 1", "'a', 3"),
+        ("lower(name) = 'ab'", "'ab'"),
+        ("name LIKE 'ab%'", "'ab%'"),
+        ("data @> '{\"n\": 1}'", "'{\"n\": 1}'"),
+        ("to_tsvector('english', bio) @@ 'run'", "'run'"),
+        ("bio ILIKE '%zoë%'", "'%zoë%'"),
+    ];
+    run(database, "SET enable_seqscan = off; SET enable_sort = off").await;
+    let mut wrong = Vec::new();
+    for (condition, values) in searches {
+        let shown = rows(
+            client,
+            &format!("EXPLAIN SELECT bio FROM people WHERE {condition}"),
+        )
+        .await;
+        let sent = shown.iter().find_map(|it| it[0].split_once("SELECT "));
+        let sent = sent.map_or("", |it| it.1);
+        let explain = format!(
+            "DEALLOCATE ALL; PREPARE sent AS SELECT {sent}; EXPLAIN EXECUTE sent({values})"
+        );
+        let plan = answer(database, &explain).await;
+        if !plan.contains("Index Cond") || plan.contains("Sort") {
+            wrong.push(format!("{shown:?}: {plan}"));
+        }
+    }
+    wrong
+}
+
+/// Runs the differential test with this number of random cases, or with its usual number.
+async fn random_statements(count: Option<u64>) -> Result<Vec<String>, String> {
+    let testbed = Testbed::start().await;
+    let reference = pyql_fixtures::Postgres::start();
+    let url = format!("postgres://test@127.0.0.1:{}/postgres", reference.port);
+    let connected = tokio_postgres::connect(&url, tokio_postgres::NoTls).await;
+    let (server, connection) = connected.map_err(|it| it.to_string())?;
+    tokio::spawn(connection);
+    let mut agents = Vec::new();
+    for name in differential::databases() {
+        run(
+            &server,
+            &format!("CREATE DATABASE {name} TEMPLATE template0 LOCALE 'en_US.UTF-8'"),
+        )
+        .await;
+        agents.push(
+            start(
+                &testbed,
+                &name,
+                "CREATE TABLE imported (id int PRIMARY KEY)",
+            )
+            .await?,
+        );
+        let client = testbed.client(&name).await;
+        let source = answer(&client, "SELECT min(id) FROM pyql.replicas").await;
+        run(
+            &client,
+            &format!("CALL pyql.set_replica_weight({source}, 1)"),
+        )
+        .await;
+    }
+    let admin = Login {
+        user: "admin",
+        password: PASSWORD,
+        database: "pyql".to_owned(),
+    };
+    let mut range = differential::Range::chosen(seed());
+    range.count = count.unwrap_or(range.count);
+    let theirs = (reference.port, Login::postgres());
+    let wrong = differential::run((testbed.node.pg, admin), theirs, range).await;
+    for name in differential::databases() {
+        print_share(&testbed.client(&name).await).await;
+    }
+    Ok(wrong)
+}
