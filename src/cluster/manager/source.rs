@@ -6,6 +6,7 @@ use pyql_base::error::{Error, Result};
 use pyql_catalog::source::{CutoverOptions, Verification};
 use pyql_endpoint::message::DatabaseDescription;
 use pyql_system_views::source::SourceView;
+use pyql_types::id::UserId;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::joining::Applicant;
@@ -55,6 +56,8 @@ pub enum Order {
 pub struct Attachment {
     /// The agent of the database that is to join.
     pub applicant: Applicant,
+    /// The user who joins the database, if that is an admin.
+    pub admin: Option<UserId>,
     /// The engine and the tables, as the agent has described them.
     pub found: DatabaseDescription,
     /// Whether the database becomes the source even if it has no tables.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use pyql_macros::Msgpack;
 use pyql_types::digest::Digest;
-use pyql_types::id::TableId;
+use pyql_types::id::{TableId, UserId};
 use serde::{Deserialize, Serialize};
 
 /// The state of a data cluster that has a source.
@@ -33,6 +33,32 @@ pub struct Source {
     pub progress_table: Option<TableId>,
     /// The result of the last comparison; `None` before the first.
     pub verification: Option<Verification>,
+    /// What was carried besides the definitions. It stays empty before format 0.5.
+    #[serde(default, skip_serializing_if = "Carried::is_empty")]
+    pub carried: Carried,
+}
+
+/// The hash that each item had in the source when it was last carried. An import skips the items that
+/// are unchanged, so it does not undo a REVOKE or an ALTER ROLE that was run in pyql.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Msgpack)]
+#[serde(default)]
+pub struct Carried {
+    /// The admin who has joined the source. Without one, roles are created as the database's owner.
+    pub admin: Option<UserId>,
+    /// The roles that the import has created.
+    pub roles: BTreeMap<UserId, u64>,
+    /// The owners and grants of objects, and the default privileges, by oid.
+    pub privileges: BTreeMap<u32, u64>,
+    /// The default settings, by user and name.
+    pub settings: Vec<(Option<UserId>, String, u64)>,
+    /// The last refresh of each materialized view.
+    pub views: BTreeMap<TableId, u64>,
+}
+
+impl Carried {
+    fn is_empty(&self) -> bool {
+        *self == Carried::default()
+    }
 }
 
 /// Which side accepts writes.

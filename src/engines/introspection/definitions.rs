@@ -11,6 +11,8 @@ use pyql_types::name::quote;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::access::{Access, Setting};
+
 /// All that an import needs to know of a database, apart from its rows.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, Msgpack)]
 pub struct Definitions {
@@ -27,6 +29,18 @@ pub struct Definitions {
     pub cascades: Vec<Cascade>,
     /// The materialized views that have rows, as qualified names.
     pub populated: Vec<String>,
+    /// False from an agent of version 0.4.0, which does not send the next three fields.
+    #[serde(default)]
+    pub is_complete: bool,
+    /// All materialized views.
+    #[serde(default)]
+    pub materialized: Vec<MaterializedView>,
+    /// The roles, owners and grants; `None` unless the source is a PostgreSQL database.
+    #[serde(default)]
+    pub access: Option<Access>,
+    /// The settings with which sessions start.
+    #[serde(default)]
+    pub settings: Vec<Setting>,
     /// The obstacles and notes, apart from those in `failing`.
     pub report: Report,
     /// The report on the definitions that are expected to fail.
@@ -108,6 +122,21 @@ pub struct ImportedTable {
     pub rows: u64,
     /// The estimated size on disk.
     pub bytes: u64,
+}
+
+/// A materialized view of the source, whose rows are copied after each refresh.
+#[derive(Clone, Debug, Serialize, Deserialize, Msgpack)]
+pub struct MaterializedView {
+    /// The name of the view's schema.
+    pub namespace: String,
+    /// The name, unqualified and without quotes.
+    pub name: String,
+    /// The name as in [`Definitions::populated`].
+    pub qualified: String,
+    /// A text that changes with each refresh.
+    pub version: String,
+    /// Whether the agent may read the rows.
+    pub is_readable: bool,
 }
 
 /// A foreign key between two tables of the schema `public` that changes the rows of its child.
@@ -203,6 +232,30 @@ impl Definitions {
 }
 
 impl Report {
+    /// Records a foreign key of which only one table is imported. With `is_refused` that prevents the
+    /// import, and otherwise only the cutover.
+    pub fn add_crossing_key(&mut self, object: &str, is_refused: bool) {
+        let list = if is_refused {
+            &mut self.refusals
+        } else {
+            &mut self.cutover_obstacles
+        };
+        list.push(format!(
+            "{object}: only one of its two tables is imported. Import both, or drop it."
+        ));
+    }
+
+    /// Records that a setting is not carried. A cutover then needs consent, unless the setting is a
+    /// locale for printing, which most servers have without any application asking for it.
+    pub fn leave_out_setting(&mut self, setting: &Setting, reason: &str) {
+        let importance = if setting.name.starts_with("lc_") {
+            Importance::Usable
+        } else {
+            Importance::Rule
+        };
+        self.leave_out(&setting.object(), importance, reason, "");
+    }
+
     /// Records that an object is not carried. `text` is its definition.
     pub fn leave_out(&mut self, object: &str, importance: Importance, reason: &str, text: &str) {
         const TEXT_CHARACTERS_MAX: usize = 2000;

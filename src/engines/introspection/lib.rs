@@ -7,8 +7,10 @@
 //! This crate knows no driver and plans no SQL. The crate `pyql-source` finds out which
 //! definitions a data cluster accepts.
 
+pub mod access;
 mod assemble;
 mod catalog;
+pub mod closure;
 mod ddl;
 pub mod definitions;
 mod form;

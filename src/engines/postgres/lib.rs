@@ -43,6 +43,7 @@ mod release_collations;
 mod release_names;
 mod release_partitions;
 mod release_types;
+mod release_views;
 pub mod room;
 mod rows;
 mod running;

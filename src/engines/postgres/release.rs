@@ -5,7 +5,7 @@
 //! with the tables as with those of the data cluster.
 //!
 //! Not handled: sequences that no column uses, whose position the replica does not
-//! know. Without a collation or a locale, texts keep the collation "C".
+//! know.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ use super::schema::{create_index, drop_folded_key, names};
 use super::session::Session;
 use super::{
     collations, edits, extra_indexes, named_objects, objects, ownership, privileges,
-    release_collations, release_names, release_partitions,
+    release_collations, release_names, release_partitions, release_views,
 };
 
 /// Ends the replica in a database.
@@ -70,6 +70,9 @@ pub(super) async fn release(
             let drop = format!("ALTER TABLE {name} DROP COLUMN {hidden}");
             session.run(&drop).await?;
         }
+    }
+    for table in release_views::tables(schema) {
+        privileges::save(session, table.namespace.name(), &table.name).await?;
     }
     for statement in completion(schema, sequence_values, &own, &found, locale.as_ref()) {
         let tried = format!("SAVEPOINT completion; {statement}; RELEASE completion");
@@ -136,8 +139,11 @@ fn completion(
             .filter(|it| !it.is_constructor())
             .map(|it| objects::create_routine(it, &context)),
     );
+    let materialized = release_views::tables(schema);
+    statements.extend(materialized.iter().copied().map(release_views::hide));
     statements.extend(routines.iter().cloned());
-    for table in schema.tables.values() {
+    let is_plain = |table: &&Arc<Table>| materialized.iter().all(|it| it.id != table.id);
+    for table in schema.tables.values().filter(is_plain) {
         match release_partitions::replacement(table, &context) {
             Some(replacement) => statements.extend(replacement),
             None => add_indexes(table, &context, &mut statements),
@@ -237,18 +243,24 @@ fn connect_tables(schema: &Schema, context: &Context, statements: &mut Vec<Strin
     statements.append(&mut to_partitions);
 }
 
-/// Creates the views, each after those that it uses. Materialized ones stay tables.
+/// Creates the views, each after those that it uses.
 fn add_views(schema: &Schema, context: &Context, statements: &mut Vec<String>) {
+    let materialized = release_views::tables(schema);
     let mut waiting: Vec<_> = schema
         .views
         .values()
-        .filter_map(|it| Some((it, it.heading()?)))
+        .filter(|view| !view.is_materialized() || materialized.iter().any(|it| it.id == view.id))
+        .filter_map(|it| Some((it, schema.heading(it.id)?)))
         .collect();
     while let Some(at) = waiting
         .iter()
         .position(|(view, _)| waiting.iter().all(|(it, _)| !view.depends_on(it.id.0)))
     {
         let (view, heading) = waiting.remove(at);
+        if view.is_materialized() {
+            statements.extend(release_views::replacement(view, heading, context));
+            continue;
+        }
         let name = heading.qualified();
         let query = deparse_stored::view_query(view, context, false, 0);
         statements.push(format!(
@@ -414,15 +426,7 @@ pub(crate) fn commented(target: CommentTarget, schema: &Schema) -> Option<String
     let mut tables = schema.tables.values();
     match target {
         CommentTarget::Relation(id) => {
-            let kind = if tables.any(|table| table.id.0 == id.0) {
-                "TABLE"
-            } else if schema.view_headings().any(|view| view.id.0 == id.0) {
-                "VIEW"
-            } else if schema.sequences.contains_key(&id) {
-                "SEQUENCE"
-            } else {
-                "INDEX"
-            };
+            let kind = schema.kind_of(id.0).to_uppercase();
             let relation = schema.relation_with(id.0)?;
             Some(format!(
                 "{kind} {}",

@@ -1,7 +1,8 @@
 //! Gives the texts of a released replica their collations. In a replica all have the collation "C".
 
 use pyql_catalog::collation::{Collation, Definition};
-use pyql_catalog::schema::{Column, Schema};
+use pyql_catalog::partition::{KeyPart, Strategy};
+use pyql_catalog::schema::{Column, Schema, Table};
 use pyql_engine::StorageError;
 use pyql_expression::collated::is_collatable;
 use pyql_types::Type;
@@ -10,6 +11,7 @@ use pyql_types::name::{public, quote};
 use super::errors::RowFields;
 use super::named_objects::{collate_clause, collation_options};
 use super::session::Session;
+use super::stored;
 
 /// The provider and the locales of the database, as options of CREATE DATABASE. The columns of
 /// `pg_database` depend on the version.
@@ -55,18 +57,29 @@ pub(super) fn statements(schema: &Schema, of_database: Option<&Definition>) -> V
     let mut statements = Vec::new();
     let tag = |it: &Definition| it.collator.as_ref().map(|it| it.locale.tag().to_owned());
     let wanted = schema.locale.as_deref().and_then(tag);
-    let default = match wanted {
-        None => None,
-        Some(_) if wanted == of_database.and_then(tag) => Some(DEFAULT.to_owned()),
-        Some(locale) => Definition::of_icu(&locale, true).ok().map(|definition| {
-            let (name, options) = (public(&locale), collation_options(&definition));
-            statements.push(format!("CREATE COLLATION IF NOT EXISTS {name} ({options})"));
-            format!(" COLLATE {name}")
-        }),
+    let same_order = match &wanted {
+        None => " COLLATE \"C\"".to_owned(),
+        Some(locale) => format!(" COLLATE {}", public(locale)),
     };
+    let own = of_database.map(tag);
+    let is_similar = wanted.is_none() || own.as_ref() == Some(&wanted);
+    // The C library orders some texts differently from ICU, even for the same language.
+    let is_exact = own.as_ref() == Some(&wanted)
+        && (wanted.is_none() || of_database.is_some_and(|it| it.icu_locale.is_some()));
+    let mut needs_collation = false;
     for table in schema.tables.values() {
+        let bounded = range_columns(table, schema);
         for (_, column) in table.visible().filter(|(_, it)| is_collatable(&it.ty)) {
-            statements.extend(clause(column, default.as_deref(), schema).map(|clause| {
+            // In another order, rows would violate the bounds of their partitions.
+            let takes_default = is_exact || is_similar && !bounded.contains(&column.name);
+            let default = if takes_default {
+                DEFAULT
+            } else {
+                same_order.as_str()
+            };
+            let clause = clause(column, default, schema);
+            needs_collation |= clause.as_ref() == Some(&same_order);
+            statements.extend(clause.map(|clause| {
                 let (of, name) = (table.qualified(), quote(&column.name));
                 format!(
                     "ALTER TABLE {of} ALTER {name} TYPE {}{clause}",
@@ -75,13 +88,45 @@ pub(super) fn statements(schema: &Schema, of_database: Option<&Definition>) -> V
             }));
         }
     }
+    if let Some(locale) = wanted.filter(|_| needs_collation)
+        && let Ok(definition) = Definition::of_icu(&locale, true)
+    {
+        let (name, options) = (public(&locale), collation_options(&definition));
+        statements.insert(
+            0,
+            format!("CREATE COLLATION IF NOT EXISTS {name} ({options})"),
+        );
+    }
     statements
+}
+
+/// The names of the columns by whose ranges any table in the same tree may be partitioned.
+fn range_columns(table: &Table, schema: &Schema) -> Vec<String> {
+    let root = schema.lineage(table.id).last();
+    let mut names = Vec::new();
+    for id in schema.partitioning.keys() {
+        let key = schema
+            .partition_key(*id)
+            .filter(|it| matches!(it.strategy, Strategy::Range));
+        if let (Some(key), Some(parent)) = (key, schema.table(*id))
+            && schema.lineage(*id).last() == root
+        {
+            let used = parent.columns.iter().filter(|column| {
+                key.parts.iter().any(|part| match part {
+                    KeyPart::Column(id) => *id == column.id,
+                    KeyPart::Expression(_, ty) => is_collatable(ty),
+                })
+            });
+            names.extend(used.map(|it| it.name.clone()));
+        }
+    }
+    names
 }
 
 const DEFAULT: &str = " COLLATE \"default\"";
 
 /// `None` if the column can stay as it is.
-fn clause(column: &Column, default: Option<&str>, schema: &Schema) -> Option<String> {
+fn clause(column: &Column, default: &str, schema: &Schema) -> Option<String> {
     let definition = column
         .collation
         .and_then(|it| schema.collation_definition(it));
@@ -89,7 +134,9 @@ fn clause(column: &Column, default: Option<&str>, schema: &Schema) -> Option<Str
         // Before version 18 the server would refuse LIKE. The type still ignores case.
         _ if definition.is_some_and(|it| it.is_of_mysql()) => Some(DEFAULT.to_owned()),
         None | Some(Collation::Default) if *column.ty.element() == Type::Name => None,
-        None | Some(Collation::Default) => default.map(str::to_owned),
+        // The column has got the default collation together with its type.
+        None if default == DEFAULT && stored::is_text(column.declared()) => None,
+        None | Some(Collation::Default) => Some(default.to_owned()),
         named => Some(collate_clause(named, schema)),
     }
 }

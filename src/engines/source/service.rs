@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pyql_base::runtime::{Instant, Runtime};
+use pyql_catalog::schema::Schema;
 use pyql_catalog::{EngineKind, SequenceValues};
 use pyql_db_server::connection::Server;
 use pyql_engine::StorageError;
 use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::source::message::{
-    SnapshotStep, SourceAnswer, SourceError, SourceRequest, SwitchStep,
+    SnapshotRequest, SnapshotStep, SourceAnswer, SourceError, SourceRequest, SwitchStep,
 };
 use pyql_plan::Planner;
 use pyql_types::id::ClusterId;
@@ -18,6 +19,7 @@ use tokio::sync::Mutex;
 
 use crate::capture;
 use crate::engine::{Connection, Engine};
+use crate::import::Examination;
 use crate::in_place::{self, InPlace};
 use crate::ownership;
 use crate::snapshot::Snapshot;
@@ -39,11 +41,14 @@ const POOLED_MAX: Duration = Duration::from_secs(30);
 pub struct SourceService {
     engine: Arc<dyn Engine>,
     planner: Planner,
+    review: Option<fn(&mut Examination)>,
     runtime: Runtime,
     database: uuid::Uuid,
     retained_bytes_max: u64,
     pool: parking_lot::Mutex<Vec<(Box<dyn Connection>, Instant)>>,
     snapshot: Mutex<Option<Snapshot>>,
+    /// Materialized views are copied from this snapshot, so that a refresh ends no verification.
+    view_snapshot: Mutex<Option<Snapshot>>,
     stream: Mutex<Option<Stream>>,
     /// Held during the steps that change the source.
     switching: Mutex<()>,
@@ -66,11 +71,13 @@ impl SourceService {
         SourceService {
             engine,
             planner,
+            review: None,
             runtime: runtime.clone(),
             database,
             retained_bytes_max,
             pool: parking_lot::Mutex::default(),
             snapshot: Mutex::default(),
+            view_snapshot: Mutex::default(),
             stream: Mutex::default(),
             switching: Mutex::default(),
             may_repair: Arc::default(),
@@ -78,6 +85,12 @@ impl SourceService {
             is_claimed: AtomicBool::new(false),
             leaves_no_trace: AtomicBool::new(false),
         }
+    }
+
+    /// Lets `review` complete each examination before it is sent.
+    pub fn with_review(mut self, review: fn(&mut Examination)) -> SourceService {
+        self.review = Some(review);
+        self
     }
 
     /// The location of the database without the password.
@@ -116,8 +129,9 @@ impl SourceService {
                     position,
                 ))
             }
+            SourceRequest::OpenViewSnapshot(schema) => self.open_view_snapshot(schema).await,
             SourceRequest::Snapshot(id, step) => {
-                let mut current = self.snapshot.lock().await;
+                let mut current = self.slot_of(id).await.lock().await;
                 let mut snapshot = current
                     .take_if(|it| it.id == id)
                     .ok_or_else(|| gone("snapshot"))?;
@@ -169,6 +183,31 @@ impl SourceService {
         }
     }
 
+    async fn open_view_snapshot(
+        &self,
+        mut schema: Arc<Schema>,
+    ) -> Result<SourceAnswer, SourceError> {
+        // Without its query, a materialized view is read like a table.
+        Arc::make_mut(&mut schema).views.clear();
+        let request = SnapshotRequest {
+            schema,
+            fingerprint: None,
+            has_position: false,
+        };
+        let (snapshot, _) = Snapshot::open(&*self.engine, &request, &self.runtime).await?;
+        let id = self.view_snapshot.lock().await.insert(snapshot).id;
+        Ok(SourceAnswer::Snapshot(id, None))
+    }
+
+    async fn slot_of(&self, snapshot: u64) -> &Mutex<Option<Snapshot>> {
+        let of_views = self.view_snapshot.lock().await.as_ref().map(|it| it.id);
+        if of_views == Some(snapshot) {
+            &self.view_snapshot
+        } else {
+            &self.snapshot
+        }
+    }
+
     async fn inventory(&self, names: &[ObjectName]) -> Result<Inventory, StorageError> {
         let mut connection = self.connection().await?;
         let inventory = connection.inventory(names).await?;
@@ -196,7 +235,12 @@ impl SourceService {
     ) -> Result<SourceAnswer, SourceError> {
         Ok(match request {
             SourceRequest::Examine(scope) => {
-                let examined = connection.examine(&scope, self.planner).await?;
+                // An interrupted import may have left it open, and its lock would block a refresh.
+                *self.view_snapshot.lock().await = None;
+                let mut examined = connection.examine(&scope, self.planner).await?;
+                if let Some(review) = self.review {
+                    review(&mut examined);
+                }
                 SourceAnswer::Examined(Box::new(examined.definitions))
             }
             SourceRequest::Claim { write_to } => {
@@ -309,8 +353,10 @@ impl SourceService {
     pub async fn close(&self) {
         self.pool.lock().clear();
         *self.stream.lock().await = None;
-        if let Ok(mut snapshot) = self.snapshot.try_lock() {
-            *snapshot = None;
+        for slot in [&self.snapshot, &self.view_snapshot] {
+            if let Ok(mut snapshot) = slot.try_lock() {
+                *snapshot = None;
+            }
         }
     }
 

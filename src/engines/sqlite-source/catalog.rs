@@ -9,6 +9,8 @@ use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::source::message::{Counter, Scope};
 use pyql_executor::sizes::estimate_named;
+use pyql_introspection::closure::crossing_triggers;
+use pyql_introspection::definitions::{Importance, Report};
 use pyql_introspection::generated::RANGE_LIMIT;
 use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Constraint, ConstraintKind, Existing};
@@ -97,9 +99,10 @@ fn describe(connection: &Connection, chosen: &[String]) -> Result<Existing> {
     Ok(found)
 }
 
-/// The foreign keys of which only one table is imported.
-fn crossing_keys(connection: &Connection, found: &Existing) -> Result<Vec<String>> {
-    let all = pyql_sqlite::existing::read(connection, "main")?;
+/// Refuses the foreign keys and triggers that connect imported tables with other tables.
+fn check_closure(connection: &Connection, found: &Existing, report: &mut Report) -> Result<()> {
+    let mut all = pyql_sqlite::existing::read(connection, "main")?;
+    programs::add(connection, &mut all)?;
     let has = |existing: &Existing, name: &str| existing.tables.iter().any(|it| it.name == name);
     let keys = all
         .tables
@@ -108,14 +111,30 @@ fn crossing_keys(connection: &Connection, found: &Existing) -> Result<Vec<String
     let crossing = keys.filter(|(table, it)| {
         matches!(&it.kind, ConstraintKind::ForeignKey { parent, .. } if has(&all, parent) && has(found, parent) != has(found, &table.name))
     });
-    Ok(crossing
-        .map(|(table, _)| {
-            format!(
-                "a foreign key of table {}: only one of its two tables is imported. Import both.",
-                table.name
-            )
-        })
-        .collect())
+    for (table, _) in crossing {
+        report.add_crossing_key(&format!("a foreign key of table {}", table.name), true);
+    }
+    let tables = Vec::from_iter(
+        all.tables
+            .iter()
+            .map(|it| (it.name.clone(), has(found, &it.name))),
+    );
+    report
+        .refusals
+        .extend(crossing_triggers(&tables, &all.triggers, &[]));
+    Ok(())
+}
+
+/// Names what the file has besides tables, indexes, views and triggers.
+fn name_remainder(connection: &Connection, report: &mut Report) -> rusqlite::Result<()> {
+    let sql = "SELECT type || ' ' || name FROM sqlite_schema WHERE type NOT IN ('table', 'index', 'view', 'trigger') \
+        UNION ALL SELECT 'PRAGMA user_version = ' || user_version FROM pragma_user_version WHERE user_version <> 0 \
+        UNION ALL SELECT 'PRAGMA application_id = ' || application_id FROM pragma_application_id WHERE application_id <> 0";
+    let mut statement = connection.prepare_cached(sql)?;
+    for object in statement.query_map([], |row| row.get::<_, String>(0))? {
+        report.leave_out(&object?, Importance::Usable, "it stays in the file", "");
+    }
+    Ok(())
 }
 
 fn layout(connection: &Connection, table: &Arc<Table>) -> rusqlite::Result<Option<Layout>> {
@@ -253,7 +272,8 @@ impl Catalog for FileConnection {
             report
                 .stream_obstacles
                 .push("a SQLite file does not record its changes.".to_owned());
-            report.cutover_obstacles = crossing_keys(connection, &found)?;
+            check_closure(connection, &found, report)?;
+            name_remainder(connection, report).map_err(storage_error)?;
             Ok(examined)
         })
         .await

@@ -103,6 +103,14 @@ impl Agent {
         ask!(self, SourceRequest::Switch(number, step), SourceAnswer::Position(it) => it)
     }
 
+    pub(crate) async fn view_snapshot(&self, schema: Arc<Schema>) -> Result<Snapshot> {
+        ask!(self, SourceRequest::OpenViewSnapshot(schema), SourceAnswer::Snapshot(id, _) => Snapshot {
+            agent: self.clone(),
+            id,
+            position: Position::default(),
+        })
+    }
+
     pub(crate) async fn snapshot(&self, request: SnapshotRequest) -> Result<Snapshot> {
         ask!(self, SourceRequest::OpenSnapshot(request), SourceAnswer::Snapshot(id, position) => Snapshot {
             agent: self.clone(),

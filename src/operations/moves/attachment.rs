@@ -8,7 +8,7 @@ use pyql_base::error::{Error, SqlState};
 use pyql_catalog::ReplicaState;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
-use pyql_catalog::source::{Phase, Source};
+use pyql_catalog::source::{Carried, Phase, Source};
 use pyql_endpoint::message::room_needed;
 use pyql_engine::source::message::{SourceError, SourceRequest};
 use pyql_introspection::definitions::Definitions;
@@ -20,7 +20,7 @@ use crate::cutover::check_report;
 use crate::failure::{Failure, Result, refuse_any};
 use crate::migration::Migration;
 use crate::work::{Statements, Work};
-use crate::{counters, define, losses};
+use crate::{carry, counters, define, losses};
 
 /// The timeout for taking the last changes of a source that is removed.
 const LAST_CHANGES_MAX: Duration = Duration::from_secs(10);
@@ -34,6 +34,7 @@ impl Migration {
     pub(crate) async fn attach(&mut self, attachment: Attachment) -> Result<()> {
         let Attachment {
             applicant,
+            admin,
             found,
             imports_empty,
             chosen,
@@ -77,6 +78,10 @@ impl Migration {
             imported: BTreeMap::new(),
             progress_table: None,
             verification: None,
+            carried: Carried {
+                admin: admin.filter(|_| carry::can_remember(&self.site)),
+                ..Carried::default()
+            },
         };
         self.reset();
         self.set_source(Some(source)).await?;
@@ -238,7 +243,13 @@ impl Migration {
             .describe()
             .await
             .map_err(|fault| Error::unavailable(fault.to_string()))?;
-        let lost = losses::check(&definition.schema, described.engine, sets_aside)?;
+        let mut lost = losses::check(&definition.schema, described.engine, sets_aside)?;
+        let catalog = self.site.cluster.log.node.catalog();
+        lost.extend(losses::of_sessions(
+            &catalog,
+            definition.id,
+            &definition.schema,
+        ));
         let source = Source {
             database,
             phase: Phase::HandedOver,
@@ -250,6 +261,7 @@ impl Migration {
             imported: BTreeMap::new(),
             progress_table: None,
             verification: None,
+            carried: Carried::default(),
         };
         self.set_source(Some(source)).await?;
         Ok([lost, self.end_release().await?].concat())

@@ -16,11 +16,10 @@ use pyql_introspection::definitions::Report;
 
 use crate::agent::Agent;
 use crate::failure::{Failure, Result, refuse_any};
-use crate::import::refresh_views;
 use crate::migration::Migration;
 use crate::verify::{Compared, unstreamed};
 use crate::work::Work;
-use crate::{counters, load};
+use crate::{carry, counters, load};
 
 /// The write fence is only closed once catching up takes less than this. Each failed attempt allows
 /// [`NEAR_STEP`] more, since a distant source or busy nodes never get that near.
@@ -232,9 +231,14 @@ impl Migration {
         work.commit().await?;
         self.adopt(&agent, options.copies_nothing).await?;
         self.end_cutover().await?;
-        if let Some(known) = self.known.clone().filter(|_| options.copies_nothing) {
+        // An agent of version 0.4.0 has not sent the rows of materialized views.
+        if let Some(known) = self
+            .known
+            .clone()
+            .filter(|it| options.copies_nothing && !it.is_complete)
+        {
             let (mut work, mut report) = (Work::begin(&self.site).await?, self.report.clone());
-            refresh_views(&mut work, &known, &mut report).await?;
+            carry::recompute_views(&mut work, &known, &mut report).await?;
             work.commit().await?;
             self.show_report(report);
         }

@@ -20,7 +20,7 @@ use crate::failure::{Failure, Result};
 use crate::follow::Follower;
 use crate::migration::Migration;
 use crate::work::Work;
-use crate::{counters, load};
+use crate::{carry, counters, load};
 
 /// Whether a source's write fence is closed during its import, so that no stream is needed.
 pub(crate) fn is_fenced(source: &Source) -> bool {
@@ -75,23 +75,14 @@ impl Migration {
                 .await?
         };
         self.show_activity(Some("creating indexes and constraints"));
-        let views = work.schema();
-        work = define::create(
-            work.checkpoint().await?,
-            &definitions.after_rows,
+        work = work.checkpoint().await?;
+        work = Box::pin(carry::complete(
+            work,
+            (&self.site, &agent),
+            &definitions,
             &mut report,
-        )
+        ))
         .await?;
-        let has_new_views = work
-            .schema()
-            .tables
-            .keys()
-            .any(|it| views.table(*it).is_none());
-        if (has_new_views || source.hides_all())
-            && !source.automatic.is_some_and(|it| it.copies_nothing)
-        {
-            refresh_views(&mut work, &definitions, &mut report).await?;
-        }
         counters::take_from_source(&mut work, &agent).await?;
         self.show_report(report);
         if !is_fenced(&source) {
@@ -231,28 +222,4 @@ impl Migration {
         snapshot.close().await;
         Ok(work)
     }
-}
-
-/// Computes the materialized views that have rows in the source.
-pub(crate) async fn refresh_views(
-    work: &mut Work,
-    definitions: &Definitions,
-    report: &mut Report,
-) -> Result<()> {
-    for name in &definitions.populated {
-        match work
-            .statements
-            .define(&format!("REFRESH MATERIALIZED VIEW {name}"))
-            .await
-        {
-            Err(failure) if define::is_of_definition(&failure) => {
-                report.notes.push(format!(
-                    "materialized view {name} has no rows until it is refreshed: {}",
-                    failure.reason()
-                ));
-            }
-            refreshed => refreshed?,
-        }
-    }
-    Ok(())
 }

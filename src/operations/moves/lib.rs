@@ -12,10 +12,11 @@
 //! - `import` brings definitions and rows up to date as far as `admit` allows, and `verify` compares the rows;
 //! - `migration` is what the steps share, with `lag`;
 //! - `define` creates objects, `load` copies rows through a `pipeline`, `counters` carries sequences;
+//! - `carry` brings roles, grants, settings and the rows of materialized views;
 //! - `follow` reads the change stream, and `apply` writes its changes;
 //! - `work` is a transaction of the data cluster, `agent` calls the source, and `failure` is their error.
 //!
-//! It knows no engine and no session.
+//! It knows no engine, and runs no session.
 
 // The futures of statements that run other statements are deeply nested.
 #![recursion_limit = "256"]
@@ -24,6 +25,7 @@ mod admit;
 mod agent;
 mod apply;
 mod attachment;
+mod carry;
 mod counters;
 mod cutback;
 mod cutover;

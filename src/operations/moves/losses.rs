@@ -1,11 +1,13 @@
 //! What a database would lack if the data cluster were released to it.
 
-use pyql_catalog::EngineKind;
 use pyql_catalog::collation::Definition;
+use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::{Catalog, EngineKind};
 use pyql_expression::function::large_object;
 use pyql_expression::stored;
 use pyql_introspection::generated::is_generated;
+use pyql_types::id::ClusterId;
 
 use crate::failure::{Result, refuse_any};
 
@@ -36,8 +38,10 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
         Vec::from_iter(partitioned.map(|it| it.flat_name().into_owned())).iter(),
     )?;
     let views = schema
-        .view_headings()
-        .map(|it| format!("view {}", it.flat_name()));
+        .views
+        .keys()
+        .filter_map(|id| schema.heading(*id))
+        .map(|it| format!("{} {}", schema.kind_of(it.id.0), it.flat_name()));
     let routines = schema
         .routines
         .values()
@@ -64,6 +68,29 @@ pub(crate) fn check(schema: &Schema, engine: EngineKind, sets_aside: bool) -> Re
     Ok(notices.chain(weakened).chain([more.to_owned()]).collect())
 }
 
+/// Names the default settings and the privileges, which pyql never changes in a server.
+pub(crate) fn of_sessions(catalog: &Catalog, cluster: ClusterId, schema: &Schema) -> Vec<String> {
+    let mut notices = Vec::new();
+    for defaults in catalog
+        .defaults
+        .iter()
+        .filter(|it| it.of.cluster == Some(cluster))
+    {
+        let user = defaults.of.user.and_then(|id| catalog.users.get(&id));
+        let of = user.map_or("the database".to_owned(), |it| format!("role {}", it.name));
+        notices.extend(defaults.settings.iter().map(|(name, _)| {
+            format!("setting {name} of {of} is left out: set it in the new database, as pg_db_role_setting shows it")
+        }));
+    }
+    let mut privileges = schema.privileges.values();
+    if privileges.any(|it| it.owner.is_some() || it.grants.is_some() || !it.columns.is_empty()) {
+        notices.push(
+            "roles, owners and grants are left out: pg_dump --schema-only shows them".to_owned(),
+        );
+    }
+    notices
+}
+
 fn changes_in_postgres(schema: &Schema) -> Vec<String> {
     let generating = schema
         .visible_tables()
@@ -80,6 +107,20 @@ fn changes_in_postgres(schema: &Schema) -> Vec<String> {
         .is_some_and(|it| it.collator.is_some())
     {
         notices.push("columns keep the order of the data cluster's locale; other texts, as in views and functions, get that of the database".to_owned());
+    } else {
+        notices.push("texts without a collation were sorted by their bytes, and now sort by the locale of the database".to_owned());
+    }
+    for table in schema.visible_tables() {
+        let name = table.flat_name();
+        if schema.views.contains_key(&table.id) {
+            notices.push(format!("materialized view {name} is computed anew"));
+        }
+        let policies = &schema.privileges_of(table.id.0).policies;
+        if policies.iter().any(|it| it.roles != [Role::Public]) {
+            notices.push(format!(
+                "the policies of table {name} are left out, since they name roles"
+            ));
+        }
     }
     notices.push("the agent's log names anything that the database has refused".to_owned());
     notices

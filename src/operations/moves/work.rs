@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result as ErrorResult};
 use pyql_base::limits::Limits;
+use pyql_catalog::Catalog;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation;
 use pyql_catalog::schema::{Schema, Table};
@@ -13,7 +14,7 @@ use pyql_dispatch::WriteExecutor;
 use pyql_endpoint::RowStream;
 use pyql_engine::source::message::{Landmark, Position, Scope};
 use pyql_expression::context::{Calling, Context};
-use pyql_manager::GroupServices;
+use pyql_manager::{GroupHandle, GroupServices};
 use pyql_parser::command::Isolation;
 use pyql_plan::statement::{SchemaStatement, Statement};
 use pyql_plpgsql::RoutineCache;
@@ -34,6 +35,7 @@ const PROGRESS_TABLE: &str = "CREATE TABLE public.pyql_source_progress (id integ
 #[derive(Clone)]
 pub(crate) struct Site {
     pub(crate) cluster: Arc<DataCluster>,
+    pub(crate) group: Arc<GroupHandle>,
     system: Arc<Schema>,
 }
 
@@ -41,6 +43,7 @@ impl Site {
     pub(crate) fn of(services: &GroupServices) -> ErrorResult<Site> {
         Ok(Site {
             cluster: services.manager()?.cluster.clone(),
+            group: services.group.clone(),
             system: services.system().schema().clone(),
         })
     }
@@ -87,6 +90,8 @@ pub(crate) struct Statements {
     pub(crate) transaction: OpenTransaction,
     /// The schema with the transaction's changes.
     pub(crate) schema: Arc<Schema>,
+    /// The roles that policies can name, under their names in the source.
+    pub(crate) roles: Arc<Catalog>,
     limits: Arc<Limits>,
     routines: Arc<RoutineCache>,
 }
@@ -104,6 +109,7 @@ impl Statements {
             limits: Arc::new(Limits::new(site.cluster.space.limits.clone(), move || {
                 stop.is_cancelled()
             })),
+            roles: Arc::default(),
             routines: Arc::default(),
             site: site.clone(),
         })
@@ -146,11 +152,17 @@ impl Statements {
     /// Plans a statement of the source's definitions. Only a policy can name users, so that no
     /// definition gets the privileges of one.
     pub(crate) fn plan(&self, sql: &str) -> ErrorResult<SchemaStatement> {
+        let roles = sql
+            .starts_with("CREATE POLICY ")
+            .then(|| self.roles.clone());
+        self.plan_with(sql, roles.unwrap_or_default())
+    }
+
+    /// Plans a statement that can name the users of `roles`.
+    pub(crate) fn plan_with(&self, sql: &str, roles: Arc<Catalog>) -> ErrorResult<SchemaStatement> {
         self.limits.run_on(sql.len(), || {
             let mut context = self.context();
-            if sql.starts_with("CREATE POLICY ") {
-                context.catalog = self.site.cluster.log.node.catalog();
-            }
+            context.catalog = roles.clone();
             plan_definition(&context, sql, pyql_planner::plan)
         })
     }
@@ -427,8 +439,11 @@ impl Work {
             return Ok(self);
         }
         let site = self.statements.site.clone();
+        let roles = self.statements.roles.clone();
         self.commit().await?;
-        Work::begin(&site).await
+        let mut work = Work::begin(&site).await?;
+        work.statements.roles = roles;
+        Ok(work)
     }
 }
 

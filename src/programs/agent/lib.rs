@@ -20,6 +20,7 @@ mod config;
 mod local;
 mod pairing;
 mod replica;
+mod review;
 mod rows;
 mod served;
 mod tables;
@@ -59,6 +60,7 @@ use served::ServedDatabase;
 pub use cluster::{JoinConfig, TablesToImport};
 pub use config::{Config, DatabaseLocation, DatabaseLogin};
 pub use replica::{AgentOptions, AgentReplica};
+pub use review::review;
 pub use user_database::{DatabaseContents, Sizes, SqliteFile, UserDatabase};
 
 /// The maximum number of connections of clients.

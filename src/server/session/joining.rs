@@ -63,6 +63,7 @@ pub fn join<'a>(
                 && cluster.replicas.values().all(|it| !it.location.is_remote());
             let attachment = Attachment {
                 applicant: applicant.clone(),
+                admin: applicant.by_admin.then_some(user.id),
                 found: found.clone(),
                 imports_empty: joining.imports_empty,
                 chosen: joining.tables.clone().unwrap_or_default(),

@@ -47,7 +47,7 @@ pub struct RoutineCache(Mutex<HashMap<RoutineKey, Arc<ParsedRoutine>>>);
 
 type RoutineKey = (ObjectId, Option<TableId>);
 
-struct Alone(Arc<Context>);
+pub(super) struct Alone(pub(super) Arc<Context>);
 
 impl RoutineCache {
     /// Returns the parsed routine for a call, and parses it if the cache has no current version.

@@ -44,7 +44,7 @@ pub async fn call(
 }
 
 impl Script<'_> {
-    fn declare_parameters(&mut self, routine: &Routine, arguments: &[Typed]) {
+    pub(super) fn declare_parameters(&mut self, routine: &Routine, arguments: &[Typed]) {
         let mut arguments = arguments.iter();
         let result = self.output.ty.clone();
         let is_sql = routine.language == Language::Sql;
@@ -85,7 +85,7 @@ impl Script<'_> {
         }
     }
 
-    fn declare_firing(&mut self, firing: &Firing, has_details: bool) {
+    pub(super) fn declare_firing(&mut self, firing: &Firing, has_details: bool) {
         let Firing { trigger, table, .. } = firing;
         let columns = table.columns.iter();
         let collations =

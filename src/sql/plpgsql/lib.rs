@@ -7,6 +7,7 @@
 mod alone;
 mod assign;
 mod call;
+mod check;
 mod control;
 mod cursor;
 mod host;
@@ -33,6 +34,7 @@ use variables::{Variable, Variables};
 
 pub use alone::RoutineCache;
 pub use call::call;
+pub use check::{BodyCheck, check};
 pub use host::{CursorRequest, ScriptHost, StatementRows, rows_type};
 pub use parsed::ParsedRoutine;
 

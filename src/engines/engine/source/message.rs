@@ -58,6 +58,8 @@ pub enum SourceRequest {
     /// Answered by [`SourceAnswer::Inventory`], also for a mirror. An agent of version 0.4.0 cannot
     /// read this request and the following ones, which gives [`SourceError::Failed`].
     Inventory(Vec<ObjectName>),
+    /// Opens a snapshot for the rows of materialized views, and leaves the other snapshot open.
+    OpenViewSnapshot(Arc<Schema>),
     /// Records whether a mirror may move its owner's objects aside.
     AllowReplace(bool),
     /// Fails with [`SourceError::Refused`] if a repair with this schema would touch a table of the owner.

@@ -92,7 +92,7 @@ impl SourceColumn<'_> {
             ),
             (
                 field.has_local_time_default(),
-                "its default is in each client's TimeZone (UTC unless set), not in the server's",
+                "its default is in each client's TimeZone",
             ),
             (extra.contains("invisible"), "it becomes visible"),
             (extra.contains("virtual"), "its values are stored"),

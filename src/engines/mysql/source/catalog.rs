@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::capture::LoggedNames;
 use super::connection::SourceConnection;
-use super::{added, alter, fence, requirements, values};
+use super::{added, alter, fence, remainder, requirements, values};
 use crate::existing::listed::ServerCatalog;
 use crate::existing::{self, catalog};
 use crate::names::backquoted;
@@ -178,6 +178,7 @@ impl Catalog for SourceConnection {
             .refusals
             .extend(missing.map(|name| format!("table {name}: the database has none")));
         requirements::check(self, &catalog, &names, report).await?;
+        remainder::add(self, &catalog, &names, &mut examined.definitions).await?;
         Ok(examined)
     }
 

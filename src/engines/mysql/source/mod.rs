@@ -13,6 +13,7 @@ mod connection;
 mod fence;
 mod json;
 mod reading;
+mod remainder;
 mod requirements;
 mod row_events;
 mod settings;

@@ -1,6 +1,7 @@
 //! Tries what each step needs of the server and of the user.
 
 use pyql_db_server::connection::Result;
+use pyql_introspection::closure::crossing_triggers;
 use pyql_introspection::definitions::Report;
 
 use super::connection::SourceConnection;
@@ -57,7 +58,8 @@ pub(super) async fn check(
         ));
     }
     check_triggers(connection, names, &user, report).await?;
-    check_references(connection, names, report).await
+    check_written_tables(connection, catalog, names, report).await?;
+    check_references(connection, catalog, names, report).await
 }
 
 async fn check_privileges(
@@ -168,6 +170,7 @@ async fn check_triggers(
 /// Reports the foreign keys of which only one table is imported, as far as the user sees them.
 async fn check_references(
     connection: &mut SourceConnection,
+    catalog: &ServerCatalog,
     names: &[String],
     report: &mut Report,
 ) -> Result<()> {
@@ -179,10 +182,31 @@ async fn check_references(
             |at: usize| row.text(at) == Some("1") && names.contains(&row.string(at + 1));
         if is_imported(0) != is_imported(2) {
             let object = format!("constraint {} of table {}", row.string(4), row.string(1));
-            report.cutover_obstacles.push(format!(
-                "{object}: only one of its two tables is imported. Import both, or drop it."
-            ));
+            // A key to a table that was dropped has no cascades that the stream would lack.
+            let has_parent =
+                row.text(2) != Some("1") || catalog.tables.contains_key(&row.string(3));
+            report.add_crossing_key(&object, has_parent);
         }
     }
+    Ok(())
+}
+
+/// Refuses the triggers that write from an imported table to another table, or the other way round.
+async fn check_written_tables(
+    connection: &mut SourceConnection,
+    catalog: &ServerCatalog,
+    names: &[String],
+    report: &mut Report,
+) -> Result<()> {
+    let tables = catalog.tables.values().filter(|it| it.is_table());
+    let tables = Vec::from_iter(tables.map(|it| (it.name.clone(), names.contains(&it.name))));
+    let triggers = fence::user_triggers(connection).await?;
+    let triggers = Vec::from_iter(triggers.into_iter().map(|it| it.trigger));
+    let sql = "SELECT routine_name, routine_definition FROM information_schema.routines WHERE routine_schema = database()";
+    let routines = connection.records(sql).await?;
+    let routines = Vec::from_iter(routines.iter().map(|it| [it.string(0), it.string(1)]));
+    report
+        .refusals
+        .extend(crossing_triggers(&tables, &triggers, &routines));
     Ok(())
 }

@@ -9,14 +9,14 @@ use pyql_engine::source::message::{Counter, Scope};
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
 use pyql_source::engine::{Alteration, Catalog, Queries, SchemaStep, Translation};
-use pyql_source::import::Examination;
+use pyql_source::import::{Examination, SourceNames};
 use pyql_source::layout::Layouts;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::connection::{SourceConnection, text};
 use super::definitions::{self, Chosen};
-use super::queries::{COMMON, FINGERPRINT};
-use super::{alter, layouts, requirements};
+use super::queries::{COMMON, FINGERPRINT, NAMES};
+use super::{alter, layouts, remainder, requirements, settings};
 use crate::ownership;
 
 /// The number of sequences that one query reads.
@@ -31,9 +31,22 @@ impl Catalog for SourceConnection {
         self.run("SET search_path = ''").await?;
         let mut draft = definitions::read(self, chosen, &scope.known, planner).await?;
         requirements::check(self, chosen, draft.report()).await?;
+        let search_path = settings::read(self, &mut draft.found).await?;
+        remainder::name(self, chosen, draft.report()).await?;
+        let mut names = None;
+        if !draft.schema().routines.is_empty() {
+            let objects = self.list(NAMES).await?.into_iter().collect();
+            names = Some(SourceNames {
+                objects,
+                search_path,
+            });
+        }
         self.run("RESET search_path").await?;
         draft.found.fingerprint = fingerprint;
-        Ok(draft.finish())
+        Ok(Examination {
+            names,
+            ..draft.finish()
+        })
     }
 
     /// A new label of an enum cannot be used before its commit.
@@ -124,6 +137,19 @@ impl Catalog for SourceConnection {
         for check in super::alter::locale_checks(step) {
             if self.list(&check).await?.is_empty() {
                 return Ok(Err("a collation that the server lacks".to_owned()));
+            }
+        }
+        if let SchemaChange::PutView(view) = step.change
+            && let Some(table) = step.first.table(view.id)
+        {
+            let name = text(&table.qualified());
+            let foreign = format!(
+                "SELECT 1 FROM pg_class WHERE oid = to_regclass({name}) AND NOT pg_has_role(relowner, 'USAGE')"
+            );
+            if !self.list(&foreign).await?.is_empty() {
+                return Ok(Err(
+                    "refreshing a materialized view that the agent's user does not own".to_owned(),
+                ));
             }
         }
         let adds_trigger = match step.change {

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
-use pyql_introspection::definitions::{Definition, Growth, Importance, ImportedTable};
+use pyql_introspection::definitions::{
+    Definition, Growth, Importance, ImportedTable, MaterializedView,
+};
 use pyql_plan::Planner;
 use pyql_source::import::Draft;
 use pyql_types::name::{joined, quote};
@@ -12,6 +14,7 @@ use pyql_types::name::{joined, quote};
 use super::added::Attributes;
 use super::connection::SourceConnection;
 use super::queries::{self, COMMON};
+use super::{access, closure};
 use crate::release_collations::{LOCALE, locale};
 
 /// The tables to import, by their flat names; all if there are none.
@@ -45,18 +48,27 @@ pub(super) async fn read(
     {
         columns.entry(column[0].clone()).or_default().push(column);
     }
-    draft.offer(objects(connection, queries::BEFORE_TABLES, chosen).await?);
+    let access = access::read(connection, draft.report()).await?;
+    draft.set_access(access);
+    let foreign = closure::check(connection, chosen, draft.report()).await?;
+    let first = objects(connection, queries::BEFORE_TABLES, chosen).await?;
+    draft.offer(first.into_iter().filter(|it| !foreign.contains(&it.object)));
     let tables = connection
         .texts::<14>(&format!("{COMMON}{}", queries::TABLES))
         .await?;
-    let missing = chosen
-        .0
-        .iter()
-        .filter(|name| tables.iter().all(|it| it[1] != **name));
-    draft
-        .report()
-        .refusals
-        .extend(missing.map(|name| format!("table {name}: the database has none")));
+    for name in chosen.0 {
+        let reason = match tables.iter().find(|it| it[2] == *name) {
+            None => "the database has none".to_owned(),
+            Some([_, root, ..]) if !chosen.has(root) => {
+                format!("it is a partition of table {root}. Import that table.")
+            }
+            Some(_) => continue,
+        };
+        draft
+            .report()
+            .refusals
+            .push(format!("table {name}: {reason}"));
+    }
     let attributes = Attributes::read(connection).await?;
     for table in tables.iter().filter(|it| chosen.has(&it[1])) {
         let own = columns.remove(&table[0]).unwrap_or_default();
@@ -71,9 +83,22 @@ pub(super) async fn read(
     draft.offer(objects(connection, queries::BEFORE_ROWS, chosen).await?);
     draft.begin_after_rows();
     draft.offer(objects(connection, queries::AFTER_ROWS, chosen).await?);
-    draft.found.populated = connection
-        .list(&format!("{COMMON}{}", queries::POPULATED))
-        .await?;
+    let views = format!("{COMMON}{}", queries::MATERIALIZED);
+    for [namespace, name, qualified, version, readable, populated] in
+        connection.texts(&views).await?
+    {
+        let (found, is_readable) = (&mut draft.found, readable == "t");
+        found
+            .populated
+            .extend((populated == "t").then(|| qualified.clone()));
+        found.materialized.push(MaterializedView {
+            namespace,
+            name,
+            qualified,
+            version,
+            is_readable,
+        });
+    }
     Ok(draft)
 }
 
@@ -111,7 +136,6 @@ async fn objects(
         is_property: letters.contains('p'),
         importance: match letters.chars().next() {
             Some('r') => Importance::Rule,
-            Some('a') => Importance::Auxiliary,
             _ => Importance::Usable,
         },
         ..Definition::new(object, create, drop)
@@ -297,7 +321,17 @@ fn carried_type(draft: &mut Draft, table: &str, column: &ListedColumn) -> String
     };
     let is_built_in =
         pyql_types::Type::named(declared).is_some_and(|it| it.is_storable() && !it.is_reg());
-    if !is_built_in && (declared.starts_with("reg") || !accepts(draft, declared)) {
+    let is_foreign = !is_built_in && (declared.starts_with("reg") || !accepts(draft, declared));
+    let lacks_order = |draft: &Draft| match collation.as_str() {
+        "" => !is_deterministic.is_empty() && draft.found.locale.is_none(),
+        _ => is_deterministic == "f" || !accepts(draft, &format!("{declared} COLLATE {collation}")),
+    };
+    if key == "p" && (is_foreign || lacks_order(draft)) {
+        draft.report().refusals.push(format!(
+            "{table}: it is partitioned by column {name}, whose values pyql compares in another way, so queries would miss rows. Change its type or collation, or import the other tables with --tables."
+        ));
+    }
+    if is_foreign {
         draft.report().notes.push(format!("column {name} of {table} is altered: a data cluster has no type {declared}, so it has its text"));
         return "text".to_owned();
     }
@@ -308,10 +342,6 @@ fn carried_type(draft: &mut Draft, table: &str, column: &ListedColumn) -> String
         &collated
     };
     let (ty, how) = match (key.as_str(), is_deterministic == "f") {
-        ("r", _) if accepts(draft, own) => (
-            own.clone(),
-            "partitions are chosen in the order of ICU, so queries miss any row that the C library orders differently against a bound",
-        ),
         ("k", true) if !declared.ends_with("[]") => (
             citext(draft),
             "in a key it is citext, which ignores only case, so the source may refuse new keys",

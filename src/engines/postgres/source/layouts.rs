@@ -19,7 +19,7 @@ const COLUMNS: &str = "
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     LEFT JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
     LEFT JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_collation l ON l.oid = attcollation
-    WHERE relkind = 'r' AND c.oid >= 16384 AND relpersistence <> 't' ORDER BY attnum";
+    WHERE relkind IN ('r', 'm') AND c.oid >= 16384 AND relpersistence <> 't' ORDER BY attnum";
 
 type ListedColumn = [String; 8];
 

@@ -3,10 +3,12 @@
 //! Its changes come from a logical replication slot and a publication of the imported tables, both
 //! named after pyql.
 
+mod access;
 mod added;
 mod alter;
 mod capture;
 mod catalog;
+mod closure;
 mod connection;
 mod definitions;
 mod exchange;
@@ -15,8 +17,10 @@ mod layouts;
 mod pgoutput;
 mod queries;
 mod reading;
+mod remainder;
 mod replication;
 mod requirements;
+mod settings;
 mod snapshot;
 mod stream;
 

@@ -21,7 +21,14 @@ pub(super) const COMMON: &str = "
 pub(super) const FINGERPRINT: &str = "
     SELECT coalesce(sum(hashtextextended(part, 0)::numeric), 0)::text FROM (
         SELECT concat_ws(' ', oid, qualified, relfilenode, relkind, relpersistence, relrowsecurity,
-            relforcerowsecurity, reloptions, relispopulated, relispartition, relowner) FROM named
+            relforcerowsecurity, reloptions, relispopulated, relispartition, relowner, relacl) FROM named
+        UNION ALL SELECT oid || ' ' || xmin FROM pg_class WHERE relkind = 'm'
+        UNION ALL SELECT concat_ws(' ', oid, nspowner, nspacl) FROM pg_namespace WHERE oid IN (SELECT oid FROM spaces)
+        UNION ALL SELECT concat_ws(' ', oid, rolname, rolsuper, rolinherit, rolcanlogin, rolconnlimit, extract(epoch FROM rolvaliduntil)) FROM pg_roles
+        UNION ALL SELECT concat_ws(' ', roleid, member, xmin) FROM pg_auth_members
+        UNION ALL SELECT concat_ws(' ', datdba, datacl, setdatabase, setrole, setconfig)
+            FROM pg_database d LEFT JOIN pg_db_role_setting ON setdatabase IN (0, d.oid) WHERE datname = current_database()
+        UNION ALL SELECT oid || ' ' || xmin FROM pg_default_acl
         UNION ALL SELECT oid || nspname FROM spaces
         UNION ALL SELECT attrelid || ' ' || attnum || ' ' || x.xmin FROM pg_attribute x JOIN named ON oid = attrelid AND attnum > 0
         UNION ALL SELECT x.oid || ' ' || x.xmin FROM pg_attrdef x JOIN named c ON c.oid = adrelid
@@ -58,8 +65,8 @@ pub(super) const TABLES: &str = "
     FROM relations c WHERE relkind IN ('r', 'p')
     ORDER BY (SELECT count(*) FROM pg_partition_ancestors(c.oid)), flat";
 
-/// The columns of all tables. The last value is `r` for a text by whose ranges a table is partitioned
-/// in an order of the C library, and `k` for one in another key that replicas compare by bytes.
+/// The columns of all tables. The last value is `p` for a column of a partition key, and `k` for a text
+/// in another key that replicas compare by bytes.
 pub(super) const COLUMNS: &str = "
     SELECT attrelid, attname, format_type(atttypid, atttypmod), attnotnull,
         CASE WHEN attgenerated <> '' THEN pg_get_expr(adbin, adrelid) END, attgenerated,
@@ -69,24 +76,21 @@ pub(super) const COLUMNS: &str = "
          FROM pg_depend JOIN pg_sequence ON seqrelid = objid AND classid = 'pg_class'::regclass
          WHERE refclassid = classid AND refobjid = attrelid AND refobjsubid = attnum AND deptype = 'i'),
         CASE WHEN attcollation <> t.typcollation THEN format('%s.%I', collnamespace::regnamespace, collname) END, collisdeterministic,
-        CASE WHEN attcollation <> 0 THEN greatest(
-            (SELECT max(CASE WHEN partstrat = 'r' AND CASE collprovider WHEN 'c' THEN collcollate::text WHEN 'd' THEN (
-                    SELECT datcollate::text FROM pg_database d
-                    WHERE datname = current_database() AND coalesce(to_jsonb(d) ->> 'datlocprovider', 'c') = 'c'
-                ) END !~ '^(C|POSIX)([.]|$)' THEN 'r' ELSE 'k' END)
+        greatest(
+            (SELECT max('p'::text)
              FROM pg_partition_tree(c.oid) JOIN pg_partitioned_table ON partrelid = relid
              JOIN pg_attribute x ON x.attrelid = relid AND x.attname = a.attname
              JOIN pg_depend ON (classid, objid, objsubid, refobjid, deptype) = ('pg_class'::regclass, relid, x.attnum, relid, 'i')
              WHERE c.relkind = 'p'),
             (SELECT max('k'::text) FROM pg_constraint WHERE NOT collisdeterministic AND (
-                conrelid = c.oid AND contype IN ('p', 'f', 'x') AND attnum = ANY (conkey) OR confrelid = c.oid AND attnum = ANY (confkey)))) END
+                conrelid = c.oid AND contype IN ('p', 'f', 'x') AND attnum = ANY (conkey) OR confrelid = c.oid AND attnum = ANY (confkey))))
     FROM relations c JOIN pg_attribute a ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
     JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
     LEFT JOIN pg_collation l ON l.oid = attcollation
     WHERE relkind IN ('r', 'p') ORDER BY attrelid, attnum";
 
 // Each row of the queries below has the table to which an object belongs, its name in reports, the
-// statements that create and drop it, and letters: `r` for a rule, `a` if it is auxiliary, `p` for a
+// statements that create and drop it, and letters: `r` for a rule, `p` for a
 // property, and `v` if it can be NOT VALID.
 
 /// What the columns of tables may need.
@@ -178,7 +182,7 @@ pub(super) const BEFORE_ROWS: &str = "
     JOIN pg_attribute ON attrelid = adrelid AND attnum = adnum AND attgenerated = ''
     UNION ALL
     SELECT t.root, 'owner of sequence ' || c.flat, format('ALTER SEQUENCE %s OWNED BY %s.%I', c.qualified, t.qualified, attname),
-        format('ALTER SEQUENCE %s OWNED BY NONE', c.qualified), 'ap'
+        format('ALTER SEQUENCE %s OWNED BY NONE', c.qualified), 'p'
     FROM relations c JOIN pg_depend ON objid = c.oid AND classid = 'pg_class'::regclass AND refclassid = classid AND deptype = 'a'
     JOIN relations t ON t.oid = refobjid JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid WHERE c.relkind = 'S'
     UNION ALL
@@ -186,6 +190,11 @@ pub(super) const BEFORE_ROWS: &str = "
         format('ALTER TABLE %s ADD CONSTRAINT %I %s', qualified, conname, pg_get_constraintdef(k.oid)),
         format('ALTER TABLE %s DROP CONSTRAINT %I CASCADE', qualified, conname), 'r'
     FROM pg_constraint k JOIN relations c ON c.oid = conrelid WHERE contype = 'c' AND coninhcount = 0
+    UNION ALL
+    SELECT root, format('NOT NULL of column %s of table %s', a.attname, flat), format('ALTER TABLE %s ALTER %I SET NOT NULL', qualified, a.attname),
+        format('ALTER TABLE %s ALTER %I DROP NOT NULL', qualified, a.attname), 'rp'
+    FROM relations c JOIN pg_inherits ON inhrelid = c.oid AND relispartition JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnotnull
+    JOIN pg_attribute p ON p.attrelid = inhparent AND p.attname = a.attname AND NOT p.attnotnull
     ORDER BY 2";
 
 /// All other objects.
@@ -204,7 +213,7 @@ pub(super) const AFTER_ROWS: &str = "
         AND NOT EXISTS (SELECT FROM pg_constraint WHERE conindid = i.oid AND contype IN ('p', 'u', 'x'))
     UNION ALL
     SELECT root, format('statistics object %s of table %s', stxname, flat), pg_get_statisticsobjdef(s.oid),
-        format('DROP STATISTICS %s.%I', stxnamespace::regnamespace, stxname), 'a'
+        format('DROP STATISTICS %s.%I', stxnamespace::regnamespace, stxname), ''
     FROM pg_statistic_ext s JOIN relations c ON c.oid = stxrelid
     UNION ALL
     SELECT NULL, 'view ' || flat, format('CREATE VIEW %s %s AS %s', qualified,
@@ -240,14 +249,27 @@ pub(super) const AFTER_ROWS: &str = "
         format('DROP POLICY %I ON %s', policyname, qualified), 'r'
     FROM pg_policies JOIN relations ON (nspname, relname) = (schemaname, tablename)
     UNION ALL
-    SELECT NULL, 'comment on ' || target, format('COMMENT ON %s IS %L', target, description), format('COMMENT ON %s IS NULL', target), 'ap'
+    SELECT coalesce((SELECT root FROM relations WHERE classoid = 'pg_class'::regclass AND oid = objoid),
+            (SELECT min(root) FROM pg_depend JOIN relations c ON c.oid = refobjid
+             WHERE (classid, objid, refclassid, deptype) = (classoid, objoid, 'pg_class'::regclass, 'a'))),
+        'comment on ' || target, format('COMMENT ON %s IS %L', target, description), format('COMMENT ON %s IS NULL', target), 'p'
     FROM pg_description, pg_identify_object(classoid, objoid, objsubid) AS o,
-        LATERAL (SELECT regexp_replace(o.type, '^(table|view|materialized view) (column|constraint)$', '\\2') || ' ' || o.identity) AS t (target)
-    WHERE objoid >= 16384 AND o.schema IN (SELECT nspname FROM spaces) AND (classoid, objoid) NOT IN (SELECT * FROM members)
+        LATERAL (SELECT regexp_replace(regexp_replace(o.type, '^.* (column|constraint)$', '\\1'), ' object$', '') || ' ' || o.identity) AS t (target)
+    WHERE objoid >= 16384 AND (classoid, objoid) NOT IN (SELECT * FROM members) AND o.identity !~ '(^|[.])_pyql_'
+        AND (o.schema IN (SELECT quote_ident(nspname) FROM spaces) OR o.type IN ('trigger', 'policy')
+            OR o.type = 'schema' AND objoid IN (SELECT oid FROM spaces))
     ORDER BY 2";
 
-pub(super) const POPULATED: &str =
-    "SELECT qualified FROM relations WHERE relkind = 'm' AND relispopulated ORDER BY oid";
+/// The materialized views. Each refresh updates the row in `pg_class`, also with CONCURRENTLY.
+pub(super) const MATERIALIZED: &str = "
+    SELECT nspname, relname, qualified, (SELECT relfilenode || ' ' || xmin FROM pg_class WHERE oid = c.oid),
+        has_table_privilege(oid, 'SELECT') AND has_schema_privilege(relnamespace, 'USAGE'), relispopulated
+    FROM relations c WHERE relkind = 'm' ORDER BY oid";
+
+/// See [`pyql_source::import::SourceNames::objects`]. It does not need [`COMMON`].
+pub(super) const NAMES: &str = "
+    SELECT relname FROM pg_class WHERE relpersistence <> 't' UNION SELECT nspname FROM pg_namespace
+    UNION SELECT proname FROM pg_proc UNION SELECT attname FROM pg_attribute";
 
 /// Sentences for the report. Each row has the table that it is about, a letter and the sentence: `r`
 /// is a refusal, `c` an obstacle to the cutover, `a` something to set aside, and `n` a note.
@@ -288,19 +310,18 @@ pub(super) const FINDINGS: &str = "
     UNION ALL
     SELECT NULL, 'n', 'large objects are not carried' WHERE EXISTS (SELECT FROM pg_largeobject_metadata)
     UNION ALL
-    SELECT NULL, 'n', 'roles and their privileges are not carried: all belongs to the owner of the data cluster'
-    WHERE EXISTS (SELECT FROM relations WHERE relacl IS NOT NULL)
+    SELECT DISTINCT root, 'r', format('table %s: it is partitioned by ranges of text in the locale %s of the C library, whose order pyql cannot reproduce, so queries would miss rows. '
+        'Partition it with COLLATE \"C\" or an ICU collation, or import the other tables with --tables.', root, locale)
+    FROM pg_partitioned_table JOIN relations c ON c.oid = partrelid JOIN pg_collation l ON l.oid = ANY (partcollation::oid[]),
+        LATERAL (SELECT CASE WHEN collprovider = 'c' THEN collcollate::text
+            WHEN collprovider = 'd' AND coalesce(to_jsonb(d) ->> 'datlocprovider', 'c') = 'c' THEN datcollate::text END
+            FROM pg_database d WHERE datname = current_database()) AS o (locale)
+    WHERE partstrat = 'r' AND locale !~ '^(C|POSIX)([.]|$)'
     UNION ALL
     SELECT NULL, 'n', format('the collation of attribute %s of type %s is not carried', attname, flat)
     FROM relations c JOIN pg_attribute ON attrelid = c.oid JOIN pg_type t ON t.oid = atttypid
     WHERE relkind = 'c' AND attcollation <> typcollation
     ORDER BY 3";
-
-/// The foreign keys, each with the tables at its ends.
-pub(super) const REFERENCES: &str = "
-    SELECT c.root, p.root, format('constraint %s of table %s', conname, conrelid::regclass)
-    FROM pg_constraint LEFT JOIN relations c ON c.oid = conrelid LEFT JOIN relations p ON p.oid = confrelid
-    WHERE contype = 'f' AND conparentid = 0";
 
 /// The tables whose writes fire triggers, foreign keys or rules.
 pub(super) const WITH_TRIGGERS: &str = "

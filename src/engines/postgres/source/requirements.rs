@@ -30,16 +30,6 @@ pub(super) async fn check(
         list.extend(chosen.has(&table).then_some(text));
     }
     let is_imported = |table: &str| !table.is_empty() && chosen.has(table);
-    for [child, parent, object] in connection
-        .texts(&format!("{COMMON}{}", queries::REFERENCES))
-        .await?
-    {
-        if is_imported(&child) != is_imported(&parent) {
-            report.cutover_obstacles.push(format!(
-                "{object}: only one of its two tables is imported. Import both, or drop it."
-            ));
-        }
-    }
     for [child, parent] in connection
         .texts(&format!("{COMMON}{}", queries::INHERITANCE))
         .await?

@@ -3,15 +3,18 @@
 //! Each is planned against the schema so far. Those that fail are tried again after the others, so
 //! that no engine has to know what depends on what.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
-use pyql_catalog::collation;
 use pyql_catalog::schema::Schema;
+use pyql_catalog::{Catalog, collation};
+use pyql_introspection::access::Access;
 use pyql_introspection::definitions::{Definition, Definitions, ImportedTable, Report};
 use pyql_plan::Planner;
+use pyql_types::id::UserId;
 
-use super::planning::applied;
+use super::planning::{applied, applied_in, catalog_of_roles, definition_context};
 
 /// Definitions that are being put together.
 pub struct Draft {
@@ -22,6 +25,8 @@ pub struct Draft {
     /// The definitions that have failed so far.
     waiting: Vec<(Definition, Error)>,
     is_after_rows: bool,
+    /// The roles that policies can name.
+    roles: Arc<Catalog>,
 }
 
 /// A finished [`Draft`].
@@ -30,6 +35,16 @@ pub struct Examination {
     pub definitions: Definitions,
     /// The schema that the definitions give.
     pub schema: Arc<Schema>,
+    /// What the bodies of routines can name; `None` if the import has written all bodies itself.
+    pub names: Option<SourceNames>,
+}
+
+/// The names that a source knows. A body that uses another name fails in the source too.
+pub struct SourceNames {
+    /// The unqualified names of all schemas, relations, columns and routines.
+    pub objects: BTreeSet<String>,
+    /// The schemas in which a session looks up names at first.
+    pub search_path: Vec<String>,
 }
 
 impl Draft {
@@ -41,6 +56,7 @@ impl Draft {
             found: Definitions::default(),
             waiting: Vec::new(),
             is_after_rows: false,
+            roles: Arc::default(),
         }
     }
 
@@ -52,6 +68,13 @@ impl Draft {
             .locale
             .clone_from(&draft.found.locale);
         draft
+    }
+
+    /// Adds the roles, owners and grants. Later policies can name these roles.
+    pub fn set_access(&mut self, access: Access) {
+        let ids = (1..).map(|it| UserId(uuid::Uuid::from_u128(it)));
+        self.roles = catalog_of_roles(access.roles.iter().map(|it| it.name.clone()).zip(ids));
+        self.found.access = Some(access);
     }
 
     /// The schema that the accepted definitions give.
@@ -99,7 +122,9 @@ impl Draft {
     }
 
     fn add(&mut self, definition: &Definition) -> Result<()> {
-        self.schema = applied(&self.schema, &definition.create, self.planner)?;
+        let mut context = definition_context(&self.schema);
+        context.catalog = self.roles.clone();
+        self.schema = applied_in(&context, &definition.create, self.planner)?;
         let list = if self.is_after_rows {
             &mut self.found.after_rows
         } else {
@@ -114,8 +139,8 @@ impl Draft {
         self.is_after_rows = true;
     }
 
-    /// The definitions that have failed come last, since some may succeed in a data cluster with other
-    /// users.
+    /// The definitions that have failed come last, since some may succeed on a node, which has the
+    /// system relations.
     pub fn finish(mut self) -> Examination {
         for (it, error) in self.waiting {
             self.found
@@ -123,7 +148,9 @@ impl Draft {
                 .leave_out(&it.object, it.importance, error.message(), it.text());
             self.found.after_rows.push(it);
         }
+        self.found.is_complete = true;
         Examination {
+            names: None,
             definitions: self.found,
             schema: self.schema,
         }

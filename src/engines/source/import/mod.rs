@@ -12,8 +12,8 @@ use pyql_introspection::{Column, Existing, MAX_NAME_BYTES, Table};
 use pyql_plan::Planner;
 use pyql_types::name::{joined, public};
 
-pub use self::draft::{Draft, Examination};
-pub use self::planning::{applied, definition_context, plan, plan_definition};
+pub use self::draft::{Draft, Examination, SourceNames};
+pub use self::planning::{applied, catalog_of_roles, definition_context, plan, plan_definition};
 
 /// Returns the definitions that create these tables, views and triggers in a data cluster.
 pub fn examine(found: &Existing, dialect: Dialect, planner: Planner) -> Examination {
@@ -34,9 +34,7 @@ pub fn examine(found: &Existing, dialect: Dialect, planner: Planner) -> Examinat
     let comments = found.comments.iter().map(|it| {
         let set = |text: &str| format!("COMMENT ON {} IS {text}", it.object);
         let object = format!("comment on {}", it.object);
-        Definition::new(object, set(&quote_literal(&it.text)), set("NULL"))
-            .property()
-            .with(Importance::Auxiliary)
+        Definition::new(object, set(&quote_literal(&it.text)), set("NULL")).property()
     });
     draft.offer(comments);
     add_views_and_triggers(found, dialect, &mut draft);

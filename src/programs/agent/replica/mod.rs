@@ -122,7 +122,8 @@ impl AgentReplica {
             uuid,
             options.retained_bytes_max,
             runtime,
-        );
+        )
+        .with_review(crate::review);
         let is_replica =
             replica.map_err(storage)?.is_some() || source.claim().await.map_err(storage)?.is_some();
         Ok(Arc::new(AgentReplica {

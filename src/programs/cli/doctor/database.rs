@@ -81,7 +81,8 @@ pub(crate) async fn forecast(
     runtime: &Runtime,
 ) -> std::result::Result<(Examination, Report), StorageError> {
     let mut connection = database.source().connect(runtime).await?;
-    let examined = connection.examine(scope, pyql_planner::plan).await?;
+    let mut examined = connection.examine(scope, pyql_planner::plan).await?;
+    pyql_agent::review(&mut examined);
     let mut report = examined.definitions.forecast();
     report
         .refusals

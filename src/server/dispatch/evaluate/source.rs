@@ -60,7 +60,9 @@ impl WriteExecutor<'_> {
             transaction.cluster.entry()?,
         );
         let user = transaction.user().and_then(|it| catalog.users.get(&it));
-        if !statement.changes.is_empty() && !user.is_some_and(|it| entry.is_administered_by(it)) {
+        // A refresh defines nothing.
+        let defines = !statement.changes.is_empty() && statement.emptied.is_none();
+        if defines && !user.is_some_and(|it| entry.is_administered_by(it)) {
             self.schema.check_open()?;
             let message =
                 "only the owner of the database can change its schema while it has a source";

@@ -32,6 +32,18 @@ pub fn checked_default(name: &str, value: &str) -> Result<DefaultChange> {
     Ok(DefaultChange::Set(name, value.to_owned()))
 }
 
+/// Checks a default that comes from a source, and returns the usual spelling of its name. Fails for the
+/// settings that need a privilege, and for pyql's own settings.
+pub fn carried_default(name: &str, value: &str) -> Result<String> {
+    let name = usual_name(name);
+    if name.starts_with("pyql.")
+        || [LOG_STATEMENT, "session_replication_role"].contains(&name.as_str())
+    {
+        return Err(Error::unsupported(format!("importing the setting {name}")));
+    }
+    checked_default(&name, value).map(|_| name)
+}
+
 fn usual_name(name: &str) -> String {
     find(name).map_or(name.to_ascii_lowercase(), |it| it.name.to_owned())
 }

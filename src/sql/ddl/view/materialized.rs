@@ -2,6 +2,7 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_binder::Binder;
+use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{View, ViewKind};
 use pyql_expression::function::names;
 use pyql_parser::syntax::{CreateTableAs, Path};
@@ -73,12 +74,19 @@ impl DdlPlanner<'_> {
         }
         self.emptied = Some(view.id);
         binder.unchecked_table(path)?;
-        self.put_view(View {
-            kind: ViewKind::Materialized {
-                is_populated: with_data,
-            },
+        let kind = ViewKind::Materialized {
+            is_populated: with_data,
+        };
+        let view = View {
+            kind,
             ..View::clone(view)
-        })?;
+        };
+        if self.schema.source.is_some() {
+            // A source cannot take rows for its view. It refreshes the view when it sees this change.
+            self.change(SchemaChange::PutView(Box::new(view)))?;
+        } else {
+            self.put_view(view)?;
+        }
         Ok("REFRESH MATERIALIZED VIEW")
     }
 

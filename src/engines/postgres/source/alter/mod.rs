@@ -21,7 +21,7 @@ use pyql_types::name::{joined, quote};
 use pyql_types::ty::Shape;
 
 use crate::named_objects::{self, designation};
-use crate::{objects, release, release_types};
+use crate::{objects, release, release_types, release_views};
 
 /// The words of the statement that adds a label to an enum type.
 pub(super) const ADD_LABEL: &str = "ADD VALUE IF NOT EXISTS";
@@ -232,12 +232,12 @@ fn view(view: &View, step: SchemaStep<'_>, context: &Context) -> Translation<Vec
         } else {
             "WITH NO DATA"
         };
-        return Ok(match old {
-            None => vec![format!(
-                "CREATE MATERIALIZED VIEW {name} ({columns}) AS {query} {data}"
-            )],
-            Some(_) => vec![format!("REFRESH MATERIALIZED VIEW {name} {data}")],
-        });
+        let statement = match old {
+            None => format!("CREATE MATERIALIZED VIEW {name} ({columns}) AS {query} {data}"),
+            Some(_) if view.is_populated() => refresh(&name),
+            Some(_) => format!("REFRESH MATERIALIZED VIEW {name} {data}"),
+        };
+        return Ok(vec![release_views::in_usual_zone(&statement)]);
     }
     let mut statements = Vec::new();
     if let Some((_, old)) = old {
@@ -276,6 +276,20 @@ fn view(view: &View, step: SchemaStep<'_>, context: &Context) -> Translation<Vec
         "CREATE OR REPLACE VIEW {name} ({columns}) {options} AS {query}"
     ));
     Ok(statements)
+}
+
+/// Refreshes a materialized view without blocking its readers, if it has a unique index for that.
+fn refresh(name: &str) -> String {
+    let block = format!(
+        "BEGIN REFRESH MATERIALIZED VIEW CONCURRENTLY {name}; \
+         EXCEPTION WHEN object_not_in_prerequisite_state OR feature_not_supported OR syntax_error_or_access_rule_violation \
+         THEN REFRESH MATERIALIZED VIEW {name}; END"
+    );
+    // The functions in the query may rely on the usual search path.
+    format!(
+        "SET LOCAL search_path TO DEFAULT; DO {}",
+        quote_literal(&block)
+    )
 }
 
 fn user_type(new: &UserType, before: &Schema, context: &Context) -> Translation<Vec<String>> {

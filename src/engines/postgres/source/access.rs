@@ -1,0 +1,235 @@
+//! Reads the roles, owners and grants of a source. No password is read.
+
+use pyql_catalog::privilege::{Kind, Privileges};
+use pyql_db_server::connection::Result;
+use pyql_introspection::access::{Access, ObjectAccess, SourceGrant, SourceRole, Target};
+use pyql_introspection::definitions::{Importance, Report};
+
+use super::connection::SourceConnection;
+use super::queries::COMMON;
+
+/// All roles. The second value says whether the database mentions the role, or a role of which it
+/// is a member.
+const ROLES: &str = "
+    WITH RECURSIVE here AS (SELECT oid FROM pg_database WHERE datname = current_database()),
+    used (id) AS (
+        SELECT refobjid FROM pg_shdepend, here WHERE refclassid = 'pg_authid'::regclass
+            AND (dbid = here.oid OR classid = 'pg_database'::regclass AND objid = here.oid)
+        UNION SELECT setrole FROM pg_db_role_setting, here WHERE setdatabase = here.oid
+        UNION SELECT relowner FROM pg_class WHERE oid >= 16384
+        UNION SELECT oid FROM pg_roles WHERE rolname = session_user
+        UNION SELECT roleid FROM pg_auth_members WHERE pg_get_userbyid(member) = session_user AND roleid >= 16384
+        UNION SELECT member FROM pg_auth_members JOIN used ON id = roleid)
+    SELECT rolname, oid IN (TABLE used), rolsuper, pg_has_role(session_user, oid, 'MEMBER'), rolcanlogin, rolinherit, rolconnlimit,
+        CASE WHEN rolvaliduntil < '9999-01-01' THEN ((extract(epoch FROM greatest(rolvaliduntil, 'epoch')) - 946684800) * 1000000)::int8 END,
+        concat_ws(' ', CASE WHEN rolbypassrls THEN 'BYPASSRLS' END, CASE WHEN rolcreatedb THEN 'CREATEDB' END,
+            CASE WHEN rolcreaterole THEN 'CREATEROLE' END, CASE WHEN rolreplication AND rolname <> session_user THEN 'REPLICATION' END),
+        (SELECT string_agg(word, ' ') FROM unnest(ARRAY['CONNECT', 'CREATE']) AS word WHERE has_database_privilege(oid, current_database(), word))
+    FROM pg_roles WHERE rolname !~ '^pg_' ORDER BY rolname <> session_user, rolname";
+
+/// The last value is false for the options of version 16, which pyql's memberships do not have.
+const MEMBERSHIPS: &str = "
+    SELECT rolname, pg_get_userbyid(roleid), bool_or(admin_option),
+        coalesce(bool_or((j ->> 'set_option')::bool) AND bool_or((j ->> 'inherit_option')::bool) = rolinherit, true)
+    FROM pg_auth_members m JOIN pg_roles r ON r.oid = member, to_jsonb(m) AS j GROUP BY rolname, rolinherit, roleid ORDER BY 1, 2";
+
+/// A row for each grant, or one row for an object without grants.
+const GRANTS: &str = ",
+    names (id, role) AS (
+        SELECT r.oid, CASE rolname WHEN 'pg_database_owner' THEN pg_get_userbyid(datdba) ELSE rolname END
+        FROM pg_roles r, pg_database WHERE datname = current_database()),
+    others (class, id, space, word, owner, list) AS (
+        SELECT tableoid, oid, oid, 'SCHEMA', nspowner, nspacl FROM pg_namespace
+        UNION ALL SELECT tableoid, oid, pronamespace, 'ROUTINE', proowner, proacl FROM pg_proc
+        UNION ALL SELECT tableoid, oid, typnamespace, 'TYPE', typowner, NULL FROM pg_type
+            WHERE typtype IN ('e', 'd', 'r') OR typrelid IN (SELECT oid FROM named WHERE relkind = 'c')
+        UNION ALL SELECT tableoid, oid, collnamespace, 'COLLATION', collowner, NULL FROM pg_collation
+        UNION ALL SELECT tableoid, oid, dictnamespace, 'TEXT SEARCH DICTIONARY', dictowner, NULL FROM pg_ts_dict
+        UNION ALL SELECT tableoid, oid, cfgnamespace, 'TEXT SEARCH CONFIGURATION', cfgowner, NULL FROM pg_ts_config
+        UNION ALL SELECT tableoid, oid, stxnamespace, 'STATISTICS', stxowner, NULL FROM pg_statistic_ext),
+    objects (kind, space, name, owner, list, relation) AS (
+        SELECT 'relation', nspname::text, relname::text, relowner, relacl, oid FROM named WHERE relkind IN ('r', 'p', 'v', 'm', 'S')
+        UNION ALL SELECT 'other', '', word || ' ' || (pg_identify_object(class, id, 0)).identity, owner, list, 0
+            FROM others WHERE space IN (SELECT oid FROM spaces) AND (class, id) NOT IN (TABLE members)
+        UNION ALL SELECT defaclobjtype::text, nspname, '', defaclrole, defaclacl, 0
+            FROM pg_default_acl LEFT JOIN pg_namespace n ON n.oid = defaclnamespace)
+    SELECT kind, space, name, o.role, list IS NULL, part, e.role, r.role, words, is_grantable
+    FROM objects LEFT JOIN LATERAL (
+        SELECT part, grantee, grantor, is_grantable, string_agg(privilege_type, ' ') AS words, min(ordinality) AS place
+        FROM (SELECT NULL, list UNION ALL SELECT attname::text, attacl FROM pg_attribute WHERE attrelid = relation AND NOT attisdropped) AS l (part, items),
+            aclexplode(CASE WHEN cardinality(items) > 0 THEN items END) WITH ORDINALITY
+        GROUP BY 1, 2, 3, 4) AS g ON true
+    JOIN names o ON o.id = owner LEFT JOIN names e ON e.id = grantee LEFT JOIN names r ON r.id = grantor
+    WHERE grantee IS NULL OR grantee = 0 OR e.id IS NOT NULL
+    ORDER BY 1, 2, 3, 4, part, place";
+
+/// The maximum number of roles that one note lists.
+const LISTED_MAX: usize = 50;
+
+pub(super) async fn read(connection: &mut SourceConnection, report: &mut Report) -> Result<Access> {
+    let mut access = Access {
+        login: connection.list("SELECT session_user").await?.concat(),
+        roles: roles(connection.texts(ROLES).await?, report),
+        objects: Vec::new(),
+    };
+    for [member, name, option, is_plain] in connection.texts(MEMBERSHIPS).await? {
+        let is_carried = access
+            .roles
+            .iter()
+            .any(|it| it.name == name && !it.is_superuser);
+        let mut roles = access.roles.iter_mut();
+        let Some(role) = roles.find(|it| it.name == member && !it.is_superuser) else {
+            continue;
+        };
+        let reason = if !is_carried {
+            "that role is predefined, a superuser, or not used in this database"
+        } else if is_plain != "t" {
+            "pyql has no INHERIT or SET option for a membership"
+        } else {
+            role.member_of.insert(name, option == "t");
+            continue;
+        };
+        let object = format!("the membership of role {member} in role {name}");
+        report.leave_out(&object, Importance::Usable, reason, "");
+    }
+    for row in connection.texts(&format!("{COMMON}{GRANTS}")).await? {
+        add_grant(row, &mut access, report);
+    }
+    report.notes.dedup();
+    Ok(access)
+}
+
+fn privileges(words: &str) -> Privileges {
+    let known = words.split(' ').filter_map(Privileges::named);
+    known.fold(Privileges::NONE, |all, it| all | it)
+}
+
+fn roles(rows: Vec<[String; 10]>, report: &mut Report) -> Vec<SourceRole> {
+    let (mut roles, mut logins, mut unused) = (Vec::new(), Vec::new(), Vec::new());
+    for [
+        name,
+        is_used,
+        is_super,
+        is_held,
+        login,
+        inherits,
+        limit,
+        until,
+        withheld,
+        words,
+    ] in rows
+    {
+        match (is_super == "t", is_used == "t") {
+            (false, false) => {
+                unused.push(name);
+                continue;
+            }
+            (false, true) => {
+                logins.extend((login == "t").then(|| name.clone()));
+                report.notes.extend((!withheld.is_empty()).then(|| {
+                    format!("role {name} is limited: an import does not give it {withheld}")
+                }));
+            }
+            (true, true) => report.notes.push(format!(
+                "role {name} is altered: it is a superuser, so the owner of the pyql database takes its place"
+            )),
+            (true, false) => {}
+        }
+        roles.push(SourceRole {
+            name,
+            is_superuser: is_super == "t",
+            is_held: is_held == "t",
+            can_login: login == "t",
+            inherits: inherits == "t",
+            connection_limit: limit.parse().unwrap_or(-1),
+            valid_until: until.parse().ok(),
+            withheld: withheld.split_whitespace().map(str::to_owned).collect(),
+            on_database: privileges(&words),
+            ..SourceRole::default()
+        });
+    }
+    let notes = [
+        (
+            logins,
+            "roles that the import creates cannot log in until ALTER ROLE gives them a password",
+        ),
+        (
+            unused,
+            "roles without privileges of their own in this database are left out",
+        ),
+    ];
+    for (names, note) in notes.into_iter().filter(|it| !it.0.is_empty()) {
+        let more = if names.len() > LISTED_MAX {
+            ", and more"
+        } else {
+            ""
+        };
+        let names = names[..names.len().min(LISTED_MAX)].join(", ");
+        report.notes.push(format!("{note}: {names}{more}"));
+    }
+    roles
+}
+
+fn add_grant(row: [String; 10], access: &mut Access, report: &mut Report) {
+    let [
+        kind,
+        namespace,
+        name,
+        owner,
+        is_usual,
+        column,
+        grantee,
+        grantor,
+        words,
+        option,
+    ] = row;
+    let given = |text: String| Some(text).filter(|it| !it.is_empty());
+    let unknown = words.split_whitespace().filter(|it| {
+        grantee != owner && (Privileges::named(it).is_none() || grantee.starts_with("pg_"))
+    });
+    for word in unknown {
+        let object = format!("the grant of {word} to role {grantee}");
+        report.leave_out(
+            &object,
+            Importance::Usable,
+            "pyql lacks the privilege or the role",
+            "",
+        );
+    }
+    let kinds = [Kind::Table, Kind::Sequence, Kind::Routine, Kind::Namespace];
+    let future = kinds.into_iter().find(|it| kind.as_bytes() == [*it as u8]);
+    let is_carried = || {
+        owner == access.login
+            || access
+                .roles
+                .iter()
+                .any(|it| it.name == owner && !it.is_superuser)
+    };
+    let target = match (kind.as_str(), future) {
+        ("relation", _) => Target::Relation(namespace, name),
+        ("other", _) => Target::Other(name),
+        (_, Some(kind)) if is_carried() => Target::Future(given(namespace), kind),
+        _ => {
+            let object = format!("ALTER DEFAULT PRIVILEGES FOR ROLE {owner}");
+            let reason =
+                "the role is a superuser, or pyql has no privileges on that kind of object";
+            return report.leave_out(&object, Importance::Usable, reason, "");
+        }
+    };
+    let grant = (!words.is_empty()).then(|| SourceGrant {
+        column: given(column),
+        grantee: given(grantee),
+        grantor,
+        privileges: privileges(&words),
+        is_grantable: option == "t",
+    });
+    match access.objects.last_mut() {
+        Some(last) if last.target == target && last.owner == owner => last.grants.extend(grant),
+        _ => access.objects.push(ObjectAccess {
+            target,
+            owner,
+            is_usual: is_usual == "t",
+            grants: Vec::from_iter(grant),
+        }),
+    }
+}

@@ -1,0 +1,245 @@
+//! Gives imported objects the owners and the grants that they have in the source.
+
+use std::collections::BTreeMap;
+
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::object_privileges::{DefaultGrants, ObjectPrivileges, PrivilegeChange};
+use pyql_catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
+use pyql_catalog::schema::{Namespace, Schema};
+use pyql_catalog::source::Carried;
+use pyql_introspection::access::{Access, ObjectAccess, SourceGrant, Target};
+use pyql_introspection::definitions::Definitions;
+use pyql_source::import::catalog_of_roles;
+use pyql_types::id::{ObjectId, TableId, UserId};
+
+use super::roles::RoleIds;
+use super::version;
+use crate::failure::Result;
+use crate::work::Work;
+
+/// `owner` owns the data cluster, and gets the objects of the roles that are not carried.
+pub(super) async fn carry(
+    work: &mut Work,
+    (definitions, access): (&Definitions, &Access),
+    (roles, owner): (&RoleIds, UserId),
+    carried: &mut Carried,
+) -> Result<()> {
+    let schema = work.schema();
+    let mapping = Mapping {
+        schema: &schema,
+        access,
+        roles,
+        owner,
+    };
+    let unprotected = unprotected_tables(definitions, work);
+    let earlier = std::mem::take(&mut carried.privileges);
+    let (mut changes, mut next_id) = (Vec::new(), schema.next_object);
+    for object in &access.objects {
+        for defaults in mapping.defaults(object) {
+            let key = |it: &DefaultGrants| (it.owner, it.namespace, it.kind);
+            let known = schema
+                .default_grants
+                .iter()
+                .find(|it| key(it.1) == key(&defaults));
+            let (id, version) = (known.map_or(next_id, |it| it.0.0), version(&defaults));
+            next_id += u32::from(known.is_none());
+            carried.privileges.insert(id, version);
+            if earlier.get(&id) != Some(&version) {
+                changes.push(PrivilegeChange::Defaults(ObjectId(id), Some(defaults)));
+            }
+        }
+        let Some(oid) = find(work, &object.target) else {
+            continue;
+        };
+        let (old, mut new) = (schema.privileges_of(oid), mapping.privileges(oid, object));
+        if unprotected.contains(&oid) {
+            (new.grants, new.columns) = (None, BTreeMap::new());
+        }
+        let version = version(&(new.owner, &new.grants, &new.columns));
+        carried.privileges.insert(oid, version);
+        if let Some(kind) = schema.privilege_kind(oid) {
+            let is_local = |id: UserId| id != owner && !carried.roles.contains_key(&id);
+            keep_local_grants(old, &mut new, kind, is_local);
+        }
+        if earlier.get(&oid) != Some(&version) && new != *old {
+            changes.push(PrivilegeChange::Put(oid, Box::new(new)));
+        }
+    }
+    for id in schema.default_grants.keys() {
+        if earlier.contains_key(&id.0) && !carried.privileges.contains_key(&id.0) {
+            changes.push(PrivilegeChange::Defaults(*id, None));
+        }
+    }
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let changes = Vec::from_iter(changes.into_iter().map(SchemaChange::Privileges));
+    work.statements.change(changes).await
+}
+
+/// The tables that lack a restrictive policy. They get no grants, or roles would see too many rows.
+fn unprotected_tables(definitions: &Definitions, work: &Work) -> Vec<u32> {
+    let (schema, mut found) = (work.schema(), Vec::new());
+    for policy in definitions
+        .after_rows
+        .iter()
+        .filter(|it| it.create.starts_with("CREATE POLICY "))
+    {
+        if policy.create.contains(" AS RESTRICTIVE ") && work.statements.plan(&policy.drop).is_err()
+        {
+            let tables = schema.tables.values();
+            let meant = tables.filter(|it| {
+                policy
+                    .object
+                    .ends_with(&format!(" of table {}", it.flat_name()))
+            });
+            found.extend(meant.map(|it| it.id.0));
+        }
+    }
+    found
+}
+
+/// The oid of an object; `None` if it was not imported, which the report says already.
+fn find(work: &Work, target: &Target) -> Option<u32> {
+    let schema = work.schema();
+    let oid = match target {
+        Target::Future(..) => return None,
+        Target::Relation(namespace, name) => {
+            schema
+                .relation_named(schema.namespace_named(namespace)?, name)?
+                .oid
+        }
+        Target::Other(object) => {
+            // The planner resolves the name. Its statement is never run.
+            let roles = catalog_of_roles([("nobody".to_owned(), UserId(uuid::Uuid::max()))]);
+            let sql = format!("ALTER {object} OWNER TO nobody");
+            let planned = work.statements.plan_with(&sql, roles).ok()?;
+            planned.changes.iter().find_map(|change| match change {
+                SchemaChange::Privileges(PrivilegeChange::Put(oid, _)) => Some(*oid),
+                _ => None,
+            })?
+        }
+    };
+    (schema.has_object(oid) && !schema.is_internal(oid)).then_some(oid)
+}
+
+/// Keeps what was granted in pyql to users who do not come from the source.
+fn keep_local_grants(
+    old: &ObjectPrivileges,
+    new: &mut ObjectPrivileges,
+    kind: Kind,
+    is_local: impl Fn(UserId) -> bool,
+) {
+    let stays = |it: &&Grant| matches!(it.grantee, Role::User(id) if is_local(id));
+    for grant in old.grants.iter().flat_map(|it| &it.0).filter(stays) {
+        new.grants
+            .get_or_insert_with(|| kind.usual_grants())
+            .add(*grant);
+    }
+    for (column, grants) in &old.columns {
+        for grant in grants.0.iter().filter(stays) {
+            new.columns.entry(*column).or_default().add(*grant);
+        }
+    }
+}
+
+/// Replaces the source's names of roles and columns by ids.
+struct Mapping<'a> {
+    schema: &'a Schema,
+    access: &'a Access,
+    roles: &'a RoleIds,
+    owner: UserId,
+}
+
+impl Mapping<'_> {
+    /// The owner of an object, unless that is the owner of the data cluster.
+    fn owner_of(&self, object: &ObjectAccess) -> Option<UserId> {
+        let id = self.roles.get(&object.owner).copied();
+        id.filter(|it| *it != self.owner)
+    }
+
+    /// `None` if the grantee is not carried.
+    fn grant(&self, grant: &SourceGrant, object: &ObjectAccess, all: Privileges) -> Option<Grant> {
+        let owner = self.owner_of(object).unwrap_or(self.owner);
+        let role = |name: &String| match self.roles.get(name) {
+            id if *name == object.owner || id == Some(&owner) => Some(Role::Owner),
+            id => id.copied().map(Role::User),
+        };
+        let privileges = grant.privileges & all;
+        Some(Grant {
+            grantee: grant.grantee.as_ref().map_or(Some(Role::Public), role)?,
+            grantor: role(&grant.grantor).unwrap_or(Role::Owner),
+            privileges,
+            options: if grant.is_grantable {
+                privileges
+            } else {
+                Privileges::NONE
+            },
+        })
+    }
+
+    /// The grants on an object as a whole.
+    fn grants(&self, object: &ObjectAccess, kind: Kind) -> Grants {
+        let mut grants = Grants::default();
+        let whole = object.grants.iter().filter(|it| it.column.is_none());
+        for grant in whole.filter_map(|it| self.grant(it, object, kind.privileges())) {
+            grants.add(grant);
+        }
+        grants
+    }
+
+    fn privileges(&self, oid: u32, object: &ObjectAccess) -> ObjectPrivileges {
+        let kind = self.schema.privilege_kind(oid).filter(|_| !object.is_usual);
+        let of_public = (oid == Namespace::Public.oid()).then_some(Role::DatabaseOwner);
+        let mut found = ObjectPrivileges {
+            owner: self.owner_of(object).map(Role::User).or(of_public),
+            grants: kind.map(|it| self.grants(object, it)),
+            columns: BTreeMap::new(),
+            ..self.schema.privileges_of(oid).clone()
+        };
+        // A superuser needs no grants on its own objects, but the user who replaces it does.
+        if let (Some(grants), Some(kind)) = (&mut found.grants, kind)
+            && self
+                .access
+                .roles
+                .iter()
+                .any(|it| it.is_superuser && it.name == object.owner)
+        {
+            grants.add(Grant::by_owner(Role::Owner, kind.privileges()));
+        }
+        for grant in &object.grants {
+            if let (Some(table), Some(name)) = (self.schema.heading(TableId(oid)), &grant.column)
+                && let Some((_, column)) = table.column_named(name)
+                && let Some(grant) = self.grant(grant, object, Privileges::OF_COLUMN)
+            {
+                found.columns.entry(column.id).or_default().add(grant);
+            }
+        }
+        found
+    }
+
+    /// The source creates the objects of the data cluster's owner as the agent's role, so the default
+    /// privileges of that role apply to the owner too.
+    fn defaults(&self, object: &ObjectAccess) -> Vec<DefaultGrants> {
+        let Target::Future(name, kind) = &object.target else {
+            return Vec::new();
+        };
+        let namespace = name.as_ref().and_then(|it| self.schema.namespace_named(it));
+        if name.is_some() && namespace.is_none() {
+            return Vec::new();
+        }
+        let (own, mut found) = (self.owner_of(object).map(Role::User), Vec::new());
+        let of_owner = DefaultGrants {
+            owner: None,
+            namespace: namespace.map(|it| it.oid()),
+            kind: *kind,
+            grants: self.grants(object, *kind),
+        };
+        found.extend(own.is_some().then(|| DefaultGrants {
+            owner: own,
+            ..of_owner.clone()
+        }));
+        found.extend((object.owner == self.access.login).then_some(of_owner));
+        found
+    }
+}

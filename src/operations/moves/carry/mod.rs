@@ -1,0 +1,149 @@
+//! Carries what a source has besides its definitions and the rows of its tables.
+//!
+//! Each item is only applied when it has changed in the source; see
+//! [`Carried`](pyql_catalog::source::Carried). All steps can be repeated, because changes of the
+//! cluster's catalog do not commit together with the import.
+
+mod grants;
+mod roles;
+mod settings;
+mod views;
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use pyql_base::error::{Error, Result as ErrorResult};
+use pyql_catalog::group::Format;
+use pyql_catalog::{Catalog, Cluster, User, UserKind};
+use pyql_introspection::definitions::{Definitions, Report};
+use pyql_manager::admin::CatalogAdmin;
+use pyql_source::import::catalog_of_roles;
+use pyql_types::id::UserId;
+use sha2::{Digest, Sha256};
+
+use crate::agent::Agent;
+use crate::define;
+use crate::failure::{Failure, Result};
+use crate::work::{Site, Work};
+
+pub(crate) use self::views::recompute_views;
+
+/// Completes an import whose tables have their rows.
+pub(crate) async fn complete(
+    mut work: Work,
+    (site, agent): (&Site, &Agent),
+    definitions: &Definitions,
+    report: &mut Report,
+) -> Result<Work> {
+    let mut carried = work.source.carried.clone();
+    let importer = Importer::new(site, carried.admin)?;
+    let mut roles = roles::RoleIds::new();
+    if let Some(access) = &definitions.access {
+        let source = work.source.database;
+        roles = importer
+            .carry_roles(access, source, &mut carried, report)
+            .await?;
+    }
+    work.statements.roles = catalog_of_roles(roles.clone());
+    let before = work.schema();
+    work = define::create(work, &definitions.after_rows, report).await?;
+    if let Some(access) = &definitions.access {
+        grants::carry(
+            &mut work,
+            (definitions, access),
+            (&roles, importer.cluster.owner),
+            &mut carried,
+        )
+        .await?;
+    }
+    if definitions.is_complete {
+        importer
+            .carry_settings(definitions, &roles, &mut carried, report)
+            .await?;
+    } else {
+        let note = "settings, roles and grants are not carried, and functions are not checked: upgrade the agent";
+        report.notes.push(note.to_owned());
+    }
+    let has_copied = views::copy(&mut work, agent, definitions, &mut carried).await?;
+    let has_new = work
+        .schema()
+        .tables
+        .keys()
+        .any(|it| before.table(*it).is_none());
+    let copies_nothing = work.source.automatic.is_some_and(|it| it.copies_nothing);
+    if (has_copied || has_new || work.source.hides_all()) && !copies_nothing {
+        recompute_views(&mut work, definitions, report).await?;
+    }
+    if can_remember(site) && work.source.carried != carried {
+        work.source_mut().carried = carried;
+    }
+    Ok(work)
+}
+
+/// Whether all nodes would keep what an import remembers. Until then each import applies all items.
+pub(crate) fn can_remember(site: &Site) -> bool {
+    site.cluster.log.node.catalog().common_format() >= Format::V0_5
+}
+
+/// Changes the cluster's catalog with no more privileges than the user who has joined the source.
+struct Importer<'a> {
+    site: &'a Site,
+    admin: CatalogAdmin,
+    user: Arc<User>,
+    owner: Arc<User>,
+    cluster: Arc<Cluster>,
+}
+
+impl Importer<'_> {
+    fn new(site: &Site, admin: Option<UserId>) -> ErrorResult<Importer<'_>> {
+        let (id, catalog) = (
+            site.cluster.definition()?.id,
+            site.cluster.log.node.catalog(),
+        );
+        let gone = || Error::unavailable("the database or its owner was dropped");
+        let cluster = catalog.clusters.get(&id).ok_or_else(gone)?;
+        let owner = catalog.users.get(&cluster.owner).ok_or_else(gone)?;
+        let admin = admin.and_then(|it| catalog.users.get(&it));
+        let user = admin
+            .filter(|it| it.kind == UserKind::Admin)
+            .unwrap_or(owner);
+        let admin = CatalogAdmin::new(&site.group).on_behalf_of(vec![user.id]);
+        // The changes depend on the privileges in the catalog that the line above has read.
+        if !Arc::ptr_eq(&catalog.users, &site.cluster.log.node.catalog().users) {
+            return Err(Error::unavailable("roles have changed during the import"));
+        }
+        Ok(Importer {
+            site,
+            admin,
+            user: user.clone(),
+            owner: owner.clone(),
+            cluster: cluster.clone(),
+        })
+    }
+
+    fn catalog(&self) -> Arc<Catalog> {
+        self.site.cluster.log.node.catalog()
+    }
+}
+
+/// Returns why the catalog has refused a change, or fails if another attempt could succeed.
+fn refusal(changed: ErrorResult<()>) -> Result<Option<String>> {
+    match changed.map_err(Failure::from) {
+        Err(failure) if failure.is_lasting() => Ok(Some(failure.reason())),
+        other => other.map(|()| None),
+    }
+}
+
+/// A hash for which a source cannot choose a text that gives a certain value.
+fn hash(text: &str) -> u128 {
+    let digest = Sha256::digest(text.as_bytes());
+    digest
+        .iter()
+        .take(16)
+        .fold(0, |all, it| (all << 8) | u128::from(*it))
+}
+
+/// A number that changes when an item does.
+fn version(item: &dyn Debug) -> u64 {
+    hash(&format!("{item:?}")) as u64
+}

@@ -1,0 +1,299 @@
+//! Creates the roles of a source, and gives them their memberships and their access to the database.
+//!
+//! Anybody can run a source, so nothing in it may give a privilege outside its data cluster:
+//! - A role is recognised by an id that is derived from the source, never by its name. So it cannot
+//!   merge with a user who exists.
+//! - It has no password, and none of SUPERUSER, BYPASSRLS, CREATEDB and CREATEROLE.
+//! - Only such roles get members. A role is left alone once an admin has given it more.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pyql_base::error::{Error, Result as ErrorResult, SqlState};
+use pyql_catalog::actor::memberships;
+use pyql_catalog::privilege::Privileges;
+use pyql_catalog::role::{Granted, RoleChange, RoleOptions};
+use pyql_catalog::source::Carried;
+use pyql_catalog::{SYSTEM_CLUSTER, UserKind};
+use pyql_expression::function::roles::USUAL_OWNER;
+use pyql_introspection::access::{Access, SourceRole};
+use pyql_introspection::definitions::{Importance, Report};
+use pyql_raft::command::CatalogCommand;
+use pyql_types::id::UserId;
+use uuid::Uuid;
+
+use super::{Importer, hash, refusal, version};
+use crate::failure::Result;
+
+/// The maximum number of roles that a source creates.
+const ROLES_MAX: usize = 1000;
+
+/// The bytes of a name that leave room for a number within the limit of 63.
+const STEM_BYTES_MAX: usize = 56;
+
+/// The user who stands for each role of the source that is carried.
+pub(super) type RoleIds = BTreeMap<String, UserId>;
+
+/// Roles, each with whether the member has ADMIN OPTION.
+type Memberships = BTreeMap<UserId, bool>;
+
+impl Importer<'_> {
+    pub(super) async fn carry_roles(
+        &self,
+        access: &Access,
+        source: Uuid,
+        carried: &mut Carried,
+        report: &mut Report,
+    ) -> Result<RoleIds> {
+        let owner = self.owner.id;
+        let ids = self.create_roles(access, source, carried, report).await?;
+        let own = |name: &String| ids.get(name).copied().filter(|it| *it != owner);
+        // A role that the source no longer has loses its access.
+        let gone = SourceRole {
+            connection_limit: -1,
+            ..SourceRole::default()
+        };
+        let mut wanted = BTreeMap::from_iter(
+            carried
+                .roles
+                .keys()
+                .map(|id| (*id, (&gone, Memberships::new()))),
+        );
+        let owners = BTreeSet::from_iter(access.objects.iter().map(|it| &it.owner));
+        let mut of_owner = Memberships::new();
+        for (id, role) in access
+            .roles
+            .iter()
+            .filter_map(|it| Some((own(&it.name)?, it)))
+        {
+            let mut member_of = Memberships::new();
+            for (name, option) in &role.member_of {
+                if let Some(id) = own(name) {
+                    member_of.insert(id, *option);
+                } else {
+                    let object = format!("the membership of role {} in role {name}", role.name);
+                    let reason = "an import only gives members to roles that it has created";
+                    report.leave_out(&object, Importance::Usable, reason, "");
+                }
+            }
+            wanted.insert(id, (role, member_of));
+            // The owner can use what the agent's role could use.
+            let is_needed = [&role.name, &self.owner.name].contains(&&access.login);
+            if role.is_held && (is_needed || owners.contains(&role.name)) {
+                of_owner.insert(id, false);
+            }
+        }
+        for (id, (role, member_of)) in &wanted {
+            let version = version(&(role.attributes(), role.on_database, member_of));
+            if carried.roles.get(id) == Some(&version) {
+                continue;
+            }
+            if let Some(reason) = refusal(self.update_role(*id, role, member_of, carried).await)? {
+                report.leave_out("a change of roles", Importance::Rule, &reason, "");
+            } else {
+                carried.roles.insert(*id, version);
+            }
+        }
+        of_owner.retain(|id, _| !self.owner.options.member_of.contains_key(id));
+        if let Some(reason) = refusal(self.grant(owner, &of_owner, carried).await)? {
+            report.leave_out(
+                "a membership of the database's owner",
+                Importance::Usable,
+                &reason,
+                "",
+            );
+        }
+        Ok(ids)
+    }
+
+    async fn create_roles(
+        &self,
+        access: &Access,
+        source: Uuid,
+        carried: &mut Carried,
+        report: &mut Report,
+    ) -> Result<RoleIds> {
+        let (owner, mut ids) = (&self.owner, RoleIds::new());
+        let catalog = self.catalog();
+        carried.roles.retain(|id, _| catalog.users.contains_key(id));
+        for role in &access.roles {
+            let (name, is_login) = (&role.name, role.name == access.login);
+            if role.is_superuser || is_login && *name == owner.name {
+                ids.insert(name.clone(), owner.id);
+                continue;
+            }
+            let id = UserId(Uuid::from_u128(hash(&format!(
+                "{} {source} {name}",
+                self.cluster.id.0
+            ))));
+            if !catalog.users.contains_key(&id)
+                && let Some(reason) = refusal(self.create_role(id, role, access, carried).await)?
+            {
+                let reason = format!(
+                    "{reason}. Its objects belong to {}, and its grants are left out",
+                    owner.name
+                );
+                report.leave_out(&format!("role {name}"), Importance::Usable, &reason, "");
+                ids.extend(is_login.then(|| (name.clone(), owner.id)));
+                continue;
+            }
+            if let Some(user) = self.catalog().users.get(&id).filter(|it| it.name != *name) {
+                report.notes.push(format!(
+                    "role {name} is altered: its name was taken, so it is named {}",
+                    user.name
+                ));
+            }
+            carried.roles.entry(id).or_default();
+            ids.insert(name.clone(), id);
+        }
+        Ok(ids)
+    }
+
+    async fn create_role(
+        &self,
+        id: UserId,
+        role: &SourceRole,
+        access: &Access,
+        carried: &Carried,
+    ) -> ErrorResult<()> {
+        if !self.user.creates_roles() {
+            let message = format!("user {} needs CREATEROLE to create it", self.user.name);
+            return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+        }
+        if carried.roles.len() >= ROLES_MAX {
+            let message = format!("an import creates at most {ROLES_MAX} roles");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        let options = RoleOptions {
+            no_createdb: true,
+            creator: (self.owner.kind != UserKind::Admin).then_some(self.owner.id),
+            ..RoleOptions::default().with(role.attributes())
+        };
+        let name = self.free_name(&role.name, access);
+        let command =
+            self.admin
+                .role_creation(id, (name.as_str(), None), UserKind::User, None, options)?;
+        self.admin.change(command).await
+    }
+
+    /// The name itself if it is free, and otherwise a name that ends with that of the data cluster.
+    fn free_name(&self, name: &str, access: &Access) -> String {
+        let catalog = self.catalog();
+        let is_taken = |other: &str| {
+            catalog.user_named(other).is_some()
+                || [USUAL_OWNER, SYSTEM_CLUSTER].contains(&other)
+                || other != name && access.roles.iter().any(|it| it.name == other)
+        };
+        let stem = format!("{name}_{}", self.cluster.name);
+        let stem = &stem[..stem.floor_char_boundary(STEM_BYTES_MAX)];
+        let numbered = (2..u32::MAX).map(|it| format!("{stem}_{it}"));
+        let mut names = [name.to_owned(), stem.to_owned()]
+            .into_iter()
+            .chain(numbered);
+        names.find(|it| !is_taken(it)).unwrap_or_default()
+    }
+
+    /// Privileges are taken away first, so that no failure leaves the role with more than it should have.
+    async fn update_role(
+        &self,
+        id: UserId,
+        role: &SourceRole,
+        member_of: &Memberships,
+        carried: &Carried,
+    ) -> ErrorResult<()> {
+        let catalog = self.catalog();
+        let Some(options) = catalog.users.get(&id).map(|it| &it.options) else {
+            return Ok(());
+        };
+        let has = self.cluster.granted.get(&id).copied().unwrap_or_default();
+        let wants = role.on_database & Privileges::OF_DATABASE;
+        for (privileges, is_revoke) in [(has - wants, true), (wants - has, false)] {
+            if !privileges.is_empty() {
+                self.change(
+                    Granted::OnCluster(self.cluster.id, privileges),
+                    id,
+                    is_revoke,
+                )
+                .await?;
+            }
+        }
+        for (other, option) in &options.member_of {
+            if carried.roles.contains_key(other) && member_of.get(other) != Some(option) {
+                self.check_managed(*other, carried)?;
+                self.change(Granted::Roles(vec![*other], false), id, true)
+                    .await?;
+            }
+        }
+        let mut attributes = role.attributes();
+        attributes.valid_until = role.valid_until.or(options.valid_until.and(Some(i64::MAX)));
+        if options.clone().with(attributes) != *options {
+            self.check_managed(id, carried)?;
+            let command = CatalogCommand::AlterUser {
+                id,
+                verifier: None,
+                without_password: false,
+                kind: None,
+                attributes,
+            };
+            self.admin.change(command).await?;
+        }
+        let mut missing = member_of.clone();
+        missing.retain(|other, option| options.member_of.get(other) != Some(&*option));
+        self.grant(id, &missing, carried).await
+    }
+
+    async fn grant(
+        &self,
+        member: UserId,
+        roles: &Memberships,
+        carried: &Carried,
+    ) -> ErrorResult<()> {
+        for (role, option) in roles {
+            self.check_managed(*role, carried)?;
+            self.change(Granted::Roles(vec![*role], *option), member, false)
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn change(&self, granted: Granted, grantee: UserId, is_revoke: bool) -> ErrorResult<()> {
+        let grantees = vec![grantee];
+        let change = RoleChange {
+            granted,
+            grantees,
+            is_revoke,
+        };
+        self.admin.change(CatalogCommand::Roles(change)).await
+    }
+
+    /// Fails unless the user manages a role, and the role has no privilege outside the data cluster.
+    pub(super) fn check_managed(&self, id: UserId, carried: &Carried) -> ErrorResult<()> {
+        let catalog = self.catalog();
+        let is_confined = |id: &UserId| {
+            let mut others = catalog
+                .clusters
+                .values()
+                .filter(|it| it.id != self.cluster.id);
+            carried.roles.contains_key(id)
+                && !others.any(|it| it.admits(*id) || it.granted.contains_key(id))
+                && catalog.users.get(id).is_some_and(|it| {
+                    !it.creates_roles()
+                        && it.options.no_createdb
+                        && !it.options.bypasses_row_security
+                })
+        };
+        let role = catalog.users.get(&id);
+        if role.is_some_and(|it| self.user.manages(it, &catalog.users))
+            && memberships(&catalog.users, id, false)
+                .iter()
+                .all(is_confined)
+        {
+            return Ok(());
+        }
+        let message = format!(
+            "role {} has privileges that do not come from the source, or user {} does not manage it. Make the change in pyql",
+            role.map_or("", |it| &it.name),
+            self.user.name
+        );
+        Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message))
+    }
+}

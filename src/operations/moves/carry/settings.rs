@@ -1,0 +1,115 @@
+//! Makes the sessions of a data cluster start with the settings that they had in the source.
+//!
+//! The settings of a role only apply in this data cluster, as with `ALTER ROLE … IN DATABASE`.
+
+use std::collections::BTreeMap;
+
+use pyql_base::error::Result as ErrorResult;
+use pyql_catalog::defaults::{DefaultChange, DefaultScope};
+use pyql_catalog::source::Carried;
+use pyql_introspection::access::Setting;
+use pyql_introspection::definitions::{Definitions, Importance, Report};
+use pyql_raft::command::CatalogCommand;
+use pyql_types::id::UserId;
+
+use super::roles::RoleIds;
+use super::{Importer, refusal, version};
+use crate::failure::Result;
+
+impl Importer<'_> {
+    pub(super) async fn carry_settings(
+        &self,
+        definitions: &Definitions,
+        roles: &RoleIds,
+        carried: &mut Carried,
+        report: &mut Report,
+    ) -> Result<()> {
+        let wanted = self.wanted_settings(definitions, roles, report);
+        let earlier = std::mem::take(&mut carried.settings);
+        for (user, name, version) in &earlier {
+            if !wanted.contains_key(&(*user, name.clone()))
+                && let Some(reason) = refusal(self.set(*user, name, None, carried).await)?
+            {
+                report.leave_out(
+                    &format!("the removal of setting {name}"),
+                    Importance::Rule,
+                    &reason,
+                    "",
+                );
+                carried.settings.push((*user, name.clone(), *version));
+            }
+        }
+        for ((user, name), setting) in wanted {
+            let item = (user, name, version(&setting.value));
+            if !earlier.contains(&item)
+                && let Some(reason) =
+                    refusal(self.set(user, &item.1, Some(&setting.value), carried).await)?
+            {
+                report.leave_out_setting(setting, &reason);
+                continue;
+            }
+            carried.settings.push(item);
+        }
+        Ok(())
+    }
+
+    /// The settings by their user and their usual name. The owner gets those of the agent's role.
+    fn wanted_settings<'a>(
+        &self,
+        definitions: &'a Definitions,
+        roles: &RoleIds,
+        report: &mut Report,
+    ) -> BTreeMap<(Option<UserId>, String), &'a Setting> {
+        let (owner, mut wanted) = (self.owner.id, BTreeMap::new());
+        let login = definitions.access.as_ref().map(|it| &it.login);
+        for setting in &definitions.settings {
+            let users = setting.role.as_ref().map_or(vec![None], |role| {
+                let own = roles.get(role).copied().filter(|it| *it != owner);
+                let users = own
+                    .into_iter()
+                    .chain((Some(role) == login).then_some(owner));
+                users.map(Some).collect()
+            });
+            if users.is_empty() {
+                report.leave_out(
+                    &setting.object(),
+                    Importance::Usable,
+                    "pyql does not have that role",
+                    "",
+                );
+            }
+            match pyql_session::carried_default(&setting.name, &setting.value) {
+                Ok(name) => {
+                    wanted.extend(users.into_iter().map(|it| ((it, name.clone()), setting)))
+                }
+                Err(error) => report.leave_out_setting(setting, error.message()),
+            }
+        }
+        wanted
+    }
+
+    async fn set(
+        &self,
+        user: Option<UserId>,
+        name: &str,
+        value: Option<&String>,
+        carried: &Carried,
+    ) -> ErrorResult<()> {
+        let (cluster, catalog) = (Some(self.cluster.id), self.catalog());
+        let scope = DefaultScope { cluster, user };
+        let current = catalog.defaults_of(scope).iter().find(|it| it.0 == name);
+        if current.map(|it| &it.1) == value {
+            return Ok(());
+        }
+        if let Some(role) = user.filter(|it| *it != self.owner.id) {
+            self.check_managed(role, carried)?;
+        }
+        let change = match value {
+            Some(value) => DefaultChange::Set(name.to_owned(), value.clone()),
+            None => DefaultChange::Reset(name.to_owned()),
+        };
+        self.admin
+            .change(CatalogCommand::Defaults(scope, change))
+            .await
+    }
+}
