@@ -221,6 +221,9 @@ pub trait Catalog: Send {
         Ok(Vec::new())
     }
 
+    /// Lists the foreign keys, at least those from other tables to the tables behind the write fence.
+    async fn foreign_keys(&mut self) -> Result<Vec<ForeignKey>>;
+
     /// Reads the position of each counter that the database has.
     async fn counters(&mut self, counters: &[Counter]) -> Result<Vec<Option<SequenceValue>>>;
 
@@ -232,6 +235,33 @@ pub trait Catalog: Send {
 
     /// Translates a schema change. The inner error names what the database cannot do.
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>>;
+}
+
+/// A foreign key as the database has it.
+pub struct ForeignKey {
+    /// The schema and the name of the referencing table.
+    pub child: [String; 2],
+    /// That table in SQL; `None` if the user may not read all its rows.
+    pub readable_as: Option<String>,
+    /// The schema and the name of the referenced table.
+    pub parent: [String; 2],
+    /// Each referencing column with the referenced column.
+    pub columns: Vec<[String; 2]>,
+}
+
+impl ForeignKey {
+    /// Combines rows that are sorted by their keys. Each has a key's id, and then the fields above
+    /// for one column.
+    pub fn from_rows(rows: &[[String; 8]]) -> Vec<ForeignKey> {
+        let pair = |row: &[String; 8], at: usize| [row[at].clone(), row[at + 1].clone()];
+        let keys = rows.chunk_by(|one, other| one[..4] == other[..4]);
+        Vec::from_iter(keys.map(|rows| ForeignKey {
+            child: pair(&rows[0], 1),
+            readable_as: Some(rows[0][3].clone()).filter(|it| !it.is_empty()),
+            parent: pair(&rows[0], 4),
+            columns: rows.iter().map(|it| pair(it, 6)).collect(),
+        }))
+    }
 }
 
 /// A translation, or the description of what has none.

@@ -16,7 +16,7 @@ use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Constraint, ConstraintKind, Existing};
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
-use pyql_source::engine::{Alteration, Catalog, Queries, SchemaStep, Translation};
+use pyql_source::engine::{Alteration, Catalog, ForeignKey, Queries, SchemaStep, Translation};
 use pyql_source::import::{Examination, examine};
 use pyql_source::layout::{Assignment, Layout, Layouts, PLAIN, StoredColumn, stores_rows};
 use pyql_source::views::VIEW_TIME_MAX;
@@ -123,6 +123,24 @@ fn check_closure(connection: &Connection, found: &Existing, report: &mut Report)
         .refusals
         .extend(crossing_triggers(&tables, &all.triggers, &[]));
     Ok(())
+}
+
+fn foreign_keys(connection: &Connection) -> rusqlite::Result<Vec<ForeignKey>> {
+    // A key can spell its parent in another case, and need not name the columns of a primary key.
+    let sql = r#"SELECT CAST(k.id AS TEXT), 'public', c.name, printf('"%w"', c.name), 'public', p.name, k."from", x.name
+        FROM sqlite_schema c CROSS JOIN pragma_foreign_key_list(c.name) k CROSS JOIN sqlite_schema p CROSS JOIN pragma_table_xinfo(p.name) x
+        WHERE c.type = 'table' AND p.type = 'table' AND p.name = k."table" COLLATE NOCASE
+            AND coalesce(x.name = k."to" COLLATE NOCASE, x.pk = k.seq + 1) ORDER BY 3, 1"#;
+    let mut statement = connection.prepare_cached(sql)?;
+    let rows = statement.query_map([], |row| {
+        let mut texts: [String; 8] = Default::default();
+        for (at, text) in texts.iter_mut().enumerate() {
+            *text = row.get(at)?;
+        }
+        Ok(texts)
+    })?;
+    let rows: Vec<_> = rows.collect::<rusqlite::Result<_>>()?;
+    Ok(ForeignKey::from_rows(&rows))
 }
 
 /// Names what the file has besides tables, indexes, views and triggers.
@@ -332,6 +350,11 @@ impl Catalog for FileConnection {
             .iter()
             .map(|[_, child]| ObjectName::flat(child))
             .collect())
+    }
+
+    async fn foreign_keys(&mut self) -> Result<Vec<ForeignKey>> {
+        self.with(|connection| foreign_keys(connection).map_err(storage_error))
+            .await
     }
 
     async fn counters(&mut self, counters: &[Counter]) -> Result<Vec<Option<SequenceValue>>> {

@@ -11,7 +11,7 @@ use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Existing, ForeignTrigger, ForeignView};
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
-use pyql_source::engine::{Alteration, Catalog, Queries, SchemaStep, Translation};
+use pyql_source::engine::{Alteration, Catalog, ForeignKey, Queries, SchemaStep, Translation};
 use pyql_source::import::{Examination, examine};
 use pyql_source::layout::{Layout, Layouts, PLAIN, stores_rows};
 use pyql_source::views::VIEW_TIME_MAX;
@@ -231,6 +231,20 @@ impl Catalog for SourceConnection {
             .iter()
             .map(|key| ObjectName::flat(&key.string(1)))
             .collect())
+    }
+
+    async fn foreign_keys(&mut self) -> Result<Vec<ForeignKey>> {
+        // To find the keys in other databases, MariaDB would open all their tables.
+        let sql = "SELECT constraint_name, 'public', table_name, table_name, 'public', referenced_table_name, column_name, \
+            referenced_column_name FROM information_schema.key_column_usage \
+            WHERE table_schema = database() AND referenced_table_schema = database() ORDER BY 3, 1";
+        let mut rows = Vec::new();
+        for record in self.records(sql).await? {
+            let mut row: [String; 8] = std::array::from_fn(|at| record.string(at));
+            row[3] = quote(&row[3]);
+            rows.push(row);
+        }
+        Ok(ForeignKey::from_rows(&rows))
     }
 
     async fn counters(&mut self, counters: &[Counter]) -> Result<Vec<Option<SequenceValue>>> {

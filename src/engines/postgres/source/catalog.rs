@@ -8,7 +8,7 @@ use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::source::message::{Counter, Scope};
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
-use pyql_source::engine::{Alteration, Catalog, Queries, SchemaStep, Translation};
+use pyql_source::engine::{Alteration, Catalog, ForeignKey, Queries, SchemaStep, Translation};
 use pyql_source::import::{Examination, SourceNames};
 use pyql_source::layout::Layouts;
 use xxhash_rust::xxh3::xxh3_64;
@@ -95,6 +95,12 @@ impl Catalog for SourceConnection {
         Ok(found
             .map(|[own, child, other, parent]| [named(own, child), named(other, parent)])
             .collect())
+    }
+
+    async fn foreign_keys(&mut self) -> Result<Vec<ForeignKey>> {
+        Ok(ForeignKey::from_rows(
+            &self.texts::<8>(super::closure::OUTSIDE_KEYS).await?,
+        ))
     }
 
     async fn counters(&mut self, counters: &[Counter]) -> Result<Vec<Option<SequenceValue>>> {

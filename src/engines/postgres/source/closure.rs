@@ -25,6 +25,19 @@ const SEQUENCES: &str = "
     ) AS uses (sequence, relation)
     JOIN named s ON s.oid = sequence AND s.relkind = 'S' JOIN relations t ON t.oid = relation AND t.root IS NOT NULL ORDER BY 1, 2";
 
+/// The columns of the foreign keys from tables without the write fence to tables with it.
+pub(super) const OUTSIDE_KEYS: &str = "
+    SELECT k.oid, cn.nspname, c.relname,
+        CASE WHEN has_schema_privilege(cn.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND NOT row_security_active(c.oid)
+            THEN format('%I.%I', cn.nspname, c.relname) END, pn.nspname, p.relname,
+        (SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND attnum = own),
+        (SELECT attname FROM pg_attribute WHERE attrelid = p.oid AND attnum = other)
+    FROM pg_constraint k JOIN pg_class c ON c.oid = conrelid JOIN pg_namespace cn ON cn.oid = c.relnamespace
+    JOIN pg_class p ON p.oid = confrelid JOIN pg_namespace pn ON pn.oid = p.relnamespace, unnest(conkey, confkey) AS u (own, other)
+    WHERE contype = 'f' AND EXISTS (SELECT FROM pg_trigger WHERE tgrelid = p.oid AND tgname = '_pyql_guard')
+        AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = '_pyql_guard')
+    ORDER BY 1";
+
 const TABLES: &str = " SELECT flat, root FROM relations WHERE root IS NOT NULL";
 
 const TRIGGERS: &str = "

@@ -12,6 +12,7 @@
 mod alter;
 mod batch;
 mod reader;
+mod referenced;
 mod repair;
 mod rows;
 mod tables;

@@ -23,8 +23,8 @@ use pyql_types::{Row, Type, Value};
 use super::alter::{Journal, SchemaEntry};
 use super::batch::{Batch, OwnTables};
 use super::tables::{Search, Tables, shapes};
-use super::{repair, rows};
-use crate::engine::Connection;
+use super::{referenced, repair, rows};
+use crate::engine::{Connection, ForeignKey};
 use crate::keyless;
 use crate::layout::is_keyless;
 use crate::ownership;
@@ -43,6 +43,8 @@ pub(super) struct Writer {
     altering: SchemaEntry,
     /// When the source's definitions are checked next.
     shapes_due: Instant,
+    /// The foreign keys of the tables that were not imported, as of the last such check.
+    outside_keys: Vec<ForeignKey>,
     own: OwnTables,
     batch: Batch,
     /// Whether a rollback leaves nothing of the open transaction.
@@ -62,6 +64,7 @@ impl Writer {
             may_repair,
             altering: SchemaEntry::default(),
             shapes_due: runtime.now(),
+            outside_keys: Vec::new(),
             batch: Batch::default(),
             can_roll_back: true,
         }
@@ -107,6 +110,7 @@ impl Writer {
         if !is_fenced {
             return Err(StorageError::tampered("a table has lost its guard"));
         }
+        self.outside_keys = referenced::outside_keys(self.connection(), &schema).await?;
         let now = self.runtime.now();
         self.shapes_due = now + SHAPE_PERIOD.max(now.since(began) * SHAPE_PAUSE_FACTOR);
         Ok(())
@@ -215,6 +219,13 @@ impl Writer {
         let is_fenced = !self.altering.has_created(table.id);
         if is_fenced {
             connection.prove_ownership(table, at_once).await?;
+        }
+        let removed = (!changes.emptied).then_some(&paired);
+        let checked = referenced::check(connection, &self.outside_keys, &layout, removed).await;
+        if checked.is_err() {
+            // The owner may drop the key or its table before the next attempt, or has done so.
+            self.shapes_due = self.runtime.now();
+            return checked;
         }
         if at_once {
             batch.flush(connection).await?;
