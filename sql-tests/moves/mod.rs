@@ -5,6 +5,7 @@
 mod altered;
 mod backups;
 mod bank;
+mod catalog;
 mod collations;
 mod dialect;
 mod direct;
