@@ -64,6 +64,27 @@ impl Connection {
     }
 }
 
+impl Config {
+    /// Whether the server refuses new sessions because it shuts down, or has not started yet.
+    #[pyql_macros::boxed_async]
+    pub async fn is_shutting_down(&self, runtime: &Runtime) -> bool {
+        let refusal = tokio_postgres::error::SqlState::CANNOT_CONNECT_NOW;
+        let opened = runtime
+            .timeout(TRANSIT_MAX, Connection::open(self, runtime))
+            .await;
+        match opened {
+            Ok(Ok(Connection { client, messages })) => {
+                // The server would log a session that ends without its last message.
+                drop(client);
+                let _ = runtime.timeout(TRANSIT_MAX, messages).await;
+                false
+            }
+            Ok(Err(error)) => error.code() == Some(&refusal),
+            Err(_) => false,
+        }
+    }
+}
+
 /// A connection that asks the server about late answers, and fails if none will come.
 pub(super) struct WatchedConnection {
     connection: Connection,

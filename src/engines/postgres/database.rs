@@ -198,6 +198,15 @@ impl Database for PostgresDatabase {
         stored_uuid(&found, "pyql.identity")
     }
 
+    async fn yield_to_shutdown(&self) -> bool {
+        let is_shutting_down = self.config.is_shutting_down(&self.runtime).await;
+        if is_shutting_down {
+            self.idle.lock().clear();
+            *self.schema.lock().await = None;
+        }
+        is_shutting_down
+    }
+
     async fn existing(&self) -> Result<Existing> {
         let mut cached = self.schema.lock().await;
         let read = async {

@@ -154,14 +154,14 @@ impl RunningAgent {
             let serving = server::serve(listener, answering, tls.clone(), limits, shutdown);
             tasks.spawn("http", serving);
             let stop = tasks.token().clone();
-            let replica = served.replica.clone();
+            let tended = served.clone();
             let clock = runtime.clone();
             tasks.spawn("tend the database", async move {
                 loop {
                     tokio::select! {
                         biased;
                         () = stop.cancelled() => return,
-                        () = clock.sleep(POLL_PERIOD) => replica.tend().await,
+                        () = clock.sleep(POLL_PERIOD) => tended.tend().await,
                     }
                 }
             });

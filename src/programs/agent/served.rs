@@ -78,6 +78,15 @@ impl ServedDatabase {
         }
     }
 
+    /// Closes what nodes have abandoned, or all connections if the server waits for them to end.
+    pub(super) async fn tend(&self) {
+        if self.database.yield_to_shutdown().await {
+            self.replica.close().await;
+        } else {
+            self.replica.tend().await;
+        }
+    }
+
     /// Fails if a path names another database.
     pub(super) fn check_name(&self, name: &str) -> Result<(), Failure> {
         if name == self.name {

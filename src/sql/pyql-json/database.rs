@@ -142,6 +142,12 @@ pub trait Database: Send + Sync {
     /// has none.
     async fn identify(&self, new: Uuid) -> Result<Uuid>;
 
+    /// Closes the idle connections if the server is shutting down and waits for them, as only
+    /// PostgreSQL does. Returns whether it is.
+    async fn yield_to_shutdown(&self) -> bool {
+        false
+    }
+
     /// Describes the tables that the database has now.
     async fn existing(&self) -> Result<Existing>;
 

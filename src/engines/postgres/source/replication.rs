@@ -227,15 +227,25 @@ impl Replication {
         }
     }
 
-    /// Lets the server forget its log before an offset, and asks it how far it has read.
-    pub(super) async fn acknowledge(&mut self, logged: u64) -> Result<()> {
-        let mut update = vec![b'r'];
-        [logged, logged, logged, 0]
-            .into_iter()
-            .for_each(|it| update.put_u64(it));
-        update.push(1);
-        self.send(|out| frontend::CopyData::new(&update[..]).map(|it| it.write(out)))
-            .await
+    /// Lets the server forget its log before `logged`, and asks it how far it has read.
+    ///
+    /// A server that shuts down waits until its client has flushed all that was sent, or has
+    /// received it if the client reports no flushed offset. So a second update reports none. That
+    /// also keeps the server from choosing pyql as a synchronous standby.
+    pub(super) async fn acknowledge(&mut self, logged: u64, received: u64) -> Result<()> {
+        let update = |flushed: u64, wants_reply: bool, out: &mut BytesMut| {
+            let mut update = vec![b'r'];
+            for field in [received, flushed, logged, 0] {
+                update.put_u64(field);
+            }
+            update.push(u8::from(wants_reply));
+            frontend::CopyData::new(&update[..]).map(|it| it.write(out))
+        };
+        self.send(|out| {
+            update(logged, false, out)?;
+            update(0, true, out)
+        })
+        .await
     }
 
     /// Runs a command, and returns the values of its last row.

@@ -20,6 +20,9 @@ const STATUS_PERIOD: Duration = Duration::from_millis(100);
 /// The time without a message after which the connection is given up.
 const SILENCE_MAX: Duration = Duration::from_secs(90);
 
+/// The interval at which a stream that is held up looks whether the server shuts down.
+const SHUTDOWN_POLL: Duration = Duration::from_secs(2);
+
 pub(super) async fn run(
     config: &Config,
     following: &Following,
@@ -44,16 +47,18 @@ pub(super) async fn run(
     replication
         .start(&slot, PUBLICATION, following.start())
         .await?;
+    let mut received = 0;
     let (mut told, mut heard) = (runtime.now(), runtime.now());
     loop {
         if runtime.now().since(told) >= STATUS_PERIOD {
             let logged = *link.logged.borrow();
-            replication.acknowledge(logged).await?;
+            replication.acknowledge(logged, received).await?;
             told = runtime.now();
         }
         let event = match runtime.timeout(STATUS_PERIOD, replication.next()).await {
             Ok(Ok(Streamed::Data(message))) => decoder.decode(message)?,
             Ok(Ok(Streamed::KeepAlive(offset))) => {
+                received = offset;
                 (!decoder.is_in_transaction).then_some(Event::Reached(offset))
             }
             Ok(Err(error)) => return Err(error.into()),
@@ -65,9 +70,23 @@ pub(super) async fn run(
             }
         };
         if let Some(event) = event {
-            link.send(event).await?;
+            tokio::select! {
+                biased;
+                sent = link.send(event) => sent?,
+                failure = shutdown(config, runtime) => return Err(failure),
+            }
         }
         heard = runtime.now();
+    }
+}
+
+/// Completes when the server shuts down. It would wait for a stream that nobody reads.
+async fn shutdown(config: &Config, runtime: &Runtime) -> SourceError {
+    loop {
+        runtime.sleep(SHUTDOWN_POLL).await;
+        if Box::pin(config.is_shutting_down(runtime)).await {
+            return SourceError::Failed("the server is shutting down".to_owned());
+        }
     }
 }
 
