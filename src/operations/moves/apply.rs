@@ -136,6 +136,7 @@ impl Applier<'_> {
                 .try_for_each(|row| check_row(&rules.table, &row.values))?;
             if let (Change::Update { .. } | Change::Delete { .. }, Some(old)) =
                 (change, change.rows().next())
+                && !lacks_key(&rules.table, old)
             {
                 wanted.entry(change.table()).or_default().push(&old.values);
             }
@@ -178,12 +179,12 @@ impl Applier<'_> {
             Change::Update {
                 old, new, cascades, ..
             } => (
-                Some(self.old_row(&rules, old.as_ref().unwrap_or(&new))?),
+                Some(self.old_row(&rules, old.as_ref().unwrap_or(&new)).await?),
                 Some(new),
                 cascades,
             ),
             Change::Delete { old, cascades, .. } => {
-                (Some(self.old_row(&rules, &old)?), None, cascades)
+                (Some(self.old_row(&rules, &old).await?), None, cascades)
             }
             Change::Truncate(table) => {
                 self.by_content
@@ -205,9 +206,15 @@ impl Applier<'_> {
         }
     }
 
-    fn old_row(&mut self, rules: &Rules, old: &PartialRow) -> Result<Row> {
+    async fn old_row(&mut self, rules: &Rules, old: &PartialRow) -> Result<Row> {
         let table = &rules.table;
-        let found = if is_keyless(table) {
+        let found = if lacks_key(table, old) {
+            let known =
+                Vec::from_iter((0..old.values.len()).filter(|it| !old.unknown.contains(it)));
+            let values = Row::from_iter(known.iter().map(|it| old.values[*it].clone()));
+            let mut rows = self.executor.rows_equal(table, &known, &values).await?;
+            rows.pop().filter(|_| rows.is_empty())
+        } else if is_keyless(table) {
             self.by_content
                 .get(&(table.id, content(table, &old.values)))
                 .and_then(|it| it.last().cloned())
@@ -360,6 +367,18 @@ impl Applier<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether a row is identified by a unique index, as with `REPLICA IDENTITY USING INDEX`, and not by
+/// the primary key or by all its values.
+fn lacks_key(table: &Table, row: &PartialRow) -> bool {
+    row.unknown.iter().any(|at| {
+        table
+            .columns
+            .get(*at)
+            .is_some_and(|it| it.generated.is_none())
+            && (is_keyless(table) || table.key_positions().contains(at))
+    })
 }
 
 /// The hash of the values that every stream has of a row.

@@ -29,6 +29,11 @@ pub(super) const IDENTITIES: &str = "identities";
 /// The number of times that the user of the slot is ended before the slot is dropped.
 const DROP_ATTEMPTS: u32 = 50;
 
+/// Whether a key is the replica identity of the table `c`. Such an identity is never changed: the
+/// column lists of the user's own publications depend on it.
+const HAS_KEY: &str = "EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indimmediate AND indisvalid \
+    AND (relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident))";
+
 /// The rest of a query for the source's tables that can be published, as `c`.
 fn publishable(schema: &Schema) -> String {
     let tables = schema
@@ -37,8 +42,8 @@ fn publishable(schema: &Schema) -> String {
         .filter(|it| stores_rows(schema, it.id));
     format!(
         "FROM unnest(ARRAY[{}]::text[]) AS name JOIN pg_class c ON c.oid = to_regclass(name), \
-         LATERAL (SELECT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate)) AS k (has_key) \
-         WHERE relpersistence = 'p' AND (has_key AND relreplident = 'd' \
+         LATERAL (SELECT {HAS_KEY}) AS k (has_key) \
+         WHERE relpersistence = 'p' AND (has_key \
              OR NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 'v'))",
         joined(tables.map(|it| text(&it.qualified())))
     )
@@ -58,10 +63,8 @@ pub(super) async fn free_slot(connection: &mut SourceConnection) -> Result<()> {
 impl Capture for SourceConnection {
     async fn capture_preparation(&mut self, schema: &Schema) -> Result<Vec<String>> {
         let sql = format!(
-            "SELECT c.oid, name, CASE relreplident WHEN 'd' THEN 'DEFAULT' WHEN 'n' THEN 'NOTHING' ELSE coalesce( \
-             (SELECT format('USING INDEX %I', relname) FROM pg_index JOIN pg_class i ON i.oid = indexrelid \
-              WHERE indrelid = c.oid AND indisreplident), 'NOTHING') END \
-             {} AND relreplident <> 'f' AND NOT (relreplident = 'd' AND has_key)",
+            "SELECT c.oid, name, CASE relreplident WHEN 'd' THEN 'DEFAULT' ELSE 'NOTHING' END \
+             {} AND relreplident <> 'f' AND NOT has_key",
             publishable(schema)
         );
         let found = self.texts::<3>(&sql).await?;
@@ -101,7 +104,7 @@ impl Capture for SourceConnection {
                 .await?;
         }
         let sql = format!(
-            "SELECT name {} AND (relreplident = 'f' OR relreplident = 'd' AND has_key) AND NOT EXISTS (SELECT FROM pg_publication_rel \
+            "SELECT name {} AND (relreplident = 'f' OR has_key) AND NOT EXISTS (SELECT FROM pg_publication_rel \
              JOIN pg_publication p ON p.oid = prpubid WHERE pubname = '{PUBLICATION}' AND prrelid = c.oid)",
             publishable(schema)
         );
@@ -132,8 +135,7 @@ impl Capture for SourceConnection {
     async fn is_capture_impaired(&mut self) -> Result<bool> {
         let sql = format!(
             "SELECT 1 FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid JOIN pg_class c ON c.oid = prrelid \
-             WHERE pubname = '{PUBLICATION}' AND relreplident <> 'f' AND NOT (relreplident = 'd' \
-             AND EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate))"
+             WHERE pubname = '{PUBLICATION}' AND relreplident <> 'f' AND NOT {HAS_KEY}"
         );
         Ok(state::number(self, &sql).await?.is_some())
     }

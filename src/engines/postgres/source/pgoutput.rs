@@ -44,6 +44,8 @@ struct Relation {
     positions: Vec<Option<usize>>,
     /// What the messages lack: generated columns, and the values of columns that were added later.
     blank: PartialRow,
+    /// The positions outside the replica identity, if that is an index other than the primary key.
+    outside_identity: Option<Vec<usize>>,
 }
 
 /// The rest of a message.
@@ -197,9 +199,11 @@ impl<'a> Decoder<'a> {
         self.check_columns(table, &names)?;
         let is_identified = identity == b'f'
             || !is_keyless(table) && table.key_positions().iter().all(|it| key.contains(it));
-        if !is_identified {
+        if !is_identified && (identity != b'i' || key.is_empty()) {
             return Err(outdated());
         }
+        let outside_identity = (!is_identified)
+            .then(|| Vec::from_iter((0..layout.columns.len()).filter(|it| !key.contains(it))));
         let mut blank = PartialRow {
             values: vec![Value::Null; layout.columns.len()],
             unknown: Vec::new(),
@@ -219,6 +223,7 @@ impl<'a> Decoder<'a> {
             layout,
             positions,
             blank,
+            outside_identity,
         }))
     }
 
@@ -254,12 +259,15 @@ impl Relation {
             (b'I', _) => Change::Insert(table, first),
             (b'D', _) => Change::Delete {
                 table,
-                old: first,
+                old: self.identifying(first),
                 cascades: false,
             },
             (_, b'N') => Change::Update {
                 table,
-                old: None,
+                old: self
+                    .outside_identity
+                    .is_some()
+                    .then(|| self.identifying(first.clone())),
                 new: first,
                 cascades: false,
             },
@@ -267,12 +275,18 @@ impl Relation {
                 input.byte()?;
                 Change::Update {
                     table,
-                    old: Some(first),
+                    old: Some(self.identifying(first)),
                     new: self.row(input)?,
                     cascades: false,
                 }
             }
         })
+    }
+
+    /// Marks the values as unknown that say nothing about the row before its change.
+    fn identifying(&self, mut row: PartialRow) -> PartialRow {
+        row.unknown.extend(self.outside_identity.iter().flatten());
+        row
     }
 
     fn row(&self, input: &mut Input) -> Result<PartialRow, SourceError> {

@@ -300,8 +300,8 @@ pub(super) const FINDINGS: &str = "
     FROM pg_subscription_rel JOIN relations t ON t.oid = srrelid
     UNION ALL
     SELECT root, 'n', format('table %s has no key that the server would send, so it has REPLICA IDENTITY FULL while it is followed', flat)
-    FROM relations c WHERE relkind = 'r' AND relpersistence = 'p' AND relreplident <> 'f' AND (relreplident <> 'd'
-        OR NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate))
+    FROM relations c WHERE relkind = 'r' AND relpersistence = 'p' AND relreplident <> 'f' AND NOT EXISTS (SELECT FROM pg_index
+        WHERE indrelid = c.oid AND indimmediate AND (relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident))
     UNION ALL
     SELECT NULL, 'n', format('foreign table %s is not carried: its rows are in another database', flat) FROM relations WHERE relkind = 'f'
     UNION ALL
