@@ -59,6 +59,16 @@ pub fn failed(error: StorageError) -> Fault {
     }
 }
 
+/// The sequences that an entry has moved, with their positions.
+pub fn moved_sequences(
+    entry: &Delivery,
+) -> &[(pyql_types::id::ObjectId, pyql_catalog::SequenceValue)] {
+    match &entry.content {
+        DeliveryContent::Batch(it) | DeliveryContent::Chunked(it, _) => &it.sequence_values,
+        DeliveryContent::Schema(it) | DeliveryContent::ChunkedSchema(it, _) => &it.sequence_values,
+    }
+}
+
 /// Converts a request to the type that the engine uses.
 pub fn batch_of(request: &Apply) -> ApplyBatch<'_> {
     ApplyBatch {

@@ -238,6 +238,9 @@ pub trait WriteConnection: Send {
         false
     }
 
+    /// Learns the positions of sequences that the next commit reaches.
+    fn note_sequences(&mut self, _moved: &[(ObjectId, pyql_catalog::SequenceValue)]) {}
+
     /// Called before the steps of a schema entry, which is alone in its transaction.
     async fn begin_steps(&mut self, _before: &Schema, _steps: &[DdlBatch<'_>]) -> Result<()> {
         Ok(())

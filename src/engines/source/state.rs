@@ -32,6 +32,8 @@ pub(crate) mod entry {
     pub(crate) const POSITION: &str = "position";
     pub(crate) const SCHEMA: &str = "schema";
     pub(crate) const SHAPES: &str = "shapes";
+    /// The positions of the sequences that no column owns, as of the applied index.
+    pub(crate) const SEQUENCES: &str = "sequences";
     /// The other replicas of the data cluster, which may have writes that the source lacks.
     pub(crate) const REPLICAS: &str = "replicas";
     /// Exists while changes are captured, and has the facts that this relies on.

@@ -199,6 +199,7 @@ impl Switch<'_> {
             entry::SCHEMA,
             entry::SHAPES,
             entry::JOURNAL,
+            entry::SEQUENCES,
         ];
         self.transaction(
             number,
@@ -284,6 +285,27 @@ impl Switch<'_> {
         Ok(run_each(self.connection, &statements, self.runtime).await?)
     }
 
+    /// Moves the counters past all numbers that the rows may have, without asking a node.
+    async fn advance_counters(&mut self, schema: &Schema) -> Result<(), SourceError> {
+        let stored = in_place::FreeSequences::load(self.connection)
+            .await?
+            .positions;
+        let (ids, counters): (Vec<_>, Vec<_>) = Counter::of(schema).unzip();
+        let found = self.connection.counters(&counters).await?;
+        let own = ownership::own_counters(self.connection, schema).await?;
+        for ((id, counter), found) in ids.iter().zip(&counters).zip(found) {
+            if let (Some(sequence), Some(wanted), Some(found)) =
+                (schema.sequences.get(id), stored.get(id), found)
+                && own.contains(&counter.sequence)
+                && Counter::is_ahead(sequence, *wanted, found)
+            {
+                let statement = (self.connection.syntax().set_counter)(counter, *wanted);
+                run_each(self.connection, &[statement], self.runtime).await?;
+            }
+        }
+        Ok(self.connection.raise_counters().await?)
+    }
+
     async fn drain(
         &mut self,
         schema: SchemaVersion,
@@ -326,7 +348,7 @@ impl Switch<'_> {
                 Counter::of(&schema).filter_map(|(id, counter)| Some((counter, *values.get(&id)?)));
             self.set_counters(&Vec::from_iter(known)).await?;
             if values.is_empty() {
-                self.connection.raise_counters().await?;
+                self.advance_counters(&schema).await?;
             }
         }
         state::put(

@@ -24,7 +24,7 @@ use pyql_db_server::connection::Server;
 use pyql_db_server::pool::ReaderPool;
 use pyql_db_server::snapshot::{IdleReader, ServerSnapshot};
 use pyql_db_server::writer::Writer;
-use pyql_endpoint::apply_batch::{FailureStreak, batch_of, failed};
+use pyql_endpoint::apply_batch::{FailureStreak, batch_of, failed, moved_sequences};
 use pyql_endpoint::message::{CallResult, EndpointRequest};
 use pyql_endpoint::{
     Apply, ApplyEndpoint, ApplyResult, CopyEndpoint, CopyFile, CopyProgress, CopySource, Fault,
@@ -385,6 +385,10 @@ impl ApplyEndpoint for ServerEndpoint {
         let writer = self.writer(state).await?;
         if writer.cluster().is_none() {
             writer.set_cluster(self.cluster).await.map_err(failed)?;
+        }
+        let reached = writer.log_position().applied;
+        for entry in request.entries.iter().filter(|it| it.index > reached) {
+            writer.note_sequences(moved_sequences(entry));
         }
         let incarnation = self.gate.incarnation();
         if request.incarnation != incarnation {

@@ -139,6 +139,14 @@ impl Writer {
         Ok(())
     }
 
+    /// See [`WriteConnection::note_sequences`].
+    pub fn note_sequences(
+        &mut self,
+        moved: &[(pyql_types::id::ObjectId, pyql_catalog::SequenceValue)],
+    ) {
+        self.session.note_sequences(moved);
+    }
+
     /// Ends the replica. Its tables stay as ordinary tables.
     pub async fn release(&mut self, sequence_values: &SequenceValues) -> Result<(), StorageError> {
         self.settle().await?;

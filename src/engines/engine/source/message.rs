@@ -410,6 +410,21 @@ impl Change {
 }
 
 impl Counter {
+    /// Whether a sequence has handed out more numbers at one position than at another.
+    pub fn is_ahead(
+        sequence: &pyql_catalog::schema::Sequence,
+        one: SequenceValue,
+        other: SequenceValue,
+    ) -> bool {
+        let rank = |it: SequenceValue| {
+            (
+                i128::from(it.last_value) * i128::from(sequence.increment.signum()),
+                it.is_called,
+            )
+        };
+        rank(one) > rank(other)
+    }
+
     /// The counters of a schema, each with the id of its sequence.
     pub fn of(schema: &Schema) -> impl Iterator<Item = (pyql_types::id::ObjectId, Counter)> {
         schema.sequences.values().filter(|it| !it.hidden).map(|it| {

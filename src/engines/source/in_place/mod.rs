@@ -15,6 +15,7 @@ mod reader;
 mod referenced;
 mod repair;
 mod rows;
+mod sequences;
 mod tables;
 mod writer;
 
@@ -32,6 +33,7 @@ use pyql_macros::boxed_async;
 use pyql_types::id::Index;
 
 pub(crate) use self::alter::accept;
+pub(crate) use self::sequences::FreeSequences;
 use self::tables::{LayoutCache, shapes};
 use crate::engine::{Connection, Engine};
 use crate::state::{self, entry};

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pyql_base::runtime::{Instant, Runtime};
-use pyql_catalog::SequenceValues;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::{SequenceValue, SequenceValues};
 use pyql_db_server::connection::{Commit, Outcomes, Result, Schemas, TableSearch, WriteConnection};
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
@@ -17,11 +17,12 @@ use pyql_engine::position::{LogPosition, OUTCOME_WINDOW, pack};
 use pyql_engine::source::message::KeylessChange;
 use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
-use pyql_types::id::{ClusterId, Index, TableId};
+use pyql_types::id::{ClusterId, Index, ObjectId, TableId};
 use pyql_types::{Row, Type, Value};
 
 use super::alter::{Journal, SchemaEntry};
 use super::batch::{Batch, OwnTables};
+use super::sequences::FreeSequences;
 use super::tables::{Search, Tables, shapes};
 use super::{referenced, repair, rows};
 use crate::engine::{Connection, ForeignKey};
@@ -46,6 +47,7 @@ pub(super) struct Writer {
     /// The foreign keys of the tables that were not imported, as of the last such check.
     outside_keys: Vec<ForeignKey>,
     own: OwnTables,
+    sequences: FreeSequences,
     batch: Batch,
     /// Whether a rollback leaves nothing of the open transaction.
     can_roll_back: bool,
@@ -66,6 +68,7 @@ impl Writer {
             shapes_due: runtime.now(),
             outside_keys: Vec::new(),
             batch: Batch::default(),
+            sequences: FreeSequences::default(),
             can_roll_back: true,
         }
     }
@@ -291,6 +294,9 @@ impl WriteConnection for Writer {
             return Ok(None);
         };
         connection.become_writer(&schema).await?;
+        if !self.sequences.has_moved {
+            self.sequences = FreeSequences::load(self.connection()).await?;
+        }
         self.tables.use_schema(&schema);
         Ok(Some((position, schema)))
     }
@@ -416,6 +422,10 @@ impl WriteConnection for Writer {
         self.write_table(changes, true).await
     }
 
+    fn note_sequences(&mut self, moved: &[(ObjectId, SequenceValue)]) {
+        self.sequences.note(&self.tables.schema, moved);
+    }
+
     fn may_refuse(&self) -> bool {
         self.can_roll_back
     }
@@ -456,6 +466,7 @@ impl WriteConnection for Writer {
         let syntax = self.connection().syntax();
         self.queue_outcomes(commit.outcomes).await?;
         if let Some(schema) = commit.schema {
+            self.sequences.forget_dropped(schema);
             let sql = self.storing(schema).await?;
             self.connection().run(&sql).await?;
         }
@@ -467,7 +478,10 @@ impl WriteConnection for Writer {
         let mut last = vec![Statement::Rows(
             self.own.entries.clone(),
             Action::Update(vec![1, 2]),
-            vec![position],
+            [position]
+                .into_iter()
+                .chain(self.sequences.row()?)
+                .collect(),
         )];
         if commit.oldest_outcomes.is_some() {
             last.push(Statement::Fixed(format!(
@@ -481,6 +495,7 @@ impl WriteConnection for Writer {
         std::mem::take(&mut self.batch)
             .send(self.connection(), last)
             .await?;
+        self.sequences.has_moved = false;
         match commit.schema {
             Some(schema) => self.connection().become_writer(schema).await,
             None => Ok(()),
