@@ -166,3 +166,15 @@ pub struct ApplyResult {
     /// [`crate::ReadEndpoint::retained_bytes`], if a node answers the leader.
     pub retained_bytes: u64,
 }
+
+impl Delivery {
+    /// Whether the entry accepts direct changes of the source, which no other replica can replay.
+    pub fn is_reimport(&self) -> bool {
+        match &self.content {
+            DeliveryContent::Schema(it) | DeliveryContent::ChunkedSchema(it, _) => {
+                pyql_engine::source::message::is_reimport(&it.changes)
+            }
+            DeliveryContent::Batch(_) | DeliveryContent::Chunked(..) => false,
+        }
+    }
+}

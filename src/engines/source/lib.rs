@@ -27,6 +27,7 @@ pub mod standing;
 pub mod state;
 pub mod statement;
 mod stream;
+mod suspend;
 mod switch;
 pub mod views;
 

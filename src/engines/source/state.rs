@@ -32,6 +32,9 @@ pub(crate) mod entry {
     pub(crate) const POSITION: &str = "position";
     pub(crate) const SCHEMA: &str = "schema";
     pub(crate) const SHAPES: &str = "shapes";
+    /// Exists from a suspension until the log has accepted the changes of other programs. It has
+    /// the tables whose shapes are not checked meanwhile.
+    pub(crate) const ALTERED: &str = "altered";
     /// The positions of the sequences that no column owns, as of the applied index.
     pub(crate) const SEQUENCES: &str = "sequences";
     /// The other replicas of the data cluster, which may have writes that the source lacks.

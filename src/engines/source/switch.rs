@@ -3,16 +3,16 @@
 //! Each can be repeated. Each has the number of its cutover or cutback, and the source keeps the
 //! highest, so that a step which arrives late cannot undo a later one.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use pyql_base::error::SqlState;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_catalog::SequenceValue;
 use pyql_catalog::schema::Schema;
-use pyql_engine::StorageError;
 use pyql_engine::position::LogPosition;
 use pyql_engine::source::message::{Counter, KeylessChange, SourceAnswer, SourceError, SwitchStep};
+use pyql_engine::{ErrorCode, StorageError};
 use pyql_types::id::{SchemaVersion, Term};
 
 use crate::capture;
@@ -92,12 +92,18 @@ impl Switch<'_> {
                 run_each(self.connection, &statements, self.runtime).await?;
             }
             SwitchStep::OpenFence => self.open(number).await?,
+            SwitchStep::Suspend { is_commanded } => {
+                return self.suspend(number, is_commanded).await;
+            }
+            SwitchStep::Resume => self.resume(number).await?,
             SwitchStep::Keyless(changes) => {
                 self.connection.run(syntax.begin_write).await?;
                 keyless::change(self.connection, &changes).await?;
                 self.connection.run("COMMIT").await?;
             }
-            SwitchStep::NumberKeyless(schema) => return self.number_keyless(&schema).await,
+            SwitchStep::NumberKeyless(schema) => {
+                return self.number_keyless(&schema).await.map(SourceAnswer::Number);
+            }
             SwitchStep::Adopt {
                 schema,
                 applied,
@@ -121,7 +127,11 @@ impl Switch<'_> {
     }
 
     /// Commits statements together with the number, unless the source has seen a higher one.
-    async fn transaction(&mut self, number: u64, statements: &str) -> Result<(), SourceError> {
+    pub(crate) async fn transaction(
+        &mut self,
+        number: u64,
+        statements: &str,
+    ) -> Result<(), SourceError> {
         let syntax = self.connection.syntax();
         let (begin, table, name) = (syntax.begin_write, syntax.own("source"), entry::SWITCH);
         let raise = format!(
@@ -191,6 +201,28 @@ impl Switch<'_> {
         Ok(())
     }
 
+    /// Creates triggers, except for those whose table or column another program has dropped.
+    pub(crate) async fn run_where_possible(
+        &mut self,
+        statements: &[String],
+    ) -> Result<(), SourceError> {
+        for statement in statements {
+            match run_each(
+                self.connection,
+                std::slice::from_ref(statement),
+                self.runtime,
+            )
+            .await
+            {
+                Err(error) if lacks_object(&error) => {
+                    tracing::warn!(%error, statement, "a trigger is left out, since its table was changed");
+                }
+                done => done?,
+            }
+        }
+        Ok(())
+    }
+
     /// The replica ends first, so that no late delivery fires the user's triggers.
     async fn open(&mut self, number: u64) -> Result<(), SourceError> {
         let syntax = self.connection.syntax();
@@ -199,6 +231,7 @@ impl Switch<'_> {
             entry::SCHEMA,
             entry::SHAPES,
             entry::JOURNAL,
+            entry::ALTERED,
             entry::SEQUENCES,
         ];
         self.transaction(
@@ -207,7 +240,7 @@ impl Switch<'_> {
         )
         .await?;
         let statements = self.connection.restoration().await?;
-        run_each(self.connection, &statements, self.runtime).await?;
+        self.run_where_possible(&statements).await?;
         let (fence, edits) = (syntax.own("guard"), syntax.own("edits"));
         // An update of an open fence would wait for the writers, and hold them up.
         if state::number(
@@ -235,7 +268,7 @@ impl Switch<'_> {
         .await
     }
 
-    async fn number_keyless(&mut self, schema: &Arc<Schema>) -> Result<SourceAnswer, SourceError> {
+    pub(crate) async fn number_keyless(&mut self, schema: &Schema) -> Result<u64, SourceError> {
         let mut next = 1;
         let mut reader = self.engine.connect(self.runtime).await?;
         let layouts = reader.layouts(schema).await?;
@@ -249,7 +282,7 @@ impl Switch<'_> {
                 keyless::add(self.connection, table, rows, &mut next).await?;
             }
         }
-        Ok(SourceAnswer::Number(next.unsigned_abs()))
+        Ok(next.unsigned_abs())
     }
 
     /// Sets the counters that differ. They only rise if other programs may have used them, and in the
@@ -369,6 +402,11 @@ impl Switch<'_> {
             .await?;
         Ok(self.connection.leave().await?)
     }
+}
+
+fn lacks_object(error: &StorageError) -> bool {
+    let denied = ErrorCode::Postgres(SqlState::INSUFFICIENT_PRIVILEGE);
+    matches!(error, StorageError::Tampered(_)) && error.code() != Some(denied)
 }
 
 fn lost_if_tampered(error: StorageError) -> SourceError {

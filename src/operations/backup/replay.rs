@@ -25,6 +25,17 @@ impl Replay {
     /// Applies the next entries of the data cluster, which are all up to an index.
     pub fn apply(&mut self, entries: &[Delivery], upto: Index) -> Result<()> {
         let position = self.0.log_position();
+        if entries
+            .iter()
+            .any(|it| it.index > position.applied && it.is_reimport())
+        {
+            let message =
+                "the log lacks changes that were made directly in the source after the backup";
+            let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+            return Err(
+                error.hint("Restore to a time before these changes, or from a later backup.")
+            );
+        }
         let batch = ApplyBatch {
             term: position.term,
             after: position.applied,

@@ -9,7 +9,7 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_endpoint::Endpoint;
 use pyql_engine::source::message::{
     ComparedView, Counter, Following, Page, PageRequest, Poll, Position, Scope, SnapshotRequest,
-    SnapshotStep, SourceAnswer, SourceError, SourceRequest, SwitchStep, ViewSummary,
+    SnapshotStep, SourceAnswer, SourceError, SourceRequest, Suspension, SwitchStep, ViewSummary,
 };
 use pyql_introspection::definitions::Definitions;
 use pyql_types::digest::Digest;
@@ -53,6 +53,19 @@ impl Agent {
 
     pub(crate) async fn examine(&self, scope: Scope) -> Result<Definitions> {
         ask!(self, SourceRequest::Examine(scope), SourceAnswer::Examined(it) => *it)
+    }
+
+    /// Returns `None` if no other program has changed the source.
+    pub(crate) async fn suspend(
+        &self,
+        number: u64,
+        is_commanded: bool,
+    ) -> Result<Option<Suspension>> {
+        let request = SourceRequest::Switch(number, SwitchStep::Suspend { is_commanded });
+        Ok(match self.0.ask_source(request).await? {
+            SourceAnswer::Suspended(it) => Some(it),
+            _ => None,
+        })
     }
 
     pub(crate) async fn poll(&self) -> Result<Poll> {

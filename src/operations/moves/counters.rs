@@ -31,6 +31,43 @@ pub(crate) async fn take_from_source(work: &mut Work, agent: &Agent) -> Result<(
     Ok(())
 }
 
+/// Advances the sequences that are behind the source's, or behind their namesakes in `before`.
+pub(crate) async fn advance_to_source(
+    work: &mut Work,
+    agent: &Agent,
+    before: &Schema,
+) -> Result<()> {
+    let schema = work.schema();
+    let (ids, counters): (Vec<_>, Vec<_>) = Counter::of(&schema).unzip();
+    for (id, found) in ids.into_iter().zip(agent.counters(counters).await?) {
+        let Some((found, sequence)) = found.zip(schema.sequences.get(&id)) else {
+            continue;
+        };
+        let allocator = &work.statements.transaction.cluster.allocator;
+        let old = before.sequence_named(sequence.namespace, &sequence.name);
+        let value = match old.and_then(|it| allocator.get(it.id)) {
+            Some(own) if !Counter::is_ahead(sequence, found, own) => {
+                if before.sequences.contains_key(&id) {
+                    continue;
+                }
+                own
+            }
+            _ => found,
+        };
+        let last_value = value.last_value.clamp(sequence.min, sequence.max);
+        set(
+            work,
+            id,
+            SequenceValue {
+                last_value,
+                ..value
+            },
+        );
+    }
+    continue_hidden_keys(work);
+    Ok(())
+}
+
 /// Makes the hidden keys of new rows follow those that the imported ones have got.
 pub(crate) fn continue_hidden_keys(work: &mut Work) {
     let schema = work.schema();

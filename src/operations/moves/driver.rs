@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::runtime::Instant;
+use pyql_catalog::group::Format;
 use pyql_catalog::source::{CutoverOptions, Phase, Source};
 use pyql_catalog::{EngineKind, ReplicaState, SequenceValue};
 use pyql_engine::source::message::{Counter, SourceError, SwitchStep};
@@ -57,6 +58,8 @@ pub(crate) fn start(services: &GroupServices) {
             awaiting: Vec::new(),
             verifying: Arc::default(),
             told_counters: Vec::new(),
+            acceptance: None,
+            was_stalled: false,
             examined: None,
         };
         services
@@ -75,6 +78,10 @@ struct Driver {
     /// Shared with a verification that runs.
     verifying: Arc<()>,
     told_counters: Vec<(Counter, SequenceValue)>,
+    /// How the last attempt to accept direct changes of the source has ended; `None` before the first.
+    acceptance: Option<Result<()>>,
+    /// Whether the only replica has failed at the last look.
+    was_stalled: bool,
     /// When the replicas were last examined for native mode, and how many there were.
     examined: Option<(Instant, usize)>,
 }
@@ -158,6 +165,7 @@ impl Driver {
             (Phase::Serving, ..) => {
                 self.answer_awaiting(&Ok(()));
                 self.keep_native_mode().await?;
+                Box::pin(self.accept_direct_changes()).await?;
                 self.serve(source).await?;
                 return Ok(Some(COUNTERS_PAUSE));
             }
@@ -230,8 +238,42 @@ impl Driver {
         if is_in_sync && !migration.site.schema()?.partitioning.is_empty() {
             changed = migration.agent()?.check_partitions().await.err();
         }
-        self.show_error(changed.as_ref());
+        let refusal = self.acceptance.clone().and_then(Result::err);
+        self.show_error(refusal.or(changed).as_ref());
         Ok(())
+    }
+
+    /// Looks for direct changes if the only replica fails, or if an earlier attempt was interrupted.
+    async fn accept_direct_changes(&mut self) -> Result<()> {
+        let cluster = &self.migration.site.cluster;
+        let is_stalled = cluster.replicas.health.is_stalled();
+        let is_open = match &self.acceptance {
+            None => true,
+            Some(ended) => ended
+                .as_ref()
+                .is_err_and(|it| !it.is_lasting() || self.was_stalled),
+        };
+        self.was_stalled = is_stalled;
+        if cluster.log.node.catalog().common_format() < Format::V0_5
+            || !self.migration.has_only_source_in_sync()?
+        {
+            self.acceptance.take_if(|_| is_open);
+        } else if is_stalled || is_open {
+            self.acceptance = Some(match self.migration.accept_direct_changes(None).await {
+                // An agent of version 0.4.0 cannot answer.
+                Err(Failure::Source(SourceError::Failed(_))) if self.acceptance.is_none() => Ok(()),
+                ended => ended,
+            });
+        }
+        Ok(())
+    }
+
+    /// Carries out `pyql.reimport` while the data cluster serves.
+    async fn reimport_in_place(&mut self, tables: &[String]) -> Result<Vec<String>> {
+        self.acceptance = None;
+        Box::pin(self.migration.accept_direct_changes(Some(tables))).await?;
+        self.show_error(None);
+        Ok(Vec::new())
     }
 
     /// Prepares the next attempt after a failed step, and returns the pause before it.
@@ -378,6 +420,15 @@ impl Driver {
                 site.update(|it| it.verification = Some(verification))
                     .await
                     .and(Ok(Vec::new()))
+            }
+            Order::Reimport(tables)
+                if self
+                    .migration
+                    .site
+                    .source()
+                    .is_ok_and(|it| it.phase == Phase::Serving) =>
+            {
+                self.reimport_in_place(&tables).await
             }
             Order::Reimport(tables) => match self.reimport(&tables).await {
                 Ok(()) => return self.awaiting.push(reply),

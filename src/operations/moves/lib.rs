@@ -30,6 +30,7 @@ mod counters;
 mod cutback;
 mod cutover;
 mod define;
+mod direct_changes;
 mod driver;
 mod failure;
 mod follow;

@@ -92,6 +92,8 @@ pub(crate) struct Statements {
     pub(crate) schema: Arc<Schema>,
     /// The roles that policies can name, under their names in the source.
     pub(crate) roles: Arc<Catalog>,
+    /// Whether definitions are not checked against the rows, because only the source has those.
+    pub(crate) skips_checks: bool,
     limits: Arc<Limits>,
     routines: Arc<RoutineCache>,
 }
@@ -111,6 +113,7 @@ impl Statements {
             })),
             roles: Arc::default(),
             routines: Arc::default(),
+            skips_checks: false,
             site: site.clone(),
         })
     }
@@ -179,7 +182,12 @@ impl Statements {
     }
 
     pub(crate) async fn define(&mut self, sql: &str) -> Result<()> {
-        self.run(&self.plan(sql)?).await
+        let mut statement = self.plan(sql)?;
+        if self.skips_checks {
+            statement.checks.clear();
+            statement.later_checks.clear();
+        }
+        self.run(&statement).await
     }
 
     pub(crate) async fn change(&mut self, changes: Vec<SchemaChange>) -> Result<()> {

@@ -77,7 +77,7 @@ enum Step {
         #[arg(long)]
         discard: bool,
     },
-    /// Imports tables from the source again, before the cutover
+    /// Imports tables from the source again, before the cutover or while it is the only replica
     #[command(after_help = example("reimport orders"))]
     Reimport {
         /// The tables to import [default: all]

@@ -303,6 +303,9 @@ impl Sender {
         if replica.state != ReplicaState::InSync && self.positions().may_contain_skipped(position) {
             return self.fail_permanently(SKIPPED.to_owned(), true).await;
         }
+        if request.entries.iter().any(|it| it.is_reimport()) && !replicas.is_source(replica.id) {
+            return self.fail_permanently(OUTDATED.to_owned(), true).await;
+        }
         // This attempt may succeed, so other senders must not count the earlier failure towards a
         // skip.
         self.handle.update(|status| {
@@ -678,3 +681,4 @@ pub(super) fn last_entry(request: &Apply) -> Index {
 const SILENT: &str = "it was silent for too long";
 const LAGS: &str = "it is always much slower than the majority";
 const SKIPPED: &str = "it may have applied a transaction that was skipped";
+const OUTDATED: &str = "it lacks changes that were made directly in the source";

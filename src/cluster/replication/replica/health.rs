@@ -12,6 +12,8 @@ pub struct Health {
     stalled: watch::Sender<bool>,
     stall_reason: Mutex<Option<String>>,
     advice: Mutex<Option<String>>,
+    /// What the owner of a source can do to end the stall.
+    way_out: Mutex<Option<String>>,
 }
 
 impl Health {
@@ -28,6 +30,7 @@ impl Health {
     pub(crate) fn set_stalled(&self, stalled: bool, log: &Log) {
         if !stalled {
             *self.advice.lock() = None;
+            *self.way_out.lock() = None;
             *self.stall_reason.lock() = None;
         }
         if self.stalled.send_replace(stalled) != stalled {
@@ -41,6 +44,9 @@ impl Health {
         if self.stall_reason().is_some() {
             // The reason is the text of an engine.
             error = error.detail("The last replica in sync fails. The leader's log says why.");
+            if let Some(way_out) = self.way_out.lock().clone() {
+                error = error.hint(way_out);
+            }
         }
         match self.advice.lock().clone() {
             Some(advice) => error.hint(advice),
@@ -61,6 +67,11 @@ impl Health {
     /// Whether the data cluster is lost until an operator acts.
     pub fn is_lost(&self) -> bool {
         self.advice.lock().is_some()
+    }
+
+    /// Sets the hint for clients, until the last in-sync replica recovers.
+    pub fn set_way_out(&self, way_out: String) {
+        *self.way_out.lock() = Some(way_out);
     }
 
     /// Records the error of the last in-sync replica, until it recovers.

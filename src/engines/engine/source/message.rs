@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::schema::{Schema, Sequence, Table};
+use pyql_catalog::source::Phase;
 use pyql_introspection::definitions::Definitions;
 use pyql_macros::Msgpack;
 use pyql_types::digest::Digest;
@@ -112,6 +113,33 @@ pub enum SwitchStep {
         /// Whether the source has a change stream, and so a position to answer with.
         has_stream: bool,
     },
+    /// Stops the replica, so that the changes of other programs can be accepted. Answered by
+    /// [`SourceAnswer::Suspended`], or by [`SourceAnswer::Done`] if there are none.
+    Suspend {
+        /// Whether the owner has asked, so that a write fence which is open or missing is restored.
+        is_commanded: bool,
+    },
+    /// Lets the replica go on with the rows that it has now.
+    Resume,
+}
+
+/// A source whose replica is stopped by [`SwitchStep::Suspend`].
+#[derive(Clone, Debug, Serialize, Deserialize, Msgpack)]
+pub struct Suspension {
+    /// The version of the schema that the source has applied.
+    pub schema: SchemaVersion,
+    /// The tables that other programs have altered, replaced or dropped.
+    pub altered: BTreeSet<TableId>,
+    /// A number above the new hidden keys of all rows without a primary key.
+    pub next_key: u64,
+}
+
+/// Whether the changes of a log entry describe what other programs have already done to the source.
+/// Such an entry begins by passing through [`Phase::Importing`]. The source only records the new
+/// schema, and all other replicas must be copied.
+pub fn is_reimport(changes: &[SchemaChange]) -> bool {
+    matches!(changes, [SchemaChange::Source(Some(first)), SchemaChange::Source(Some(second)), ..]
+        if first.phase == Phase::Importing && second.phase == Phase::Serving)
 }
 
 /// A request about an open snapshot of the source.
@@ -177,6 +205,8 @@ pub enum SourceAnswer {
     Changes(Page),
     /// Which of the requested names exist, and who owns them.
     Inventory(Inventory),
+    /// The answer to [`SwitchStep::Suspend`].
+    Suspended(Suspension),
     /// The rows of a view.
     View(ViewSummary),
     /// Why the source could not compute a view. The snapshot stays open.
@@ -411,11 +441,7 @@ impl Change {
 
 impl Counter {
     /// Whether a sequence has handed out more numbers at one position than at another.
-    pub fn is_ahead(
-        sequence: &pyql_catalog::schema::Sequence,
-        one: SequenceValue,
-        other: SequenceValue,
-    ) -> bool {
+    pub fn is_ahead(sequence: &Sequence, one: SequenceValue, other: SequenceValue) -> bool {
         let rank = |it: SequenceValue| {
             (
                 i128::from(it.last_value) * i128::from(sequence.increment.signum()),

@@ -13,7 +13,7 @@ use pyql_db_server::pages::Pages;
 use pyql_engine::StorageError;
 use pyql_engine::apply::DdlBatch;
 use pyql_engine::ownership::Footprint;
-use pyql_engine::source::message::{KeylessChange, SourceError};
+use pyql_engine::source::message::{KeylessChange, SourceError, is_reimport};
 use pyql_types::id::{SchemaVersion, TableId};
 use pyql_types::{Row, Value};
 use serde::{Deserialize, Serialize};
@@ -24,6 +24,7 @@ use crate::keyless;
 use crate::layout::is_keyless;
 use crate::ownership;
 use crate::state::{self, entry};
+use crate::suspend::altered_tables;
 
 /// Fails with [`SourceError::Refused`] unless the source can make the changes of a statement.
 pub(crate) async fn accept(
@@ -93,6 +94,8 @@ pub(super) struct SchemaEntry {
     created: Vec<TableId>,
     /// Whether DDL that cannot be rolled back may have been committed.
     has_committed: bool,
+    /// Whether other programs have made the changes; see [`is_reimport`].
+    pub(super) is_reimport: bool,
 }
 
 impl SchemaEntry {
@@ -101,6 +104,17 @@ impl SchemaEntry {
         before: &Schema,
         steps: &[DdlBatch<'_>],
     ) -> Result<SchemaEntry> {
+        if steps.iter().any(|it| is_reimport(it.changes)) {
+            let lacks =
+                || StorageError::tampered("the source lacks direct changes that it once had");
+            altered_tables(&mut *tables.connection)
+                .await?
+                .ok_or_else(lacks)?;
+            return Ok(SchemaEntry {
+                is_reimport: true,
+                ..SchemaEntry::default()
+            });
+        }
         let mut lasts = VecDeque::new();
         let mut schema = Arc::new(before.clone());
         for step in steps {
@@ -157,7 +171,11 @@ impl SchemaEntry {
             after: schemas.after,
             last,
         };
-        if !self.was_made(&mut *tables.connection, step).await? {
+        if self.is_reimport {
+            if let SchemaChange::DropTable(_) = change {
+                change_copies(tables, step).await?;
+            }
+        } else if !self.was_made(&mut *tables.connection, step).await? {
             let Alteration { now, at_end } = tables
                 .connection
                 .alteration(step)
@@ -269,6 +287,9 @@ impl SchemaEntry {
             );
         }
         statements.push(state::removal(syntax, entry::JOURNAL));
+        if self.is_reimport {
+            statements.push(state::removal(syntax, entry::ALTERED));
+        }
         for statement in statements {
             connection.run(&statement).await?;
         }
@@ -311,6 +332,10 @@ fn changes_copies(step: SchemaStep<'_>) -> bool {
 
 /// Changes the copies of rows without a key, before the table itself is changed.
 async fn change_copies(tables: &mut Tables, step: SchemaStep<'_>) -> Result<()> {
+    if let SchemaChange::CreateTable(table) = step.change {
+        // An import that has not committed may have numbered rows under this id.
+        return keyless::change(&mut *tables.connection, &[KeylessChange::Clear(table.id)]).await;
+    }
     let Some(table) = step.change.table().and_then(|id| step.before.table(id)) else {
         return Ok(());
     };

@@ -27,10 +27,11 @@ use super::tables::{Search, Tables, shapes};
 use super::{referenced, repair, rows};
 use crate::engine::{Connection, ForeignKey};
 use crate::keyless;
-use crate::layout::is_keyless;
+use crate::layout::{is_keyless, stores_rows};
 use crate::ownership;
 use crate::state::{self, claim_of, entry};
 use crate::statement::{Action, Statement};
+use crate::suspend::unaltered;
 
 /// The least time between two checks of the source's definitions, and the factor by which the time
 /// is longer than the last check.
@@ -87,7 +88,7 @@ impl Writer {
         {
             return Ok(());
         }
-        let schema = self.tables.schema.clone();
+        let schema = unaltered(&mut *self.tables.connection, &self.tables.schema).await?;
         let is_fenced = self
             .connection()
             .missing_triggers(&schema)
@@ -202,7 +203,9 @@ impl Writer {
     /// Queues the changes of a table, unless they must be written `at_once` or need answers in between.
     async fn write_table(&mut self, changes: &TableChanges, at_once: bool) -> Result<()> {
         let table = &changes.table;
-        if self.tables.schema.is_progress_table(table.id.0) {
+        // The log takes a table that is imported again for new and empty.
+        let keeps_rows = self.altering.is_reimport && stores_rows(&self.tables.schema, table.id);
+        if keeps_rows || self.tables.schema.is_progress_table(table.id.0) {
             return Ok(());
         }
         self.batch.confirm(&mut *self.tables.connection).await?;
@@ -256,7 +259,8 @@ impl Writer {
     /// The statements that store a schema, with the shapes that the tables have now.
     async fn storing(&mut self, schema: &Schema) -> Result<String> {
         let syntax = self.connection().syntax();
-        let shapes = shapes(schema, &self.connection().layouts(schema).await?)?;
+        let checked = unaltered(self.connection(), schema).await?;
+        let shapes = shapes(&checked, &self.connection().layouts(&checked).await?)?;
         self.tables.use_schema(&Arc::new(schema.clone()));
         let shapes = state::put_statements(syntax, entry::SHAPES, 0, &shapes)?;
         Ok(format!(

@@ -31,7 +31,10 @@ impl AgentReplica {
         let changes_role = matches!(
             request,
             SourceRequest::Claim { .. }
-                | SourceRequest::Switch(_, SwitchStep::OpenFence | SwitchStep::Adopt { .. })
+                | SourceRequest::Switch(
+                    _,
+                    SwitchStep::OpenFence | SwitchStep::Resume | SwitchStep::Adopt { .. }
+                )
         );
         let answer = self.source.answer(cluster, request).await?;
         if changes_role {

@@ -1,0 +1,160 @@
+//! Accepts what other programs have done to a source that is the only replica in sync.
+//!
+//! A suspension replaces the marks of the other programs by its own, so that the replica keeps
+//! failing until it is resumed, also across restarts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pyql_catalog::schema::Schema;
+use pyql_engine::StorageError;
+use pyql_engine::source::message::{SourceAnswer, SourceError, Suspension};
+use pyql_types::id::TableId;
+
+use crate::engine::Connection;
+use crate::ownership::stored_schema;
+use crate::state::{self, entry};
+use crate::switch::{Switch, run_each};
+
+/// The mark of a suspension in the table `edits`. No session has this number.
+const MARK: i64 = -1;
+
+/// Returns the tables that were altered by other programs; `None` once the log has accepted that.
+pub(crate) async fn altered_tables(
+    connection: &mut dyn Connection,
+) -> Result<Option<BTreeSet<TableId>>, StorageError> {
+    Ok(state::get(connection, entry::ALTERED).await?.map(|it| it.1))
+}
+
+/// Returns a schema without the tables that are known to be altered.
+pub(crate) async fn unaltered(
+    connection: &mut dyn Connection,
+    schema: &Schema,
+) -> Result<Schema, StorageError> {
+    let mut schema = schema.clone();
+    if let Some(altered) = altered_tables(connection).await? {
+        schema.tables.retain(|id| !altered.contains(id));
+    }
+    Ok(schema)
+}
+
+impl Switch<'_> {
+    pub(crate) async fn suspend(
+        &mut self,
+        number: u64,
+        is_commanded: bool,
+    ) -> Result<SourceAnswer, SourceError> {
+        let syntax = self.connection.syntax();
+        let (fence, edits, entries) = (
+            syntax.own("guard"),
+            syntax.own("edits"),
+            syntax.own("source"),
+        );
+        let is_open = self
+            .exists(&format!("{fence} WHERE NOT (is_closed AND refuses)"))
+            .await?;
+        if is_open && !is_commanded {
+            return Err(SourceError::Refused(format!(
+                "the write fence of the source is open. pyql goes on with the source's rows once you have run there: \
+                 UPDATE {fence} SET is_closed = true, refuses = true"
+            )));
+        }
+        if self
+            .exists(&format!("{entries} WHERE name = '{}'", entry::JOURNAL))
+            .await?
+            && !is_commanded
+        {
+            return Err(SourceError::Busy(
+                "the source is in the middle of a schema change".to_owned(),
+            ));
+        }
+        let schema = stored_schema(self.connection).await?;
+        let earlier = altered_tables(self.connection).await?;
+        let checked = unaltered(self.connection, &schema).await?;
+        let mut altered = self.restore_fences(&checked, is_commanded).await?;
+        let shapes = state::get::<BTreeMap<TableId, u64>>(self.connection, entry::SHAPES).await?;
+        let layouts = self.connection.layouts(&checked).await?;
+        for (id, shape) in shapes.unwrap_or_default().1 {
+            if layouts.get(&id).is_none_or(|it| it.shape != shape) {
+                altered.insert(id);
+            }
+        }
+        if !is_commanded && earlier.is_none() && altered.is_empty() && !self.exists(&edits).await? {
+            return Ok(SourceAnswer::Done);
+        }
+        altered.extend(earlier.into_iter().flatten());
+        // This waits for the open transactions of other programs, and of the replica.
+        let statements = [
+            format!(
+                "{}UPDATE {fence} SET is_closed = true, refuses = true",
+                syntax.wait_for_writers
+            ),
+            format!(
+                "UPDATE {entries} SET number = number WHERE name = '{}'",
+                entry::POSITION
+            ),
+            format!("DELETE FROM {edits}; INSERT INTO {edits} VALUES ({MARK})"),
+            state::put_statements(syntax, entry::ALTERED, 0, &altered)?,
+        ];
+        self.transaction(number, &statements.join("; ")).await?;
+        // The definitions are read next, and must have the triggers that are set aside.
+        let triggers = self.connection.restoration().await?;
+        if is_commanded {
+            self.run_where_possible(&triggers).await?;
+        } else if !altered.is_empty() {
+            run_each(self.connection, &triggers, self.runtime).await?;
+        }
+        let intact = unaltered(self.connection, &schema).await?;
+        let next_key = self.number_keyless(&intact).await?;
+        Ok(SourceAnswer::Suspended(Suspension {
+            schema: schema.version,
+            altered,
+            next_key,
+        }))
+    }
+
+    /// Returns the tables that have lost their write fence. That needs the owner's command: such a
+    /// table may be the owner's, or a restore may be under way.
+    async fn restore_fences(
+        &mut self,
+        schema: &Schema,
+        is_commanded: bool,
+    ) -> Result<BTreeSet<TableId>, SourceError> {
+        let mut unfenced = BTreeSet::new();
+        if self.connection.missing_triggers(schema).await?.is_empty() {
+            return Ok(unfenced);
+        }
+        for table in schema.tables.values() {
+            let mut alone = schema.clone();
+            alone.tables.retain(|id| *id == table.id);
+            let statements = self.connection.missing_triggers(&alone).await?;
+            if statements.is_empty() {
+                continue;
+            }
+            if !is_commanded {
+                let name = table.flat_name();
+                return Err(SourceError::Refused(format!(
+                    "table {name} of the source was dropped, renamed or replaced, or has lost its write fence. \
+                     To accept that, CALL pyql.reimport('{{{name}}}')"
+                )));
+            }
+            self.run_where_possible(&statements).await?;
+            unfenced.insert(table.id);
+        }
+        Ok(unfenced)
+    }
+
+    pub(crate) async fn resume(&mut self, number: u64) -> Result<(), SourceError> {
+        self.connection.raise_counters().await?;
+        let edits = self.connection.syntax().own("edits");
+        self.transaction(
+            number,
+            &format!("DELETE FROM {edits} WHERE editor = {MARK}"),
+        )
+        .await
+    }
+
+    async fn exists(&mut self, rows: &str) -> Result<bool, StorageError> {
+        let sql = format!("SELECT 1 FROM {rows} LIMIT 1");
+        Ok(state::number(self.connection, &sql).await?.is_some())
+    }
+}

@@ -1,0 +1,330 @@
+//! Accepts what other programs have done to a source that is the only replica in sync. There is
+//! nothing to repair it from, so its rows and its tables are right by definition.
+//!
+//! The source is suspended, examined and resumed. One log entry then replaces the definitions of the
+//! altered tables, without touching a row; see [`is_reimport`]. If that entry is not possible, the
+//! other tables are served all the same.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pyql_base::error::Error;
+use pyql_base::invariant;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::group::Format;
+use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
+use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::source::{Phase, Source};
+use pyql_engine::source::message::{SourceError, Suspension, SwitchStep, is_reimport};
+use pyql_introspection::definitions::{Definitions, Importance};
+use pyql_replication::replica::RowCheck;
+use pyql_types::id::TableId;
+
+use crate::failure::{Failure, Result};
+use crate::migration::Migration;
+use crate::work::Work;
+use crate::{carry, counters, define};
+
+/// How often, and at which interval, the entry is tried while the resumed replica opens.
+const ATTEMPTS_MAX: u32 = 100;
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// What the log entry has to do.
+struct Reimport<'a> {
+    suspension: Suspension,
+    /// The tables that the owner has named; `None` if nobody has asked.
+    named: Option<&'a [String]>,
+    /// The tables to define again, without their partitions.
+    stale: BTreeSet<TableId>,
+    /// `None` if only rows have changed.
+    definitions: Option<Definitions>,
+}
+
+impl Migration {
+    pub(crate) fn has_only_source_in_sync(&self) -> Result<bool> {
+        let (source, definition) = (self.site.source()?, self.site.cluster.definition()?);
+        Ok(definition
+            .in_sync()
+            .all(|it| it.endpoint == source.database))
+    }
+
+    /// Accepts the direct changes, if there are any. `named` has the tables of the owner's command.
+    pub(crate) async fn accept_direct_changes(&mut self, named: Option<&[String]>) -> Result<()> {
+        let cluster = self.site.cluster.clone();
+        cluster.log.node.catalog().require_format(Format::V0_5)?;
+        if !self.has_only_source_in_sync()? {
+            return Err(Failure::refused(
+                "the source is not followed now, and other replicas are in sync. To take its tables, CALL pyql.cutback(discard => true)",
+            ));
+        }
+        let Some(reimport) = self.examine_suspended(named).await? else {
+            return Ok(());
+        };
+        let mut failure = Failure::from(SourceError::Busy(
+            "the source does not serve yet".to_owned(),
+        ));
+        for _ in 0..ATTEMPTS_MAX {
+            if self.site.schema()?.version != reimport.suspension.schema {
+                return Err(schema_has_changed());
+            }
+            if !cluster.replicas.health.is_stalled() {
+                failure = match Box::pin(self.log_reimport(&reimport)).await {
+                    Err(failure) if !failure.is_lasting() => failure,
+                    done => return done,
+                };
+            }
+            cluster.runtime.sleep(ATTEMPT_PAUSE).await;
+        }
+        Err(failure)
+    }
+
+    async fn examine_suspended<'a>(
+        &self,
+        named: Option<&'a [String]>,
+    ) -> Result<Option<Reimport<'a>>> {
+        let (agent, number, schema) = (
+            self.agent()?,
+            self.site.source()?.number,
+            self.site.schema()?,
+        );
+        let suspended = agent.suspend(number, named.is_some()).await;
+        let replicas = &self.site.cluster.replicas;
+        if let Err(Failure::Source(SourceError::Refused(way_out))) = &suspended {
+            replicas.health.set_way_out(way_out.replace('\0', " "));
+        }
+        let Some(suspension) = suspended? else {
+            return Ok(None);
+        };
+        let own = self.handle()?.id;
+        for other in replicas.handles().into_iter().filter(|it| it.id != own) {
+            other.update(|status| (status.must_copy, status.row_check) = (true, RowCheck::Due));
+        }
+        let names = named.unwrap_or_default();
+        let is_stale = |it: &&Arc<Table>| {
+            suspension.altered.contains(&it.id)
+                || names.iter().any(|name| it.flat_name() == name.as_str())
+        };
+        let stale = BTreeSet::from_iter(
+            tables(&schema)
+                .filter(is_stale)
+                .map(|it| root(&schema, it.id)),
+        );
+        let mut definitions = None;
+        if !stale.is_empty() || named.is_some() {
+            let mut known = Schema::clone(&schema);
+            known
+                .tables
+                .retain(|id| !stale.contains(&root(&schema, *id)));
+            let chosen =
+                Vec::from_iter(&root_names(&schema) | &BTreeSet::from_iter(names.iter().cloned()));
+            definitions = Some(
+                agent
+                    .examine(self.site.scope(&chosen, Arc::new(known))?)
+                    .await,
+            );
+        }
+        agent
+            .switch(number, SwitchStep::SetAside(schema.clone()))
+            .await?;
+        agent.switch(number, SwitchStep::Resume).await?;
+        let definitions = definitions.transpose()?;
+        Ok(Some(Reimport {
+            suspension,
+            named,
+            stale,
+            definitions,
+        }))
+    }
+
+    async fn log_reimport(&mut self, reimport: &Reimport<'_>) -> Result<()> {
+        let (agent, mut work) = (self.agent()?, Work::begin(&self.site).await?);
+        let (before, serving) = (work.schema(), work.source.clone());
+        if before.version != reimport.suspension.schema {
+            return Err(schema_has_changed());
+        }
+        let importing = Arc::new(Source {
+            phase: Phase::Importing,
+            ..Source::clone(&serving)
+        });
+        let mark = [importing, serving].map(|it| SchemaChange::Source(Some(it)));
+        work.statements.change(Vec::from(mark)).await?;
+        let mut next_key = reimport.suspension.next_key;
+        if let Some(definitions) = &reimport.definitions {
+            work = self
+                .define_again(work, reimport, definitions.clone())
+                .await?;
+            check_losses(&before, &work.schema(), reimport.named)?;
+            let privileges = former_privileges(&before, &work.schema());
+            work.statements.change(privileges).await?;
+            let mut new = Schema::clone(&work.schema());
+            new.tables.retain(|id| before.table(*id).is_none());
+            let (number, new) = (work.source.number, Arc::new(new));
+            agent
+                .switch(number, SwitchStep::SetAside(new.clone()))
+                .await?;
+            next_key = next_key.max(agent.number_keyless(number, new).await?);
+        }
+        work.progress.last_key = next_key.cast_signed();
+        counters::advance_to_source(&mut work, &agent, &before).await?;
+        // Without the mark, the source would drop its tables.
+        invariant!(
+            is_reimport(work.statements.transaction.draft().changes()),
+            "an import in place has lost its mark"
+        )
+        .map_err(Error::from)?;
+        work.commit().await?;
+        tracing::warn!(
+            database = self.site.cluster.log.database(),
+            tables = reimport.stale.len(),
+            "direct changes of the source were accepted; take a new backup"
+        );
+        Ok(())
+    }
+
+    /// Drops the stale tables with all that depends on them, and creates what is then missing.
+    async fn define_again(
+        &mut self,
+        mut work: Work,
+        reimport: &Reimport<'_>,
+        mut definitions: Definitions,
+    ) -> Result<Work> {
+        for list in [&mut definitions.before_rows, &mut definitions.after_rows] {
+            list.retain(|it| it.importance != Importance::Auxiliary);
+            list.iter_mut().for_each(|it| it.growth = None);
+        }
+        // A view that cannot be copied would be computed from tables that seem empty.
+        let views = &definitions.materialized;
+        definitions.populated.retain(|name| {
+            views
+                .iter()
+                .any(|it| it.is_readable && it.qualified == *name)
+        });
+        work.statements.skips_checks = true;
+        work.source_mut().imported = define::remembered(&definitions);
+        for id in &reimport.stale {
+            if let Some(name) = work.schema().table(*id).map(|it| it.qualified()) {
+                work.statements
+                    .define(&format!("DROP TABLE {name} CASCADE"))
+                    .await?;
+            }
+        }
+        let (agent, mut report) = (self.agent()?, definitions.report.clone());
+        work = define::create(work, &definitions.before_rows, &mut report).await?;
+        work = Box::pin(carry::complete(
+            work,
+            (&self.site, &agent),
+            &definitions,
+            &mut report,
+        ))
+        .await?;
+        self.show_report(report);
+        Ok(work)
+    }
+}
+
+fn schema_has_changed() -> Failure {
+    SourceError::Busy("the schema has changed meanwhile".to_owned()).into()
+}
+
+/// The tables without the materialized views.
+fn tables(schema: &Schema) -> impl Iterator<Item = &Arc<Table>> {
+    schema
+        .tables
+        .values()
+        .filter(|it| !schema.views.contains_key(&it.id))
+}
+
+fn root(schema: &Schema, table: TableId) -> TableId {
+    schema
+        .partition_parent(table)
+        .map_or(table, |it| root(schema, it.0))
+}
+
+fn root_names(schema: &Schema) -> BTreeSet<String> {
+    let roots = tables(schema).filter(|it| root(schema, it.id) == it.id);
+    roots.map(|it| it.flat_name().into_owned()).collect()
+}
+
+/// Fails if a table would vanish or a policy would change, and the owner has not asked for that.
+fn check_losses(before: &Schema, after: &Schema, named: Option<&[String]>) -> Result<()> {
+    let (names, kept) = (named.unwrap_or_default(), root_names(after));
+    let is_known = |name: &&String| {
+        tables(before)
+            .chain(tables(after))
+            .any(|it| it.flat_name() == name.as_str())
+    };
+    if let Some(name) = names.iter().find(|it| !is_known(it)) {
+        return Err(Failure::refused(format!(
+            "table {name} cannot be imported: see pyql.source_notes"
+        )));
+    }
+    if let Some(name) = root_names(before)
+        .difference(&kept)
+        .find(|it| !names.contains(it))
+    {
+        return Err(Failure::refused(format!(
+            "table {name} was changed in the source, and cannot be imported: see pyql.source_notes. \
+             Undo the change and CALL pyql.reimport(), or give the table up with CALL pyql.reimport('{{{name}}}')"
+        )));
+    }
+    for table in tables(before) {
+        let Some(new) = after.table_named(table.namespace, &table.name) else {
+            continue;
+        };
+        let (old, new) = (
+            &before.privileges_of(table.id.0).policies,
+            &after.privileges_of(new.id.0).policies,
+        );
+        let name = table.flat_name();
+        if let Some(lost) = old
+            .iter()
+            .find(|it| new.iter().all(|other| other.name != it.name))
+        {
+            return Err(Failure::refused(format!(
+                "the source was altered, and lacks policy {} of table {name}. Create the policy there, and CALL pyql.reimport()",
+                lost.name
+            )));
+        }
+        if named.is_none() && old != new {
+            return Err(Failure::refused(format!(
+                "the source was altered. To import that, with the source's policies for table {name}, CALL pyql.reimport()"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Gives each relation the owner and the grants that it has had, which the source may not know.
+fn former_privileges(before: &Schema, after: &Schema) -> Vec<SchemaChange> {
+    let tables = before
+        .tables
+        .keys()
+        .chain(before.views.keys())
+        .map(|it| it.0);
+    let oids = BTreeSet::from_iter(tables.chain(before.sequences.keys().map(|it| it.0)));
+    let change = |oid: u32| {
+        let relation = before.relation_with(oid)?;
+        let new = after
+            .relation_named(*relation.namespace, relation.name)?
+            .oid;
+        let (former, present) = (before.privileges_of(oid), after.privileges_of(new));
+        let columns = former.columns.iter().filter_map(|(id, grants)| {
+            let name = &before.heading(TableId(oid))?.column(*id)?.name;
+            Some((
+                after.heading(TableId(new))?.column_named(name)?.1.id,
+                grants.clone(),
+            ))
+        });
+        let wanted = ObjectPrivileges {
+            columns: columns.collect(),
+            policies: present.policies.clone(),
+            has_row_security: former.has_row_security || present.has_row_security,
+            is_forced: former.is_forced || present.is_forced,
+            ..former.clone()
+        };
+        (wanted != *present)
+            .then(|| SchemaChange::Privileges(PrivilegeChange::Put(new, Box::new(wanted))))
+    };
+    oids.into_iter().filter_map(change).collect()
+}
