@@ -139,6 +139,7 @@ tests! {
     import_names_the_pragmas_of_sqlite: pragmas_of_sqlite().await,
     import_carries_roles_owners_and_grants: roles::roles().await,
     import_gives_its_user_no_new_privilege: roles::ordinary_importer().await,
+    proxy_user_keeps_its_roles_and_settings: roles::behind_the_proxy().await,
     materialized_views_follow_refreshes_and_are_released: views::refreshes().await,
     materialized_views_keep_their_rows_without_a_copy: views::without_copy().await,
     imported_tables_are_a_closed_set_in_postgresql: closure::closure(Kind::Postgres).await,

@@ -1,6 +1,7 @@
 //! Roles, owners and grants are carried, and give nobody a privilege outside the data cluster.
 
 use super::missing;
+use crate::harness::proxied::Proxied;
 use crate::harness::query::{answer, check, run};
 use crate::moves::{FOLLOW, Kind, Move};
 
@@ -149,5 +150,30 @@ pub(super) async fn ordinary_importer() -> Vec<String> {
         &mut wrong,
     )
     .await;
+    wrong
+}
+
+pub(super) async fn behind_the_proxy() -> Vec<String> {
+    let moved = start().await;
+    let more =
+        "GRANT readers TO app; ALTER ROLE app SET timezone = 'Asia/Tokyo'; DROP TABLE guarded";
+    run(&moved.bed.database("shop").await, more).await;
+    let proxy = Proxied::start(&moved.url(), &[]).await;
+    let expected = [
+        (
+            "SELECT current_user, who(), closed(1, NULL), count(*) FROM notes",
+            "app auditor 1 2",
+        ),
+        ("SHOW timezone", "Asia/Tokyo"),
+        (
+            "ALTER TABLE notes ADD later int; CREATE TABLE more (n int)",
+            "",
+        ),
+        ("SET ROLE clerk", "42501"),
+        ("ALTER ROLE clerk PASSWORD 'chosen-1'", "42501"),
+        ("SET ROLE readers; SELECT count(id) FROM notes", "0"),
+    ];
+    let mut wrong = Vec::new();
+    check(&proxy.client().await, &expected, &mut wrong).await;
     wrong
 }

@@ -35,8 +35,6 @@ pub struct SourceRole {
     pub connection_limit: i32,
     /// `VALID UNTIL`, in microseconds since 2000-01-01 UTC.
     pub valid_until: Option<i64>,
-    /// The attributes that an import never gives, such as `BYPASSRLS`.
-    pub withheld: Vec<String>,
     /// The privileges on the database itself.
     pub on_database: Privileges,
     /// The roles of which this role is a direct member, each with whether it has ADMIN OPTION.

@@ -143,7 +143,6 @@ fn roles(rows: Vec<[String; 10]>, report: &mut Report) -> Vec<SourceRole> {
             inherits: inherits == "t",
             connection_limit: limit.parse().unwrap_or(-1),
             valid_until: until.parse().ok(),
-            withheld: withheld.split_whitespace().map(str::to_owned).collect(),
             on_database: privileges(&words),
             ..SourceRole::default()
         });

@@ -290,6 +290,10 @@ pub(super) const FINDINGS: &str = "
     SELECT NULL, 'c', format('sequence %s: the user may not read and set it. Run: GRANT SELECT, UPDATE ON %s TO %I;', flat, qualified, current_user)
     FROM relations WHERE CASE relkind WHEN 'S' THEN NOT (has_sequence_privilege(oid, 'SELECT') AND has_sequence_privilege(oid, 'UPDATE')) END
     UNION ALL
+    SELECT root, 'a', format('table %s forces row security, which role %I bypasses here but not in pyql. To see all rows, let an admin of pyql run ALTER ROLE with BYPASSRLS',
+        flat, current_user)
+    FROM relations WHERE relrowsecurity AND relforcerowsecurity AND NOT row_security_active(oid)
+    UNION ALL
     SELECT root, 'a', format('trigger %s of table %s fires for a replica''s writes, so it is disabled in the source', tgname, flat)
     FROM pg_trigger JOIN relations c ON c.oid = tgrelid WHERE tgenabled IN ('A', 'R') AND tgname <> '_pyql_guard'
     UNION ALL
