@@ -14,12 +14,15 @@ mod following;
 mod mysql;
 mod ownership;
 mod postgres;
+mod proxy;
+mod proxy_faults;
 mod pushdown;
 mod pushdown_races;
 mod random;
 mod refusals;
 mod rest_contract;
 mod round_trip;
+mod undisturbed;
 mod writes;
 
 use std::process::Command;

@@ -1,0 +1,375 @@
+//! `pyql proxy`: its first start, a restart, the release, and the way to several nodes.
+
+use std::process::Command;
+
+use pyql_fixtures::{Mysql, Postgres};
+use tempfile::TempDir;
+
+use super::direct::Direct;
+use super::{Kind, output, refused};
+use crate::harness::agent::Agent;
+use crate::harness::group::PASSWORD;
+use crate::harness::proxied::{Proxied, proxy_command};
+use crate::harness::query::{answer, becomes, run};
+use crate::harness::sandbox::Sandbox;
+use crate::harness::tests;
+
+/// The password of the application, which the URL has to encode.
+const SECRET: &str = "s3cr@t";
+
+pub(super) const NAMES: &str = "SELECT name FROM items ORDER BY id";
+
+/// A server whose databases belong to the user `app`.
+pub(super) enum Server {
+    Postgres(Postgres),
+    Mysql(Mysql),
+    Files(TempDir),
+}
+
+impl Server {
+    pub(super) async fn start(kind: Kind) -> Server {
+        match kind {
+            Kind::Postgres => {
+                let server = Postgres::start();
+                let role =
+                    "CREATE ROLE app LOGIN; GRANT SET ON PARAMETER session_replication_role TO app";
+                directly(&superuser(&server), role).await;
+                Server::Postgres(server)
+            }
+            Kind::Mysql => {
+                let server = Mysql::start();
+                server.run(
+                    "mysql",
+                    &format!("CREATE USER app@'127.0.0.1' IDENTIFIED BY '{SECRET}'"),
+                );
+                Server::Mysql(server)
+            }
+            Kind::File => Server::Files(crate::directory()),
+        }
+    }
+
+    /// Creates an empty database, and returns its URL.
+    pub(super) async fn create(&self, name: &str) -> String {
+        let login = format!("app:{}@127.0.0.1", SECRET.replace('@', "%40"));
+        match self {
+            Server::Postgres(server) => {
+                directly(
+                    &superuser(server),
+                    &format!("CREATE DATABASE {name} OWNER app"),
+                )
+                .await;
+                format!("postgres://{login}:{}/{name}", server.port)
+            }
+            Server::Mysql(server) => {
+                server.run(
+                    "mysql",
+                    &format!("CREATE DATABASE {name}; GRANT ALL ON {name}.* TO app@'127.0.0.1'"),
+                );
+                format!("mysql://{login}:{}/{name}", server.port)
+            }
+            Server::Files(directory) => format!("sqlite:{}/{name}.db", directory.path().display()),
+        }
+    }
+
+    /// Creates the database `shop` with a table of one row, and returns its URL.
+    pub(super) async fn shop(&self) -> String {
+        let key = match self {
+            Server::Postgres(_) => "serial PRIMARY KEY",
+            Server::Mysql(_) => "int AUTO_INCREMENT PRIMARY KEY",
+            Server::Files(_) => "integer PRIMARY KEY AUTOINCREMENT",
+        };
+        let url = self.create("shop").await;
+        directly(
+            &url,
+            &format!(
+                "CREATE TABLE items (id {key}, name varchar(20)); {}",
+                insert("a")
+            ),
+        )
+        .await;
+        url
+    }
+
+    pub(super) fn postgres(&mut self) -> &mut Postgres {
+        match self {
+            Server::Postgres(server) => server,
+            _ => panic!("it is another engine"),
+        }
+    }
+}
+
+fn superuser(server: &Postgres) -> String {
+    format!("postgres://test@127.0.0.1:{}/postgres", server.port)
+}
+
+pub(super) fn insert(name: &str) -> String {
+    format!("INSERT INTO items (name) VALUES ('{name}')")
+}
+
+pub(super) async fn try_directly(url: &str, sql: &str) -> Result<String, String> {
+    Direct::open(url).await?.answer(sql).await
+}
+
+pub(super) async fn directly(url: &str, sql: &str) -> String {
+    try_directly(url, sql)
+        .await
+        .unwrap_or_else(|error| panic!("{sql}: {error}"))
+}
+
+/// The number of objects that pyql has in a database.
+async fn traces(kind: Kind, url: &str) -> String {
+    let sql = match kind {
+        Kind::Postgres => "SELECT count(*) FROM pg_namespace WHERE nspname = 'pyql'",
+        Kind::Mysql => {
+            "SELECT count(*) FROM information_schema.tables WHERE table_schema = database() AND table_name LIKE '%pyql%'"
+        }
+        Kind::File => "SELECT count(*) FROM sqlite_schema WHERE name LIKE '%pyql%'",
+    };
+    directly(url, sql).await
+}
+
+async fn refused_start(source: &str, mirrors: &[&str], flags: &[&str], text: &str) {
+    refused(
+        Proxied::try_start(source, mirrors, flags)
+            .await
+            .map(|_| String::new()),
+        text,
+    );
+}
+
+async fn round_trip(kind: Kind) {
+    let server = Server::start(kind).await;
+    let (source, mirror) = (server.shop().await, server.create("copy").await);
+    let directory = crate::directory();
+    let unconfirmed = proxy_command(&[
+        "--db",
+        &source,
+        &format!("--data={}", directory.path().display()),
+    ]);
+    refused(unconfirmed.clone(), "table items (id ");
+    refused(unconfirmed, "--yes");
+    assert_eq!(traces(kind, &source).await, "0");
+
+    let proxy = Proxied::start(&source, &[&mirror]).await;
+    let client = proxy.client().await;
+    run(&client, &insert("b")).await;
+    proxy.await_sync().await;
+    assert_eq!(
+        answer(
+            &client,
+            "SELECT current_user, current_database(); SELECT weight FROM pyql.replicas"
+        )
+        .await,
+        "app shop 1 1"
+    );
+    for url in [&source, &mirror] {
+        assert_eq!(directly(url, NAMES).await, "a b");
+        refused(
+            try_directly(url, "DELETE FROM items").await,
+            "pyql proxy --release",
+        );
+    }
+    assert!(!proxy.log.text().contains("s3cr"));
+    let found = output(
+        Command::new("grep")
+            .args(["-rlF", "-e", SECRET, "-e", "s3cr%40"])
+            .arg(proxy.data()),
+    );
+    assert!(found.is_err(), "the password is stored in {found:?}");
+    refused(
+        proxy_command(&["--release", "--db", &source, "--mirror", &mirror]),
+        "still writes",
+    );
+
+    restart_and_release(kind, &server, proxy, [source, mirror]).await;
+}
+
+async fn restart_and_release(
+    kind: Kind,
+    server: &Server,
+    mut proxy: Proxied,
+    [source, mirror]: [String; 2],
+) {
+    proxy.kill();
+    let other = server.create("other").await;
+    directly(&other, "CREATE TABLE own (id int PRIMARY KEY)").await;
+    refused_start(
+        &source,
+        &[],
+        &["--force", "--replace"],
+        "another pyql cluster",
+    )
+    .await;
+    refused_start(
+        &other,
+        &[&mirror],
+        &["--force", "--replace"],
+        "another pyql cluster",
+    )
+    .await;
+    refused(
+        proxy_command(&["--release", "--db", &source]),
+        "may have later writes",
+    );
+
+    proxy.restart().await;
+    run(&proxy.client().await, &insert("c")).await;
+    proxy.await_sync().await;
+    proxy.release(&[]).expect("it is released");
+    for url in [&source, &mirror] {
+        directly(url, &insert("d")).await;
+        assert_eq!(directly(url, NAMES).await, "a b c d");
+        assert_eq!(traces(kind, url).await, "0", "{url}");
+    }
+    refused(
+        proxy.try_restart().await.map(|()| String::new()),
+        "was released",
+    );
+    refused_start(&source, &[&mirror], &[], "--replace").await;
+    assert_eq!(traces(kind, &source).await, "0");
+}
+
+async fn empty_database_and_its_dump() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.create("shop").await;
+    directly(
+        &source,
+        "CREATE TABLE parent (id int); CREATE TABLE child () INHERITS (parent)",
+    )
+    .await;
+    refused_start(&source, &[], &[], "table child: it inherits").await;
+    assert_eq!(traces(Kind::Postgres, &source).await, "0");
+    directly(&source, "DROP TABLE child, parent").await;
+
+    let mut proxy = Proxied::start(&source, &[]).await;
+    proxy.databases[0] = proxy.databases[0].replace("s3cr", "rotated");
+    proxy.restart().await;
+    let client = proxy.client().await;
+    run(&client, "CREATE SEQUENCE free; CREATE TABLE t (a serial UNIQUE, b int GENERATED ALWAYS AS IDENTITY (INCREMENT -1) UNIQUE, c int PRIMARY KEY)").await;
+    let write = "INSERT INTO t (c) SELECT nextval('free') FROM generate_series(1, 100)";
+    run(&client, write).await;
+    proxy.kill();
+    // The node was lost before it sent the positions of the sequences.
+    directly(
+        &source,
+        "SELECT setval('free', 1), setval('t_a_seq', 1), setval('t_b_seq', -1)",
+    )
+    .await;
+
+    let (restored, directory) = (server.create("restored").await, crate::directory());
+    let dump = directory.path().join("dump");
+    output(
+        Command::new(Postgres::program("pg_dump"))
+            .args([&source, "-Fc", "-f"])
+            .arg(&dump),
+    )
+    .expect("it is dumped");
+    output(
+        Command::new(Postgres::program("pg_restore"))
+            .args(["-d", &restored])
+            .arg(&dump),
+    )
+    .expect("it is restored");
+    for url in [&restored, &source] {
+        refused(
+            try_directly(url, write).await,
+            "pyql proxy --release --db URL",
+        );
+        proxy_command(&["--release", "--db", url]).expect("it is released");
+        directly(url, write).await;
+    }
+}
+
+fn rotate_keys(url: &str) {
+    output(Command::new(crate::program()).args([
+        "keys",
+        "rotate",
+        "--yes",
+        "--url",
+        url,
+        "--user=admin",
+        "--password",
+        PASSWORD,
+    ]))
+    .expect("the agents get the new key");
+}
+
+/// Neither database is copied again, so the mirror keeps its table.
+async fn growth() {
+    let server = Server::start(Kind::Postgres).await;
+    let (source, mirror) = (server.shop().await, server.create("copy").await);
+    let peer = format!("--peer=127.0.0.1:{}", pyql_fixtures::free_port());
+    let mut proxy = Proxied::try_start(&source, &[&mirror], &[&peer])
+        .await
+        .expect("it starts");
+    let file = "SELECT pg_relation_filenode('items')";
+    let before = directly(&mirror, file).await;
+    let (url, directory) = (format!("127.0.0.1:{}", proxy.http), crate::directory());
+    rotate_keys(&url);
+
+    let flags = [
+        "--join",
+        &url,
+        "--admin-password",
+        PASSWORD,
+        "--peer=127.0.0.1:0",
+    ]
+    .map(str::to_owned);
+    let nodes = ["2", "3"].map(|it| Sandbox::node(&directory.path().join(it), &flags));
+    let admin = proxy.admin().await;
+    becomes(
+        &admin,
+        "SELECT count(*) FROM pyql.members WHERE cluster = 'shop' AND state IN ('leader', 'follower')",
+        "3",
+    )
+    .await;
+    run(&admin, "CALL pyql.move_leader(2, 'shop')").await;
+    becomes(
+        &admin,
+        "SELECT leader FROM pyql.clusters WHERE name = 'shop'",
+        "2",
+    )
+    .await;
+    let client = nodes[0]
+        .client_as("app", SECRET, "shop")
+        .await
+        .expect("the login works");
+    becomes(&client, &insert("b"), "").await;
+    proxy.restart().await;
+    proxy.await_sync().await;
+
+    proxy.kill();
+    let _first = Sandbox::node(&proxy.data(), &[peer]);
+    let service = nodes[0].url();
+    let flags = [
+        "--cluster-svc",
+        &service,
+        "--cluster=shop",
+        "--user=app",
+        "--password",
+        SECRET,
+    ];
+    let mut agents = [(&source, "source"), (&mirror, "mirror")]
+        .map(|(url, name)| Agent::start(url, &directory.path().join(name), &flags));
+    for agent in &mut agents {
+        agent.says("It joined").await.expect("it joins");
+    }
+    becomes(
+        &client,
+        "SELECT state, reason FROM pyql.replicas",
+        "in_sync NULL in_sync NULL",
+    )
+    .await;
+    becomes(&client, &insert("c"), "").await;
+    assert_eq!(answer(&client, NAMES).await, "a b c");
+    assert_eq!(directly(&mirror, file).await, before);
+}
+
+tests! {
+    #![ignore = "run by ./test"]
+    proxy_serves_and_releases_postgresql: round_trip(Kind::Postgres).await,
+    proxy_serves_and_releases_mysql: round_trip(Kind::Mysql).await,
+    proxy_serves_and_releases_sqlite: round_trip(Kind::File).await,
+    release_raises_sequences_also_in_a_restored_dump: empty_database_and_its_dump().await,
+    proxy_grows_to_three_nodes_without_a_copy: growth().await,
+}
