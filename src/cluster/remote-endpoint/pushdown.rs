@@ -67,6 +67,7 @@ pub(crate) struct PushdownClient {
     calls: Arc<ReplicaClient>,
     /// By the hash of the encoded query.
     refusals: Arc<Mutex<HashMap<u64, Refusal>>>,
+    encodings: codec::Encodings,
     tasks: TaskSet,
 }
 
@@ -83,6 +84,7 @@ impl PushdownClient {
             engine,
             calls: calls.clone(),
             refusals: Arc::default(),
+            encodings: codec::Encodings::default(),
             tasks: TaskSet::new(&calls.runtime),
         }
     }
@@ -177,7 +179,9 @@ impl PushdownClient {
             may_wait: !read.delegation.pushdown_only,
             explains: false,
             pending: self.pending_rows(read)?,
-            query: codec::encode_in(&read.query, &read.parameters, &read.context)?,
+            query: self
+                .encodings
+                .of(&read.query, &read.parameters, &read.context)?,
             parameters: read.parameters.clone(),
             context: SentContext::of(&read.context),
         })

@@ -3,6 +3,8 @@
 //! The errors of this module are the reasons why a query is not pushed down. They complete the words
 //! "because of".
 
+mod cache;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -23,6 +25,7 @@ use pyql_types::{Value, row_bytes};
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64;
 
+pub use self::cache::Encodings;
 use super::message::SentContext;
 
 /// The maximum size of an encoded query, and that of its parameters. Together they fit a channel.
