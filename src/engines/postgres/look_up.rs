@@ -6,7 +6,7 @@ use pyql_types::name::joined;
 use pyql_types::{Row, Type, Value};
 
 use crate::errors::RowFields;
-use crate::layout::{self, Form};
+use crate::layout::{self, ColumnLayout, Form};
 use crate::pushdown::ReaderState;
 use crate::schema::array_type;
 use crate::session::Session;
@@ -30,6 +30,15 @@ pub(super) async fn rows(
     let Some(statements) = statements else {
         return Ok(None);
     };
+    // The server prints such columns, and the last query may have left its client's formats.
+    let is_printed = |it: &ColumnLayout| matches!(it.form, Form::Cast | Form::Converted);
+    let prints = all
+        .iter()
+        .filter_map(|it| session.reader.layouts.get(&it.table.id))
+        .any(|it| it.columns.values().any(is_printed));
+    if prints {
+        session.restore_settings().await?;
+    }
     for (sql, parameters) in statements {
         session.queue(&sql, parameters).await?;
     }

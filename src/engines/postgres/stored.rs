@@ -142,7 +142,7 @@ pub(super) fn sorted(value: &str, ty: &Type) -> String {
         .map(|it| quote_literal(label::text(&it.value)))
         .collect();
     format!(
-        "array_position(ARRAY[{}]::text[], {value})",
+        "pg_catalog.array_position(ARRAY[{}]::text[], {value})",
         labels.join(", ")
     )
 }

@@ -132,5 +132,7 @@ impl<'a> Translator<'a> {
 
 fn unnested(lists: &[String]) -> String {
     let names = joined((0..lists.len()).map(|at| format!("k{at}")));
-    format!("unnest({}) AS k ({names})", lists.join(", "))
+    // A source's search path may have a user's function of that name.
+    let calls = joined(lists.iter().map(|it| format!("pg_catalog.unnest({it})")));
+    format!("ROWS FROM ({calls}) AS k ({names})")
 }
