@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use futures::future::try_join;
 use pyql_catalog::ReplicaState;
+use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{CutoverOptions, Phase};
 use pyql_engine::source::message::{SnapshotRequest, SourceError, SwitchStep};
 use pyql_introspection::definitions::Report;
 
 use crate::agent::Agent;
+use crate::define::row_tables;
 use crate::failure::{Failure, Result, refuse_any};
 use crate::migration::Migration;
 use crate::verify::{Compared, unstreamed};
@@ -59,6 +61,14 @@ fn check_unattended(work: &Work) -> Result<()> {
     Ok(())
 }
 
+/// Whether no table was added, copied again or given more columns.
+fn has_same_tables(before: &Schema, after: &Schema) -> bool {
+    row_tables(after).into_iter().all(|id| {
+        let [old, new] = [before, after].map(|it| it.table(id).map(|it| it.columns.len()));
+        old == new
+    })
+}
+
 impl Migration {
     /// Cuts over from a source that is followed. Returns notices.
     pub(crate) async fn cut_over(&mut self, options: CutoverOptions) -> Result<Vec<String>> {
@@ -69,6 +79,7 @@ impl Migration {
         check_unattended(&Work::begin(&self.site).await?)?;
         let compared = Box::pin(self.verify_while_following()).await?;
         let mut notices = compared.verdict(options.sets_aside)?;
+        check_report(&self.report, options)?;
         self.show_activity(Some("preparing the cutover"));
         let agent = self.agent()?;
         self.approach(&agent, source.number).await?;
@@ -99,23 +110,27 @@ impl Migration {
             // Its failure must not interrupt a commit of the stream.
             Result::Ok(compared)
         };
+        let before = self.site.schema()?;
         let following = async {
             while !is_done.load(Ordering::Relaxed) {
                 self.follow().await?;
                 if self.known.is_none() {
-                    let reason = "the source's definitions have changed during the verification";
-                    return Err(SourceError::Outdated(Vec::new(), reason.to_owned()).into());
+                    self.import().await?;
                 }
             }
             Result::Ok(())
         };
-        let compared = match try_join(comparing, following).await {
-            Ok((Ok(compared), ())) => compared,
-            Ok((Err(failure), ())) | Err(failure) => {
-                snapshot.close().await;
-                return Err(failure);
-            }
-        };
+        let compared = try_join(comparing, following).await.and_then(|it| it.0);
+        if compared.is_err() {
+            snapshot.close().await;
+        }
+        let after = self.site.schema()?;
+        let is_disturbed = compared.is_err() && after.version != before.version;
+        if is_disturbed || !has_same_tables(&before, &after) {
+            let reason = "the source's tables have changed during the verification";
+            return Err(SourceError::Outdated(Vec::new(), reason.to_owned()).into());
+        }
+        let compared = compared?;
         self.site
             .update(|it| it.verification = Some(compared.record()))
             .await?;
