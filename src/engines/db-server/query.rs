@@ -117,8 +117,8 @@ pub trait Pipelined: Send {
 
 /// A query whose first rows have arrived.
 pub enum Started<'a> {
-    /// All rows or the query's own error, and the applied index after the query.
-    Complete(Result<Vec<Row>, Error>, Index),
+    /// All rows, or a failure that leaves the connection usable, and the applied index after it.
+    Complete(Result<Vec<Row>, QueryFailure>, Index),
     /// A large result. It holds up the check, which another connection must therefore make.
     Unchecked(RowBatches<'a>),
 }

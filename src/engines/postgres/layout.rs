@@ -21,8 +21,8 @@ WITH RECURSIVE typed AS (
     WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped
     UNION ALL SELECT attname, attcollation, declared, typbasetype
     FROM typed, LATERAL (SELECT typbasetype FROM pg_type WHERE oid = base AND typtype = 'd' OFFSET 0) AS d)
-SELECT attname::text, declared, base, typtype = 'e', typnamespace::regnamespace::text, quote_ident(typname),
-    (SELECT format('%s.%I', collnamespace::regnamespace, collname) FROM pg_collation WHERE oid = attcollation),
+SELECT attname::text, declared, base, typtype = 'e', typnamespace::regnamespace::text, quote_ident(typname::text),
+    (SELECT pg_catalog.format('%s.%I', collnamespace::regnamespace, collname) FROM pg_collation WHERE oid = attcollation),
     (SELECT collisdeterministic FROM pg_collation WHERE oid = attcollation) IS NOT FALSE
 FROM typed, LATERAL (SELECT * FROM pg_type WHERE oid = base AND typtype <> 'd' OFFSET 0) AS t";
 

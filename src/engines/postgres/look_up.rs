@@ -85,7 +85,10 @@ fn statement(reader: &ReaderState, search: LookUp<'_>) -> Option<(String, Vec<Pa
         } else {
             parameters.push(Parameter::column(search.values, at, ty));
             // The subquery hides the length of the list, for which the server would plan each time.
-            lists.push(format!("(SELECT ${number}::{})", array_type(ty)));
+            lists.push(format!(
+                "pg_catalog.unnest((SELECT ${number}::{}))",
+                array_type(ty)
+            ));
             listed(number, ty)
         };
         let stored = layout.get(&column.id).filter(|it| it.is_deterministic)?;
@@ -109,7 +112,7 @@ fn statement(reader: &ReaderState, search: LookUp<'_>) -> Option<(String, Vec<Pa
     if only.is_none() {
         let keys = joined((1..=lists.len()).map(|number| format!("k{number}")));
         rows = format!(
-            "SELECT f.* FROM unnest({}) AS k ({keys}), LATERAL ({rows}) AS f LIMIT {LOOK_UP_ROWS_MAX}",
+            "SELECT f.* FROM ROWS FROM ({}) AS k ({keys}), LATERAL ({rows}) AS f LIMIT {LOOK_UP_ROWS_MAX}",
             lists.join(", ")
         );
     }

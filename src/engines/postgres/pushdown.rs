@@ -31,7 +31,7 @@ const END_BLOCKING: &str = "
 WITH own AS MATERIALIZED (SELECT pid, application_name, wait_event, state FROM pg_stat_activity
     WHERE datname = current_database() AND usename = session_user)
 SELECT pg_terminate_backend(pid) FROM own WHERE application_name = 'pyql reader' AND pid IN (
-    SELECT unnest(pg_blocking_pids(pid)) FROM own
+    SELECT pg_catalog.unnest(pg_blocking_pids(pid)) FROM own
     WHERE application_name = 'pyql' AND (wait_event = 'relation' OR state IS NULL))";
 
 /// What a session needs after [`Session::become_reader`].
@@ -47,6 +47,8 @@ pub(super) struct ReaderState {
     pub(super) scope: QueryScope,
     /// The [`QueryScope::settings`] that the session has.
     settings: Vec<String>,
+    /// Whether the server may have refused these settings.
+    pub(super) doubts_settings: bool,
 }
 
 /// The terms on which a translated query runs.
@@ -97,7 +99,8 @@ impl Session {
     /// Returns the statements, if any, that the caller must run for the settings of the scope.
     pub(super) fn switch_settings(&mut self) -> Option<String> {
         let reader = &mut self.reader;
-        if reader.settings == reader.scope.settings {
+        if !std::mem::take(&mut reader.doubts_settings) && reader.settings == reader.scope.settings
+        {
             return None;
         }
         reader.settings.clone_from(&reader.scope.settings);

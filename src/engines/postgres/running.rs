@@ -156,12 +156,14 @@ pub(super) async fn checked<'a>(
             return Ok(Started::Unchecked(iter([Ok(first)]).chain(rest).boxed()));
         }
     };
-    let deserves_preparing = session.connection.runtime.now().since(began) <= QUICK_MAX
+    session.reader.doubts_settings = result.is_err();
+    let deserves_preparing = result.is_ok()
+        && session.connection.runtime.now().since(began) <= QUICK_MAX
         && !session.reader.scope.needs_custom_plan
         && query.text.len() <= PREPARED_BYTES_MAX;
     if !deserves_preparing {
         session.statements.remove(&query.text);
-    } else if !is_prepared && result.is_ok() {
+    } else if !is_prepared {
         session.statements.insert(&query.text, None);
     }
     Ok(Started::Complete(result, applied))
@@ -169,7 +171,7 @@ pub(super) async fn checked<'a>(
 
 /// Like [`Started`], without borrowing the session.
 enum Exchanged {
-    Complete(Result<Vec<Row>, Error>, Index),
+    Complete(Result<Vec<Row>, QueryFailure>, Index),
     Large(Vec<Row>, Rows),
 }
 
@@ -180,8 +182,10 @@ async fn exchange(
     columns: &[Type],
 ) -> Result<Exchanged, QueryFailure> {
     let client = session.connection.client();
+    let mut has_started = false;
     let first = async {
         let mut rest = execution.send(client).await?;
+        has_started = true;
         let mut rows = Vec::new();
         for _ in 0..COMPLETE_BATCHES_MAX {
             rows.extend(next_batch(rest.as_mut(), columns, session.reader.scope.row_bytes).await?);
@@ -205,7 +209,9 @@ async fn exchange(
     let result = match first {
         Ok((rows, rest)) if rest.is_done() => Ok(rows),
         Ok((rows, rest)) => return Ok(Exchanged::Large(rows, rest)),
-        Err(QueryFailure::Statement(error)) => Err(error),
+        // The server has ended the query, so the connection can be used again.
+        Err(error @ QueryFailure::Statement(_)) => Err(error),
+        Err(error @ QueryFailure::Untranslatable(_)) if !has_started => Err(error),
         Err(other) => return Err(other),
     };
     position.as_mut().await;

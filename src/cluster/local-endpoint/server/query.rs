@@ -21,6 +21,7 @@ use pyql_executor::read::Admit;
 use pyql_macros::boxed_async;
 use pyql_types::Row;
 use pyql_types::id::{Index, TableId};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::source::Readers;
 use crate::pushdown::job::{QueryJob, QuerySource, ended};
@@ -128,15 +129,17 @@ impl Run<'_, '_> {
         {
             Started::Complete(result, upper) => {
                 let checked = self.check(lower, upper);
-                Ok(checked.and(result.map_err(QueryAnswer::from)))
+                Ok(checked.and(result.map_err(unfinished)))
             }
             Started::Unchecked(batches) => {
+                // This comes first, so that such queries leave connections for their checks.
+                let held = self.hold()?;
                 let pool = &self.readers.pool;
                 let mut other = pool.take().await.map_err(failed)?;
                 let upper = pipelined(&mut other)?.applied().await.map_err(failed)?;
                 pool.keep(other);
                 self.check(lower, upper)?;
-                self.pass_on(batches).await
+                self.pass_on(batches, Some(held)).await
             }
         }
     }
@@ -150,7 +153,7 @@ impl Run<'_, '_> {
                 let batches = connection.run(&query).await.map_err(unfinished)?;
                 // The query has its locks now, so no later schema change can affect it.
                 self.expect_unaltered()?;
-                self.pass_on(batches).await
+                self.pass_on(batches, None).await
             }
             Err(answer) => Ok(Err(answer)),
         }
@@ -218,14 +221,21 @@ impl Run<'_, '_> {
         checked.map_err(|error| QueryAnswer::CannotServe(error.to_string()))
     }
 
+    fn hold(&self) -> Result<OwnedSemaphorePermit, QueryAnswer> {
+        let full = || QueryAnswer::Unfinished("too many open cursors".to_owned());
+        self.readers.pool.hold().ok_or_else(full)
+    }
+
     /// Passes all rows to the job. With a large result, a slow client keeps the connection.
-    async fn pass_on(&mut self, mut batches: RowBatches<'_>) -> Result<Ending, QueryAnswer> {
-        let mut held = None;
+    async fn pass_on(
+        &mut self,
+        mut batches: RowBatches<'_>,
+        mut held: Option<OwnedSemaphorePermit>,
+    ) -> Result<Ending, QueryAnswer> {
         while let Some(batch) = batches.next().await {
             let rows = batch.map_err(unfinished)?;
             if held.is_none() && self.job.would_send(&rows) {
-                let full = || QueryAnswer::Unfinished("too many open cursors".to_owned());
-                held = Some(self.readers.pool.hold().ok_or_else(full)?);
+                held = Some(self.hold()?);
             }
             self.job.add(rows).await?;
         }

@@ -1,7 +1,7 @@
 //! Translates a bound query to PostgreSQL's SQL, if all of it means the same there.
 //!
 //! The binder has made every cast explicit, so the server resolves each call to the function that
-//! pyql resolved. It finds only those of `pg_catalog`, which is the session's search path.
+//! pyql resolved. Names are qualified, since a source keeps the search path that its indexes need.
 //!
 //! Every text in a translation has the collation "C", except in the searches of [`mod@column`].
 //! The parts that depend on no row are evaluated here, and are sent as parameters.

@@ -174,7 +174,7 @@ impl Target<'_> {
         Ok(match (from, to) {
             // This implicit cast removes trailing blanks in pyql.
             (Type::Text | Type::Varchar(_), Type::Char(None)) if !explicit => {
-                format!("CAST(rtrim({operand}) AS bpchar)")
+                format!("CAST(pg_catalog.rtrim({operand}) AS bpchar)")
             }
             _ if is_collatable(from) => format!("CAST({operand} AS {to})"),
             _ => collated(format!("CAST({operand} AS {to})"), to),
