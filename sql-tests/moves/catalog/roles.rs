@@ -128,7 +128,10 @@ pub(super) async fn ordinary_importer() -> Vec<String> {
         .expect("she owns it");
     let mut wrong = missing(
         &answer(&eve, NOTES).await,
-        &["role clerk is not carried: user eve needs CREATEROLE"],
+        &[
+            "role clerk is not carried: user eve needs CREATEROLE",
+            "function who is SECURITY DEFINER",
+        ],
     );
     let roles = "SELECT count(*) FROM pg_roles WHERE rolname IN ('app', 'clerk', 'readers')";
     check(&admin, &[(roles, "0")], &mut wrong).await;

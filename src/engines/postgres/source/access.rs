@@ -66,6 +66,14 @@ const GRANTS: &str = ",
 /// The maximum number of roles that one note lists.
 const LISTED_MAX: usize = 50;
 
+/// A query for a hash of the roles that the database uses. The roles of other databases may come and go.
+pub(super) fn fingerprint() -> String {
+    format!(
+        "SELECT coalesce(sum(hashtextextended(concat(r, m), 0)::numeric), 0)::text \
+         FROM ({ROLES}) AS r (name, is_used) LEFT JOIN ({MEMBERSHIPS}) AS m (name) USING (name) WHERE is_used"
+    )
+}
+
 pub(super) async fn read(connection: &mut SourceConnection, report: &mut Report) -> Result<Access> {
     let mut access = Access {
         login: connection.list("SELECT session_user").await?.concat(),

@@ -63,10 +63,13 @@ impl Catalog for SourceConnection {
 
     async fn fingerprint(&mut self) -> Result<u64> {
         Ok(xxh3_64(
-            self.list(&format!("{COMMON}{FINGERPRINT}"))
-                .await?
-                .concat()
-                .as_bytes(),
+            self.list(&format!(
+                "{COMMON}{FINGERPRINT} UNION ALL {} ORDER BY 1",
+                super::access::fingerprint()
+            ))
+            .await?
+            .concat()
+            .as_bytes(),
         ))
     }
 

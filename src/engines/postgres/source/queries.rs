@@ -24,8 +24,6 @@ pub(super) const FINGERPRINT: &str = "
             relforcerowsecurity, reloptions, relispopulated, relispartition, relowner, relacl) FROM named
         UNION ALL SELECT oid || ' ' || xmin FROM pg_class WHERE relkind = 'm'
         UNION ALL SELECT concat_ws(' ', oid, nspowner, nspacl) FROM pg_namespace WHERE oid IN (SELECT oid FROM spaces)
-        UNION ALL SELECT concat_ws(' ', oid, rolname, rolsuper, rolinherit, rolcanlogin, rolconnlimit, extract(epoch FROM rolvaliduntil)) FROM pg_roles
-        UNION ALL SELECT concat_ws(' ', roleid, member, xmin) FROM pg_auth_members
         UNION ALL SELECT concat_ws(' ', datdba, datacl, setdatabase, setrole, setconfig)
             FROM pg_database d LEFT JOIN pg_db_role_setting ON setdatabase IN (0, d.oid) WHERE datname = current_database()
         UNION ALL SELECT oid || ' ' || xmin FROM pg_default_acl

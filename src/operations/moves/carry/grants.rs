@@ -8,7 +8,7 @@ use pyql_catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
 use pyql_catalog::schema::{Namespace, Schema};
 use pyql_catalog::source::Carried;
 use pyql_introspection::access::{Access, ObjectAccess, SourceGrant, Target};
-use pyql_introspection::definitions::Definitions;
+use pyql_introspection::definitions::{Definitions, Report};
 use pyql_source::import::catalog_of_roles;
 use pyql_types::id::{ObjectId, TableId, UserId};
 
@@ -23,6 +23,7 @@ pub(super) async fn carry(
     (definitions, access): (&Definitions, &Access),
     (roles, owner): (&RoleIds, UserId),
     carried: &mut Carried,
+    report: &mut Report,
 ) -> Result<()> {
     let schema = work.schema();
     let mapping = Mapping {
@@ -51,6 +52,7 @@ pub(super) async fn carry(
         let Some(oid) = find(work, &object.target) else {
             continue;
         };
+        report.set_aside.extend(mapping.lost_definer(oid, object));
         let (old, mut new) = (schema.privileges_of(oid), mapping.privileges(oid, object));
         if unprotected.contains(&oid) {
             (new.grants, new.columns) = (None, BTreeMap::new());
@@ -156,6 +158,18 @@ impl Mapping<'_> {
     fn owner_of(&self, object: &ObjectAccess) -> Option<UserId> {
         let id = self.roles.get(&object.owner).copied();
         id.filter(|it| *it != self.owner)
+    }
+
+    /// Names a routine that would gain privileges, because its owner is not carried.
+    fn lost_definer(&self, oid: u32, object: &ObjectAccess) -> Option<String> {
+        let (routine, role) = (self.schema.routines.get(&ObjectId(oid))?, &object.owner);
+        (routine.options.is_security_definer && !self.roles.contains_key(role)).then(|| {
+            format!(
+                "{} {} is SECURITY DEFINER, and runs as the database's owner instead of role {role}",
+                routine.word(),
+                routine.name
+            )
+        })
     }
 
     /// `None` if the grantee is not carried.

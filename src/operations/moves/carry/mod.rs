@@ -53,6 +53,7 @@ pub(crate) async fn complete(
             (definitions, access),
             (&roles, importer.cluster.owner),
             &mut carried,
+            report,
         )
         .await?;
     }
