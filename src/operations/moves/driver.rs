@@ -141,7 +141,13 @@ impl Driver {
 
     /// Returns the pause before the next step; `None` if there is none before an order.
     async fn step_or_recover(&mut self) -> Option<Duration> {
-        let source = self.migration.site.source().ok()?;
+        let adjusted = self.keep_native_mode().await;
+        if let Err(failure) = &adjusted {
+            tracing::debug!(reason = failure.reason(), "native mode was not changed");
+        }
+        let Ok(source) = self.migration.site.source() else {
+            return adjusted.is_err().then_some(RETRY_PAUSE_MAX);
+        };
         let stepped = self.step(&source).await;
         self.migration.lag.lock().is_failing = stepped.is_err();
         match stepped {
@@ -164,7 +170,6 @@ impl Driver {
             (_, None, _) => migration.forget_source(false).await?,
             (Phase::Serving, ..) => {
                 self.answer_awaiting(&Ok(()));
-                self.keep_native_mode().await?;
                 Box::pin(self.accept_direct_changes()).await?;
                 self.serve(source).await?;
                 return Ok(Some(COUNTERS_PAUSE));
@@ -200,7 +205,12 @@ impl Driver {
         let is_due = if has_only_postgres(&definition) {
             let is_outdated =
                 |(at, count): (Instant, usize)| count != replicas || now.since(at) >= EXAMINE_EVERY;
-            mode.is_undecided() && self.examined.is_none_or(is_outdated)
+            let serves = definition
+                .schema
+                .source
+                .as_ref()
+                .is_some_and(|it| it.phase == Phase::Serving);
+            serves && mode.is_undecided() && self.examined.is_none_or(is_outdated)
         } else {
             mode.is_on()
         };

@@ -26,6 +26,9 @@ impl Migration {
             let notice = format!("native mode is on: {profile} sorts text");
             (NativeMode::On(profile), notice)
         } else {
+            if !statements.schema.native.is_on() {
+                self.expect_current_agents().await?;
+            }
             let notice = "native mode is off: pyql's collator sorts text";
             (NativeMode::Off, notice.to_owned())
         };
@@ -57,6 +60,31 @@ impl Migration {
             "native mode changes"
         );
         statements.change(change_to(mode)).await
+    }
+
+    /// Fails if an agent might not be able to read the log entry that changes the mode.
+    async fn expect_current_agents(&self) -> Result<()> {
+        let definition = self.site.cluster.definition()?;
+        for replica in definition.replicas.values() {
+            if !replica.location.is_remote() {
+                continue;
+            }
+            let agent = self
+                .manager
+                .joins
+                .connect_to_replica(&definition, replica.endpoint)?;
+            if !agent
+                .describe()
+                .await
+                .is_ok_and(|it| it.machine.version.format >= Format::V0_5)
+            {
+                return Err(Failure::refused(format!(
+                    "the agent of replica {} does not answer, or must be upgraded first",
+                    replica.id
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the profile that all replicas share, or why there can be no native mode.
