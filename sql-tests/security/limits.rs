@@ -410,6 +410,7 @@ const LARGE: &[&str] = &[
        USING repeat('x', 10000000); END $$",
     "DO $$ BEGIN EXECUTE 'SELECT json_build_array($1' || repeat(', $1', 98) || ')'
        USING repeat('x', 10000000); END $$",
+    "SELECT length(jsonb_pretty((repeat('[', 400) || repeat('1,', 400000) || '1' || repeat(']', 400))::jsonb))",
 ];
 
 pub(crate) async fn large_values_stop_nobody() -> Vec<String> {

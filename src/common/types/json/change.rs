@@ -2,6 +2,7 @@
 //! strip_nulls, pretty.
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::check_allocation;
 
 use super::{Json, key_order, quote};
 
@@ -192,17 +193,18 @@ impl Json {
         }
     }
 
-    /// `jsonb_pretty`.
-    pub fn pretty(&self) -> String {
+    /// `jsonb_pretty`. The indentation can make the text far larger than the value.
+    pub fn pretty(&self) -> Result<String> {
         let mut out = String::new();
-        self.write_pretty(0, &mut out);
-        out
+        self.write_pretty(0, &mut out)?;
+        Ok(out)
     }
 
-    fn write_pretty(&self, level: usize, out: &mut String) {
+    fn write_pretty(&self, level: usize, out: &mut String) -> Result<()> {
         let line = |level: usize, out: &mut String| {
             out.push('\n');
             out.extend(std::iter::repeat_n(' ', level * INDENTATION));
+            check_allocation(level * INDENTATION)
         };
         match self {
             Json::Array(values) => {
@@ -211,10 +213,10 @@ impl Json {
                     if i > 0 {
                         out.push(',');
                     }
-                    line(level + 1, out);
-                    value.write_pretty(level + 1, out);
+                    line(level + 1, out)?;
+                    value.write_pretty(level + 1, out)?;
                 }
-                line(level, out);
+                line(level, out)?;
                 out.push(']');
             }
             Json::Object(pairs) => {
@@ -223,16 +225,17 @@ impl Json {
                     if i > 0 {
                         out.push(',');
                     }
-                    line(level + 1, out);
+                    line(level + 1, out)?;
                     quote(key, out);
                     out.push_str(": ");
-                    value.write_pretty(level + 1, out);
+                    value.write_pretty(level + 1, out)?;
                 }
-                line(level, out);
+                line(level, out)?;
                 out.push('}');
             }
             scalar => scalar.write(out),
         }
+        Ok(())
     }
 
     /// Follows one step of a path. `depth` counts the steps from 0.
@@ -290,7 +293,7 @@ fn filled_element(
             "path element at position {position} is out of range: {index}"
         )));
     };
-    pyql_base::limits::check_allocation(at * size_of::<Json>())?;
+    check_allocation(at * size_of::<Json>())?;
     values.resize(at + 1, Json::Null);
     Ok((&mut values[at], true))
 }

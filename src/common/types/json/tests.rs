@@ -165,7 +165,7 @@ fn changes() {
         json(r#"{"a": 1, "b": null}"#).strip_nulls().to_text(),
         r#"{"a": 1}"#
     );
-    assert_eq!(json("[1]").pretty(), "[\n    1\n]");
+    assert_eq!(json("[1]").pretty().expect("it fits"), "[\n    1\n]");
 }
 
 #[test]

@@ -63,7 +63,7 @@ const INSPECTION: &[Definition] = &[
     scalar!("jsonb_typeof", fn(jsonb) -> text, kind),
     scalar!("json_array_length", fn(json) -> int4, length),
     scalar!("jsonb_array_length", fn(jsonb) -> int4, length),
-    scalar!("jsonb_pretty", fn(jsonb) -> text, |json| Ok(parsed(json)?.pretty())),
+    scalar!("jsonb_pretty", fn(jsonb) -> text, |json| parsed(json)?.pretty()),
 ];
 
 #[rustfmt::skip]
