@@ -192,6 +192,11 @@ async fn commands_manage_tokens_and_replicas() {
     succeeds(node, "replicas enable-embedded shop");
     shows("replicas list shop", "/1/state", json!("in_sync")).await;
     fails(node, "replicas remove shop 999 --yes", "no replica 999");
+    fails(
+        node,
+        &format!("replicas remove other {id}"),
+        "has no replica",
+    );
     succeeds(node, &format!("replicas remove shop {id} --yes"));
     shows("replicas list shop", "/1", Json::Null).await;
     succeeds(node, "nodes resume-balancer");

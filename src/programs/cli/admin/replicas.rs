@@ -83,8 +83,12 @@ impl Replica {
     /// Returns the path of the replica's REST route, and its address.
     async fn find(&self, client: &Client) -> Result<(String, String)> {
         let Replica { database, id } = self;
-        let sql = "SELECT endpoint, address FROM pyql.replicas WHERE id = $1";
-        let found = client.sql(sql, json!([id])).await?;
+        let sql = "SELECT endpoint, address FROM pyql.replicas \
+                   WHERE id = $1 AND cluster IN ($2::text, $3::text)";
+        let name = database
+            .split_once('/')
+            .map_or(database.as_str(), |it| it.1);
+        let found = client.sql(sql, json!([id, database, name])).await?;
         let row = found["data"].get(0).ok_or_else(|| {
             let message = format!("database {database} has no replica {id}");
             Error::new(SqlState::UNDEFINED_OBJECT, message)
