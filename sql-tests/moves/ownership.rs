@@ -44,6 +44,7 @@ pub(crate) async fn ownership(kind: Kind) -> Vec<String> {
     late_clash_waits_for_the_owner(&moved, &client).await;
     repair_spares_a_replaced_table(&moved, &client).await;
     if kind == Kind::Mysql {
+        impossible_tables_are_refused(&client).await;
         cutback_without_tables_imports_nothing(&moved, &client).await;
     }
     moved.remove().await;
@@ -198,6 +199,24 @@ async fn repair_spares_a_replaced_table(moved: &Move, client: &Client) {
     in_sync(moved).await;
     assert_eq!(owner.run("SELECT id FROM users").await, "1");
     assert_untouched(moved, "saved").await;
+}
+
+/// A table with more keys than InnoDB allows.
+fn wide_table() -> String {
+    let columns = String::from_iter((0..70).map(|it| format!(", c{it} int UNIQUE")));
+    format!("CREATE TABLE wide (id int PRIMARY KEY{columns})")
+}
+
+async fn impossible_tables_are_refused(client: &Client) {
+    for sql in [
+        r#"CREATE TABLE "orders " (id int)"#,
+        r#"ALTER TABLE users ADD "ID" int"#,
+        "ALTER TABLE users RENAME id TO db_row_id",
+    ] {
+        assert_eq!(answer(client, sql).await, "0A000", "{sql}");
+    }
+    assert_eq!(answer(client, &wide_table()).await, "42P16");
+    becomes(client, STATE, "in_sync").await;
 }
 
 async fn cutback_without_tables_imports_nothing(moved: &Move, client: &Client) {

@@ -76,6 +76,8 @@ fn client_state(error: &mysql_async::ServerError) -> Option<SqlState> {
         1265 | 1267 | 1270 | 1300 | 1366 | 1411 | 1918 | 1977 | 3643 | 3751 | 3854 | 3988 => {
             SqlState::DATA_EXCEPTION
         }
+        // A table has too many columns, keys or key parts, no column, or an invalid default or name.
+        1005 | 1067 | 1069 | 1070 | 1090 | 1113 | 1117 | 1280 => SqlState::INVALID_TABLE_DEFINITION,
         1061 | 1826 => SqlState::DUPLICATE_OBJECT,
         code if LOCKED.contains(&code) => SqlState::LOCK_NOT_AVAILABLE,
         _ if error.state.starts_with("22") => SqlState::DATA_EXCEPTION,

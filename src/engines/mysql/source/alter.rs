@@ -18,6 +18,7 @@ use super::connection::SourceConnection;
 use super::fence;
 use crate::existing::catalog;
 use crate::existing::listed::{ListedColumn, ListedTable, PRIMARY, ServerCatalog};
+use crate::names::{NameAllocator, is_table_name};
 use crate::native::Native;
 use crate::ordinary::{Ordinary, TableProfile};
 
@@ -90,6 +91,7 @@ impl Translator<'_> {
     fn statement(&self) -> Translation<Option<String>> {
         self.step.keeps_limits()?;
         self.step.declares_no_collation()?;
+        self.check_names()?;
         let name = quote(&self.table.name);
         Ok(match self.step.change {
             SchemaChange::CreateTable(_) => Some(self.create()?),
@@ -98,6 +100,28 @@ impl Translator<'_> {
                 .alteration()?
                 .map(|it| format!("ALTER TABLE {name} {it}")),
         })
+    }
+
+    /// Refuses new names that the server would reject, since it cannot undo a transaction's earlier changes.
+    fn check_names(&self) -> Translation<()> {
+        let (before, after) = (self.step.before.table(self.table.id), self.after());
+        if before.is_none_or(|it| it.name != after.name) && !is_table_name(&after.name) {
+            return Err(format!("the table name {}", quote(&after.name)));
+        }
+        let is_new = |column: &Column| {
+            let former = before.and_then(|it| it.column(column.id));
+            former.is_none_or(|it| it.name != column.name)
+        };
+        let mut columns = Vec::from_iter(after.visible().map(|(_, it)| (is_new(it), &it.name)));
+        // Existing columns take their names first.
+        columns.sort();
+        let mut names = NameAllocator::of_columns();
+        for (is_new, name) in columns {
+            if names.take(name, 0) != *name && is_new {
+                return Err(format!("the column name {}", quote(name)));
+            }
+        }
+        Ok(())
     }
 
     fn after(&self) -> &Arc<Table> {
