@@ -45,6 +45,7 @@ pub(crate) async fn ownership(kind: Kind) -> Vec<String> {
     repair_spares_a_replaced_table(&moved, &client).await;
     if kind == Kind::Mysql {
         impossible_tables_are_refused(&client).await;
+        discard_forgets_a_missed_table(&moved, &client).await;
         cutback_without_tables_imports_nothing(&moved, &client).await;
     }
     moved.remove().await;
@@ -217,6 +218,19 @@ async fn impossible_tables_are_refused(client: &Client) {
     }
     assert_eq!(answer(client, &wide_table()).await, "42P16");
     becomes(client, STATE, "in_sync").await;
+}
+
+async fn discard_forgets_a_missed_table(moved: &Move, client: &Client) {
+    // The server commits the first change, so the transaction can no longer be refused.
+    let changes = format!("CREATE INDEX ON users (id); {}", wide_table());
+    run(client, &changes).await;
+    becomes(client, STATE, "quarantined").await;
+    refused(moved.step(&["repair"]), "still quarantined");
+    run(client, "CALL pyql.cutback(discard => true)").await;
+    becomes(client, "SELECT phase FROM pyql.source", "following").await;
+    moved.step(&["verify"]).expect("the tables are equal");
+    moved.step(&["cutover"]).expect("no table is missing");
+    in_sync(moved).await;
 }
 
 async fn cutback_without_tables_imports_nothing(moved: &Move, client: &Client) {

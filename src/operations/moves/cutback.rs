@@ -4,7 +4,7 @@
 //! decided when the log ends the source's replica. Its write fence opens after that.
 
 use pyql_catalog::ReplicaState;
-use pyql_catalog::schema::Schema;
+use pyql_catalog::schema::{Namespace, Schema};
 use pyql_catalog::source::Phase;
 use pyql_engine::ownership::{Conflict, ObjectName};
 use pyql_engine::source::message::{Position, SourceError, SourceRequest, SwitchStep};
@@ -22,7 +22,7 @@ impl Migration {
         }
         self.check_cutback(discards)?;
         let (agent, schema) = (self.agent()?, self.site.schema()?);
-        let chosen = self.tables_to_follow(&schema).await?;
+        let chosen = self.tables_to_follow(&schema, discards).await?;
         // Schema changes through pyql have changed both sides alike.
         let definitions = agent
             .examine(self.site.scope(&chosen, schema.clone())?)
@@ -60,8 +60,9 @@ impl Migration {
     }
 
     /// Updates the list of `--tables` with the tables that were created, renamed or dropped through
-    /// pyql. Fails if that would add a table of the source's owner.
-    async fn tables_to_follow(&self, schema: &Schema) -> Result<Vec<String>> {
+    /// pyql. Fails if that would add a table of the source's owner. With `discards`, changes that the
+    /// source has missed do not count.
+    async fn tables_to_follow(&self, schema: &Schema, discards: bool) -> Result<Vec<String>> {
         let chosen = self.site.source()?.chosen.clone();
         let tables = Vec::from_iter(
             schema
@@ -73,21 +74,35 @@ impl Migration {
         if chosen.is_empty() || tables.is_empty() {
             return Ok(chosen);
         }
-        let (mut names, mut added) = (Vec::new(), Vec::new());
-        for table in tables {
-            let name = table.flat_name().into_owned();
-            if !chosen.contains(&name) {
-                added.push(ObjectName::relation(table.namespace, &table.name));
+        let mut names = Vec::from_iter(tables.iter().map(|it| it.flat_name().into_owned()));
+        let (mut added, mut removed) = (Vec::new(), Vec::new());
+        for (table, name) in tables.iter().zip(&names) {
+            if !chosen.contains(name) {
+                added.push((
+                    name.clone(),
+                    ObjectName::relation(table.namespace, &table.name),
+                ));
             }
-            names.push(name);
         }
+        for name in chosen.iter().filter(|it| !names.contains(it)) {
+            removed.push((name.clone(), ObjectName::relation(Namespace::Public, name)));
+        }
+        let asked = Vec::from_iter(added.iter().chain(&removed).map(|it| it.1.clone()));
         let handle = self.handle()?;
-        if let Some(found) = handle.endpoint.inventory(added.clone()).await
-            && let Some(name) = added.into_iter().find(|it| found.check_table(it).is_err())
-        {
-            return Err(Failure::refused(Conflict::Taken(name).to_string()));
+        let Some(found) = handle.endpoint.inventory(asked).await else {
+            return Ok(names);
+        };
+        for (name, object) in added {
+            if found.check_table(&object).is_err() {
+                return Err(Failure::refused(Conflict::Taken(object).to_string()));
+            }
+            if discards && found.mark(&object).is_none() {
+                names.retain(|it| *it != name);
+            }
         }
-        Ok(names)
+        removed.retain(|it| discards && found.owns(&it.1));
+        names.extend(removed.into_iter().map(|it| it.0));
+        Ok(if names.is_empty() { chosen } else { names })
     }
 
     fn check_cutback(&self, discards: bool) -> Result<()> {
@@ -226,9 +241,14 @@ impl Migration {
             .request_repair(handle.id, true)
             .await;
         requested.inspect_err(|_| handle.update(|status| status.may_overwrite = false))?;
+        let is_in_sync = self.await_sync().await?;
+        let source = self.site.source()?;
+        if self.replica_state(&source)? == Some(ReplicaState::Quarantined) {
+            return Err(Failure::refused(
+                "the repair has failed, and the source is still quarantined; `pyql move` shows the reason",
+            ));
+        }
         let goes_on = "the source is not in sync yet; pyql.replicas shows its repair";
-        Ok(Vec::from_iter(
-            (!self.await_sync().await?).then(|| goes_on.to_owned()),
-        ))
+        Ok(Vec::from_iter((!is_in_sync).then(|| goes_on.to_owned())))
     }
 }
