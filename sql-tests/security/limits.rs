@@ -410,7 +410,10 @@ const LARGE: &[&str] = &[
        USING repeat('x', 10000000); END $$",
     "DO $$ BEGIN EXECUTE 'SELECT json_build_array($1' || repeat(', $1', 98) || ')'
        USING repeat('x', 10000000); END $$",
+    "SELECT array_agg(1e-16000) FROM generate_series(1, 50000)",
     "SELECT length(jsonb_pretty((repeat('[', 400) || repeat('1,', 400000) || '1' || repeat(']', 400))::jsonb))",
+    "SELECT length(('[' || repeat('1e-16000,', 50000) || '1]')::jsonb::text)",
+    "SELECT length(array_fill(1e-16000, ARRAY[50000])::text)",
 ];
 
 pub(crate) async fn large_values_stop_nobody() -> Vec<String> {

@@ -7,6 +7,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::check_allocation;
 
+use super::numeric::Numeric;
 use super::{MAXIMUM_BYTES, Type, Value};
 
 /// The maximum nesting depth of arrays and records.
@@ -57,6 +58,10 @@ impl TextSize {
             Value::Packed(..) if depth >= MAXIMUM_DEPTH => return Err(too_large()),
             Value::Packed(..) if depth > UNCOUNTED_DEPTH => {
                 (&[], value.heap_bytes(), value.heap_bytes())
+            }
+            // The zeros after the point of a tiny number are not stored.
+            Value::Numeric(Numeric::Finite { scale, .. }) => {
+                (&[], value.heap_bytes().max(usize::from(*scale)), 0)
             }
             _ if depth <= UNCOUNTED_DEPTH => (&[], value.heap_bytes(), 0),
             Value::Text(text)

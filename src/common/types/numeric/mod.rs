@@ -196,14 +196,20 @@ impl Numeric {
         self.minimum_scale() == Some(0)
     }
 
-    /// Appends the text that PostgreSQL prints.
+    /// Appends the text that PostgreSQL prints. Stops early if the statement must end.
     pub fn write(&self, out: &mut String) {
+        /// With more decimals, the text can be far larger than the value.
+        const UNCOUNTED_SCALE_MAX: usize = 100;
         let (digits, scale) = match self {
             Numeric::NaN => return out.push_str("NaN"),
             Numeric::NegativeInfinity => return out.push_str("-Infinity"),
             Numeric::PositiveInfinity => return out.push_str("Infinity"),
             Numeric::Finite { digits, scale } => (digits, usize::from(*scale)),
         };
+        if scale > UNCOUNTED_SCALE_MAX && spend(scale).is_err() {
+            // The result is dropped.
+            return out.push('0');
+        }
         if digits.is_negative() {
             out.push('-');
         }

@@ -13,7 +13,7 @@ use pyql_base::limits::{append, spend};
 use pyql_types::array::{check_size, checked};
 use pyql_types::compare::compare;
 use pyql_types::numeric::ShortDecimal;
-use pyql_types::{Array, Numeric, Type, Value, row_bytes};
+use pyql_types::{Array, Numeric, Type, Value, nested, row_bytes};
 
 use super::arguments::{boolean, bytes, float, int, numeric, text};
 use super::definition::{Definition, aggregate};
@@ -476,6 +476,12 @@ impl Accumulator for BytesList {
     }
 }
 
+/// Checks that the array's text fits into memory, since printing it for a client cannot fail.
+fn checked_result(array: Array) -> Result<Value> {
+    let ty = Type::Array(Box::new(array.element.clone()));
+    nested::checked(Value::Array(Arc::new(array)), &ty)
+}
+
 struct ArrayList {
     element: Type,
     values: Vec<Value>,
@@ -507,7 +513,7 @@ impl Accumulator for ArrayList {
         }
         let values = std::mem::take(&mut self.values);
         let array = Array::one_dimensional(self.element.clone(), values);
-        Ok(Value::Array(Arc::new(array)))
+        checked_result(array)
     }
 }
 
@@ -553,6 +559,6 @@ impl Accumulator for ArrayStack {
             outer.chain(first.dimensions.iter().copied()).collect(),
             self.arrays.iter().flat_map(|a| a.values.clone()).collect(),
         )?;
-        Ok(Value::Array(Arc::new(array)))
+        checked_result(array)
     }
 }
