@@ -170,6 +170,7 @@ async fn round_trip(kind: Kind) {
         );
     }
     assert!(!proxy.log.text().contains("s3cr"));
+    assert!(!proxy.log.text().contains("differ from the others"));
     let found = output(
         Command::new("grep")
             .args(["-rlF", "-e", SECRET, "-e", "s3cr%40"])

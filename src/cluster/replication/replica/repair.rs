@@ -171,6 +171,13 @@ impl Repair<'_> {
     /// Whether the replica can be repaired from the log. A replica that should be
     /// copied can be, too, if there is no source because the others are lost.
     fn may_replay(self, position: &ReplicaPosition) -> bool {
+        // A source that was adopted without a copy has rows which are in no entry.
+        let definition = self.replicas.definition();
+        if position.checksum == 0
+            && definition.is_some_and(|it| it.no_embedded && it.schema.source.is_some())
+        {
+            return false;
+        }
         let status = self.handle.status();
         let is_alone = self.sender.positions().others_are_lost();
         let trusted = !status.must_copy || !status.ahead && is_alone;
