@@ -38,7 +38,7 @@ const ROWS: &str = "
     INSERT INTO teams VALUES ('a', 'Ants'), ('B', 'Bees'), ('c', NULL);
     INSERT INTO people VALUES
         (1, 'ann@x', 'a', 30, true, '2024-01-02 10:00:00', 10.50, 'happy', 'Ann', '1.5'),
-        (2, 'Bob@x', 'B', 41, false, '2023-05-06 07:08:09', 9, 'sad', 'bob', '10'),
+        (2, 'Bob@x', 'B', 41, false, '2023-05-06 07:08:09', 9, 'sad', 'bob', '10.5'),
         (3, 'zoë@x', 'a', NULL, true, NULL, NULL, 'sad', 'Zoe', NULL),
         (4, NULL, 'a ', 30, NULL, '2024-01-02 10:00:00', -1, NULL, NULL, '2')";
 
@@ -211,7 +211,7 @@ async fn transactions_read_by_key(kind: Kind, tables: &str) -> Vec<String> {
         ),
         (
             "SELECT age, mood, nick, odd FROM people WHERE id = 2",
-            "41 sad bob 10",
+            "41 sad bob 10.5",
         ),
         ("INSERT INTO people (id, mail) VALUES (5, 'Bob@x')", "23505"),
         ("ROLLBACK TO s; SELECT id FROM people WHERE id = 3", "3"),

@@ -46,6 +46,10 @@ impl Drop for ReaderState {
 #[boxed_async]
 impl Reading for SourceConnection {
     async fn become_reader(&mut self) -> Result<(), StorageError> {
+        if self.session().await?.is_mariadb {
+            // The cache would reuse a result for all texts that are equal in their column's collation.
+            Queries::run(self, "SET optimizer_switch = 'subquery_cache=off'").await?;
+        }
         Queries::run(self, SETTINGS).await.map(drop)
     }
 
