@@ -27,13 +27,12 @@ const BACKLOG_BYTES_MAX: u64 = 256 << 20;
 const ATTEMPTS_MAX: u32 = 10;
 
 pub(super) async fn open(connection: &mut SourceConnection) -> Result<Position> {
-    // With a synchronous standby, a commit can stay invisible long after it was followed.
-    let standbys = connection.list("SHOW synchronous_standby_names").await?;
-    if standbys.concat().is_empty() && connection.backlog_bytes().await? <= BACKLOG_BYTES_MAX {
+    if connection.backlog_bytes().await? <= BACKLOG_BYTES_MAX {
         match of_new_slot(connection, EXPORT_WAIT).await {
             Err(error) if is_lock_timeout(&error) => {}
             opened => return opened,
         }
+        await_standbys(connection).await?;
         let mut other = SourceConnection::open(&connection.config, &connection.runtime).await?;
         for _ in 0..ATTEMPTS_MAX {
             connection.run(SYNTAX.begin_read).await?;
@@ -45,6 +44,19 @@ pub(super) async fn open(connection: &mut SourceConnection) -> Result<Position> 
         }
     }
     of_new_slot(connection, Duration::ZERO).await
+}
+
+/// A commit that was followed stays invisible until the synchronous standbys have it. They confirm
+/// commits in order, so this waits for a later one.
+async fn await_standbys(connection: &mut SourceConnection) -> Result<()> {
+    let standbys = connection.list("SHOW synchronous_standby_names").await?;
+    if !standbys.concat().is_empty() {
+        let commit = "BEGIN; SET LOCAL synchronous_commit = remote_apply; \
+            UPDATE pyql.source SET number = number WHERE name = 'capture'; COMMIT";
+        connection.run(commit).await?;
+        connection.runtime.sleep(EXPORT_WAIT).await;
+    }
+    Ok(())
 }
 
 fn is_lock_timeout(error: &StorageError) -> bool {
