@@ -172,6 +172,12 @@ pub(crate) async fn gaps_of_mysql() -> Vec<String> {
     error_has(&client, "column packed of table t").await;
     server.run("gaps", "ALTER TABLE t DROP packed");
     assert_eq!(moved.followed(ROWS).await, "1 2");
+    server.run("gaps", "SET GLOBAL read_only = 1; INSERT INTO t VALUES (9)");
+    assert_eq!(moved.followed(ROWS).await, "1 2 9");
+    server.run(
+        "gaps",
+        "SET GLOBAL read_only = 0; DELETE FROM t WHERE id = 9",
+    );
 
     let primary =
         "CHANGE MASTER TO master_host = '127.0.0.1', master_port = 1, master_user = 'none'";

@@ -7,11 +7,14 @@
 use std::collections::BTreeMap;
 
 use pyql_catalog::schema::Schema;
-use pyql_engine::StorageError;
 use pyql_engine::source::message::{Poll, SourceError};
+use pyql_engine::{ErrorCode, StorageError};
 
 use crate::engine::Connection;
 use crate::state::{self, HEARTBEAT, entry};
+
+/// MySQL's error for a write while `read_only` is set.
+const READ_ONLY: u16 = 1290;
 
 /// See [`crate::engine::Capture::capture_facts`].
 type Facts = BTreeMap<String, String>;
@@ -54,10 +57,7 @@ pub(crate) async fn poll(connection: &mut dyn Connection) -> Result<Poll, Source
     let mut heartbeat = None;
     if let Some(facts) = stored_facts(connection).await? {
         check(connection, &facts).await?;
-        let table = connection.syntax().own(HEARTBEAT);
-        let update = format!("UPDATE {table} SET number = number + 1 WHERE id = 0");
-        connection.run(&update).await?;
-        heartbeat = last_heartbeat(connection).await?;
+        heartbeat = write_heartbeat(connection).await?;
     }
     Ok(Poll {
         fingerprint: connection.fingerprint().await?,
@@ -66,6 +66,20 @@ pub(crate) async fn poll(connection: &mut dyn Connection) -> Result<Poll, Source
         is_capture_impaired: heartbeat.is_none() || connection.is_capture_impaired().await?,
         heartbeat,
     })
+}
+
+/// Returns 0 while the server accepts no writes, since its last ones must still be followed.
+async fn write_heartbeat(connection: &mut dyn Connection) -> Result<Option<u64>, SourceError> {
+    let table = connection.syntax().own(HEARTBEAT);
+    let update = format!("UPDATE {table} SET number = number + 1 WHERE id = 0");
+    match connection.run(&update).await {
+        Ok(_) => Ok(last_heartbeat(connection).await?),
+        Err(StorageError::Locked { .. }) => Ok(Some(0)),
+        Err(error) if matches!(error.code(), Some(ErrorCode::Mysql(READ_ONLY))) => Ok(Some(0)),
+        Err(error) => Err(SourceError::Failed(format!(
+            "the heartbeat was not written: {error}. If {table} is gone, CALL pyql.reimport()"
+        ))),
+    }
 }
 
 async fn check(connection: &mut dyn Connection, stored: &Facts) -> Result<(), SourceError> {

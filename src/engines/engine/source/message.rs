@@ -251,7 +251,7 @@ pub struct Poll {
     /// Whether a table needs [`SwitchStep::StartCapture`] again.
     pub is_capture_impaired: bool,
     /// The number of the heartbeat that this poll has written; `None` if no changes are captured, or
-    /// if the agent runs version 0.4.0.
+    /// if the agent runs version 0.4.0. It is 0 while the server accepts no writes.
     #[serde(default)]
     pub heartbeat: Option<u64>,
 }

@@ -131,7 +131,7 @@ async fn check_completeness(
             --log-slave-updates, or stop and reset its replication.";
         report.stream_obstacles.push(advice.to_owned());
     }
-    Ok(())
+    settings::check_replica(connection, report).await
 }
 
 async fn check_triggers(

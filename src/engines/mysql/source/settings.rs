@@ -5,6 +5,7 @@ use pyql_engine::StorageError;
 use pyql_introspection::definitions::Report;
 
 use super::connection::SourceConnection;
+use crate::session::Session;
 
 /// The settings that the binary log needs: each with its value, and whether it takes a restart.
 const SETTINGS: [(&str, &str, bool); 6] = [
@@ -35,23 +36,45 @@ pub(super) async fn unlogged_replication(
     let (is_active, position) = if session.value::<u8>(setting).await? == Some(1) {
         (false, "logged".to_owned())
     } else if session.is_mariadb {
-        // Unlike SHOW SLAVE STATUS, these need no privilege. Galera counts as replication too.
-        let running = "SHOW GLOBAL STATUS WHERE variable_name IN ('slaves_running', 'wsrep_cluster_size') AND value <> '0'";
         let position = session.value::<String>("SELECT @@gtid_slave_pos").await?;
-        (
-            !session.fetch(running).await?.is_empty(),
-            position.unwrap_or_default(),
-        )
+        (is_replica(session).await?, position.unwrap_or_default())
     } else {
-        (
-            !session.fetch("SHOW REPLICA STATUS").await?.is_empty(),
-            String::new(),
-        )
+        (is_replica(session).await?, String::new())
     };
     Ok(UnloggedReplication {
         is_active,
         progress: format!("{is_active} {position}"),
     })
+}
+
+/// Reports what pyql's own writes would do to a replica: they are transactions that its primary lacks.
+pub(super) async fn check_replica(
+    connection: &mut SourceConnection,
+    report: &mut Report,
+) -> Result<()> {
+    let session = connection.session().await?;
+    if !is_replica(session).await? {
+        return Ok(());
+    }
+    let note = "the server is a replica, and pyql writes a heartbeat to it. Failover tools may report errant transactions";
+    report.notes.push(note.to_owned());
+    let shares_domain = "SELECT 1 FROM dual WHERE @@gtid_strict_mode \
+        AND concat(',', @@gtid_slave_pos) LIKE concat('%,', @@global.gtid_domain_id, '-%')";
+    if session.is_mariadb && !session.fetch(shares_domain).await?.is_empty() {
+        let advice = "under gtid_strict_mode, pyql's writes would stop this server's replication. Join its primary, or give the server its own gtid_domain_id.";
+        report.refusals.push(advice.to_owned());
+    }
+    Ok(())
+}
+
+async fn is_replica(session: &mut Session) -> Result<bool> {
+    let sql = if session.is_mariadb {
+        // Unlike SHOW SLAVE STATUS, this needs no privilege. Galera counts as replication too.
+        "SHOW GLOBAL STATUS WHERE variable_name IN ('slaves_running', 'wsrep_cluster_size') AND value <> '0'"
+    } else {
+        "SHOW REPLICA STATUS"
+    };
+    Ok(!session.fetch(sql).await?.is_empty())
 }
 
 /// Fails for a session from before `binlog_format` was corrected. Its heartbeat would be logged as a
