@@ -38,7 +38,7 @@ pub(super) async fn check(
     if report.stream_obstacles.is_empty() {
         check_privileges(connection, catalog, names, &grantee, report).await?;
     }
-    for table in catalog.chosen(names) {
+    for table in catalog.chosen(names).filter(|it| it.is_table()) {
         let unknown = table.fields.iter().filter(|it| {
             text::charset(&it.collation) == text::UNREADABLE
                 || it.declared.contains("COMPRESSED")
