@@ -22,7 +22,7 @@ tests! {
     native_mode_gives_the_answers_of_postgresql: same_answers().await,
     native_mode_checks_replicas_and_ends_only_with_consent: checks_and_consent().await,
     mirrors_have_extra_indexes_until_a_row_is_refused: extra_indexes().await,
-    random_statements_agree_in_native_mode: random_statements(Some(60)).await,
+    random_statements_agree_in_native_mode: random_statements(Some(200)).await,
 }
 
 tests! {

@@ -392,11 +392,12 @@ impl SequencerTask {
                 })?;
         }
         // The schema changed after the transaction was planned. Its rows are still valid if their
-        // tables and triggers are the same.
+        // tables, their triggers and the order of text are the same.
         if definition.schema.version != order.schema.version {
             let is_same = |table: &TableId| {
                 order.schema.has_same_table(&definition.schema, *table)
                     && order.schema.has_same_triggers(&definition.schema, *table)
+                    && order.schema.native.is_on() == definition.schema.native.is_on()
             };
             let same = match &order.content {
                 // Schema changes are planned against one exact version.

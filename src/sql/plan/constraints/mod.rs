@@ -205,7 +205,9 @@ impl Rules {
             context,
         };
         let earlier = earlier.filter(|rules| {
-            rules.table.columns == table.columns && rules.context.schema.types == schema.types
+            rules.table.columns == table.columns
+                && rules.context.schema.types == schema.types
+                && rules.context.schema.native == schema.native
         });
         let known = earlier.map_or(&[][..], |rules| &rules.checks);
         let known: HashMap<&StoredSql, &Arc<CompiledCheck>> =
