@@ -19,7 +19,8 @@ fn missing(report: &str, parts: &[&str]) -> Vec<String> {
 }
 
 /// What the doctor says about `objects.sql`.
-const NAMED: [&str; 13] = [
+const NAMED: [&str; 14] = [
+    "triggers: 1",
     "access method pile is not carried",
     "cast from uuid to date is not carried",
     "event trigger watch is not carried",

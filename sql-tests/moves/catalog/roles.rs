@@ -1,5 +1,7 @@
 //! Roles, owners and grants are carried, and give nobody a privilege outside the data cluster.
 
+use tokio_postgres::Client;
+
 use super::missing;
 use crate::harness::proxied::Proxied;
 use crate::harness::query::{answer, check, run};
@@ -70,7 +72,13 @@ pub(super) async fn roles() -> Vec<String> {
         ("TABLE prices", ""),
     ];
     check(&clerk, &expected, &mut wrong).await;
+    wrong.extend(later_changes(&moved, &clerk).await);
+    wrong
+}
 
+/// Changes in the source arrive, but undo no change in pyql and spread no privilege from pyql.
+async fn later_changes(moved: &Move, clerk: &Client) -> Vec<String> {
+    let (admin, mut wrong) = (moved.client().await, Vec::new());
     let server = moved.bed.database("shop").await;
     let changes = [
         ("GRANT SELECT (secret) ON notes TO readers", "a"),
@@ -80,7 +88,7 @@ pub(super) async fn roles() -> Vec<String> {
     for (change, seen) in changes {
         run(&server, change).await;
         run(&admin, "CALL pyql.catch_up()").await;
-        check(&clerk, &[("SELECT secret FROM notes", seen)], &mut wrong).await;
+        check(clerk, &[("SELECT secret FROM notes", seen)], &mut wrong).await;
     }
     run(&admin, "CALL pyql.cutover(set_aside => true)").await;
     run(
@@ -88,13 +96,13 @@ pub(super) async fn roles() -> Vec<String> {
         "CREATE TABLE later (n int); REVOKE ALL ON prices FROM readers",
     )
     .await;
-    check(&clerk, &[("TABLE later", "")], &mut wrong).await;
+    check(clerk, &[("TABLE later", "")], &mut wrong).await;
     run(&admin, "CALL pyql.cutback()").await;
     run(&admin, "ALTER ROLE auditor CREATEROLE").await;
     run(&server, "GRANT auditor TO clerk").await;
     run(&admin, "CALL pyql.catch_up()").await;
     check(
-        &clerk,
+        clerk,
         &[("TABLE prices", "42501"), ("SET ROLE auditor", "42501")],
         &mut wrong,
     )

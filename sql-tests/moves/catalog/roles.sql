@@ -15,7 +15,7 @@ GRANT SELECT ON notes TO eve WITH GRANT OPTION;
 CREATE TABLE prices (price int);
 CREATE TABLE guarded (page text);
 ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
-CREATE POLICY narrow ON guarded AS RESTRICTIVE USING (page < pg_current_wal_lsn()::text);
+CREATE POLICY narrow ON guarded AS RESTRICTIVE USING (page < pg_read_file('limit'));
 GRANT SELECT ON prices, guarded TO readers;
 ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT SELECT ON TABLES TO readers;
 CREATE FUNCTION closed(int, text[]) RETURNS int LANGUAGE sql AS 'SELECT 1';

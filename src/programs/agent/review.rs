@@ -16,6 +16,9 @@ use pyql_source::import::{Examination, SourceNames};
 use pyql_system_views::System;
 use pyql_types::id::ObjectId;
 
+/// The built-in function that monitoring queries can name, but whose calls always fail.
+const ONLY_PLANNED: &str = "pg_current_wal_lsn";
+
 /// Completes the report of an examination, and removes the settings and triggers that would fail.
 pub fn review(examined: &mut Examination) {
     let definitions = &mut examined.definitions;
@@ -39,7 +42,19 @@ pub fn review(examined: &mut Examination) {
     };
     bodies.check_routines();
     bodies.report_routines(&mut definitions.report);
-    bodies.remove_triggers(definitions);
+    let removed = bodies.remove_triggers(definitions);
+    let before = examined.schema.clone();
+    for (table, triggers) in before.triggers.iter() {
+        let kept = Vec::from_iter(
+            triggers
+                .iter()
+                .filter(|it| !removed.contains(&it.id))
+                .cloned(),
+        );
+        Arc::make_mut(&mut examined.schema)
+            .triggers
+            .insert(*table, kept);
+    }
 }
 
 /// What is known about a body.
@@ -124,7 +139,9 @@ impl Bodies<'_> {
         }
     }
 
-    fn remove_triggers(&self, definitions: &mut Definitions) {
+    /// Returns the ids of the triggers that pyql cannot run.
+    fn remove_triggers(&self, definitions: &mut Definitions) -> Vec<ObjectId> {
+        let mut removed = Vec::new();
         for (table, trigger) in self.schema.all_triggers() {
             let name = format!("{} of table {}", trigger.name, table.flat_name());
             let (object, state) = (format!("trigger {name}"), format!("trigger state {name}"));
@@ -140,6 +157,7 @@ impl Bodies<'_> {
             verdict.calls.extend(of_condition.map(|id| vec![id]));
             self.inherit(&mut verdict);
             if let Some(reason) = verdict.failure {
+                removed.push(trigger.id);
                 let reason = format!("pyql cannot run its body: {reason}");
                 definitions
                     .report
@@ -152,6 +170,7 @@ impl Bodies<'_> {
                 definitions.report.notes.push(note);
             }
         }
+        removed
     }
 
     fn verdict(
@@ -172,6 +191,11 @@ impl Bodies<'_> {
                 };
             }
         };
+        if checked.uses.calls.contains(ONLY_PLANNED) {
+            checked
+                .errors
+                .push(Error::unsupported(format!("the function {ONLY_PLANNED}()")));
+        }
         // A function that serves several tables has branches for the columns of the other tables.
         let body = routine.body.to_ascii_lowercase();
         let is_shared = ["tg_table", "tg_rel", "tg_argv", "tg_name"]
