@@ -74,6 +74,7 @@ const OTHERS: &[&str] = &[
     "SELECT id FROM people WHERE nick = 'ANN'",
     "SELECT id FROM people ORDER BY mood, id",
     "SELECT id FROM people WHERE age * 100000000 > 0 ORDER BY id",
+    "BEGIN; UPDATE notes SET body = 'y' WHERE person = 3; SELECT count(*) FROM notes; ROLLBACK",
     "SELECT 1 / (id - 2) FROM people",
     "SELECT (SELECT id FROM people) FROM teams",
     "SELECT mail FROM people WHERE random() < 2 AND mail > 'a' ORDER BY mail DESC LIMIT 2",
@@ -224,6 +225,11 @@ async fn transactions_read_by_key(kind: Kind, tables: &str) -> Vec<String> {
     let (client, mut wrong) = (moved.client().await, Vec::new());
     // This loads the schema into the row cache, which a query without tables needs.
     run(&client, "SELECT 1").await;
+    if kind == Kind::Postgres {
+        let inserted =
+            "BEGIN; INSERT INTO notes VALUES (1, 'x'); SELECT count(*) FROM notes; ROLLBACK";
+        check(&client, &[(inserted, "4")], &mut wrong).await;
+    }
     check(&client, &steps, &mut wrong).await;
     wrong
 }

@@ -1,18 +1,23 @@
 //! A session that runs the queries of clients, in a mirror or in a source.
 
+use std::borrow::Cow;
+
 use pyql_db_server::connection::LookUp;
 use pyql_db_server::query::{
     Cancellation, Pipelined, Pushdown, PushdownQuery, QueryCall, QueryFailure, RowBatches, Started,
 };
 use pyql_engine::StorageError;
+use pyql_engine::pending::PendingRows;
 use pyql_executor::dialect;
 use pyql_macros::boxed_async;
-use pyql_types::Row;
+use pyql_source::layout::is_keyless;
 use pyql_types::id::Index;
+use pyql_types::{Row, Type, Value};
 
 use crate::layout::{self, Layouts};
 use crate::session::{FORMATS, Session};
 use crate::statements::Statements;
+use crate::values::Parameter;
 use crate::{look_up, running, translate};
 
 /// The maximum number of prepared statements of a reader.
@@ -90,6 +95,36 @@ impl Session {
         }
     }
 
+    /// An adopted table lacks the hidden key, so the server cannot hide its rows by key. It need not
+    /// if the transaction has only inserted. The transaction's locks keep that answer valid.
+    async fn without_new_hidden_keys<'a>(
+        &mut self,
+        call: QueryCall<'a>,
+    ) -> Result<Cow<'a, [PendingRows]>, StorageError> {
+        let sql = "SELECT FROM pyql.source_rows WHERE table_id = $1 AND row_key = ANY ($2) LIMIT 1";
+        let mut all = Cow::Borrowed(call.pending);
+        for (at, pending) in call.pending.iter().enumerate() {
+            let has_hidden_keys = self.reader.is_source
+                && call
+                    .schema
+                    .table(pending.table)
+                    .is_some_and(|it| is_keyless(it))
+                && pending
+                    .keys
+                    .iter()
+                    .all(|it| matches!(it[..], [Value::Int(_)]));
+            if !has_hidden_keys {
+                continue;
+            }
+            let table = Parameter::integer(u64::from(pending.table.0));
+            let keys = Parameter::column(&pending.keys, 0, &Type::Int8);
+            if self.fetch(sql, vec![table, keys]).await?.is_empty() {
+                all.to_mut()[at].keys.clear();
+            }
+        }
+        Ok(all)
+    }
+
     /// Forgets all that a schema change may have outdated.
     pub(super) fn forget_tables(&mut self) {
         self.reader.layouts.clear();
@@ -128,6 +163,11 @@ impl Pushdown for Session {
         let ids = dialect::tables(call.query);
         let tables = Vec::from_iter(ids.iter().filter_map(|id| Some(&**call.schema.table(*id)?)));
         layout::load(self, tables).await?;
+        let pending = self.without_new_hidden_keys(call).await?;
+        let call = QueryCall {
+            pending: &pending,
+            ..call
+        };
         let mut layouts = ids.iter().filter_map(|id| self.reader.layouts.get(id));
         let needs_custom_plan = layouts.any(|it| it.has_special_index);
         let limits = &call.context.limits;

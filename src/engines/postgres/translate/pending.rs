@@ -27,6 +27,9 @@ impl<'a> Translator<'a> {
         };
         let (mut own, mut sent, mut lists) = (Vec::new(), Vec::new(), Vec::new());
         for (at, column) in table.columns.iter().enumerate() {
+            if column.hidden && self.server.is_source {
+                continue;
+            }
             let stored = self.layout_of(table, column)?;
             let (value, ty) = match &stored.form {
                 Form::Enum(name) => (stored.name.clone(), name.clone()),
@@ -41,6 +44,8 @@ impl<'a> Translator<'a> {
         }
         let is_kept = if pending.is_truncated {
             "false".to_owned()
+        } else if pending.keys.is_empty() {
+            "true".to_owned()
         } else {
             self.is_unchanged(table, pending)?
         };
@@ -103,7 +108,7 @@ impl<'a> Translator<'a> {
             .get(&table.id)
             .and_then(|it| it.columns.get(&column.id));
         found.map_or_else(
-            || refuse("uncommitted rows of a table without a primary key"),
+            || refuse("uncommitted changes of rows without a primary key"),
             Ok,
         )
     }
