@@ -209,9 +209,12 @@ impl Session {
 
     /// Like [`Session::open_snapshot`], for the snapshot that another session has exported.
     pub(super) async fn import_snapshot(&mut self, name: &str) -> Result<(), StorageError> {
-        self.open_snapshot().await?;
-        self.send().await?;
-        let sql = format!("SET TRANSACTION SNAPSHOT {}", literal(name));
+        self.restore_settings().await?;
+        let sql = format!(
+            "BEGIN; SELECT pg_advisory_lock_shared({LOCK_CLASS}, {SNAPSHOT_LOCK}); COMMIT; \
+             BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY; SET TRANSACTION SNAPSHOT {}",
+            literal(name)
+        );
         self.ask(&sql, |client| client.batch_execute(&sql)).await
     }
 

@@ -95,12 +95,11 @@ impl Run<'_, '_> {
     async fn on_any_connection(&mut self) -> Result<(Ending, Option<ServerSnapshot>), QueryAnswer> {
         let readers = self.readers;
         let pool = &readers.pool;
+        let mut reader = pool.take().await.map_err(failed)?;
         if let Some(SharedSnapshot::Exported(name)) = self.job.shared_snapshot().cloned() {
-            let reader = pool.responsive().await.map_err(failed)?;
             let mut snapshot = reader.open(Some(&name)).await.map_err(failed)?;
             return Ok((self.in_snapshot(&mut snapshot).await?, Some(snapshot)));
         }
-        let mut reader = pool.take().await.map_err(failed)?;
         if reader.pushdown().pipelined().is_none() {
             let mut snapshot = pool.pin(reader).await.map_err(failed)?;
             return Ok((self.in_snapshot(&mut snapshot).await?, Some(snapshot)));
