@@ -10,7 +10,7 @@ use crate::harness::query::{answer, becomes, check, rows, run};
 use crate::harness::testbed::Testbed;
 use crate::harness::wire::Login;
 use crate::harness::{seed, tests};
-use crate::sql::differential;
+use crate::sql::differential::{self, Range};
 
 const SCHEMA: &str = include_str!("schema.sql");
 const PENDING: &str = include_str!("pending.sql");
@@ -22,12 +22,12 @@ tests! {
     native_mode_gives_the_answers_of_postgresql: same_answers().await,
     native_mode_checks_replicas_and_ends_only_with_consent: checks_and_consent().await,
     mirrors_have_extra_indexes_until_a_row_is_refused: extra_indexes().await,
-    random_statements_agree_in_native_mode: random_statements(Some(200)).await,
+    random_statements_agree_in_native_mode: random_statements(Range { first: 1, count: 200 }).await,
 }
 
 tests! {
     #![ignore = "run by ./test all"]
-    random_statements_agree_in_native_mode_nightly: random_statements(None).await,
+    random_statements_agree_in_native_mode_nightly: random_statements(Range::chosen(seed())).await,
 }
 
 /// Creates a database with the locale `en_US.UTF-8`.
@@ -271,8 +271,8 @@ async fn unused_indexes(client: &Client, database: &Client) -> Vec<String> {
     wrong
 }
 
-/// Runs the differential test with this number of random cases, or with its usual number.
-async fn random_statements(count: Option<u64>) -> Result<Vec<String>, String> {
+/// Runs the differential test on two data clusters, each with a source and a mirror.
+async fn random_statements(range: Range) -> Result<Vec<String>, String> {
     let testbed = Testbed::start().await;
     let reference = pyql_fixtures::Postgres::start();
     let url = format!("postgres://test@127.0.0.1:{}/postgres", reference.port);
@@ -307,8 +307,6 @@ async fn random_statements(count: Option<u64>) -> Result<Vec<String>, String> {
         password: PASSWORD,
         database: "pyql".to_owned(),
     };
-    let mut range = differential::Range::chosen(seed());
-    range.count = count.unwrap_or(range.count);
     let theirs = (reference.port, Login::postgres());
     let wrong = differential::run((testbed.node.pg, admin), theirs, range).await;
     for name in differential::databases() {
