@@ -219,6 +219,21 @@ async fn index_builds() {
         .await;
     }
     proxy.await_sync().await;
+    constraint_takes_over_its_index(&builder, &mut main).await;
+}
+
+async fn constraint_takes_over_its_index(client: &Client, source: &mut Direct) {
+    run(
+        client,
+        "BEGIN; ALTER TABLE large ADD CONSTRAINT pair UNIQUE (note, id)",
+    )
+    .await;
+    let built = source
+        .run("SELECT oid FROM pg_class WHERE relname ~ '_pyql_build'")
+        .await;
+    run(client, "COMMIT").await;
+    let index = "SELECT conindid, contype FROM pg_constraint WHERE conname = 'pair'";
+    assert_eq!(source.run(index).await, format!("{built} u"));
 }
 
 /// A row that violates a unique index before that is logged belongs into every replica.

@@ -69,6 +69,30 @@ pub(crate) fn adopting(table: &Table, name: &str, create: &str, otherwise: &str)
     format!("DO {}", quote_literal(&block))
 }
 
+/// Whether a constraint can take over an index that was built before it.
+pub(crate) fn is_attachable(schema: &Schema, table: &Table, index: &Index) -> bool {
+    let options = &index.options;
+    index.unique
+        && !options.deferrable
+        && !options.primary
+        && !index.is_exclusion()
+        && options.collations.iter().all(Option::is_none)
+        && !schema.is_partitioned(table.id)
+        && schema.partition_parent(table.id).is_none()
+}
+
+/// The SQL that makes a unique constraint of the index with this name, unless it is one.
+pub(crate) fn attaching(table: &Table, name: &str) -> String {
+    let index = quote_literal(&table.namespace.qualify(name));
+    let block = format!(
+        "BEGIN IF NOT EXISTS (SELECT FROM pg_constraint WHERE conindid = {index}::regclass AND contype = 'u') \
+         THEN ALTER TABLE {} ADD UNIQUE USING INDEX {}; END IF; END",
+        table.qualified(),
+        quote(name)
+    );
+    format!("DO {}", quote_literal(&block))
+}
+
 /// Makes a CREATE INDEX concurrent, and gives the index another name.
 fn concurrently(create: &str, index: &Index, name: &str) -> Option<String> {
     let (start, rest) = create.split_once("INDEX ")?;
@@ -105,7 +129,9 @@ impl ConcurrentBuilder {
         if !self.is_source {
             return create_index(&planned.changed_table, index);
         }
-        if index.constraint || schema.views.contains_key(&planned.table.id) {
+        if index.constraint && !is_attachable(schema, &planned.table, index)
+            || schema.views.contains_key(&planned.table.id)
+        {
             return None;
         }
         let after = Arc::new(schema.apply(std::slice::from_ref(&planned.change)).ok()?);

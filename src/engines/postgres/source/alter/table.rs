@@ -12,7 +12,7 @@ use pyql_types::name::{joined, quote};
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value, text};
 
-use crate::index_build::adopting;
+use crate::index_build::{adopting, attaching, is_attachable};
 use crate::named_objects::collate_clause;
 use crate::source::connection;
 use crate::{release, release_partitions};
@@ -240,24 +240,12 @@ impl TableChange<'_> {
         let name = name_of(old, id);
         let index = format!("{}.{name}", quote(old.namespace.name()));
         match step.change {
-            SchemaChange::AddIndex { index, .. } if !index.constraint => {
-                let create = add_index(new, index, context);
-                let otherwise = if is_inherited(step, old.id, id) {
-                    ""
-                } else {
-                    create.as_str()
-                };
-                self.out
-                    .now
-                    .push(adopting(new, &index.name, &create, otherwise));
-            }
+            SchemaChange::AddIndex { index, .. } => self.add_index(index),
             _ if is_inherited(step, old.id, id) => {}
             SchemaChange::AddPrimaryKey { name, .. } => {
                 self.out.now.push(add_constraint(new, id, name, context))
             }
-            SchemaChange::AddIndex { index, .. } => {
-                self.out.now.push(add_index(new, index, context))
-            }
+
             SchemaChange::AddCheck { check, .. } => {
                 self.out
                     .now
@@ -283,6 +271,28 @@ impl TableChange<'_> {
             _ => self.alter(&format!("DROP CONSTRAINT IF EXISTS {name}")),
         }
         Ok(())
+    }
+
+    /// Adds an index or its constraint, with the index that was built in advance if there is one.
+    fn add_index(&mut self, index: &Index) {
+        let (table, name) = (self.new, &index.name);
+        let add = add_index(table, index, self.context);
+        let is_own = !is_inherited(self.step, table.id, index.id);
+        if !index.constraint {
+            self.out.now.push(adopting(
+                table,
+                name,
+                &add,
+                if is_own { add.as_str() } else { "" },
+            ));
+        } else if is_own && is_attachable(self.step.after, table, index) {
+            let create = definitions::index(self.context, index.id).unwrap_or_default();
+            self.out
+                .now
+                .extend([adopting(table, name, &create, &add), attaching(table, name)]);
+        } else if is_own {
+            self.out.now.push(add);
+        }
     }
 
     /// A type with the collation that a column has after the change. The server would reset it.
