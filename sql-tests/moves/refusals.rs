@@ -61,6 +61,14 @@ async fn refusals(kind: Kind) {
     if kind == Kind::Postgres {
         refusals_of_postgres(&moved, &client).await;
     }
+    if kind == Kind::Mysql {
+        // MySQL allows no blank at the end of a name.
+        assert!(
+            failure(&client, "CREATE TABLE \"blank \" (id int)")
+                .await
+                .is_err()
+        );
+    }
     if kind != Kind::File {
         let mut reader = moved.direct().await;
         reader.run("BEGIN; SELECT count(*) FROM t").await;

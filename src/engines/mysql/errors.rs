@@ -81,6 +81,11 @@ fn client_state(error: &mysql_async::ServerError) -> Option<SqlState> {
         1061 | 1826 => SqlState::DUPLICATE_OBJECT,
         code if LOCKED.contains(&code) => SqlState::LOCK_NOT_AVAILABLE,
         _ if error.state.starts_with("22") => SqlState::DATA_EXCEPTION,
+        // An index or a foreign key is in the way of a schema change, or cannot be created.
+        1215 | 1553 | 1822 | 1828..=1833 | 3730 | 3780 => {
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE
+        }
+        _ if error.state.starts_with("42") => SqlState(*b"42000"),
         _ => return None,
     })
 }
