@@ -24,6 +24,8 @@ BEGIN
     RETURN NEW;
 END $$;
 CREATE TRIGGER rare BEFORE UPDATE ON shop.events FOR EACH ROW EXECUTE FUNCTION shop.rare();
+CREATE FUNCTION shop.versioned() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.body := OLD.xmin; RETURN NEW; END $$;
+CREATE TRIGGER versioned BEFORE UPDATE ON shop.events FOR EACH ROW EXECUTE FUNCTION shop.versioned();
 CREATE FUNCTION shop.sound() RETURNS trigger LANGUAGE plpgsql SET search_path = shop SET timezone = 'UTC' AS $$
 DECLARE
     n int NOT NULL := 0;

@@ -201,14 +201,15 @@ impl Bodies<'_> {
         let is_shared = ["tg_table", "tg_rel", "tg_argv", "tg_name"]
             .iter()
             .any(|it| body.contains(it));
-        checked
-            .errors
-            .retain(|it| !(is_shared && it.message().contains("has no field")));
+        checked.errors.retain(|it| {
+            !is_shared || !it.message().contains("has no field") || lacks_system_column(it)
+        });
         let has_types = !is_shared && !checked.is_polymorphic;
         let is_ours = |error: &&Error| match error.state() {
             SqlState::FEATURE_NOT_SUPPORTED | SqlState::UNDEFINED_OBJECT => true,
             SqlState::UNDEFINED_FUNCTION if error.message().starts_with("operator") => has_types,
             SqlState::UNDEFINED_FUNCTION if checked.is_polymorphic => false,
+            SqlState::UNDEFINED_COLUMN if lacks_system_column(error) => true,
             SqlState::CANNOT_COERCE => has_types,
             _ => missing_name(error.message()).is_some_and(|it| self.names.objects.contains(it)),
         };
@@ -268,6 +269,13 @@ fn check_settings(routine: &Routine) -> Result<()> {
         pyql_session::checked_default(name, &values.join(", "))?;
     }
     Ok(())
+}
+
+/// Whether the error is about a field such as `OLD.xmin`, which the rows of PostgreSQL have.
+fn lacks_system_column(error: &Error) -> bool {
+    ["ctid", "tableoid", "xmin", "xmax", "cmin", "cmax"]
+        .iter()
+        .any(|it| error.message().ends_with(&format!("has no field \"{it}\"")))
 }
 
 /// The unqualified name in a message such as `function s.f(integer) does not exist`.
