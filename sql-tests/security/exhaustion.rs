@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use base64::Engine;
+use futures::StreamExt;
 use futures::future::{join_all, select_ok};
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
@@ -81,6 +82,51 @@ async fn unauthenticated_clients_hold_little_memory() {
         eventually_within(REACH_MAX, "unfinished requests hold little", is_small).await;
         run(&sandbox.client().await, "TABLE departments").await;
     }
+}
+
+#[tokio::test]
+#[ignore = "run by ./test"]
+async fn small_inputs_cannot_make_one_step_use_all_memory() {
+    let (_data, sandbox) = sandbox_with_memory(128);
+    let client = sandbox.client().await;
+    run(&client, "SET work_mem = '16MB'").await;
+    let wide = Vec::from_iter((0..30).map(|number| format!("'a'::char(10000000) c{number}")));
+    let padded = format!("SELECT {}", wide.join(", "));
+    let copy = format!("COPY ({padded}) TO STDOUT");
+    let columns = Vec::from_iter((0..1000).map(|number| format!("c{number} int"))).join(", ");
+    let records = format!(
+        "SELECT FROM json_to_recordset(('[' || repeat('{{}},', 20000) || '1]')::json) t({columns})"
+    );
+    // Some inputs end with an invalid part, which is reached only if nothing stops the step.
+    for sql in [
+        padded.as_str(),
+        records.as_str(),
+        "SELECT (repeat('1 ', 2000000) || 'x')::int2vector",
+        "SELECT cardinality(array_fill(numrange(1e-16000, 2e-16000), ARRAY[30000]))",
+        "SELECT 'a' ~ repeat('.', 300000)",
+        r"SELECT 'a' ~ repeat('\w', 20000)",
+        r"SELECT 'a' ~ ('(?=' || repeat('\w', 20000) || ')')",
+        "SELECT regexp_match('a', repeat('(a?)', 2000))",
+    ] {
+        let refused = client.batch_execute(sql).await.expect_err(sql);
+        assert_eq!(refused.code(), Some(&SqlState::OUT_OF_MEMORY), "{sql}");
+    }
+    let copied = client.copy_out(copy.as_str()).await.expect("COPY starts");
+    let first = Box::pin(copied).next().await.expect("COPY answers");
+    let refused = first.map(drop).expect_err("the row is too large");
+    assert_eq!(refused.code(), Some(&SqlState::OUT_OF_MEMORY));
+
+    let request = http()
+        .post(sandbox.url() + SQL_ROUTE)
+        .body(format!(r#"{{"sql": "{padded}"}}"#));
+    let response = request.basic_auth("demo", Some("demo1234")).send().await;
+    let body = response.expect("the node answers").text().await;
+    assert!(body.expect("it is complete").contains("out of memory"));
+    run(
+        &client,
+        "SELECT 'a'::char(2000000), regexp_match('a', repeat('(a?)', 40))",
+    )
+    .await;
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Arrays: text form, subscripts and slices.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::spend;
+use pyql_base::limits::{checkpoint, spend};
 
 use super::{Array, MAXIMUM_BYTES, Type, Value, row_bytes};
 
@@ -178,6 +178,8 @@ fn write_dimension<'a>(
         }
         match values.next() {
             None | Some(Value::Null) => out.push_str("NULL"),
+            // After an error the caller discards the text.
+            Some(_) if checkpoint(0).is_err() => break,
             Some(value) => {
                 let start = out.len();
                 output(value, out);

@@ -1,6 +1,7 @@
 //! Applies type modifiers, such as the 20 of `varchar(20)`, to values.
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::checkpoint;
 
 use super::datetime::is_infinite;
 use super::datetime::timetz::Timetz;
@@ -37,7 +38,8 @@ pub fn fit(value: Value, to: &Type, explicit: bool) -> Result<Value> {
         }
         (Value::Array(array), Type::Array(element)) if element.modifier() >= 0 => {
             let values = array.values.iter().cloned();
-            let values = values.map(|value| fit(value, element, explicit));
+            let values =
+                values.map(|value| checkpoint(0).and_then(|()| fit(value, element, explicit)));
             let fitted = Array {
                 element: (**element).clone(),
                 dimensions: array.dimensions.clone(),

@@ -5,9 +5,10 @@
 //! nothing can fail any more.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::check_allocation;
+use pyql_base::limits::{check_allocation, checkpoint};
 
 use super::numeric::Numeric;
+use super::packed::Kind;
 use super::{MAXIMUM_BYTES, Type, Value};
 
 /// The maximum nesting depth of arrays and records.
@@ -30,6 +31,8 @@ struct TextSize {
     own: usize,
     /// What quotes and padding add.
     added: usize,
+    /// See [`unpacked_bytes`].
+    unpacked: usize,
 }
 
 /// Checks a new array or record. Fails with 54000 if it is too deep or too large for a
@@ -43,8 +46,45 @@ pub fn checked(value: Value, ty: &Type) -> Result<Value> {
             return Err(too_large());
         }
         check_allocation(size.own + size.added)?;
+        checkpoint(size.unpacked)?;
     }
     Ok(value)
+}
+
+/// The approximate memory for sending a row to a client, in bytes. Check it before encoding the row.
+#[inline]
+pub fn printed_bytes<'a>(row: impl Iterator<Item = (&'a Value, &'a Type)>) -> usize {
+    row.map(|(value, ty)| match (value, ty) {
+        (Value::Text(text), Type::Char(Some(length))) => text.len().max(*length as usize),
+        (Value::Text(text), _) => text.len(),
+        (Value::Int(_), _) => PART_BYTES,
+        (Value::Numeric(number), _) => number.text_bytes(),
+        (Value::Array(_) | Value::Record(_) | Value::Packed(..), _) => {
+            let mut size = TextSize::default();
+            let bytes = match size.add(value, Some(ty), 0) {
+                Ok(()) => size.own + size.added + size.unpacked,
+                Err(_) => MAXIMUM_BYTES,
+            };
+            bytes.max(value.heap_bytes())
+        }
+        _ => value.heap_bytes(),
+    })
+    .sum()
+}
+
+/// What a packed value grows by when it is printed: a byte for each bit, or the digits of its bounds.
+fn unpacked_bytes(value: &Value) -> usize {
+    let digits = |part: &Value| match part {
+        Value::Numeric(number) => number.text_bytes(),
+        _ => 0,
+    };
+    match value {
+        Value::Packed(Kind::Bit | Kind::Varbit, parts) => {
+            8 * parts.first().map_or(0, Value::heap_bytes)
+        }
+        Value::Packed(_, parts) => parts.iter().map(digits).sum(),
+        _ => 0,
+    }
 }
 
 impl TextSize {
@@ -78,6 +118,7 @@ impl TextSize {
             _ => 0,
         };
         self.own += PART_BYTES + own;
+        self.unpacked += unpacked_bytes(value);
         self.added += padding + ((quotes << depth) >> 1);
         if depth > MAXIMUM_DEPTH || self.own + self.added >= MAXIMUM_BYTES {
             return Err(too_large());

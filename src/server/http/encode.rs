@@ -11,6 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::cast;
+use pyql_types::nested::printed_bytes;
 use pyql_types::settings::{Io, Settings};
 use pyql_types::{Array, Type, Value, text};
 use serde::de::IgnoredAny;
@@ -54,6 +55,12 @@ impl RowEncoder {
 
     pub(crate) fn with_names(self, names: Option<Arc<Context>>) -> RowEncoder {
         RowEncoder { names, ..self }
+    }
+
+    /// The approximate size of the text of a row, in bytes.
+    pub(crate) fn row_bytes(&self, row: &[Value]) -> usize {
+        let members = self.members.iter();
+        printed_bytes(members.filter_map(|(_, position, ty)| Some((row.get(*position)?, ty))))
     }
 
     /// Appends a row.

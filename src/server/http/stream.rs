@@ -7,6 +7,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures::stream;
 use pyql_base::error::Result;
+use pyql_base::limits::watchdog;
 use pyql_endpoint::RowStream;
 use pyql_types::Row;
 use tokio::sync::mpsc::Receiver;
@@ -24,8 +25,8 @@ pub async fn data(
     let mut body = String::from("{\"data\":[");
     let body = match rows {
         RowStream::Ready(rows) => {
-            append(&encoder, &rows, &mut true, &mut body);
-            end.await?;
+            let appended = append(&encoder, &rows, &mut true, &mut body);
+            end.await.and(appended)?;
             body.push_str("]}\n");
             Body::from(body)
         }
@@ -33,7 +34,7 @@ pub async fn data(
             let mut first = true;
             let batch = batches.recv().await.transpose()?;
             let ended = batch.is_none();
-            append(&encoder, &batch.unwrap_or_default(), &mut first, &mut body);
+            append(&encoder, &batch.unwrap_or_default(), &mut first, &mut body)?;
             let state = RowStreamBody {
                 batches,
                 encoder,
@@ -69,7 +70,7 @@ impl RowStreamBody {
         if !self.ended {
             if let Some(batch) = self.batches.recv().await {
                 let mut text = String::new();
-                append(&self.encoder, &batch?, &mut self.first, &mut text);
+                append(&self.encoder, &batch?, &mut self.first, &mut text)?;
                 return Ok(Some((text, self)));
             }
             self.ended = true;
@@ -84,11 +85,13 @@ impl RowStreamBody {
     }
 }
 
-fn append(encoder: &RowEncoder, rows: &[Row], first: &mut bool, out: &mut String) {
+fn append(encoder: &RowEncoder, rows: &[Row], first: &mut bool, out: &mut String) -> Result<()> {
     for row in rows {
+        watchdog::check_response(out.len(), encoder.row_bytes(row))?;
         if !std::mem::take(first) {
             out.push(',');
         }
         encoder.row(row, out);
     }
+    Ok(())
 }

@@ -5,7 +5,7 @@ use pyql_base::error::Result;
 use pyql_base::limits::offload_if_large;
 use pyql_plan::Plan;
 use pyql_session::Tag;
-use pyql_types::row_bytes;
+use pyql_types::nested::printed_bytes;
 use pyql_types::settings::Io;
 
 use super::attempt::needs_leader;
@@ -54,8 +54,7 @@ impl Connection {
         let mut rows = 0;
         loop {
             while let Some(row) = source.ready() {
-                // Results that arrive as a whole are small.
-                let bytes = source.more.as_ref().map_or(0, |_| row_bytes(&row));
+                let bytes = printed_bytes(row.iter().zip(plan.columns.iter().map(|it| &it.ty)));
                 self.wire.check_room(bytes)?;
                 offload_if_large(user, bytes, || encoder.put_row(&mut self.wire.out, &row))??;
                 drop(row);

@@ -38,7 +38,7 @@ use crate::runtime::{Instant, offload};
 pub use attribution::ClientId;
 pub use pool::{FairPool, PoolPermit, PoolRefusal, QuotaUser};
 pub use reservation::Reservation;
-pub use scope::{StopCondition, append, check_allocation, check_value, push, spend};
+pub use scope::{StopCondition, append, check_allocation, check_value, checkpoint, push, spend};
 pub use sort::sorted;
 
 /// The maximum length of an identifier: PostgreSQL's `NAMEDATALEN` without the terminator.

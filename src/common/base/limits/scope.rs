@@ -263,6 +263,36 @@ pub fn check_allocation(bytes: usize) -> Result<()> {
     spend(bytes / 8)
 }
 
+/// Fails if the statement has allocated too much, or may not allocate `more` bytes. Call it in
+/// every loop whose output can be far larger than its input.
+///
+/// Unlike [`check_allocation`], it counts no work and ignores the limits for applying the log.
+/// A new call therefore cannot make a replica refuse what an older leader has accepted.
+#[inline]
+pub fn checkpoint(more: usize) -> Result<()> {
+    // The allocator leaves one unit when a check is due.
+    if UNITS.get() <= 1 {
+        check_uncounted(0)?;
+    }
+    if more >= SMALL_BYTES {
+        check_uncounted(more)?;
+    }
+    Ok(())
+}
+
+#[cold]
+fn check_uncounted(more: usize) -> Result<()> {
+    let Some(counted) = limits().filter(|it| it.checks_max < usize::MAX) else {
+        return check_limits(more, 0);
+    };
+    if counted.node.is_some()
+        && let Err(error) = counted.check_memory(more, more)
+    {
+        end(error);
+    }
+    check()
+}
+
 /// Fails if this thread's work must end. The result of a function that has
 /// ignored such an error must not be used.
 #[inline]

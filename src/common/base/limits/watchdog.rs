@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use super::attribution::{CLIENTS_MAX, ClientId};
 use super::victims::{Holding, Thresholds, Verdict};
-use super::{caches, memory};
+use super::{STATEMENT_BYTES_MIN, caches, memory, out_of_memory};
 use crate::error::{Error, Result, SqlState};
 use crate::platform;
 
@@ -119,6 +119,19 @@ pub fn check() -> Result<()> {
     });
     if is_too_large || client.is_refused() {
         return Err(holds_too_much("out of memory"));
+    }
+    Ok(())
+}
+
+/// Fails if the process has no room to add `more` bytes to a response of `held` bytes. Small
+/// responses always pass.
+pub fn check_response(held: usize, more: usize) -> Result<()> {
+    let lacks_room = |it: &Thresholds| memory::of_process().saturating_add(more) > it.process_bytes;
+    if held.saturating_add(more) > STATEMENT_BYTES_MIN && THRESHOLDS.get().is_some_and(lacks_room) {
+        return Err(out_of_memory(
+            "The text of the result needs more memory than the server has left.".to_owned(),
+            "Select fewer or smaller values, or raise --memory.",
+        ));
     }
     Ok(())
 }

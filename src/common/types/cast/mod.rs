@@ -7,6 +7,7 @@
 use datetime::zone::Zone;
 use datetime::{MICROSECONDS_PER_DAY, is_infinite};
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::checkpoint;
 
 use super::hstore::Hstore;
 use super::modifier::{fit, fit_text};
@@ -23,6 +24,8 @@ pub fn cast(value: &Value, from: &Type, to: &Type, explicit: bool, io: Io<'_>) -
     if value.is_null() {
         return Ok(Value::Null);
     }
+    // Each element of an array or record comes here too.
+    checkpoint(0)?;
     if to.is_string() {
         return cast_to_string(value, from, to, explicit, io);
     }

@@ -420,7 +420,7 @@ fn add_clock(sum: &mut IntervalBuilder, word: &str, negative: bool) -> Result<()
     if unsigned.contains(['+', '-']) {
         return Err(InvalidInterval::Format);
     }
-    let parts: Vec<&str> = unsigned.split(':').collect();
+    let parts: Vec<&str> = unsigned.splitn(4, ':').collect();
     let (hours, minutes, seconds) = match parts[..] {
         [hours, minutes, seconds] => (hours, minutes, seconds),
         [minutes, seconds] if seconds.contains('.') => ("0", minutes, seconds),

@@ -1,5 +1,7 @@
 //! Conversion of SQL values to JSON: `to_json` and the functions based on it.
 
+use pyql_base::limits::checkpoint;
+
 use super::{navigate, quote};
 use crate::hstore::Hstore;
 use crate::settings::{DateFormat, DateOrder, DateStyle, Io, Settings};
@@ -17,6 +19,8 @@ pub fn write_value(value: &Value, ty: &Type, io: Io<'_>, out: &mut String) {
 pub fn write_parts(value: &Value, ty: &Type, separator: &str, io: Io<'_>, out: &mut String) {
     match value {
         Value::Null => out.push_str("null"),
+        // After an error the caller discards the text.
+        _ if checkpoint(0).is_err() => out.push('0'),
         Value::Bool(b) => out.push_str(if *b { "true" } else { "false" }),
         Value::Text(pairs) if ty.is_hstore() => out.push_str(&of_hstore(pairs, false)),
         Value::Json(json) | Value::Jsonb(json) => out.push_str(json),

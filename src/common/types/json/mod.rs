@@ -17,7 +17,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use pyql_base::error::Result;
-use pyql_base::limits::{sorted, spend};
+use pyql_base::limits::{checkpoint, sorted, spend};
 
 use super::numeric::Numeric;
 
@@ -270,6 +270,10 @@ pub fn quote(text: &str, out: &mut String) {
             0x00..0x20 => "",
             _ => continue,
         };
+        if checkpoint(0).is_err() {
+            // The caller discards the text.
+            return out.push('"');
+        }
         out.push_str(&text[plain..at]);
         if escape.is_empty() {
             let _ = write!(out, "\\u{byte:04x}");

@@ -10,6 +10,7 @@ mod alphabet;
 mod constraint;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::checkpoint;
 
 pub use alphabet::Alphabet;
 
@@ -147,6 +148,7 @@ pub fn translate(pattern: &str, flags: &mut Flags, reversed: bool) -> Result<Tra
         }
         rest = after;
     }
+    checkpoint(rest.len() * size_of::<char>())?;
     let mut translator = Translator {
         characters: rest.chars().collect(),
         offset: 0,
@@ -227,6 +229,7 @@ impl Translator {
     fn run(&mut self) -> Result<()> {
         let mut quantifiable = false;
         while let Some(c) = self.next() {
+            checkpoint(0)?;
             match c {
                 '\\' => quantifiable = self.escape()?,
                 '[' => {
@@ -532,6 +535,7 @@ impl Translator {
         }
         let mut first = true;
         loop {
+            checkpoint(0)?;
             let unbalanced = || invalid("brackets [] not balanced");
             match self.next().ok_or_else(unbalanced)? {
                 ']' if !first => break,

@@ -8,7 +8,7 @@ use std::fmt::Write;
 use std::str::FromStr;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::MAX_IDENTIFIER_BYTES;
+use pyql_base::limits::{MAX_IDENTIFIER_BYTES, checkpoint};
 
 use super::modifier::{fit, fit_text};
 use super::reading::invalid_syntax;
@@ -124,7 +124,10 @@ pub fn output(value: &Value, ty: &Type, io: Io<'_>, out: &mut String) {
             out.push_str(text);
             if let Type::Char(Some(length)) = ty {
                 let missing = (*length as usize).saturating_sub(text.chars().count());
-                out.extend(std::iter::repeat_n(' ', missing));
+                // After an error the caller discards the text.
+                if checkpoint(missing).is_ok() {
+                    out.extend(std::iter::repeat_n(' ', missing));
+                }
             }
         }
         Value::Bytes(bytes) if settings.bytea_hex => write_hexadecimal(bytes, out),
@@ -369,7 +372,7 @@ fn input_uuid(text: &str) -> Result<Value> {
 fn input_vector(text: &str, element: &Type, io: Io<'_>) -> Result<Value> {
     let values = text
         .split_ascii_whitespace()
-        .map(|word| input(word, element, io))
+        .map(|word| checkpoint(0).and_then(|()| input(word, element, io)))
         .collect::<Result<Vec<_>>>()?;
     let mut array = Array::one_dimensional(element.clone(), values);
     if let Some(dimension) = array.dimensions.first_mut() {

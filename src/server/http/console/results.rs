@@ -4,15 +4,16 @@
 
 use axum::response::Response;
 use pyql_base::error::{Error, Result};
-use pyql_base::limits::offload_if_large;
+use pyql_base::limits::{offload_if_large, watchdog};
 use pyql_endpoint::RowStream;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::cast;
 use pyql_expression::query::OutputColumn;
 use pyql_session::{Notice, Reply, Session, Tag};
 use pyql_transaction::error::cancelled;
+use pyql_types::nested::printed_bytes;
 use pyql_types::settings::Io;
-use pyql_types::{Row, Type, Value, row_bytes, text};
+use pyql_types::{Row, Type, Value, text};
 use serde_json::{Value as Json, json};
 
 use crate::error::ok;
@@ -108,13 +109,14 @@ impl QueryResults {
                     return Ok((rows, true));
                 }
                 let io = session.env().io_for(&[]);
-                let texts: Vec<_> =
-                    offload_if_large(session.control().user_key(), row_bytes(&row), || {
-                        let values = row.iter().zip(columns);
-                        values
-                            .map(|(value, it)| shown(value, &it.ty, io, names.as_deref()))
-                            .collect()
-                    })?;
+                let bytes = printed_bytes(row.iter().zip(columns.iter().map(|it| &it.ty)));
+                watchdog::check_response(self.bytes, bytes)?;
+                let texts: Vec<_> = offload_if_large(session.control().user_key(), bytes, || {
+                    let values = row.iter().zip(columns);
+                    values
+                        .map(|(value, it)| shown(value, &it.ty, io, names.as_deref()))
+                        .collect()
+                })?;
                 self.bytes += (texts.len() + 1) * VALUE_BYTES;
                 self.bytes += texts.iter().flatten().map(String::len).sum::<usize>();
                 rows.push(json!(texts));

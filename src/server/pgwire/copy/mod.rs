@@ -15,7 +15,7 @@ use pyql_base::limits::offload_if_large;
 use pyql_endpoint::RowStream;
 use pyql_parser::keywords::CopyFormat;
 use pyql_plan::statement::{Copy, CopyDirection};
-use pyql_types::row_bytes;
+use pyql_types::nested::printed_bytes;
 use pyql_types::settings::Io;
 
 use super::connection::{Connection, cancel_on_disconnect};
@@ -172,7 +172,7 @@ impl Connection {
         let mut count = 0;
         loop {
             while let Some(row) = source.ready() {
-                let bytes = row_bytes(&row);
+                let bytes = printed_bytes(row.iter().zip(query.columns.iter().map(|it| &it.ty)));
                 self.wire.check_room(bytes)?;
                 let out = &mut self.wire.out;
                 offload_if_large(&user, bytes, || {

@@ -3,6 +3,7 @@
 //! The populate functions take the columns from a composite type.
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::checkpoint;
 use pyql_types::array::{check_dimensions, checked};
 use pyql_types::json::navigate;
 use pyql_types::json::navigate::JsonKind;
@@ -91,6 +92,7 @@ fn records(
 }
 
 fn record(call: &Call<'_>, object: &str, columns: &[Column<'_>]) -> Result<Row> {
+    checkpoint(0)?;
     let cell = |column: &Column<'_>| {
         navigate::field(object, column.name)
             .map_or(Ok(Value::Null), |part| converted(call, part, &column.ty))
@@ -99,6 +101,7 @@ fn record(call: &Call<'_>, object: &str, columns: &[Column<'_>]) -> Result<Row> 
 }
 
 fn converted(call: &Call<'_>, part: &str, ty: &Type) -> Result<Value> {
+    checkpoint(0)?;
     match (ty, navigate::kind(part)) {
         (_, JsonKind::Null) => Ok(Value::Null),
         (Type::Json, _) => Ok(Value::Json(part.into())),
@@ -129,6 +132,7 @@ fn json_array(call: &Call<'_>, source: &str, element: &Type) -> Result<Value> {
         }
         dimensions.push((length as i32, 1));
         check_dimensions(&dimensions)?;
+        checkpoint(level.len() * length * size_of::<&str>())?;
         level = level.into_iter().flat_map(navigate::elements).collect();
     }
     dimensions.retain(|_| !level.is_empty());
@@ -143,6 +147,7 @@ fn json_array(call: &Call<'_>, source: &str, element: &Type) -> Result<Value> {
 
 /// Converts a JSON object. Fields that it lacks are taken from `base`.
 fn composite(call: &Call<'_>, object: &str, ty: &Type, base: &Value) -> Result<Value> {
+    checkpoint(0)?;
     let fields = ty.fields().ok_or_else(|| {
         Error::new(
             SqlState::DATATYPE_MISMATCH,

@@ -191,7 +191,7 @@ impl DateParts {
 /// Reads `HH:MM[:SS[.fraction]]` or `MM:SS.fraction` as microseconds.
 pub(super) fn time_with_colons(text: &str) -> Result<i64, Invalid> {
     let (whole, digits) = split_fraction(text);
-    let parts: Vec<&str> = whole.split(':').collect();
+    let parts: Vec<&str> = whole.splitn(4, ':').collect();
     match (parts.as_slice(), digits) {
         (&[hour, minute], None) => time_of(hour, minute, "0", None),
         (&[minute, second], Some(_)) => time_of("0", minute, second, digits),

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::limits::{append, spend};
+use pyql_base::limits::{append, checkpoint, spend};
 use pyql_types::regex::Flags;
 use pyql_types::{Array, Type, Value};
 
@@ -143,13 +143,13 @@ fn array(values: Vec<Value>) -> Value {
 
 /// Returns the groups of a match, or the whole match if the expression has no
 /// groups.
-fn captured(expression: &Expression, source: &str, found: &Match) -> Value {
+fn captured(expression: &Expression, source: &str, found: &Match) -> Result<Value> {
     let skip = usize::from(expression.groups() > 0);
     let groups = found.0.iter().skip(skip).map(|group| match group {
-        Some((start, end)) => Value::text(&source[*start..*end]),
-        None => Value::Null,
+        Some((start, end)) => checkpoint(end - start).map(|()| Value::text(&source[*start..*end])),
+        None => Ok(Value::Null),
     });
-    array(groups.collect())
+    Ok(array(groups.collect::<Result<_>>()?))
 }
 
 fn first_match(source: &str, pattern: &str, letters: Option<&str>) -> Result<Value> {
@@ -162,7 +162,9 @@ fn first_match(source: &str, pattern: &str, letters: Option<&str>) -> Result<Val
     }
     let expression = Expression::get(pattern, flags, source)?;
     let found = expression.find(source, 0)?;
-    Ok(found.map_or(Value::Null, |found| captured(&expression, source, &found)))
+    found.map_or(Ok(Value::Null), |found| {
+        captured(&expression, source, &found)
+    })
 }
 
 fn all_matches(source: &str, pattern: &str, letters: Option<&str>) -> Result<Vec<Vec<Value>>> {
@@ -172,7 +174,7 @@ fn all_matches(source: &str, pattern: &str, letters: Option<&str>) -> Result<Vec
     let found = find_all(&expression, source, 0, limit)?;
     let row = |found| {
         spend(PART_UNITS)?;
-        Ok(vec![captured(&expression, source, found)])
+        Ok(vec![captured(&expression, source, found)?])
     };
     found.iter().map(row).collect()
 }

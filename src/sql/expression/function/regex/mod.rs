@@ -15,8 +15,8 @@ use std::cell::{OnceCell, RefCell};
 use std::rc::Rc;
 
 use pyql_base::error::{Error, Result};
-use pyql_base::limits::spend;
-use pyql_types::regex::{Alphabet, Flags, invalid, translate};
+use pyql_base::limits::{checkpoint, spend};
+use pyql_types::regex::{Alphabet, Constraint, Flags, Translated, invalid, translate};
 use regex::Regex;
 use regex_automata::hybrid::dfa;
 use regex_automata::nfa::thompson;
@@ -37,6 +37,17 @@ const COMPILE_UNITS_PER_BYTE: usize = 512;
 /// the work that compiling a larger one counts as.
 const SMALL_PROGRAM: usize = 128 << 10;
 const LARGE_PROGRAM_UNITS: usize = 1 << 20;
+
+/// The approximate memory that the regex crate needs to parse one byte of a pattern, and one class
+/// of Unicode characters. Its own size limit applies only after parsing.
+const PARSED_BYTES_PER_BYTE: usize = 128;
+const PARSED_CLASS_BYTES: usize = 8 << 10;
+
+/// A search keeps the offsets of each group for each state of the automaton, in this many bytes.
+const GROUP_BYTES_PER_STATE: usize = 32;
+
+/// With at most this many groups, [`MAXIMUM_PROGRAM`] limits those offsets well enough.
+const UNCOUNTED_GROUPS_MAX: usize = 16;
 
 thread_local! {
     static EXPRESSIONS: Memo<(String, Flags), Expression> = Memo::new();
@@ -77,6 +88,21 @@ fn positions(expression: &Hir) -> usize {
     }
 }
 
+/// The approximate memory for parsing an expression and its lookarounds, which cannot be interrupted.
+fn parsed_bytes(translated: &Translated, ignore_case: bool) -> usize {
+    let count = |mark: &str| translated.text.matches(mark).count();
+    let named = count("\\p{");
+    // The other case of each letter in a range is listed separately.
+    let folded = if ignore_case { count("[") } else { 0 };
+    let lookarounds = translated.constraints.iter().map(|it| match it {
+        Constraint::Lookaround { expression, .. } => parsed_bytes(expression, ignore_case),
+        Constraint::Reference(_) => 0,
+    });
+    translated.text.len() * PARSED_BYTES_PER_BYTE
+        + (named + folded) * PARSED_CLASS_BYTES
+        + lookarounds.sum::<usize>()
+}
+
 /// How the end of a match is determined.
 enum Choice {
     /// The first match found has the end that PostgreSQL chooses.
@@ -103,11 +129,16 @@ impl Expression {
     fn compile(pattern: &str, mut flags: Flags) -> Result<Expression> {
         spend(COMPILE_UNITS + pattern.len() * COMPILE_UNITS_PER_BYTE)?;
         let translated = translate(pattern, &mut flags, false)?;
+        checkpoint(parsed_bytes(&translated, flags.ignore_case))?;
         let ambiguous = translated.alternation && translated.groups > 0;
         let reversed = ambiguous
             .then(|| translate(pattern, &mut flags, true))
             .transpose()?;
         let regex = build(&translated.text, flags.ignore_case)?;
+        if regex.captures_len() > UNCOUNTED_GROUPS_MAX {
+            let states = thompson::NFA::new(&translated.text).map_or(0, |it| it.states().len());
+            checkpoint(states * regex.captures_len() * GROUP_BYTES_PER_STATE)?;
+        }
         let has_constraints = !translated.constraints.is_empty();
         let choice = match (translated.lazy, translated.greedy, translated.alternation) {
             (0, 0, false) | (0, 1, false) | (1, 0, false) if !has_constraints => Choice::First,
