@@ -6,8 +6,8 @@ use super::archive::{
     ARCHIVE, as_admin, directory, files, flags, founder, is_archived, now, point_to, tool,
 };
 use super::{databases, demo};
-use crate::harness::group::PASSWORD;
-use crate::harness::query::{answer, run};
+use crate::harness::group::{Group, PASSWORD};
+use crate::harness::query::{answer, becomes, run};
 use crate::harness::sandbox::has_logged;
 use crate::harness::wait::{REACH_MAX, eventually};
 
@@ -77,6 +77,40 @@ async fn point_in_time_during_archive_outage_is_exact_or_reported() {
         let said = tool.says(&restore(what, at), "has the state");
         assert_eq!(said.contains("at an unknown time"), warns, "{said}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test"]
+async fn gap_after_recovery_is_not_damage() {
+    let directory = directory();
+    let store = directory.path().join("store");
+    let mut group = Group::start_with(3, &flags(directory.path(), &[])).await;
+    let voters = "SELECT id FROM pyql.nodes WHERE state IN ('leader', 'follower') ORDER BY 1";
+    becomes(&group.admin(0).await, voters, "1 2 3").await;
+    is_archived(&group.nodes).await;
+    let tool = tool(&directory, &group.nodes[0]);
+    for node in &mut group.nodes {
+        node.kill();
+    }
+    let old_backups = files(&store, "backup");
+    let data = group.directory.path().join("0");
+    tool.says(&format!("recover --data {}", data.display()), "epoch 1");
+    group.nodes[0].restart();
+    run(&group.nodes[0].client().await, "CREATE TABLE t (a int)").await;
+    let new_backup = || {
+        files(&store, "backup")
+            .into_iter()
+            .find(|it| !old_backups.contains(it))
+    };
+    eventually("a new backup", async || new_backup().is_some()).await;
+    is_archived(&group.nodes[..1]).await;
+    group.nodes[0].kill();
+    let verify = format!("archive verify {ARCHIVE}");
+    tool.says(&verify, "needs no repair");
+    while let Some(backup) = new_backup() {
+        std::fs::remove_file(backup).expect("it can be deleted");
+    }
+    tool.fails(&verify, "You can restore to a time before the gap");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

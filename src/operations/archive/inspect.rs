@@ -171,8 +171,12 @@ async fn extent_of(archive: &Archive, listings: &[Listing]) -> Result<Extent> {
 
 /// Reads all files, and returns their number. `report` gets an error for each that is damaged, or
 /// that is missing although another one refers to it, and for each data cluster of which some
-/// points in time cannot be restored.
-pub async fn verify(archive: &Archive, report: &mut dyn FnMut(Error)) -> Result<u64> {
+/// points in time cannot be restored. A gap that `pyql recover` has left is only added to `notes`.
+pub async fn verify(
+    archive: &Archive,
+    report: &mut dyn FnMut(Error),
+    notes: &mut Vec<String>,
+) -> Result<u64> {
     if archive.files(CATALOGS).await?.is_empty() {
         archive.runtime().sleep(FIRST_CATALOG_MAX).await;
     }
@@ -198,7 +202,7 @@ pub async fn verify(archive: &Archive, report: &mut dyn FnMut(Error)) -> Result<
         let name = last
             .as_ref()
             .and_then(|it| Some(it.qualified_name(it.cluster(cluster)?)));
-        count += verify_cluster(archive, cluster, name, report).await?;
+        count += verify_cluster(archive, cluster, name, report, notes).await?;
     }
     Ok(count)
 }
@@ -209,6 +213,7 @@ async fn verify_cluster(
     cluster: ClusterId,
     name: Option<String>,
     report: &mut dyn FnMut(Error),
+    notes: &mut Vec<String>,
 ) -> Result<u64> {
     let listings = listings(archive, cluster).await?;
     let folder = cluster_folder(cluster);
@@ -235,23 +240,43 @@ async fn verify_cluster(
         Err(error) if error.state() == SqlState::DATA_CORRUPTED => extent(archive, cluster).await?,
         found => found?,
     };
+    let is_named = name.is_some();
+    let name = name.unwrap_or_else(|| format!("the dropped data cluster {cluster}"));
     let fault = match extent.backups.last() {
         // It may have been dropped meanwhile.
-        None if name.is_some() && exists(archive, cluster).await? => "has no backup".to_owned(),
+        None if is_named && exists(archive, cluster).await? => "has no backup".to_owned(),
         Some(last) if extent.has_gap => {
+            if let Some(resumed) = resumed_after_recovery(archive, &listings).await? {
+                notes.push(format!("{name} has the gap that `pyql recover` leaves, which needs no repair. Restore to a time before the recovery, or from {} on.", shown_time(resumed)));
+                return Ok(count);
+            }
             format!(
-                "has a gap in its log; its last backup is of {}",
+                "has a gap in its log; its last backup is of {}. You can restore to a time before the gap, or from the next backup on. If files were deleted from the archive, put them back.",
                 shown_time(*last)
             )
         }
         _ => return Ok(count),
     };
-    let name = name.unwrap_or_else(|| format!("the dropped data cluster {cluster}"));
     report(Error::new(
         SqlState::DATA_CORRUPTED,
         format!("{name} {fault}"),
     ));
     Ok(count)
+}
+
+/// Returns the time of the first backup after the last recovery, if recoveries explain all gaps and
+/// a backup has followed each recovery.
+async fn resumed_after_recovery(archive: &Archive, listings: &[Listing]) -> Result<Option<i64>> {
+    let epochs = Vec::from_iter(listings.chunk_by(|a, b| a.generation.epoch == b.generation.epoch));
+    let mut resumed = None;
+    for epoch in epochs {
+        let extent = unless_damaged(extent_of(archive, epoch).await)?.unwrap_or_default();
+        if extent.has_gap || (extent.backups.is_empty() && resumed.is_some()) {
+            return Ok(None);
+        }
+        resumed = extent.backups.first().copied();
+    }
+    Ok(resumed)
 }
 
 async fn exists(archive: &Archive, cluster: ClusterId) -> Result<bool> {

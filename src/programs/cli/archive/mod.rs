@@ -108,7 +108,11 @@ async fn verify(archives: &[Archive]) -> Result<()> {
             say(error.message());
             faults += 1;
         };
-        files += inspect::verify(archive, &mut report).await?;
+        let mut notes = Vec::new();
+        files += inspect::verify(archive, &mut report, &mut notes).await?;
+        for note in notes {
+            say(&note);
+        }
     }
     if faults > 0 {
         let message =
