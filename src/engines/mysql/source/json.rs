@@ -2,7 +2,9 @@
 //!
 //! The driver's own conversion makes strings of decimals, and gives other numbers another scale.
 
-use mysql_common::binlog::jsonb::{JsonContainer, JsonDom, JsonNumber, JsonScalar};
+use std::io;
+
+use mysql_common::binlog::jsonb::{JsonContainer, JsonDom, JsonNumber, JsonScalar, Value};
 use pyql_types::json::quote;
 
 /// From this size, the server prints a whole double with an exponent in place of `.0`.
@@ -11,7 +13,38 @@ const EXPONENT_FROM: f64 = 1e15;
 /// The number of characters after which the server breaks a line of base 64.
 const LINE_CHARACTERS: usize = 76;
 
-pub(super) fn print(value: &JsonDom) -> String {
+/// The maximum depth of a document. MySQL allows 100 levels.
+const DEPTH_MAX: usize = 128;
+
+/// Prints a document that was read from this number of bytes.
+pub(super) fn text(document: Value<'_>, mut bytes: usize) -> io::Result<String> {
+    check_size(&document, 0, &mut bytes)?;
+    Ok(print(&document.parse()?))
+}
+
+/// The driver recurses without a limit, and lets several offsets point to the same value. In a
+/// valid document each inner value takes at least one of the bytes that are `left`.
+fn check_size(value: &Value<'_>, depth: usize, left: &mut usize) -> io::Result<()> {
+    let mut check = |inner: Value<'_>| {
+        if depth >= DEPTH_MAX || *left == 0 {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "a JSON document is malformed",
+            ));
+        }
+        *left -= 1;
+        check_size(&inner, depth + 1, left)
+    };
+    match value {
+        Value::SmallArray(items) => items.iter().try_for_each(|it| check(it?)),
+        Value::LargeArray(items) => items.iter().try_for_each(|it| check(it?)),
+        Value::SmallObject(members) => members.iter().try_for_each(|it| check(it?.1)),
+        Value::LargeObject(members) => members.iter().try_for_each(|it| check(it?.1)),
+        _ => Ok(()),
+    }
+}
+
+fn print(value: &JsonDom) -> String {
     match value {
         JsonDom::Container(JsonContainer::Array(items)) => {
             format!("[{}]", Vec::from_iter(items.iter().map(print)).join(", "))
@@ -61,7 +94,6 @@ fn in_lines(opaque: &str) -> String {
 mod tests {
     use base64::Engine;
     use base64::engine::general_purpose::STANDARD;
-    use mysql_common::binlog::jsonb::Value;
     use mysql_common::io::ParseBuf;
 
     use super::*;
@@ -74,9 +106,31 @@ mod tests {
         let bytes = STANDARD.decode(logged).unwrap();
         let value = ParseBuf(&bytes).parse::<Value<'_>>(()).unwrap();
         assert_eq!(
-            print(&value.parse().unwrap()),
+            text(value, bytes.len()).unwrap(),
             r#"{"b": "base64:type15:yv4=", "d": "2020-01-02", "n": -0.50, "price": 19.99, "t": "-01:02:03.500000", "ts": "2020-01-02 03:04:05.000000", "z": 0.00}"#
         );
+    }
+
+    #[test]
+    fn deep_documents_and_shared_values_are_refused() {
+        // Nested arrays, in each of which all elements have the same offset.
+        let nested = |levels: usize, count: u8| {
+            let mut bytes = vec![0, 0, 4, 0];
+            for _ in 0..levels {
+                let offset = 4 + 3 * count;
+                let [low, high, ..] = (usize::from(offset) + bytes.len()).to_le_bytes();
+                let entries = [2, offset, 0].repeat(usize::from(count));
+                bytes = [vec![count, 0, low, high], entries, bytes].concat();
+            }
+            bytes.insert(0, 2);
+            text(
+                ParseBuf(&bytes).parse::<Value<'_>>(()).unwrap(),
+                bytes.len(),
+            )
+        };
+        assert!(nested(100, 1).is_ok());
+        assert!(nested(9000, 1).is_err());
+        assert!(nested(60, 2).is_err());
     }
 
     #[test]

@@ -446,7 +446,7 @@ impl LoggedField {
             MYSQL_TYPE_TIME2 => time(raw),
             MYSQL_TYPE_TIMESTAMP2 => timestamp(raw),
             _ => match ParseBuf(raw).parse::<BinlogValue<'_>>((kind, meta, true, false))? {
-                BinlogValue::Jsonb(document) => json::print(&document.parse()?),
+                BinlogValue::Jsonb(document) => json::text(document, raw.len())?,
                 BinlogValue::Value(Sent::Float(number)) => format!("{:e}", f64::from(number)),
                 BinlogValue::Value(Sent::Double(number)) => format!("{number:e}"),
                 BinlogValue::Value(Sent::Date(year, month, day, ..)) if *ty == Type::Date => {
