@@ -27,6 +27,10 @@ use crate::failure::Result;
 /// The maximum number of roles that a source creates.
 const ROLES_MAX: usize = 1000;
 
+/// The bits of an id that are the same for all roles which the sources of one data cluster create.
+/// Roles are counted by them, since an import that fails remembers nothing.
+const ORIGIN_BITS: u128 = 0xffff_ffff;
+
 /// The bytes of a name that leave room for a number within the limit of 63.
 const STEM_BYTES_MAX: usize = 56;
 
@@ -115,18 +119,21 @@ impl Importer<'_> {
         let (owner, mut ids) = (&self.owner, RoleIds::new());
         let catalog = self.catalog();
         carried.roles.retain(|id, _| catalog.users.contains_key(id));
+        let origin = hash(&self.cluster.id.0.to_string()) & ORIGIN_BITS;
+        let users = catalog.users.keys().copied();
+        let mut created =
+            BTreeSet::from_iter(users.filter(|it| it.0.as_u128() & ORIGIN_BITS == origin));
         for role in &access.roles {
             let (name, is_login) = (&role.name, role.name == access.login);
             if role.is_superuser || is_login && *name == owner.name {
                 ids.insert(name.clone(), owner.id);
                 continue;
             }
-            let id = UserId(Uuid::from_u128(hash(&format!(
-                "{} {source} {name}",
-                self.cluster.id.0
-            ))));
+            let own = hash(&format!("{} {source} {name}", self.cluster.id.0));
+            let id = UserId(Uuid::from_u128((own & !ORIGIN_BITS) | origin));
             if !catalog.users.contains_key(&id)
-                && let Some(reason) = refusal(self.create_role(id, role, access, carried).await)?
+                && let Some(reason) =
+                    refusal(self.create_role(id, role, access, created.len()).await)?
             {
                 let reason = format!(
                     "{reason}. Its objects belong to {}, and its grants are left out",
@@ -142,6 +149,7 @@ impl Importer<'_> {
                     user.name
                 ));
             }
+            created.insert(id);
             carried.roles.entry(id).or_default();
             ids.insert(name.clone(), id);
         }
@@ -153,15 +161,20 @@ impl Importer<'_> {
         id: UserId,
         role: &SourceRole,
         access: &Access,
-        carried: &Carried,
+        created: usize,
     ) -> ErrorResult<()> {
         if !self.user.creates_roles() {
             let message = format!("user {} needs CREATEROLE to create it", self.user.name);
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         }
-        if carried.roles.len() >= ROLES_MAX {
+        if created >= ROLES_MAX {
             let message = format!("an import creates at most {ROLES_MAX} roles");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        // An oid is short enough for a source to find a name that gives the oid of another user.
+        if self.catalog().users.keys().any(|it| it.oid() == id.oid()) {
+            let message = "another role has the oid that its name gives. Rename it in the source";
+            return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
         }
         let options = RoleOptions {
             no_createdb: true,
