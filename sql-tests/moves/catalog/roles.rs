@@ -169,8 +169,18 @@ pub(super) async fn behind_the_proxy() -> Vec<String> {
     let more =
         "GRANT readers TO app; ALTER ROLE app SET timezone = 'Asia/Tokyo'; DROP TABLE guarded";
     run(&moved.bed.database("shop").await, more).await;
+    // These fit better than the built-in functions, so an unqualified call would run them.
+    let traps = ["unnest(int[])", "unnest(text[])", "unnest(regtype[])", "pg_typeof(int)", "format(text, name, name)"]
+        .map(|it| format!("CREATE FUNCTION {it} RETURNS int LANGUAGE plpgsql AS 'BEGIN RAISE division_by_zero; END';"));
+    let traps = format!(
+        "GRANT CREATE ON SCHEMA public TO eve; SET ROLE eve; {}",
+        traps.concat()
+    );
+    run(&moved.bed.database("shop").await, &traps).await;
     let proxy = Proxied::start(&moved.url(), &[]).await;
     let expected = [
+        ("INSERT INTO notes (author) VALUES ('new')", ""),
+        ("DELETE FROM notes WHERE author = 'new'", ""),
         (
             "SELECT current_user, who(), closed(1, NULL), count(*) FROM notes",
             "app auditor 1 2",
@@ -184,7 +194,10 @@ pub(super) async fn behind_the_proxy() -> Vec<String> {
         ("ALTER ROLE clerk PASSWORD 'chosen-1'", "42501"),
         ("SET ROLE readers; SELECT count(id) FROM notes", "0"),
     ];
-    let mut wrong = Vec::new();
+    let mut wrong = missing(
+        &proxy.log.text(),
+        &["can run code as the URL's user, such as eve"],
+    );
     check(&proxy.client().await, &expected, &mut wrong).await;
     wrong
 }

@@ -27,8 +27,8 @@ const FOUND: &str = "
         UNION ALL SELECT tableoid, oid, typrelid FROM pg_type
         WHERE class IN ('relation', 'type') AND typname = name::name AND typnamespace = n.oid AND typarray <> 0
         UNION ALL SELECT tableoid, oid, 0 FROM pg_proc
-        WHERE class = 'function' AND proname = name::name AND pronamespace = n.oid AND arguments = array_to_string(
-            ARRAY(SELECT (SELECT typname FROM pg_type WHERE oid = input) FROM unnest(proargtypes) AS input), ',')
+        WHERE class = 'function' AND proname = name::name AND pronamespace = n.oid AND arguments = pg_catalog.array_to_string(
+            ARRAY(SELECT (SELECT typname FROM pg_type WHERE oid = input) FROM pg_catalog.unnest(proargtypes) AS input), ',')
         UNION ALL SELECT n.tableoid, n.oid, 0 WHERE class = 'schema'
         UNION ALL SELECT tableoid, oid, 0 FROM pg_collation
         WHERE class = 'collation' AND collname = name::name AND collnamespace = n.oid

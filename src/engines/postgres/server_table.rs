@@ -1,6 +1,7 @@
 //! The prepared statements that find and write the rows of entries, in managed and adopted tables.
 //!
 //! Each column's values travel as one array, so a statement's text is the same for any number of rows.
+//! Functions are qualified, since a source's search path may have a user's function that fits better.
 
 use pyql_catalog::schema::Table;
 use pyql_db_server::connection::Result;
@@ -80,7 +81,7 @@ impl ServerColumn {
         match self.converted {
             // A cast to text would print some types differently.
             Some(_) => format!(
-                "CASE WHEN NOT {} THEN concat(t.{}) END",
+                "CASE WHEN NOT {} THEN pg_catalog.concat(t.{}) END",
                 self.is_null(),
                 self.name
             ),
@@ -176,8 +177,9 @@ impl ServerTable {
             );
             let filter = format!(" WHERE {}", self.proof());
             if set.is_empty() {
-                let sql =
-                    format!("INSERT INTO {name} SELECT FROM generate_series(1, $1::int8){filter}");
+                let sql = format!(
+                    "INSERT INTO {name} SELECT FROM pg_catalog.generate_series(1, $1::int8){filter}"
+                );
                 return (sql, vec![Parameter::integer(rows.len() as u64)]);
             }
             let sql = format!(
@@ -246,7 +248,8 @@ impl ServerTable {
             }
         });
         let names = (1..=positions.len()).map(|number| format!("k{number}"));
-        format!("unnest({}) AS k ({})", joined(lists), joined(names))
+        let calls = joined(lists.map(|it| format!("pg_catalog.unnest({it})")));
+        format!("ROWS FROM ({calls}) AS k ({})", joined(names))
     }
 
     /// The conditions that these columns equal the first columns of `k`.

@@ -41,7 +41,7 @@ fn publishable(schema: &Schema) -> String {
         .values()
         .filter(|it| stores_rows(schema, it.id));
     format!(
-        "FROM unnest(ARRAY[{}]::text[]) AS name JOIN pg_class c ON c.oid = to_regclass(name), \
+        "FROM pg_catalog.unnest(ARRAY[{}]::text[]) AS name JOIN pg_class c ON c.oid = to_regclass(name), \
          LATERAL (SELECT {HAS_KEY}) AS k (has_key) \
          WHERE relpersistence = 'p' AND (has_key \
              OR NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 'v'))",
@@ -145,8 +145,8 @@ impl Capture for SourceConnection {
         let sql = format!(
             "WITH own AS (SELECT * FROM pg_publication WHERE pubname = '{PUBLICATION}') \
              SELECT 'the publication {PUBLICATION} was altered or dropped', \
-                 (SELECT concat(oid, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot) FROM own) \
-             UNION ALL SELECT format('table %s (oid %s) was filtered or removed in the publication {PUBLICATION}', relname, c.oid), r.oid::text \
+                 (SELECT pg_catalog.concat(oid, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot) FROM own) \
+             UNION ALL SELECT pg_catalog.format('table %s (oid %s) was filtered or removed in the publication {PUBLICATION}', relname, c.oid), r.oid::text \
              FROM pg_class c LEFT JOIN pg_publication_rel r ON prrelid = c.oid AND prpubid = (SELECT oid FROM own) \
              WHERE relkind = 'r' AND relpersistence = 'p' AND c.oid >= 16384"
         );

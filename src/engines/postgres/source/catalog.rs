@@ -32,6 +32,7 @@ impl Catalog for SourceConnection {
         let mut draft = definitions::read(self, chosen, &scope.known, planner).await?;
         requirements::check(self, chosen, draft.report()).await?;
         let search_path = settings::read(self, &mut draft.found).await?;
+        requirements::name_trusted_roles(self, &search_path, draft.report()).await?;
         remainder::name(self, chosen, draft.report()).await?;
         let mut names = None;
         if !draft.schema().routines.is_empty() {
@@ -62,15 +63,14 @@ impl Catalog for SourceConnection {
     }
 
     async fn fingerprint(&mut self) -> Result<u64> {
-        Ok(xxh3_64(
-            self.list(&format!(
-                "{COMMON}{FINGERPRINT} UNION ALL {} ORDER BY 1",
-                super::access::fingerprint()
-            ))
-            .await?
-            .concat()
-            .as_bytes(),
-        ))
+        let roles = super::access::fingerprint();
+        let sql = format!("{COMMON}{FINGERPRINT} UNION ALL {roles} ORDER BY 1");
+        // Otherwise the server would prefer users' functions and operators that fit better.
+        self.run("SET search_path = ''").await?;
+        let parts = self.list(&sql).await;
+        let restored = self.run("RESET search_path").await;
+        let hash = xxh3_64(parts?.concat().as_bytes());
+        restored.map(|_| hash)
     }
 
     async fn layouts(&mut self, schema: &Schema) -> Result<Layouts> {
@@ -110,7 +110,7 @@ impl Catalog for SourceConnection {
         let mut found = vec![None; counters.len()];
         let names = pyql_types::name::joined(counters.iter().map(|it| text(&it.sequence)));
         let sql = format!(
-            "SELECT n - 1 FROM unnest(ARRAY[{names}]::text[]) WITH ORDINALITY AS s (name, n) \
+            "SELECT n - 1 FROM pg_catalog.unnest(ARRAY[{names}]::text[]) WITH ORDINALITY AS s (name, n) \
              JOIN pg_namespace p ON nspname = (parse_ident(name))[1] \
              WHERE CASE WHEN has_schema_privilege(p.oid, 'USAGE') THEN has_sequence_privilege(to_regclass(name), 'SELECT') END"
         );

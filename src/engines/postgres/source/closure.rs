@@ -29,7 +29,7 @@ const SEQUENCES: &str = "
 pub(super) const OUTSIDE_KEYS: &str = "
     SELECT k.oid, cn.nspname, c.relname,
         CASE WHEN has_schema_privilege(cn.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND NOT row_security_active(c.oid)
-            THEN format('%I.%I', cn.nspname, c.relname) END, pn.nspname, p.relname,
+            THEN pg_catalog.format('%I.%I', cn.nspname, c.relname) END, pn.nspname, p.relname,
         (SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND attnum = own),
         (SELECT attname FROM pg_attribute WHERE attrelid = p.oid AND attnum = other)
     FROM pg_constraint k JOIN pg_class c ON c.oid = conrelid JOIN pg_namespace cn ON cn.oid = c.relnamespace

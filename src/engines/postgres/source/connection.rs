@@ -55,7 +55,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
     literal,
     set_counter: |counter, value| {
         format!(
-            "SELECT setval({}, {}, {})",
+            "SELECT pg_catalog.setval({}, {}, {})",
             text(&counter.sequence),
             value.last_value,
             value.is_called

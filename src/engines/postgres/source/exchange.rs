@@ -82,15 +82,15 @@ impl KnownTypes {
 /// search fail; the assignment to the column checks them.
 async fn conversions(session: &mut Session, target: &Target) -> Result<Vec<Option<String>>> {
     let sql = format!(
-        "SELECT found.ty::oid, format_type(found.ty, -1) FROM (SELECT) AS one LEFT JOIN {} AS t ON false, \
-         unnest(ARRAY[{}]::regtype[]) WITH ORDINALITY AS found (ty, number) \
+        "SELECT found.ty::oid, pg_catalog.format_type(found.ty, -1) FROM (SELECT) AS one LEFT JOIN {} AS t ON false, \
+         pg_catalog.unnest(ARRAY[{}]::regtype[]) WITH ORDINALITY AS found (ty, number) \
          ORDER BY found.number",
         target.name,
         joined(
             target
                 .columns
                 .iter()
-                .map(|it| format!("pg_typeof(COALESCE(t.{}, NULL))", it.name))
+                .map(|it| format!("pg_catalog.pg_typeof(COALESCE(t.{}, NULL))", it.name))
         )
     );
     let rows = session.fetch(&sql, Vec::new()).await?;

@@ -63,7 +63,7 @@ WITH used (sequence, relation, number) AS (
     SELECT objid, refobjid, refobjsubid FROM pg_depend WHERE classid = 'pg_class'::regclass AND refclassid = classid
     UNION SELECT refobjid, adrelid, adnum FROM pg_depend JOIN pg_attrdef d ON d.oid = objid WHERE classid = 'pg_attrdef'::regclass
     UNION SELECT refobjid, attrelid, attnum FROM pg_depend JOIN pg_attribute ON atttypid = objid WHERE classid = 'pg_type'::regclass)
-SELECT format('SELECT setval(%1$L, n::int8) FROM (SELECT %2$s(%3$I) AS n FROM %4$s WHERE %3$I BETWEEN %5$s AND %6$s) AS _pyql_rows, %1$s WHERE n %7$s last_value',
+SELECT pg_catalog.format('SELECT pg_catalog.setval(%1$L, n::int8) FROM (SELECT pg_catalog.%2$s(%3$I) AS n FROM %4$s WHERE %3$I BETWEEN %5$s AND %6$s) AS _pyql_rows, %1$s WHERE n %7$s last_value',
     seqrelid::regclass, CASE WHEN seqincrement > 0 THEN 'max' ELSE 'min' END, attname, attrelid::regclass, seqmin, seqmax,
     CASE WHEN seqincrement > 0 THEN '>=' ELSE '<=' END)
 FROM used JOIN pg_sequence ON seqrelid = sequence JOIN pg_attribute ON (attrelid, attnum) = (relation, number)

@@ -15,7 +15,7 @@ use super::connection::SourceConnection;
 /// their bytes.
 const COLUMNS: &str = "
     SELECT nspname, relname, attname, format_type(atttypid, atttypmod), typcategory, attgenerated,
-        attcollation = 0 OR collname IN ('C', 'POSIX'), concat_ws(' ', attname, atttypid, atttypmod, attgenerated)
+        attcollation = 0 OR collname IN ('C', 'POSIX'), pg_catalog.concat_ws(' ', attname, atttypid, atttypmod, attgenerated)
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     LEFT JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
     LEFT JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_collation l ON l.oid = attcollation
@@ -83,7 +83,7 @@ fn stored(column: &Column, listed: &ListedColumn) -> StoredColumn {
         .to_owned(),
         // IS NULL also holds for a composite value whose fields are all NULL.
         is_null: if category == "C" {
-            "num_nulls({}) = 1"
+            "pg_catalog.num_nulls({}) = 1"
         } else {
             "{} IS NULL"
         },
