@@ -24,3 +24,4 @@ SELECT name FROM people WHERE name > nick ORDER BY name
 COMMIT
 ALTER TABLE posts ALTER price TYPE text
 SELECT price FROM posts WHERE author < 9 ORDER BY price, slug
+SELECT inverse(id - 1) FROM people ORDER BY id

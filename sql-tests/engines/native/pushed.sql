@@ -39,6 +39,8 @@ SELECT seen::text, date_trunc('day', seen), seen AT TIME ZONE 'Asia/Tokyo', seen
 SELECT id FROM people WHERE name = current_setting('app.name')
 SET timezone = 'UTC'; SET datestyle = 'ISO, MDY'
 SELECT seen::text FROM people ORDER BY id
+SELECT as_epoch(seen) FROM people WHERE as_epoch(seen) % 7 > 2 ORDER BY 1
+SELECT mood, as_epoch(max(seen)) FROM people GROUP BY mood ORDER BY 2
 BEGIN ISOLATION LEVEL REPEATABLE READ
 SELECT name FROM people ORDER BY name
 COMMIT

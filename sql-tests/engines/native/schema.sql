@@ -20,6 +20,9 @@ CREATE INDEX people_trigrams ON people USING gin (bio gin_trgm_ops);
 CREATE TABLE posts (slug text PRIMARY KEY, author int REFERENCES people, price numeric(6, 2), body json);
 INSERT INTO posts SELECT name || n, id, id * n, '{"a": [1, 2]}' FROM people, generate_series(1, 2) AS n WHERE id < 11;
 CREATE TABLE spans (low text, high text, PRIMARY KEY (low, high), CHECK (low < high));
-CREATE FUNCTION same(text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN $1; END';
-CREATE FUNCTION precedes(text, text) RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN $1 < $2; END';
+-- Their variables keep these two from being inlined.
+CREATE FUNCTION same(text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS 'DECLARE kept text := $1; BEGIN RETURN kept; END';
+CREATE FUNCTION precedes(text, text) RETURNS bool LANGUAGE plpgsql AS 'DECLARE is_less bool := $1 < $2; BEGIN RETURN is_less; END';
+CREATE FUNCTION as_epoch(moment timestamptz) RETURNS bigint LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN extract(epoch FROM moment) * 1000; END';
+CREATE FUNCTION inverse(int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN 100 / $1; EXCEPTION WHEN division_by_zero THEN RETURN 0; END';
 CREATE INDEX people_same ON people (same(bio));

@@ -1,5 +1,10 @@
 //! Inlines SQL routines whose body is a single expression. The call then costs nothing, and
 //! indexes can be used and built.
+//!
+//! In native mode a PL/pgSQL function that only returns an expression is inlined too, since a call
+//! would keep its query from being pushed down.
+
+use std::borrow::Cow;
 
 use pyql_catalog::routine::{Language, Routine};
 use pyql_expression::coerce::{Strength, can_coerce};
@@ -7,6 +12,7 @@ use pyql_expression::evaluate::{self, is_evaluable};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::{stored, visit};
 use pyql_parser::parse;
+use pyql_parser::script::Step;
 use pyql_parser::syntax::{Location, Statement};
 use pyql_types::{Type, Value};
 
@@ -29,20 +35,19 @@ impl Binder<'_> {
         result: &Type,
     ) -> Option<Expression> {
         let is_plain = |it: &Expression| {
-            is_evaluable(it)
+            (is_evaluable(it) || self.is_for_server() && is_plain_aggregate(it))
                 && !visit::is_volatile(it)
                 && !it.ty.is_record()
                 && !visit::any(it, &mut Expression::is_session_call)
         };
-        let is_possible = routine.language == Language::Sql
-            && routine.options.settings.is_empty()
+        let is_possible = routine.options.settings.is_empty()
             && !routine.options.is_security_definer
             && self.may_call(routine)
             && self.inlined < DEPTH_MAX
             && !result.is_record()
             && *result != Type::Void
             && arguments.iter().all(is_plain);
-        let text = is_possible.then(|| stored::body(routine, self.binding.schema))?;
+        let text = is_possible.then(|| self.body_in_sql(routine))??;
         let [parsed] = &parse::parse(&text).ok()?[..] else {
             return None;
         };
@@ -100,6 +105,34 @@ impl Binder<'_> {
             }
         })
     }
+
+    /// Whether the statement may be pushed down in native mode. Definitions must not depend on the mode.
+    fn is_for_server(&self) -> bool {
+        self.binding.schema.native.is_on() && !self.stored && !self.as_written
+    }
+
+    /// The statements of a SQL routine, or the SELECT that computes a lone RETURN.
+    fn body_in_sql<'r>(&self, routine: &'r Routine) -> Option<Cow<'r, str>> {
+        let text = stored::body(routine, self.binding.schema);
+        if routine.language == Language::Sql {
+            return Some(text);
+        }
+        if !self.is_for_server() {
+            return None;
+        }
+        let block = parse::parse_body(routine, &text).ok()?.block;
+        let is_bare = block.declarations.is_empty() && block.handlers.is_empty();
+        match &block.steps[..] {
+            [Step::At(_), Step::Return(Some(query))] if is_bare => Some(query.clone().into()),
+            _ => None,
+        }
+    }
+}
+
+/// Whether an expression is an aggregate without subqueries, which a body may repeat.
+fn is_plain_aggregate(argument: &Expression) -> bool {
+    matches!(argument.kind, ExpressionKind::Aggregate(_))
+        && !visit::any(argument, &mut |part| visit::subquery(part).is_some())
 }
 
 /// Replaces the parameters by the arguments, up to a total of `room` nodes.
