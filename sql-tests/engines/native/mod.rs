@@ -104,6 +104,14 @@ async fn same_answers() -> Result<Vec<String>, String> {
         }
     }
     wrong.extend(compare(include_str!("on_node.sql"), &owner, &plain, None).await);
+    // Only the server sorts the strings in jsonb by the locale, so these must be pushed down.
+    for slug in ["ab1", "missing"] {
+        let returned = format!(
+            "WITH changed AS (UPDATE posts SET price = price WHERE slug = '{slug}' RETURNING author) \
+             SELECT name, author FROM people LEFT JOIN changed ON author = id ORDER BY to_jsonb(name)"
+        );
+        wrong.extend(compare(&returned, &owner, &plain, None).await);
+    }
     let ranges = "CREATE TABLE parts (k text) PARTITION BY RANGE (k);
         CREATE TABLE part PARTITION OF parts FOR VALUES FROM ('a') TO ('m')";
     let expected = [

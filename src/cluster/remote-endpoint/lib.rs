@@ -8,6 +8,7 @@
 
 mod calls;
 mod fetching;
+mod memory_tables;
 mod point_reads;
 mod pushdown;
 mod remote;

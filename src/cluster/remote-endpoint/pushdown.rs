@@ -32,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::calls::{ReplicaClient, TRANSIT_MAX};
+use crate::memory_tables;
 use crate::transport::shortened;
 
 /// The time for which a query is not pushed down after the agent has refused it. It is short, since the
@@ -141,13 +142,13 @@ impl PushdownClient {
     }
 
     /// The rows of its own transaction that a read must see, or the reason why they cannot be sent.
-    fn pending_rows(&self, read: &Read) -> Result<Vec<PendingRows>, &'static str> {
+    fn pending_rows(&self, read: &Read, query: &Query) -> Result<Vec<PendingRows>, &'static str> {
         let is_unaltered = read.context.schema.stored().version == read.schema;
         match read.overlay.as_deref() {
             Some(overlay) if self.engine == EngineKind::Postgres && is_unaltered => {
-                PendingRows::of(overlay, &tables(&read.query))
+                PendingRows::of(overlay, &tables(query))
             }
-            overlay if sees_overlay(overlay, &read.query) => Err("rows that only this session has"),
+            overlay if sees_overlay(overlay, query) => Err("rows that only this session has"),
             _ => Ok(Vec::new()),
         }
     }
@@ -164,6 +165,11 @@ impl PushdownClient {
         if let Some((_, reason)) = reasons.into_iter().find(|(holds, _)| *holds) {
             return Err(reason.to_owned());
         }
+        let overlay = read
+            .overlay
+            .as_deref()
+            .filter(|_| read.context.schema.native.is_on());
+        let with_values = overlay.and_then(|it| memory_tables::as_values(&read.query, it));
         Ok(QueryRequest {
             format: Format::own(),
             account: QueryAccount {
@@ -178,10 +184,13 @@ impl PushdownClient {
             knows_stable: self.calls.is_leader(),
             may_wait: !read.delegation.pushdown_only,
             explains: false,
-            pending: self.pending_rows(read)?,
-            query: self
-                .encodings
-                .of(&read.query, &read.parameters, &read.context)?,
+            pending: self.pending_rows(read, with_values.as_ref().unwrap_or(&read.query))?,
+            query: match &with_values {
+                Some(query) => codec::encode_in(query, &read.parameters, &read.context)?,
+                None => self
+                    .encodings
+                    .of(&read.query, &read.parameters, &read.context)?,
+            },
             parameters: read.parameters.clone(),
             context: SentContext::of(&read.context),
         })

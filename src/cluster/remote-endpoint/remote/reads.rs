@@ -4,6 +4,7 @@
 //! Several queries that need one snapshot read a copy of all tables if these are small, which no
 //! fault of the replica can end. Otherwise the snapshot is pinned in the replica's process.
 
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use pyql_endpoint::message::PinRequest;
 use pyql_endpoint::{
     Explanation, FollowerSnapshot, QueryRows, Read, ReadError, ReadLevel, SnapshotId,
 };
-use pyql_executor::dialect::{Overlaid, render};
+use pyql_executor::dialect::{Overlaid, render, tables};
 use pyql_types::id::{Index, UserId};
 
 use super::pins::{Pins, SnapshotPin};
@@ -70,9 +71,10 @@ impl RemoteReads {
             Some(found) => found,
             None => match Box::pin(self.pushdown.read(&request)).await {
                 // A follower could not tell when fetched rows are stable.
-                Err(ReadError::NotSent(_))
+                Err(ReadError::NotSent(reason))
                     if self.is_leader && !request.delegation.pushdown_only =>
                 {
+                    log_fetch(&request, &reason);
                     return self.fetching.read(request).await;
                 }
                 sent => sent?,
@@ -94,7 +96,8 @@ impl RemoteReads {
             Ok((rows, _)) => Ok(rows),
             Err(ReadError::Statement(error)) => Err(error.into()),
             // No other replica has this snapshot, so a busy one is asked for its rows too.
-            Err(_) => {
+            Err(error) => {
+                log_fetch(&request, &error);
                 let fetcher = self.pins.fetcher(pin, &self.fetching);
                 fetcher.read_at(Some(pin.id), request).await
             }
@@ -160,6 +163,7 @@ impl RemoteReads {
         read: &Read,
         user: Option<UserId>,
     ) -> Result<(SnapshotId, Index), ReadError> {
+        log_fetch(read, &"a function that runs statements");
         self.fetching.open_snapshot_for(read, user).await
     }
 
@@ -184,5 +188,21 @@ impl RemoteReads {
     pub(super) fn close_snapshot(&self, id: SnapshotId) {
         self.fetching.close_snapshot(id);
         self.pins.close(id);
+    }
+}
+
+/// Logs why a query of stored tables is not pushed down. EXPLAIN cannot show that for the queries of
+/// triggers and routines.
+fn log_fetch(read: &Read, reason: &dyn Display) {
+    if !tracing::enabled!(target: "pyql::fetch", tracing::Level::DEBUG) {
+        return;
+    }
+    let schema = read.context.schema.stored();
+    let stored = tables(&read.query)
+        .into_iter()
+        .filter_map(|id| schema.table(id));
+    let names = Vec::from_iter(stored.map(|it| it.flat_name()));
+    if !names.is_empty() {
+        tracing::debug!(target: "pyql::fetch", tables = ?names, %reason, "not pushed down");
     }
 }

@@ -1,0 +1,78 @@
+//! Puts the rows that one part of a statement returns to another into the query, so that it can be
+//! pushed down. An example is `WITH gone AS (DELETE … RETURNING id) SELECT … FROM gone JOIN …`.
+
+use pyql_catalog::schema::Table;
+use pyql_endpoint::Overlay;
+use pyql_executor::dialect::tables;
+use pyql_expression::query::{Body, From, OutputColumn, Query};
+use pyql_expression::visit;
+use pyql_plan::locking_subquery::constant_rows;
+use pyql_types::Row;
+
+/// The maximum number of values that one query gets.
+const VALUES_MAX: usize = 4096;
+
+/// Replaces the small tables in memory by VALUES. `None` unless the query reads both tables in
+/// memory and others.
+pub(crate) fn as_values(query: &Query, overlay: &Overlay) -> Option<Query> {
+    if overlay.memory_tables.is_empty() {
+        return None;
+    }
+    let all = tables(query);
+    let in_memory = all
+        .iter()
+        .filter(|it| overlay.memory_tables.contains_key(*it));
+    (1..all.len()).contains(&in_memory.count()).then(|| {
+        let (mut query, mut room) = (query.clone(), VALUES_MAX);
+        replace_in_query(&mut query, overlay, &mut room);
+        query
+    })
+}
+
+fn replace_in_query(query: &mut Query, overlay: &Overlay, room: &mut usize) {
+    visit::subqueries_mut(query, &mut |inner| replace_in_query(inner, overlay, room));
+    if let Body::Select(select) = &mut query.body {
+        for item in &mut select.from {
+            replace_in_item(item, overlay, room);
+        }
+    }
+}
+
+fn replace_in_item(item: &mut From, overlay: &Overlay, room: &mut usize) {
+    match item {
+        From::Join { left, right, .. } => {
+            replace_in_item(left, overlay, room);
+            replace_in_item(right, overlay, room);
+        }
+        From::Table {
+            relation,
+            table,
+            alias,
+        } => {
+            let rows = overlay.memory_tables.get(&table.id);
+            if let Some(values) = rows.and_then(|rows| values_of(table, rows, room)) {
+                *item = From::Subquery {
+                    relation: *relation,
+                    query: Box::new(values),
+                    alias: alias.clone(),
+                    lateral: false,
+                };
+            }
+        }
+        From::Common { .. } | From::Subquery { .. } | From::Function { .. } => {}
+    }
+}
+
+fn values_of(table: &Table, rows: &[Row], room: &mut usize) -> Option<Query> {
+    let width = table.columns.len();
+    *room = room.checked_sub(rows.len() * width.max(1))?;
+    let columns = table.columns.iter().map(|it| OutputColumn {
+        name: it.name.clone(),
+        ty: it.ty.clone(),
+        collation: Default::default(),
+        origin: None,
+        domain: None,
+    });
+    let fits = rows.iter().all(|row| row.len() == width);
+    fits.then(|| constant_rows(rows.to_vec(), columns.collect()))
+}
