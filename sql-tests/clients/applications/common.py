@@ -24,7 +24,7 @@ os.environ["PATH"] = os.path.dirname(sys.executable) + os.pathsep + os.environ["
 class Site:
     database: str
     directory: pathlib.Path
-    # 1 for the first use, and 2 for that after the restore.
+    # The number of this use, from 1.
     round: int
 
     def url(self, scheme="postgresql"):

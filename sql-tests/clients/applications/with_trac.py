@@ -1,5 +1,6 @@
 """A wiki and issue tracker with handwritten SQL."""
 
+from trac.config import Configuration
 from trac.env import Environment
 from trac.ticket.model import Ticket
 from trac.ticket.query import Query
@@ -16,7 +17,10 @@ def install(site):
 
 def use(site):
     path = site.directory / "trac"
-    run("trac-admin", path, "config", "set", "trac", "database", site.url("postgres"))
+    # `trac-admin config set` would need the previous database.
+    config = Configuration(str(path / "conf/trac.ini"))
+    config.set("trac", "database", site.url("postgres"))
+    config.save()
     env = Environment(str(path))
 
     def report(number):

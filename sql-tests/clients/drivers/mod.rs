@@ -90,18 +90,38 @@ const APPLICATIONS: &[&str] = &[
     "setuptools<80",
 ];
 
+const IMPORTS: &str = "import kinto, synapse, optuna, procrastinate, roundup, trac, wagtail";
+
+/// Runs applications on PostgreSQL, through `pyql proxy` while each database is killed, and directly
+/// again. Synapse is left out, because it needs the locale `C`.
+pub(crate) fn applications_work_through_proxy() -> Result<(), String> {
+    require("pkill");
+    let python = environment("proxied", APPLICATIONS, IMPORTS)?;
+    let programs = Postgres::program("postgres").with_file_name("");
+    let programs = programs.to_string_lossy();
+    let mut arguments = vec![crate::program(), &*programs];
+    arguments.extend([
+        "kinto",
+        "optuna",
+        "procrastinate",
+        "roundup",
+        "trac",
+        "wagtail",
+    ]);
+    run_with(&python, "../applications/proxied.py", &arguments)
+}
+
 /// Runs the applications on three nodes, through one that does not lead. Returns the output of
 /// those that fail.
 pub(crate) async fn applications_work() -> Vec<String> {
-    let imports = "import kinto, synapse, optuna, procrastinate, roundup, trac, wagtail";
-    let python = match environment("applications", APPLICATIONS, imports) {
+    let python = match environment("applications", APPLICATIONS, IMPORTS) {
         Ok(python) => python,
         Err(error) => return vec![error],
     };
     let group = Group::start(3).await;
     let script =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("sql-tests/clients/applications/run.py");
-    let names = imports
+    let names = IMPORTS
         .split([' ', ','])
         .skip(1)
         .filter(|it| !it.is_empty());
