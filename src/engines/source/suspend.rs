@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pyql_catalog::schema::Schema;
 use pyql_engine::StorageError;
+use pyql_engine::position::LogPosition;
 use pyql_engine::source::message::{SourceAnswer, SourceError, Suspension};
-use pyql_types::id::TableId;
+use pyql_types::id::{Index, TableId};
 
 use crate::engine::Connection;
 use crate::ownership::stored_schema;
@@ -42,6 +43,7 @@ impl Switch<'_> {
         &mut self,
         number: u64,
         is_commanded: bool,
+        acknowledged: Index,
     ) -> Result<SourceAnswer, SourceError> {
         let syntax = self.connection.syntax();
         let (fence, edits, entries) = (
@@ -49,23 +51,8 @@ impl Switch<'_> {
             syntax.own("edits"),
             syntax.own("source"),
         );
-        let is_open = self
-            .exists(&format!("{fence} WHERE NOT (is_closed AND refuses)"))
-            .await?;
-        if is_open && !is_commanded {
-            return Err(SourceError::Refused(format!(
-                "the write fence of the source is open. pyql goes on with the source's rows once you have run there: \
-                 UPDATE {fence} SET is_closed = true, refuses = true"
-            )));
-        }
-        if self
-            .exists(&format!("{entries} WHERE name = '{}'", entry::JOURNAL))
-            .await?
-            && !is_commanded
-        {
-            return Err(SourceError::Busy(
-                "the source is in the middle of a schema change".to_owned(),
-            ));
+        if !is_commanded {
+            self.check_settled().await?;
         }
         let schema = stored_schema(self.connection).await?;
         let earlier = altered_tables(self.connection).await?;
@@ -80,6 +67,15 @@ impl Switch<'_> {
         }
         if !is_commanded && earlier.is_none() && altered.is_empty() && !self.exists(&edits).await? {
             return Ok(SourceAnswer::Done);
+        }
+        // On changed or renumbered rows, a replayed transaction can fail without anyone being told.
+        let position = state::get::<LogPosition>(self.connection, entry::POSITION).await?;
+        if !is_commanded && position.is_some_and(|(_, it)| it.applied < acknowledged) {
+            return Err(SourceError::Refused(
+                "the source lacks acknowledged writes, and was also changed directly. Restore a newer backup, \
+                 or CALL pyql.reimport() to replay the log and lose the writes that no longer fit"
+                    .to_owned(),
+            ));
         }
         altered.extend(earlier.into_iter().flatten());
         // This waits for the open transactions of other programs, and of the replica.
@@ -110,6 +106,30 @@ impl Switch<'_> {
             altered,
             next_key,
         }))
+    }
+
+    /// Fails while the write fence is open, or a schema change is unfinished.
+    async fn check_settled(&mut self) -> Result<(), SourceError> {
+        let syntax = self.connection.syntax();
+        let (fence, entries) = (syntax.own("guard"), syntax.own("source"));
+        let is_open = self
+            .exists(&format!("{fence} WHERE NOT (is_closed AND refuses)"))
+            .await?;
+        if is_open {
+            return Err(SourceError::Refused(format!(
+                "the write fence of the source is open. pyql goes on with the source's rows once you have run there: \
+                 UPDATE {fence} SET is_closed = true, refuses = true"
+            )));
+        }
+        if self
+            .exists(&format!("{entries} WHERE name = '{}'", entry::JOURNAL))
+            .await?
+        {
+            return Err(SourceError::Busy(
+                "the source is in the middle of a schema change".to_owned(),
+            ));
+        }
+        Ok(())
     }
 
     /// Returns the tables that have lost their write fence. That needs the owner's command: such a

@@ -92,8 +92,11 @@ impl Switch<'_> {
                 run_each(self.connection, &statements, self.runtime).await?;
             }
             SwitchStep::OpenFence => self.open(number).await?,
-            SwitchStep::Suspend { is_commanded } => {
-                return self.suspend(number, is_commanded).await;
+            SwitchStep::Suspend {
+                is_commanded,
+                acknowledged,
+            } => {
+                return self.suspend(number, is_commanded, acknowledged).await;
             }
             SwitchStep::Resume => self.resume(number).await?,
             SwitchStep::Keyless(changes) => {

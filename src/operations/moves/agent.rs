@@ -13,7 +13,7 @@ use pyql_engine::source::message::{
 };
 use pyql_introspection::definitions::Definitions;
 use pyql_types::digest::Digest;
-use pyql_types::id::TableId;
+use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Value};
 
 use crate::failure::{Failure, Result};
@@ -60,8 +60,15 @@ impl Agent {
         &self,
         number: u64,
         is_commanded: bool,
+        acknowledged: Index,
     ) -> Result<Option<Suspension>> {
-        let request = SourceRequest::Switch(number, SwitchStep::Suspend { is_commanded });
+        let request = SourceRequest::Switch(
+            number,
+            SwitchStep::Suspend {
+                is_commanded,
+                acknowledged,
+            },
+        );
         Ok(match self.0.ask_source(request).await? {
             SourceAnswer::Suspended(it) => Some(it),
             _ => None,

@@ -19,7 +19,7 @@ use pyql_catalog::source::{Phase, Source};
 use pyql_engine::source::message::{SourceError, Suspension, SwitchStep, is_reimport};
 use pyql_introspection::definitions::{Definitions, Importance};
 use pyql_replication::replica::RowCheck;
-use pyql_types::id::TableId;
+use pyql_types::id::{Index, TableId};
 
 use crate::failure::{Failure, Result};
 use crate::migration::Migration;
@@ -79,6 +79,15 @@ impl Migration {
         Err(failure)
     }
 
+    /// The latest write that the replicas in sync are known to have applied.
+    fn acknowledged_index(&self) -> Result<Index> {
+        let definition = self.site.cluster.definition()?;
+        if definition.last_write <= self.site.cluster.replicas.stable() {
+            return Ok(definition.last_write);
+        }
+        Ok(definition.settled.map_or(Index(0), |it| it.index))
+    }
+
     async fn examine_suspended<'a>(
         &self,
         named: Option<&'a [String]>,
@@ -88,7 +97,8 @@ impl Migration {
             self.site.source()?.number,
             self.site.schema()?,
         );
-        let suspended = agent.suspend(number, named.is_some()).await;
+        let acknowledged = self.acknowledged_index()?;
+        let suspended = agent.suspend(number, named.is_some(), acknowledged).await;
         let replicas = &self.site.cluster.replicas;
         if let Err(Failure::Source(SourceError::Refused(way_out))) = &suspended {
             replicas.health.set_way_out(way_out.replace('\0', " "));

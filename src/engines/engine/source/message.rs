@@ -118,6 +118,8 @@ pub enum SwitchStep {
     Suspend {
         /// Whether the owner has asked, so that a write fence which is open or missing is restored.
         is_commanded: bool,
+        /// An entry that the source has applied. If it lacks that now, the owner has to ask.
+        acknowledged: Index,
     },
     /// Lets the replica go on with the rows that it has now.
     Resume,
