@@ -270,8 +270,12 @@ impl Driver {
             self.acceptance.take_if(|_| is_open);
         } else if is_stalled || is_open {
             self.acceptance = Some(match self.migration.accept_direct_changes(None).await {
-                // An agent of version 0.4.0 cannot answer.
-                Err(Failure::Source(SourceError::Failed(_))) if self.acceptance.is_none() => Ok(()),
+                // An agent of version 0.4.0 cannot answer, so no error is shown. The next step asks again.
+                Err(Failure::Source(SourceError::Failed(_)))
+                    if self.acceptance.is_none() && !is_stalled =>
+                {
+                    return Ok(());
+                }
                 ended => ended,
             });
         }
