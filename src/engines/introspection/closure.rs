@@ -59,7 +59,15 @@ fn unqualified(name: &str) -> &str {
 fn written_tables<'a>(body: &'a str, routines: &'a [[String; 2]]) -> BTreeSet<String> {
     let (mut due, mut called, mut written) = (vec![body], BTreeSet::new(), BTreeSet::new());
     while let Some(body) = due.pop() {
-        let words = words(body);
+        // Whether a backslash escapes a quote depends on the engine and its settings, and only
+        // MySQL has `#` comments. A write counts if any of these readings finds it.
+        let unescaped = body.replace(r"\\", "").replace(r"\'", "");
+        let words = [
+            words(body),
+            words(&unescaped),
+            words(&unescaped.replace('#', "--")),
+        ]
+        .concat();
         for (at, word) in words.iter().enumerate() {
             let before = at.checked_sub(1).map_or("", |it| words[it].as_str());
             let mut rest = words[at + 1..].iter();
@@ -129,5 +137,13 @@ mod tests {
             Vec::from_iter(written_tables(body, &routines)),
             ["d", "e", "s.log"]
         );
+    }
+
+    #[test]
+    fn stray_quote_does_not_hide_a_write() {
+        for start in [r"SET @a = 'can\'t';", r"SET @a = 'C:\';", "# can't\n"] {
+            let written = written_tables(&format!("{start} DELETE FROM t"), &[]);
+            assert_eq!(Vec::from_iter(written), ["t"], "{start}");
+        }
     }
 }
