@@ -147,3 +147,14 @@ SELECT * FROM kept, a_total ORDER BY 1;
 \dm
 SELECT * FROM pg_matviews ORDER BY 2;
 SELECT table_name, table_type FROM information_schema.tables WHERE table_name IN ('kept', 'small', 't') ORDER BY 1;
+-- Through a view, the default of a domain comes before the default of the table.
+CREATE DOMAIN priority AS int DEFAULT 2;
+CREATE TABLE tickets (id int PRIMARY KEY, level priority DEFAULT 1);
+CREATE VIEW all_tickets AS SELECT * FROM tickets;
+CREATE VIEW ticket_ids AS SELECT id FROM tickets;
+INSERT INTO all_tickets VALUES (1, DEFAULT) RETURNING *;
+INSERT INTO all_tickets (id) VALUES (2), (3) RETURNING *;
+INSERT INTO ticket_ids VALUES (4);
+ALTER VIEW all_tickets ALTER level SET DEFAULT 3;
+INSERT INTO all_tickets VALUES (5);
+SELECT * FROM tickets ORDER BY id;

@@ -228,7 +228,12 @@ impl Binder<'_> {
                 (stored.name, stored.hidden) = (own.name.clone(), false);
                 // Only an INSERT falls back on the default of the relation below.
                 let below = stored.default.take().filter(|_| written.verb != "update");
-                stored.default = own.default.clone().or(below);
+                // As in PostgreSQL, the default of a domain counts as a default of the view.
+                let of_domain = self.binding.schema.default_of(stored).cloned();
+                stored.default = own
+                    .default
+                    .clone()
+                    .or(below.map(|it| of_domain.unwrap_or(it)));
             }
         }
         Ok(())
