@@ -82,6 +82,7 @@ tests! {
     #![ignore = "run by ./test"]
     random_script: run_generated("random.sql", &random::script(seed())).await,
     pagila: run_generated("pagila.sql", &pagila_script()).await,
+    repeated_conversions_work_on_mysql_alone: run_on_mysql("column_numbers").await,
 }
 
 async fn run_listed(script: &Path) -> Result<(), String> {
@@ -95,6 +96,20 @@ async fn run_generated(name: &str, text: &str) -> Result<(), String> {
     let script = directory.path().join(name);
     std::fs::write(&script, text).expect("it can be written");
     run_script(&script, true).await
+}
+
+/// Runs a script with MySQL as the only replica, so that no repair can hide a failure.
+async fn run_on_mysql(name: &str) -> Result<(), String> {
+    let mut scripts = find(DIRECTORY, "sql").into_iter();
+    let script = scripts.find(|it| it.ends_with(format!("{name}.sql")));
+    let script = script.expect("the script exists");
+    let testbed = Testbed::start().await;
+    let user = "CREATE USER admin SUPERUSER";
+    run(&testbed.database("postgres").await, user).await;
+    testbed.create(name, "").await;
+    let expected = psql(testbed.port(), name, &script);
+    let printed = |database: &str| psql(testbed.node.pg, database, &script);
+    on_mysql(&testbed, name, &expected, printed).await
 }
 
 /// Runs a script on new servers. With `joins`, the database has an external replica of each engine.

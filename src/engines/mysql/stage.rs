@@ -107,6 +107,12 @@ impl StagedTables {
         };
         match change {
             SchemaChange::AddColumn { column, fill, .. } => {
+                // Each conversion of a column adds and drops a column with the same id. The new
+                // column must not inherit the type and the values of the dropped one.
+                if rows.table.position(column.id).is_some() {
+                    self.rows_of(session, old?).await?;
+                }
+                let staged = self.tables.entry(id).or_default();
                 staged.fills.insert(column.id, fill.clone());
             }
             SchemaChange::Redeclare {

@@ -10,6 +10,8 @@ ALTER TABLE log DROP CONSTRAINT log_pkey;
 INSERT INTO log VALUES (3);
 ALTER TABLE log ALTER b TYPE text USING b || a || (random() < 2);
 ALTER TABLE log ALTER b TYPE int USING nullif(length(b) + a, 7) + floor(random());
+ALTER TABLE log ALTER b TYPE int USING nullif(b, 8) + floor(random());
+INSERT INTO log VALUES (4, 9);
 ALTER TABLE log ADD c int UNIQUE;
 COMMIT;
 SELECT * FROM log ORDER BY a;
