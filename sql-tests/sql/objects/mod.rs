@@ -28,8 +28,9 @@ use crate::harness::{seed, tests};
 const SHOWN_LINES: usize = 200;
 
 /// The data clusters that are backed up and restored even without `PYQL_TEST_ALL`.
-const BACKED_UP: [&str; 4] = [
+const BACKED_UP: [&str; 5] = [
     "of_pagila",
+    "of_collations_of_rows",
     "of_converted_keys",
     "of_renames",
     "of_cased_names",

@@ -52,13 +52,14 @@ impl Schema {
             .collect()
     }
 
-    /// Returns the schema with the result of `map` in place of each expression and query.
+    /// Returns the schema with the result of `map` in place of each expression and query. Each keeps
+    /// its semantics, on which the stored rows depend.
     pub fn try_map_sql<E>(
         &self,
         map: &dyn Fn(&StoredSql, SqlKind<'_>) -> Result<StoredSql, E>,
     ) -> Result<Schema, E> {
         let replace = |sql: &mut StoredSql, kind: SqlKind<'_>| -> Result<(), E> {
-            *sql = map(sql, kind)?;
+            *sql = map(sql, kind)?.with_semantics(sql.semantics());
             Ok(())
         };
         let over = |id| SqlKind::Expression(self.heading(id).map(Arc::as_ref));

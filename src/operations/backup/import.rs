@@ -91,6 +91,8 @@ async fn begin(
             &BackupPart::open(&bytes)?,
             services.system().schema().clone(),
         )?;
+        // An older node would give newer definitions another meaning.
+        services.catalog().require_format(reader.head.format)?;
         Stage::new(
             reader,
             &restores_in(&services.group.parts.space.directory),

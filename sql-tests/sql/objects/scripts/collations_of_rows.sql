@@ -72,3 +72,19 @@ SELECT lower('Ä' COLLATE "C"), upper('ä' COLLATE ucs_basic), 'Ä' ILIKE 'ä' C
 UPDATE words SET w = upper(w) WHERE id = 2;
 ALTER TABLE words ALTER c TYPE text USING upper(c);
 SELECT * FROM words ORDER BY id;
+
+-- Statements that derive one definition from another keep that meaning.
+CREATE TABLE letters (w text COLLATE "C") PARTITION BY LIST (lower(w));
+CREATE TABLE capitals (LIKE letters);
+INSERT INTO capitals VALUES ('Ä');
+ALTER TABLE letters ATTACH PARTITION capitals FOR VALUES IN ('ä');
+ALTER TABLE letters ATTACH PARTITION capitals FOR VALUES IN ('Ä');
+ALTER TABLE letters DETACH PARTITION capitals CONCURRENTLY;
+INSERT INTO capitals VALUES ('Ä');
+ALTER TABLE letters ATTACH PARTITION capitals FOR VALUES IN ('Ä');
+CREATE TABLE mixed (w text CHECK (lower(w) <> w));
+INSERT INTO mixed VALUES ('Ä');
+ALTER TABLE mixed ALTER w TYPE text COLLATE "C";
+DELETE FROM mixed;
+ALTER TABLE mixed ALTER w TYPE text COLLATE "C";
+INSERT INTO mixed VALUES ('Ä');

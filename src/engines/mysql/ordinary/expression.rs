@@ -40,6 +40,10 @@ impl<'a> Expressions<'a> {
     }
 
     fn bind(&self, text: &str) -> Option<Expression> {
+        self.bind_with(text, Semantics::default())
+    }
+
+    fn bind_with(&self, text: &str, semantics: Semantics) -> Option<Expression> {
         let context = &self.context;
         let binding = Binding {
             schema: &context.schema,
@@ -47,7 +51,7 @@ impl<'a> Expressions<'a> {
             context,
         };
         Some(
-            canonical_expression(text, Semantics::default(), self.table, &binding)
+            canonical_expression(text, semantics, self.table, &binding)
                 .ok()?
                 .0,
         )
@@ -119,8 +123,8 @@ impl<'a> Expressions<'a> {
         }
     }
 
-    pub(super) fn condition(&self, text: &str) -> Option<String> {
-        self.truth(&self.bind(text)?)
+    pub(super) fn condition(&self, text: &str, semantics: Semantics) -> Option<String> {
+        self.truth(&self.bind_with(text, semantics)?)
     }
 
     /// Whether a condition only limits a column to the range of one of the server's integer types.

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::partition::Bound;
+use pyql_catalog::partition::{Bound, KeyPart};
 use pyql_catalog::schema::{Check, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::function::partition_text::condition_text;
 use pyql_parser::syntax::{
     ColumnConstraintKind, ColumnDefinition, CreateTable, LikeOption, PartitionAction,
@@ -159,6 +160,20 @@ impl DdlPlanner<'_> {
         self.inherit(parent.id, table.id, true)
     }
 
+    /// Resolves the condition of a partition, with the semantics of the keys that route rows to it.
+    fn bound_condition(&self, text: &str, partition: TableId, over: &Table) -> Result<StoredSql> {
+        let parents = self.schema.lineage(partition).skip(1);
+        let keys = parents.filter_map(|id| self.schema.partition_key(id));
+        let semantics = keys
+            .flat_map(|key| &key.parts)
+            .filter_map(|part| match part {
+                KeyPart::Expression(sql, _) => Some(sql.semantics()),
+                KeyPart::Column(_) => None,
+            });
+        let sql = self.resolved(text, Some(over))?;
+        Ok(sql.with_semantics(semantics.max().unwrap_or_default()))
+    }
+
     /// Requires that the rows of a partition are within its bounds.
     fn check_rows_within(&mut self, partition: TableId, is_default: bool) -> Result<()> {
         let mut tables = self.schema.partition_tree(partition);
@@ -168,7 +183,7 @@ impl DdlPlanner<'_> {
         };
         for table in tables {
             let own = self.current(table)?;
-            let condition = self.stored(&self.resolved(&text, Some(&own))?, &own)?;
+            let condition = self.stored(&self.bound_condition(&text, partition, &own)?, &own)?;
             self.checks.push(SchemaCheck::Partition {
                 table,
                 relation: TABLE_RELATION,
@@ -228,7 +243,7 @@ impl DdlPlanner<'_> {
         let Some(text) = text.filter(|it| !it.contains("satisfies_hash_partition(")) else {
             return Ok(());
         };
-        let expression = self.resolved(&text, Some(table))?;
+        let expression = self.bound_condition(&text, table.id, table)?;
         let mut used = table
             .columns
             .iter()

@@ -191,7 +191,9 @@ impl DdlPlanner<'_> {
         let table = self.current(id)?;
         for check in table.checks.iter().filter(|it| !it.not_valid) {
             if check.expression.uses_column(column.id) {
-                let condition = self.stored(&check.expression, &table)?;
+                // The check is about to be restated, and gets these semantics then.
+                let sql = self.with_current_semantics(check.expression.clone(), &table);
+                let condition = self.stored(&sql, &table)?;
                 self.check_holds(&table, &condition, &check.name)?;
             }
         }
