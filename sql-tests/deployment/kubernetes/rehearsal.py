@@ -26,7 +26,7 @@ VOTERS = 3
 
 
 def build_image(program):
-    subprocess.run([ROOT / "sql-tests/deployment/containers/base-images", "mariadb:10.11"], check=True)
+    subprocess.run([ROOT / "sql-tests/deployment/containers/base-images", "debian:bookworm-slim", "mariadb:10.11"], check=True)
     subprocess.run([ROOT / "sql-tests/deployment/containers/image-of", program, NETWORK], check=True)
 
 
