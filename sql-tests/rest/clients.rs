@@ -147,7 +147,7 @@ async fn every_described_operation_has_a_route() {
             .as_object()
             .into_iter()
             .flatten()
-            .filter(|it| it.0 != "parameters")
+            .filter(|it| !["parameters", "description"].contains(&it.0.as_str()))
         {
             let request =
                 http().request(method.to_uppercase().parse().expect("it is a method"), &url);

@@ -32,7 +32,7 @@ paths | admin | GET /cluster/{company}/table/employees/path | 200 in_sync |
 paths by a user | user | GET /cluster/{company}/table/employees/path | 403 error |
 paths by a name | admin | GET /cluster/company/table/employees/path | 400 error |
 count | admin | GET /cluster/{company}/tablelogs/employees/{endpoint}/count | 200 availableTxns |
-all logs | admin | GET /cluster/{company}/tablelogs/employees/{endpoint}/getAll | 501 error |
+all logs | admin | GET /cluster/{company}/tablelogs/employees/{endpoint}/getAll | 410 error |
 state | admin | POST /cluster/{company}/table/employees/state/{endpoint} | 200 message | {"in_sync": true}
 state by a user | user | POST /cluster/{company}/table/employees/state/{endpoint} | 403 error | {"in_sync": true}
 wrong state | admin | POST /cluster/{company}/table/employees/state/{endpoint} | 400 error | {}

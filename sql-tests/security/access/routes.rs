@@ -13,6 +13,11 @@ const OUTWARD: &str = r#"
 POST /auth/user/register {"username": "mallory", "email": "m@m.example", "password": "x1234567"}
 POST /auth/admin/register {"username": "mallory", "email": "m@m.example", "password": "x1234567"}
 GET /auth/token/local
+GET /auth/token/cluster
+POST /auth/key/cluster
+POST /auth/key/local
+GET /cluster/{id}/table/t/{id}
+GET /db/cluster/table/auth
 POST /cluster/pyql/table/clusters/update {"set": {"access": {"allow": []}}, "where": {"name": "shop"}}
 GET /cluster/pyql/table/auth
 DELETE /cluster/pyql/node/1

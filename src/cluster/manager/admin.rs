@@ -309,9 +309,8 @@ impl CatalogAdmin {
 
     /// Replaces the cluster key; see [`pyql_catalog::key_rotation`]. Fails with 55000 during an
     /// upgrade from 0.4 or the removal of a node.
-    pub async fn rotate_key(&self) -> Result<()> {
-        let mut key = TokenKey(vec![0; 32]);
-        self.group.runtime.random_bytes(&mut key.0);
+    pub async fn rotate_key(&self, key: [u8; 32]) -> Result<()> {
+        let key = TokenKey(key.to_vec());
         self.prepare(CatalogCommand::RotateKey(RotationStep::Prepare(
             key.clone(),
         )))

@@ -90,7 +90,7 @@ async fn post_word(
             read(&served, &database, &table, RowSelection::Some(&body)).await
         }
         "create" => tables::create(&served, &database, &body).await,
-        "sync" => Err(Failure::not_built(
+        "sync" => Err(Failure::gone(
             "replacing the rows of a table is not supported",
         )),
         word => {

@@ -89,7 +89,7 @@ pub(super) async fn around(request: Request, next: Next) -> Response {
 
 fn is_audited(method: &Method, path: &str) -> bool {
     if method.is_safe() {
-        return path.starts_with("/auth/token/");
+        return path.starts_with("/auth/");
     }
     match path.split('/').collect::<Vec<_>>()[..] {
         ["", "cluster", _, "table", _, "state", _] => true,

@@ -51,9 +51,10 @@ impl Failure {
         Failure::error(StatusCode::FORBIDDEN, "un-authorized access")
     }
 
-    /// The error for a feature that is not supported.
-    pub fn not_built(text: impl Into<String>) -> Failure {
-        Failure::error(StatusCode::NOT_IMPLEMENTED, text)
+    /// The error for a route of the original that is left out on purpose. A status of 5xx would
+    /// let anyone raise the alert for failed requests.
+    pub fn gone(text: impl Into<String>) -> Failure {
+        Failure::error(StatusCode::GONE, text)
     }
 
     /// A failed statement under the key `message`, as in responses to reads.
@@ -123,8 +124,9 @@ pub fn ok(body: &Json) -> Response {
     answer(StatusCode::OK, body)
 }
 
-/// Converts a plain-text error response of the HTTP library into JSON.
-pub fn as_json(response: Response) -> Response {
+/// Converts a plain-text error response of the HTTP library into JSON. `explain` may know a
+/// better response for a route that does not exist.
+pub(super) fn as_json(response: Response, explain: impl FnOnce() -> Option<Failure>) -> Response {
     let status = response.status();
     let is_json = response
         .headers()
@@ -132,6 +134,11 @@ pub fn as_json(response: Response) -> Response {
         .is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
     if is_json || !(status.is_client_error() || status.is_server_error()) {
         return response;
+    }
+    if [StatusCode::NOT_FOUND, StatusCode::METHOD_NOT_ALLOWED].contains(&status)
+        && let Some(failure) = explain()
+    {
+        return failure.into_response();
     }
     let text = match status {
         StatusCode::NOT_FOUND => "no such route",

@@ -32,7 +32,7 @@ use super::relay::{self, ATTEMPT, Addressee, RelayAttempt, RelayedBody};
 use super::router::router;
 use super::server::{RequestHandler, route};
 use super::state::NodeState;
-use super::{Http, history, metrics, request_id, system, target};
+use super::{Http, history, metrics, replica_urls, request_id, system, target};
 
 /// A body of this length is received before its sender is known.
 const SHORT_BODY_BYTES: u64 = 16 << 10;
@@ -252,6 +252,7 @@ impl Front {
     /// Answers a client, and counts the failures.
     async fn answer_counted(&self, mut request: Request<Incoming>) -> Response {
         request.headers_mut().remove(ATTEMPT);
+        replica_urls::rewrite(&mut request);
         // The leader gets the same id.
         let id = request_id::ensure(request.headers_mut());
         let is_probe = system::is_probe(request.uri().path());

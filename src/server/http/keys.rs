@@ -1,9 +1,13 @@
-//! The routes that rotate the cluster key, and show which agents have switched to it.
+//! The routes that rotate keys, and show which agents have switched to the cluster key.
+
+use std::collections::BTreeSet;
 
 use axum::Router;
+use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
 use futures::future::join_all;
+use pyql_auth::password::keyed_hash;
 use pyql_base::runtime::Scaled;
 use pyql_catalog::{Agent, Cluster, ReplicaLocation};
 use pyql_endpoint::Fault;
@@ -12,30 +16,97 @@ use pyql_manager::monitoring::ClusterScope;
 use serde_json::{Value as Json, json};
 
 use super::Http;
+use super::body::Body;
 use super::error::{Failure, ok};
-use super::request::{Admin, Creation};
+use super::refused_routes::key_is_secret;
+use super::request::{Admin, AdminWithoutQuorum, Creation, KnownUser};
 use super::unused_input::NoBody;
 
 /// The timeout for an agent to answer.
 const ANSWER_MAX: Scaled = Scaled::from_secs(3);
 
+/// The permitted lengths of a key that a client sends.
+const KEY_BYTES_MIN: usize = 32;
+const KEY_BYTES_MAX: usize = 1024;
+/// A key with fewer distinct runs of three bytes repeats a short pattern.
+const KEY_TRIGRAMS_MIN: usize = 24;
+
 pub(super) fn routes() -> Router {
     Router::new()
         .route("/pyql/keys", get(status))
         .route("/pyql/keys/rotate", post(rotate))
+        .route("/auth/key/cluster", get(read_key).post(set_cluster_key))
+        .route("/auth/key/local", get(read_key).post(set_local_key))
 }
 
 async fn rotate(
     http: Http,
-    Admin(user): Admin,
+    admin: Admin,
     creation: Creation,
     _: NoBody,
 ) -> Result<Response, Failure> {
+    set_cluster_key(http, admin, creation, Body::default()).await?;
+    Ok(ok(&json!({"message": "the cluster key was rotated"})))
+}
+
+async fn read_key(_: KnownUser) -> Failure {
+    key_is_secret()
+}
+
+async fn set_cluster_key(
+    http: Http,
+    Admin(user): Admin,
+    creation: Creation,
+    body: Body,
+) -> Result<Response, Failure> {
+    let key = new_key(&http, &body, "PYQL_CLUSTER_TOKEN_KEY")?;
     if let Creation::Due(request) = creation {
-        let rotated = http.admin(&user)?.for_request(request).rotate_key().await;
+        let rotated = http
+            .admin(&user)?
+            .for_request(request)
+            .rotate_key(key)
+            .await;
         rotated.map_err(|error| Failure::request(&error))?;
     }
-    Ok(ok(&json!({"message": "the cluster key was rotated"})))
+    Ok(ok(
+        &json!({"message": "PYQL_CLUSTER_TOKEN_KEY updated successfully"}),
+    ))
+}
+
+async fn set_local_key(http: Http, _: AdminWithoutQuorum, body: Body) -> Result<Response, Failure> {
+    http.node
+        .set_local_key(new_key(&http, &body, "PYQL_LOCAL_TOKEN_KEY")?);
+    Ok(ok(
+        &json!({"message": "PYQL_LOCAL_TOKEN_KEY updated successfully"}),
+    ))
+}
+
+/// Derives a key from random bytes and the body's key, if there is a body. A key that is sent twice
+/// therefore revives no old token, and a shell's history reveals no key. No error quotes the body.
+fn new_key(http: &Http, body: &Body, member: &str) -> Result<[u8; 32], Failure> {
+    let mut random = [0; 32];
+    http.services.runtime().random_bytes(&mut random);
+    if body.0.is_empty() {
+        return Ok(random);
+    }
+    let wrong = |text: String| Failure::error(StatusCode::BAD_REQUEST, text);
+    let json = body
+        .json()
+        .ok()
+        .filter(|it| it.check_members(&[member]).is_ok());
+    let Some(key) = json.as_ref().and_then(|it| it.get(member)?.as_text()) else {
+        return Err(wrong(format!(
+            "invalid location or key: send an object with only the text {member}, or no body for a random key"
+        )));
+    };
+    if !(KEY_BYTES_MIN..=KEY_BYTES_MAX).contains(&key.len())
+        || BTreeSet::from_iter(key.as_bytes().windows(3)).len() < KEY_TRIGRAMS_MIN
+    {
+        return Err(wrong(format!(
+            "{member} is too weak or too long: send {KEY_BYTES_MIN} to {KEY_BYTES_MAX} random characters, or no body for a random key"
+        )));
+    }
+    Ok(keyed_hash(&random, &[key.as_bytes()]))
 }
 
 async fn status(http: Http, _: Admin) -> Response {

@@ -11,8 +11,7 @@
 //! The parts that do not depend on a node ([`server`], [`credentials`],
 //! [`body`], [`encode`], [`stream`], [`error`]) also serve `pyql agent`.
 //!
-//! Not handled: posting jobs, pausing tables, and access to the keys that sign
-//! tokens, which never leave a node.
+//! `refused_routes` lists the routes of the original that are left out.
 
 // The futures of statements that run other statements are deeply nested.
 #![recursion_limit = "256"]
@@ -45,7 +44,9 @@ mod openapi;
 mod placement;
 mod plans;
 mod quorum;
+mod refused_routes;
 mod relay;
+mod replica_urls;
 mod request;
 mod request_id;
 mod router;

@@ -27,7 +27,7 @@ use super::error::Failure;
 use super::quorum::quorum_json;
 use super::relay::{OfNode, RelayAttempt};
 use super::run_site::{RunSite, declined};
-use super::{Http, audit, now};
+use super::{Http, audit, now, replica_urls};
 
 /// The headers in which a client may send an idempotency key, so that a repeated write is applied
 /// once.
@@ -49,6 +49,8 @@ pub(super) struct RestCaller {
     pub(super) attempt: Option<RelayAttempt>,
     pub(super) client: ClientInfo,
     pub(super) place: RunSite,
+    /// The endpoint that must answer a read, if the URL names one.
+    pub(super) endpoint: Option<Uuid>,
 }
 
 /// Authentication level `pyql`: administrators, on a node that is in quorum.
@@ -139,9 +141,7 @@ impl FromRequestParts<()> for Admin {
 
     async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Admin, Failure> {
         let caller = RestCaller::from_request_parts(parts, &()).await?;
-        if !account::is_admin(&caller.user) {
-            return Err(Failure::unauthorized());
-        }
+        caller.require_admin()?;
         Ok(Admin(caller.user))
     }
 }
@@ -153,9 +153,7 @@ impl FromRequestParts<()> for AdminWithoutQuorum {
         let http = &Http::of(parts)?;
         let (caller, purpose) = authenticate(http, parts).await?;
         refuse_join(purpose)?;
-        if !account::is_admin(&caller.user) {
-            return Err(Failure::unauthorized());
-        }
+        caller.require_admin()?;
         Ok(AdminWithoutQuorum)
     }
 }
@@ -207,7 +205,7 @@ impl FromRequestParts<()> for LocalService {
     async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<LocalService, Failure> {
         let http = &Http::of(parts)?;
         if let Ok(Credentials::Token(text)) = credentials(&parts.headers)
-            && let Ok(checked) = token::check(&http.node.local_key, &text, now())
+            && let Ok(checked) = token::check(&http.node.local_key(), &text, now())
             && checked.purpose == Purpose::Use
         {
             return Ok(LocalService);
@@ -380,6 +378,16 @@ impl RestCaller {
             attempt: RelayAttempt::of(&parts.headers),
             client: parts.extensions.get().copied().unwrap_or_default(),
             place: RunSite::Leader,
+            endpoint: replica_urls::chosen_endpoint(&parts.headers),
+        }
+    }
+
+    /// Fails with 403 unless the user is an admin.
+    pub(super) fn require_admin(&self) -> Result<(), Failure> {
+        if account::is_admin(&self.user) {
+            Ok(())
+        } else {
+            Err(Failure::unauthorized())
         }
     }
 
@@ -398,6 +406,13 @@ impl RestCaller {
             [found] if found.admits(self.user.id) => {
                 ServedCluster::of(http, found).map(NamedCluster::Data)
             }
+            // An admin has got the URL from `…/path`, and knows that the data cluster exists.
+            [_] if self.endpoint.is_some() && account::is_admin(&self.user) => Err(Failure::error(
+                StatusCode::FORBIDDEN,
+                format!(
+                    "cluster {name} is not shared with you: log in as its owner, or run `pyql databases share`"
+                ),
+            )),
             [first, _, ..] if first.admits(self.user.id) => Err(Failure::warning(
                 StatusCode::CONFLICT,
                 format!("several users share a cluster {name}; use owner%2F{name}"),

@@ -67,13 +67,16 @@ mod tests {
         let public = paths.filter(|path| !INTERNAL.iter().any(|it| path.starts_with(it)));
         let description: serde_json::Value = serde_json::from_str(openapi::DESCRIPTION).unwrap();
         // The fixed words after a table share one route with the keys of rows.
-        let route = |path: &String| match path.strip_prefix("/cluster/{cluster}/table/{table}/") {
+        let route = |path: String| match path.strip_prefix("/cluster/{cluster}/table/{table}/") {
             Some(word) if !word.contains('/') => {
                 "/cluster/{cluster}/table/{table}/{word}".to_owned()
             }
             _ => path.replace("/table/create", "/table/{table}"),
         };
-        let described = description["paths"].as_object().unwrap().keys().map(route);
+        let described = description["paths"].as_object().unwrap().keys();
+        // The URLs of replicas are rewritten before they are routed.
+        let described =
+            described.map(|it| route(it.replace("/db/{database}", "/cluster/{cluster}")));
         assert_eq!(
             BTreeSet::from_iter(described),
             public.map(str::to_owned).collect()

@@ -119,6 +119,9 @@ async fn get_word(
         "config" => config(&http, &caller, &cluster, &table),
         "path" => system::paths(&http, &caller, &cluster, &table),
         "endpoints" => system::endpoints(&http, &caller, &cluster, &table),
+        endpoint if system::is_cluster_id(&http, &caller, &cluster) => {
+            system::endpoint(&http, &caller, &cluster, &table, endpoint)
+        }
         key => read(&http, &caller, &cluster, &table, RowSelection::Key(key)).await,
     }
 }

@@ -32,7 +32,7 @@ use tracing::Instrument;
 
 use super::admission::{Admission, HttpLimits};
 use super::write_timeout::Stalling;
-use super::{audit, error, request_id, unused_input};
+use super::{audit, error, refused_routes, request_id, unused_input};
 
 /// The size of the buffer of a connection, which the head of a request must fit into.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
@@ -225,7 +225,8 @@ where
 pub async fn around(mut request: Request, next: Next) -> Response {
     let id = request_id::ensure(request.headers_mut());
     let method = request.method().clone();
-    let path = request.uri().path();
+    let uri = request.uri().clone();
+    let path = uri.path();
     let logged = tracing::info_span!("http", request_id = id.to_str().ok(), %method, path);
     let traced = request_id::span(&request, &id);
     let answering = async {
@@ -240,7 +241,7 @@ pub async fn around(mut request: Request, next: Next) -> Response {
             response = StatusCode::OK.into_response();
             *response.headers_mut() = allow;
         }
-        let mut response = error::as_json(response);
+        let mut response = error::as_json(response, || refused_routes::explain(&method, path));
         response
             .headers_mut()
             .insert(request_id::HEADER, id.clone());

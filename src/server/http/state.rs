@@ -37,7 +37,7 @@ pub(crate) struct NodeState {
     pub(crate) passwords: Passwords,
     pub(crate) logins: Arc<Logins>,
     /// Signs this process's own service token. No other process has this key.
-    pub(crate) local_key: [u8; 32],
+    local_key: Mutex<[u8; 32]>,
     pub(crate) plans: Arc<PlanCache>,
     pub(crate) history: History,
     pub(crate) database_load: DatabaseLoad,
@@ -65,7 +65,7 @@ impl NodeState {
             backups: Backups::new(pyql_session::checked_default),
             passwords: Passwords::new(rand::random()),
             logins,
-            local_key: rand::random(),
+            local_key: Mutex::new(rand::random()),
             plans: PlanCache::new(),
             history: History::default(),
             database_load: DatabaseLoad::default(),
@@ -74,6 +74,14 @@ impl NodeState {
             health_without_leader: Default::default(),
             quorum: Mutex::new(None),
         })
+    }
+
+    pub(crate) fn local_key(&self) -> [u8; 32] {
+        *self.local_key.lock()
+    }
+
+    pub(crate) fn set_local_key(&self, key: [u8; 32]) {
+        *self.local_key.lock() = key;
     }
 }
 

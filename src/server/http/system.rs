@@ -10,9 +10,8 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use futures::future::join_all;
 use http_body_util::BodyExt;
-use pyql_auth::account;
 use pyql_base::runtime::Scaled;
-use pyql_catalog::{Catalog, ClusterState, ReplicaState, SYSTEM_CLUSTER};
+use pyql_catalog::{Catalog, ClusterState, ReplicaLocation, ReplicaState, SYSTEM_CLUSTER};
 use pyql_manager::Quorum;
 use pyql_types::id::NodeId;
 use serde_json::{Map, Value as Json, json};
@@ -20,9 +19,11 @@ use serde_json::{Map, Value as Json, json};
 use super::body::Body;
 use super::error::{Failure, ok};
 use super::quorum::quorum_json;
+use super::replica_urls::{self, SYSTEM_DATABASE};
 use super::request::{
     Admin, LocalService, NamedCluster, RestCaller, ServedCluster, cluster_of, find_table,
 };
+use super::run_site::declined;
 use super::unused_input::NoBody;
 use super::views::RestSystemTable;
 use super::write::acknowledged;
@@ -56,6 +57,7 @@ pub(super) fn is_about_node(path: &str) -> bool {
             "/pyql/quorum",
             "/pyql/status/node",
             "/auth/token/local",
+            "/auth/key/local",
         ]
         .contains(&path)
 }
@@ -174,11 +176,14 @@ pub(super) fn paths(
     cluster: &str,
     table: &str,
 ) -> Result<Response, Failure> {
+    let scheme = if caller.client.is_encrypted {
+        "https"
+    } else {
+        "http"
+    };
+    let segment = replica_urls::escaped(table);
     let sides = both_sides(http, caller, cluster, table, |entry| {
-        json!(format!(
-            "http://{}/db/{}/table/{table}",
-            entry.path, entry.database
-        ))
+        json!(format!("{scheme}://{}/table/{segment}", entry.url))
     })?;
     let (in_sync, out_of_sync, _) = sides;
     Ok(ok(&json!({"in_sync": in_sync, "out_of_sync": out_of_sync})))
@@ -192,20 +197,7 @@ pub(super) fn endpoints(
     table: &str,
 ) -> Result<Response, Failure> {
     let sides = both_sides(http, caller, cluster, table, |entry| {
-        json!({
-            "cluster": cluster,
-            "db_name": entry.database,
-            "dbname": entry.database,
-            "in_sync": entry.in_sync,
-            "lastModTime": null,
-            "last_mod_time": null,
-            "name": format!("{}{table}", entry.endpoint),
-            "path": entry.path,
-            "state": entry.state,
-            "table_name": table,
-            "token": null,
-            "uuid": entry.endpoint,
-        })
+        describe(entry, cluster, table)
     })?;
     let (in_sync, out_of_sync, name) = sides;
     Ok(ok(&json!({
@@ -216,10 +208,65 @@ pub(super) fn endpoints(
     })))
 }
 
+/// Whether a path names a data cluster by its id, as the routes for admins do.
+pub(super) fn is_cluster_id(http: &Http, caller: &RestCaller, cluster: &str) -> bool {
+    uuid::Uuid::try_parse(cluster).is_ok()
+        && http
+            .services
+            .catalog()
+            .clusters_named(cluster, &caller.user)
+            .is_empty()
+}
+
+/// Handles `GET …/{endpoint}`: one entry of [`endpoints`].
+pub(super) fn endpoint(
+    http: &Http,
+    caller: &RestCaller,
+    cluster: &str,
+    table: &str,
+    endpoint: &str,
+) -> Result<Response, Failure> {
+    // A follower may not know the latest state of a replica.
+    if caller.place.is_follower() {
+        return Err(declined());
+    }
+    let (in_sync, out_of_sync, _) = both_sides(http, caller, cluster, table, |entry| {
+        describe(entry, cluster, table)
+    })?;
+    let found = in_sync.get(endpoint).or(out_of_sync.get(endpoint));
+    found.map(ok).ok_or_else(|| no_endpoint(cluster, endpoint))
+}
+
+fn no_endpoint(cluster: &str, endpoint: &str) -> Failure {
+    Failure::message(
+        StatusCode::NOT_FOUND,
+        format!("endpoint {endpoint} was not found in cluster {cluster}"),
+    )
+}
+
+fn describe(entry: &TableEndpoint, cluster: &str, table: &str) -> Json {
+    json!({
+        "cluster": cluster,
+        "db_name": entry.database,
+        "dbname": entry.database,
+        "in_sync": entry.in_sync,
+        "lastModTime": null,
+        "last_mod_time": null,
+        "name": format!("{}{table}", entry.endpoint),
+        "path": entry.path,
+        "state": entry.state,
+        "table_name": table,
+        "token": null,
+        "uuid": entry.endpoint,
+    })
+}
+
 /// An endpoint of a table.
 struct TableEndpoint {
     endpoint: String,
     path: String,
+    /// The URL at which a node serves the endpoint's tables, without the scheme.
+    url: String,
     database: String,
     state: &'static str,
     in_sync: bool,
@@ -234,7 +281,7 @@ fn both_sides(
     table: &str,
     show: impl Fn(&TableEndpoint) -> Json,
 ) -> Result<Sides, Failure> {
-    require_admin(caller)?;
+    caller.require_admin()?;
     let catalog = http.services.catalog();
     let (entries, name) = match cluster_of(http, cluster)? {
         NamedCluster::System => {
@@ -244,7 +291,7 @@ fn both_sides(
         NamedCluster::Data(cluster) => {
             find_table(&cluster.state, &cluster.entry.name, table)?;
             (
-                replica_entries(&catalog, &cluster),
+                replica_entries(&catalog, &cluster, http.services.node()),
                 cluster.entry.name.clone(),
             )
         }
@@ -266,14 +313,30 @@ fn node_entries(catalog: &Catalog) -> Vec<TableEndpoint> {
     let nodes = catalog.nodes.values().map(|node| TableEndpoint {
         endpoint: node.name.clone(),
         path: node.address.clone(),
-        database: "cluster".to_owned(),
+        url: format!("{}/db/{SYSTEM_DATABASE}", node.address),
+        database: SYSTEM_DATABASE.to_owned(),
         state: "loaded",
         in_sync: true,
     });
     nodes.collect()
 }
 
-fn replica_entries(catalog: &Catalog, cluster: &ServedCluster) -> Vec<TableEndpoint> {
+fn replica_entries(
+    catalog: &Catalog,
+    cluster: &ServedCluster,
+    leader: NodeId,
+) -> Vec<TableEndpoint> {
+    // An agent knows no users and no privileges, so the leader serves the URL of its replica.
+    let host = |location: &ReplicaLocation| {
+        let node = match location {
+            ReplicaLocation::Embedded(node) => *node,
+            ReplicaLocation::Remote(_) => leader,
+        };
+        catalog
+            .nodes
+            .get(&node)
+            .map_or("", |it| it.address.as_str())
+    };
     let replicas = cluster
         .state
         .replicas
@@ -281,6 +344,11 @@ fn replica_entries(catalog: &Catalog, cluster: &ServedCluster) -> Vec<TableEndpo
         .map(|replica| TableEndpoint {
             endpoint: replica.endpoint.to_string(),
             path: catalog.address_of(replica).to_owned(),
+            url: format!(
+                "{}/db/{}",
+                host(&replica.location),
+                replica_urls::segment(catalog, &cluster.entry, replica.endpoint)
+            ),
             database: cluster.entry.name.clone(),
             state: state_name(replica.state),
             in_sync: replica.state == ReplicaState::InSync,
@@ -301,18 +369,12 @@ pub(super) fn state_name(state: ReplicaState) -> &'static str {
     }
 }
 
-fn require_admin(caller: &RestCaller) -> Result<(), Failure> {
-    if account::is_admin(&caller.user) {
-        Ok(())
-    } else {
-        Err(Failure::unauthorized())
-    }
-}
-
 /// Handles `POST …/sync` and `POST …/recovery`.
 pub(super) fn automatic(caller: &RestCaller) -> Failure {
-    match require_admin(caller) {
-        Ok(()) => Failure::not_built("replicas are repaired without being told"),
+    match caller.require_admin() {
+        Ok(()) => Failure::gone(
+            "tables need no sync, because replicas are repaired automatically: for a quarantined replica, run `pyql replicas repair`",
+        ),
         Err(failure) => failure,
     }
 }
@@ -361,8 +423,8 @@ async fn table_logs(
     Path((cluster, table, endpoint, action)): Path<(String, String, String, String)>,
 ) -> Result<Response, Failure> {
     if action != "count" {
-        return Err(Failure::not_built(
-            "the log is replayed without being asked; only its count is told",
+        return Err(Failure::gone(
+            "log entries are not listed, because a replica receives them automatically: use the action count",
         ));
     }
     let (_, replica) = replica_of(&http, &cluster, &table, &endpoint)?;
@@ -379,12 +441,7 @@ fn replica_of(
     table: &str,
     endpoint: &str,
 ) -> Result<ClusterAndReplica, Failure> {
-    let missing = || {
-        Failure::message(
-            StatusCode::NOT_FOUND,
-            format!("endpoint {endpoint} was not found in cluster {cluster}"),
-        )
-    };
+    let missing = || no_endpoint(cluster, endpoint);
     let NamedCluster::Data(ServedCluster {
         entry,
         state: found,

@@ -34,6 +34,7 @@ pub(super) fn routes() -> Router {
     Router::new()
         .route("/auth/{kind}/register", post(register))
         .route("/auth/token/user", get(user_token))
+        .route("/auth/token/cluster", get(cluster_token))
         .route("/auth/token/join", get(join_token).post(limited_join_token))
         .route("/auth/token/local", get(local_token))
 }
@@ -139,6 +140,16 @@ async fn user_token(http: Http, caller: RestCaller) -> Result<Response, Failure>
     signed("token", token::user_token(&key, caller.id, now()))
 }
 
+/// Returns an admin's ordinary token, under the name of the original's token that never expired.
+async fn cluster_token(http: Http, caller: RestCaller) -> Result<Response, Failure> {
+    caller.require_admin()?;
+    let key = signing_key(&http, &caller)?;
+    signed(
+        "PYQL_CLUSTER_SERVICE_TOKEN",
+        token::user_token(&key, caller.id, now()),
+    )
+}
+
 /// The limits of a join token.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -223,12 +234,12 @@ async fn issue_join_token(
 }
 
 /// Returns the token of this process's own service account. It is valid until
-/// the process ends.
+/// the process ends, or its local key is rotated.
 async fn local_token(http: Http, _: AdminWithoutQuorum) -> Result<Response, Failure> {
     let id = UserId(uuid::Uuid::nil());
     signed(
         "PYQL_LOCAL_SERVICE_TOKEN",
-        token::service_token(&http.node.local_key, id),
+        token::service_token(&http.node.local_key(), id),
     )
 }
 

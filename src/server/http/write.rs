@@ -60,6 +60,9 @@ pub(super) async fn open(
             .clone()
             .map(|id| ("pyql.request_id".to_owned(), id)),
     );
+    if let Some(endpoint) = caller.endpoint {
+        startup.push(("pyql.replica".to_owned(), endpoint.to_string()));
+    }
     let user = caller.user.clone();
     let mut session =
         Session::open_with(http.services.clone(), user, cluster, &startup, has_defaults)?;
