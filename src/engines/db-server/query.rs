@@ -107,12 +107,19 @@ pub trait Pipelined: Send {
     /// Reads the applied index. Fails if another program has written to the tables.
     async fn applied(&mut self) -> Result<Index, StorageError>;
 
+    /// Whether the engine has [`Pipelined::look_up`].
+    fn can_look_up(&self) -> bool {
+        false
+    }
+
     /// See [`QueryConnection::look_up`](crate::connection::QueryConnection::look_up).
     async fn look_up(
         &mut self,
-        all: &[LookUp<'_>],
-        applied: Index,
-    ) -> Result<Option<Vec<Vec<Row>>>, StorageError>;
+        _all: &[LookUp<'_>],
+        _applied: Index,
+    ) -> Result<Option<Vec<Vec<Row>>>, StorageError> {
+        Ok(None)
+    }
 }
 
 /// A query whose first rows have arrived.

@@ -11,7 +11,7 @@ use pyql_db_server::connection::{
 };
 use pyql_db_server::pages::Pages;
 use pyql_db_server::query::{
-    Cancellation, Pushdown, PushdownQuery, QueryCall, QueryFailure, RowBatches,
+    Cancellation, Pipelined, Pushdown, PushdownQuery, QueryCall, QueryFailure, RowBatches, Started,
 };
 use pyql_engine::StorageError;
 use pyql_engine::position::LogPosition;
@@ -28,7 +28,7 @@ use super::layout::{Layout, Layouts};
 use super::native::Literal;
 use super::position::{self, PositionRow, STATE};
 use super::query::{self, Reception, SessionKiller};
-use super::session::Session;
+use super::session::{LONG_IDLE, SHORT_IDLE, Session};
 
 /// The maximum number of rows of a small table, checked because the server's statistics may be
 /// stale.
@@ -36,6 +36,12 @@ const SMALL_ROWS: u64 = 8192;
 
 /// The timeout in seconds is for the next rows of a query to be asked for.
 pub(super) const SETTINGS: &str = "SET net_write_timeout = 600; SET SESSION TRANSACTION READ ONLY";
+
+pub(super) const BEGIN_SNAPSHOT: &str = "START TRANSACTION READ ONLY, WITH CONSISTENT SNAPSHOT";
+
+/// The query for the applied index. It has no row after an edit, or during a change of the tables.
+const APPLIED: &str = "SELECT applied FROM _pyql_position WHERE id = 0 \
+    AND NOT EXISTS (SELECT 1 FROM _pyql_edits) AND NOT EXISTS (SELECT 1 FROM _pyql_schema WHERE id = 1)";
 
 /// The number of abandoned sessions that are remembered. Older ones have most likely ended.
 const ABANDONED_MAX: usize = 64;
@@ -108,9 +114,8 @@ impl QueryConnection for MysqlReader {
         let session = &mut self.session;
         let _unchanged = shared.tables.read().await;
         shared.snapshots.lock().insert(session.name);
-        session
-            .queue("START TRANSACTION READ ONLY, WITH CONSISTENT SNAPSHOT")
-            .await?;
+        session.queue(SHORT_IDLE).await?;
+        session.queue(BEGIN_SNAPSHOT).await?;
         let state = PositionRow::load(session).await?;
         if state.is_switching {
             return Err(StorageError::failed(
@@ -122,6 +127,8 @@ impl QueryConnection for MysqlReader {
     }
 
     async fn close_snapshot(&mut self) -> Result<()> {
+        // Without a snapshot the session has no locks, and may wait for the next query.
+        self.session.queue(LONG_IDLE).await?;
         self.session.run("COMMIT").await?;
         self.forget_snapshot();
         Ok(())
@@ -295,12 +302,34 @@ impl Pushdown for MysqlReader {
         query::run(&mut self.session, query, self.reception.take()).await
     }
 
+    fn pipelined(&mut self) -> Option<&mut dyn Pipelined> {
+        Some(self)
+    }
+
     fn cancellation(&self) -> Box<dyn Cancellation> {
         Box::new(SessionKiller::of(
             &self.session.config,
             &self.session.runtime,
             self.session.name,
         ))
+    }
+}
+
+#[boxed_async]
+impl Pipelined for MysqlReader {
+    async fn run_checked<'a>(
+        &'a mut self,
+        query: &'a PushdownQuery,
+    ) -> std::result::Result<Started<'a>, QueryFailure> {
+        let (reception, position) = (
+            self.reception.take(),
+            format!("{APPLIED} AND schema_version = {}", self.version.0),
+        );
+        query::run_checked(&mut self.session, query, reception, &position).await
+    }
+
+    async fn applied(&mut self) -> Result<Index> {
+        query::applied(&mut self.session, APPLIED).await
     }
 }
 

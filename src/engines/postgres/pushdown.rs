@@ -227,6 +227,10 @@ impl Pipelined for Session {
         running::applied_in(&self.fetch(sql, Vec::new()).await?)
     }
 
+    fn can_look_up(&self) -> bool {
+        true
+    }
+
     async fn look_up(
         &mut self,
         all: &[LookUp<'_>],

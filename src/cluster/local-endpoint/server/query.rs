@@ -100,7 +100,8 @@ impl Run<'_, '_> {
             let mut snapshot = reader.open(Some(&name)).await.map_err(failed)?;
             return Ok((self.in_snapshot(&mut snapshot).await?, Some(snapshot)));
         }
-        if reader.pushdown().pipelined().is_none() {
+        // In a snapshot, the translation also makes the checks that depend on rows.
+        if self.job.request.explains || reader.pushdown().pipelined().is_none() {
             let mut snapshot = pool.pin(reader).await.map_err(failed)?;
             return Ok((self.in_snapshot(&mut snapshot).await?, Some(snapshot)));
         }

@@ -49,7 +49,7 @@ pub(super) const EQUATED: &[(Class, &str)] = &[
     (Timestamptz, "CAST({0} AS DATETIME(6))"),
     (Uuid, "(CONVERT({0} USING ascii) COLLATE ascii_bin)"),
     (Text, "(CONVERT({0} USING utf8mb4) COLLATE {1})"),
-    (Bytes, "UNHEX({0})"),
+    (Bytes, "CAST({0} AS BINARY)"),
     (Enum, "(CONVERT({0} USING utf8mb4) COLLATE {1})"),
 ];
 

@@ -24,19 +24,23 @@ mod differential;
 mod tests;
 
 use pyql_db_server::query::{PushdownQuery, QueryCall, QueryFailure, Untranslatable};
+use pyql_engine::StorageError;
 
-use super::errors::is_among;
+use super::errors::error_number;
 use super::layout::{EXACT, Layouts};
 use super::session::Session;
 use translator::Translator;
 
 pub(super) use result::Reception;
-pub(super) use run::{SessionKiller, run};
+pub(super) use run::{SessionKiller, applied, run, run_checked};
 
 /// The server's error for a missing index.
 const NO_SUCH_INDEX: u16 = 1176;
 
-/// Translates a query for the open snapshot of a session.
+/// The server's error for an overflow.
+const OUT_OF_RANGE: u16 = 1690;
+
+/// Translates a query. Without an open snapshot, its checks are left to [`run_checked`].
 pub(super) async fn translate(
     session: &mut Session,
     layouts: &mut Layouts,
@@ -44,21 +48,27 @@ pub(super) async fn translate(
 ) -> Result<(PushdownQuery, Reception), QueryFailure> {
     let translated =
         Translator::new(call, layouts, session.is_mariadb, session.collation()).statement()?;
-    for table in &translated.approximating {
-        let sql = format!(
-            "SELECT 1 FROM {table} FORCE INDEX ({EXACT}) WHERE {EXACT} IS NOT NULL LIMIT 1"
-        );
-        session.queue(&sql).await?;
+    let snapshots = &session.config.shared.snapshots;
+    let has_snapshot = snapshots.lock().contains(&session.name);
+    if has_snapshot && let Err(error) = session.run(&translated.reception.checks.join(";")).await {
+        return Err(inexact(error)?.into());
     }
-    let reason = match session.send().await {
-        Ok(found) if found.iter().all(Vec::is_empty) => {
-            return Ok((translated.query, translated.reception));
-        }
-        Ok(_) => "a table with values that the server's types cannot hold".to_owned(),
-        Err(error) if is_among(&error, &[NO_SUCH_INDEX]) => {
-            format!("a table without the index {EXACT}")
-        }
-        Err(error) => return Err(error.into()),
-    };
-    Err(Untranslatable(reason).into())
+    Ok((translated.query, translated.reception))
+}
+
+/// A statement that fails if a table has a value in the invisible column.
+fn exactness_check(table: &str) -> String {
+    format!(
+        "SELECT LENGTH({EXACT}) + {} FROM {table} FORCE INDEX ({EXACT}) WHERE {EXACT} IS NOT NULL LIMIT 1",
+        i64::MAX
+    )
+}
+
+/// Explains the error of an [`exactness_check`].
+fn inexact(error: StorageError) -> Result<Untranslatable, StorageError> {
+    Ok(Untranslatable(match error_number(&error) {
+        Some(OUT_OF_RANGE) => "a table with values that the server's types cannot hold".to_owned(),
+        Some(NO_SUCH_INDEX) => format!("a table without the index {EXACT}"),
+        _ => return Err(error),
+    }))
 }

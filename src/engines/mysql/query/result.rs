@@ -1,8 +1,6 @@
 //! Divides the outermost select list between the server and the agent, and completes the
 //! statement.
 
-use std::collections::BTreeSet;
-
 use pyql_db_server::query::PushdownQuery;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::walk::each_child;
@@ -14,6 +12,7 @@ use pyql_source::layout::StoredColumn;
 use pyql_types::{Row, Type, Value};
 
 use super::exact::Class;
+use super::exactness_check;
 use super::local::{is_fixed, is_local};
 use super::translator::{Result, Term, Translator, refuse};
 use crate::native::DECIMAL_MAX;
@@ -24,14 +23,16 @@ const RECEIVED: RelationId = RelationId(0);
 pub(super) struct Translated {
     pub(super) query: PushdownQuery,
     pub(super) reception: Reception,
-    /// The quoted names of the tables that must have no value in the invisible column.
-    pub(super) approximating: BTreeSet<String>,
 }
 
 /// How the rows of a statement are received, and made into those of its query.
 pub(crate) struct Reception {
-    /// The text of the statement.
+    /// The text of the statement with placeholders, as EXPLAIN shows it.
     pub(super) text: String,
+    /// The text that the server gets.
+    pub(super) with_literals: String,
+    /// The statements that must succeed before it, in the same snapshot.
+    pub(super) checks: Vec<String>,
     /// The types of the statement's first columns. Any others only serve the server.
     pub(super) types: Vec<Type>,
     /// For each of them [`Term::converted`].
@@ -41,9 +42,6 @@ pub(crate) struct Reception {
     context: Context,
     /// Whether the statement may fail after its first row.
     pub(super) can_fail: bool,
-    /// Whether the statement may stay prepared. MariaDB keeps some rewritings of subqueries from
-    /// the first execution, and has often been wrong in the second.
-    pub(super) is_reusable: bool,
 }
 
 /// The select list of the statement.
@@ -97,14 +95,14 @@ impl Translator<'_> {
                 outputs,
                 context: context.over(&context.schema),
                 can_fail: self.can_fail,
-                is_reusable: !self.has_subquery,
+                with_literals: self.with_literals(&sql),
+                checks: Vec::from_iter(self.approximating.iter().map(|it| exactness_check(it))),
             },
             query: PushdownQuery {
                 text,
                 parameters,
                 columns: query.columns.iter().map(|it| it.ty.clone()).collect(),
             },
-            approximating: self.approximating,
         })
     }
 

@@ -1,25 +1,33 @@
-//! Runs a translated query as a prepared statement, and ends one from outside.
+//! Runs a translated query, and ends one from outside.
+//!
+//! The protocol cannot send a prepared statement together with others. So the query has its values
+//! as literals, and travels in one text with its snapshot and its checks.
 
 use futures::future::ready;
 use futures::stream::{iter, try_unfold};
 use futures::{StreamExt, TryStreamExt};
 use mysql_async::prelude::Queryable;
-use mysql_async::{BinaryProtocol, Conn, QueryResult, Statement, Value as Field};
+use mysql_async::{Conn, QueryResult, TextProtocol, Value as Field};
 use pyql_base::runtime::Runtime;
 use pyql_db_server::query::{
-    Cancellation, PushdownQuery, QueryFailure, RowBatches, Untranslatable,
+    Cancellation, PushdownQuery, QueryFailure, RowBatches, Started, Untranslatable,
 };
 use pyql_engine::StorageError;
 use pyql_macros::boxed_async;
-use pyql_types::datetime::{Civil, days_of_month};
+use pyql_types::id::Index;
 use pyql_types::{Numeric, Row, Type, Value, row_bytes};
 
+use super::inexact;
 use super::result::Reception;
 use crate::config::{Config, SessionName};
 use crate::errors::storage_error;
-use crate::native::{self, Literal, Native};
+use crate::native;
+use crate::reading::BEGIN_SNAPSHOT;
 use crate::session::Session;
 use crate::source::values;
+
+/// Follows each query, since the server only warns when it has truncated or rounded a value.
+const WARNINGS: &str = "SHOW COUNT(*) WARNINGS";
 
 /// The maximum number of rows, and about the number of bytes, in a batch.
 const BATCH_ROWS: usize = 1024;
@@ -34,64 +42,136 @@ const ENDED: [u16; 13] = [
     1053, 1152, 1154, 1156, 1158, 1159, 1160, 1161, 1184, 1317, 1927, 3169, 4031,
 ];
 
-type Result<T> = std::result::Result<T, QueryFailure>;
+type Result<T, E = QueryFailure> = std::result::Result<T, E>;
 
 /// A running statement. Its session counts as closed until the last row is read.
 struct Cursor<'a> {
     session: &'a mut Session,
     connection: Conn,
-    statement: Statement,
     reception: Reception,
+    /// Whether the text has opened a snapshot, which ends with the last row.
+    has_own_snapshot: bool,
 }
 
-/// Runs the query that was translated together with `reception`.
+/// Runs the query that was translated together with `reception`, in the open snapshot.
 pub(crate) async fn run<'a>(
     session: &'a mut Session,
     query: &PushdownQuery,
     reception: Option<Reception>,
 ) -> Result<RowBatches<'a>> {
-    let reception = reception.filter(|it| it.text == query.text);
-    let reception = reception
-        .ok_or_else(|| StorageError::failed("the query is not the one translated last"))?;
-    let can_fail = reception.can_fail;
-    let parameters: Vec<Field> = query.parameters.iter().map(parameter).collect();
-    let mut connection = session.lend()?;
-    let started = async {
-        // The driver keeps a bounded number of statements.
-        let statement = connection.prep(query.text.as_str()).await?;
-        connection.exec_iter(&statement, parameters).await?;
-        Ok(statement)
-    };
-    let statement = session.wait(query.text.len(), started).await?;
-    let cursor = Cursor {
-        statement: statement.map_err(failure)?,
-        session,
-        connection,
-        reception,
-    };
-    let batches = try_unfold(Some(cursor), |cursor| async move {
-        match cursor {
-            Some(cursor) => cursor.advance().await.map(Some),
-            None => Ok(None),
-        }
-    });
-    let mut batches = batches.try_filter(|it| ready(!it.is_empty())).boxed();
-    if !can_fail {
-        return Ok(batches);
-    }
-    let mut held = Vec::new();
-    let mut bytes = 0;
-    while let Some(rows) = batches.try_next().await? {
-        bytes += rows.iter().map(|row| row_bytes(row)).sum::<usize>();
-        if bytes > HELD_BYTES_MAX {
-            return Err(refusal("a large result of operations that may fail"));
-        }
-        held.push(Ok(rows));
-    }
-    Ok(iter(held).boxed())
+    let mut cursor = Cursor::new(session, query, reception, false)?;
+    let sql = format!("{}; {WARNINGS}", cursor.reception.with_literals);
+    cursor.send(&sql).await?;
+    cursor.batches(Vec::new()).await
 }
 
-impl Cursor<'_> {
+/// Like [`run`] in a snapshot of its own, and in one round trip. See [`applied`] for `position`.
+pub(crate) async fn run_checked<'a>(
+    session: &'a mut Session,
+    query: &PushdownQuery,
+    reception: Option<Reception>,
+    position: &str,
+) -> Result<Started<'a>> {
+    let shared = session.config.shared.clone();
+    let unchanged = shared.tables.read().await;
+    shared.snapshots.lock().insert(session.name);
+    drop(unchanged);
+    let mut cursor = Cursor::new(session, query, reception, true)?;
+    let checks = std::mem::take(&mut cursor.reception.checks);
+    let mut statements = vec![BEGIN_SNAPSHOT, position];
+    statements.extend(checks.iter().map(String::as_str));
+    statements.extend([cursor.reception.with_literals.as_str(), WARNINGS, "COMMIT"]);
+    let sql = statements.join("; ");
+    cursor.send(&sql).await?;
+    cursor.number().await?;
+    let applied = expect_position(cursor.number().await?)?;
+    for _ in &checks {
+        if let Err(error) = cursor.number().await {
+            let reason = inexact(error)?;
+            cursor.send("ROLLBACK").await?;
+            cursor.finish().await?;
+            return Ok(Started::Complete(Err(reason.into()), applied));
+        }
+    }
+    Ok(match cursor.advance().await? {
+        (rows, None) => Started::Complete(Ok(rows), applied),
+        (rows, Some(cursor)) => Started::Unchecked(cursor.batches(rows).await?),
+    })
+}
+
+/// Reads the applied index. The query `position` has no row if the tables cannot be trusted.
+pub(crate) async fn applied(session: &mut Session, position: &str) -> Result<Index, StorageError> {
+    expect_position(session.value(position).await?)
+}
+
+fn expect_position(found: Option<u64>) -> Result<Index, StorageError> {
+    let cause = "the tables are being altered, or another program has written to them";
+    found.map(Index).ok_or_else(|| StorageError::failed(cause))
+}
+
+impl<'a> Cursor<'a> {
+    fn new(
+        session: &'a mut Session,
+        query: &PushdownQuery,
+        reception: Option<Reception>,
+        has_own_snapshot: bool,
+    ) -> Result<Cursor<'a>> {
+        let reception = reception
+            .filter(|it| it.text == query.text)
+            .ok_or_else(|| StorageError::failed("the query is not the one translated last"))?;
+        Ok(Cursor {
+            connection: session.lend()?,
+            session,
+            reception,
+            has_own_snapshot,
+        })
+    }
+
+    async fn send(&mut self, sql: &str) -> Result<()> {
+        let sending = self.connection.query_iter(sql);
+        let sent = self.session.wait(sql.len(), sending).await?;
+        sent.map(drop).map_err(failure)
+    }
+
+    /// Reads the result of the next statement, and returns its only value if it has one.
+    async fn number(&mut self) -> Result<Option<u64>, StorageError> {
+        let mut answer = QueryResult::<TextProtocol>::new(&mut self.connection);
+        let reading = async move {
+            let mut number = None;
+            while let Some(row) = answer.next().await? {
+                number = row.get_opt::<u64, usize>(0).transpose().ok().flatten();
+            }
+            mysql_async::Result::Ok(number)
+        };
+        self.session.wait(0, reading).await?.map_err(storage_error)
+    }
+
+    /// Returns the rows that were already read, followed by the others.
+    async fn batches(self, first: Vec<Row>) -> Result<RowBatches<'a>> {
+        let can_fail = self.reception.can_fail;
+        let rest = try_unfold(Some(self), |cursor| async move {
+            match cursor {
+                Some(cursor) => cursor.advance().await.map(Some),
+                None => Ok(None),
+            }
+        });
+        let all = iter([Ok::<_, QueryFailure>(first)]).chain(rest);
+        let mut batches = all.try_filter(|it| ready(!it.is_empty())).boxed();
+        if !can_fail {
+            return Ok(batches);
+        }
+        let mut held = Vec::new();
+        let mut bytes = 0;
+        while let Some(rows) = batches.try_next().await? {
+            bytes += rows.iter().map(|row| row_bytes(row)).sum::<usize>();
+            if bytes > HELD_BYTES_MAX {
+                return Err(refusal("a large result of operations that may fail"));
+            }
+            held.push(Ok(rows));
+        }
+        Ok(iter(held).boxed())
+    }
+
     /// Reads a batch. Also returns the cursor, unless the batch is the last one.
     async fn advance(mut self) -> Result<(Vec<Row>, Option<Self>)> {
         let reading = read_batch(&mut self.connection, &self.reception);
@@ -99,22 +179,27 @@ impl Cursor<'_> {
         if !is_last {
             return Ok((rows, Some(self)));
         }
-        // The server only warns when it has truncated or rounded a value.
-        if self.connection.get_warnings() > 0 {
+        if self.number().await? != Some(0) {
             return Err(refusal("a warning of the server"));
         }
-        if !self.reception.is_reusable || self.connection.opts().stmt_cache_size() == 0 {
-            let closing = self.connection.close(self.statement);
-            self.session.wait(0, closing).await?.map_err(failure)?;
+        self.finish().await?;
+        Ok((rows, None))
+    }
+
+    async fn finish(mut self) -> Result<()> {
+        if self.has_own_snapshot {
+            self.number().await?;
+            let snapshots = &self.session.config.shared.snapshots;
+            snapshots.lock().remove(&self.session.name);
         }
         self.session.take_back(self.connection);
-        Ok((rows, None))
+        Ok(())
     }
 }
 
 /// Reads the next rows of the pending result, and whether they are its last ones.
 async fn read_batch(connection: &mut Conn, reception: &Reception) -> Result<(Vec<Row>, bool)> {
-    let mut answer = QueryResult::<BinaryProtocol>::new(connection);
+    let mut answer = QueryResult::<TextProtocol>::new(connection);
     let mut rows = Vec::new();
     let mut received = Vec::new();
     let mut bytes = 0;
@@ -126,7 +211,9 @@ async fn read_batch(connection: &mut Conn, reception: &Reception) -> Result<(Vec
         for (position, ty) in reception.types.iter().enumerate() {
             let value = match (fields.as_ref(position), &reception.converted[position]) {
                 (Some(Field::Bytes(bytes)), Some(column)) => values::decode(bytes, column).ok(),
-                (field, _) => field.and_then(|it| read(it, ty)),
+                (Some(Field::Bytes(bytes)), None) => read(bytes, ty),
+                (Some(Field::NULL), _) => Some(Value::Null),
+                _ => None,
             };
             received.push(value.ok_or_else(|| refusal("an unexpected value of the server"))?);
         }
@@ -139,64 +226,16 @@ async fn read_batch(connection: &mut Conn, reception: &Reception) -> Result<(Vec
     Ok((rows, false))
 }
 
-/// Converts a value for its placeholder, which the statement casts to the type.
-fn parameter((ty, value): &(Type, Value)) -> Field {
-    if let Value::Float(number) = value {
-        return Field::Double(*number);
-    }
-    match Native::of(ty).nearest(value, ty).0 {
-        Literal::Integer(number) => Field::Int(number),
-        // The server may check that a string is valid in the character set of the connection.
-        Literal::Bytes(bytes) => {
-            let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-            let digits = digits.map(|it| b"0123456789abcdef"[usize::from(it)]);
-            Field::Bytes(digits.collect())
-        }
-        other => other.parameter().into(),
-    }
-}
-
-/// Reads a field of the binary protocol. `None` if it is not of this type.
-fn read(field: &Field, ty: &Type) -> Option<Value> {
-    let microseconds = |hours: u32, minutes: u8, seconds: u8, fraction: u32| {
-        let seconds = i64::from(hours) * 3600 + i64::from(minutes) * 60 + i64::from(seconds);
-        seconds * 1_000_000 + i64::from(fraction)
-    };
-    match (field, ty) {
-        (Field::NULL, _) => Some(Value::Null),
-        (Field::UInt(number), _) => read(&Field::Int(i64::try_from(*number).ok()?), ty),
-        (Field::Int(number), Type::Bool) => Some(Value::Bool(*number != 0)),
-        (Field::Int(number), Type::Int2 | Type::Int4 | Type::Int8 | Type::Oid) => {
-            Some(Value::Int(*number))
-        }
-        (Field::Int(number), Type::Numeric(_)) => read(&number.to_string().into(), ty),
-        (Field::Double(number), Type::Float4 | Type::Float8) => Some(Value::Float(*number)),
-        (Field::Bytes(bytes), Type::Numeric(Some((precision, scale)))) => {
-            let number = Numeric::parse(std::str::from_utf8(bytes).ok()?).ok()?;
+/// Reads a value as the server prints it. `None` if it is not of this type.
+fn read(bytes: &[u8], ty: &Type) -> Option<Value> {
+    let text = || std::str::from_utf8(bytes).ok();
+    match ty {
+        Type::Bool => Some(Value::Bool(text()?.parse::<i64>().ok()? != 0)),
+        Type::Numeric(Some((precision, scale))) => {
+            let number = Numeric::parse(text()?).ok()?;
             number.fit(*precision, *scale).ok().map(Value::Numeric)
         }
-        (Field::Bytes(bytes), _) => native::read(bytes, ty),
-        (&Field::Time(false, days @ 0..=1, hours, minutes, seconds, fraction), Type::Time(_)) => {
-            let hours = days * 24 + u32::from(hours);
-            Some(Value::Time(microseconds(hours, minutes, seconds, fraction)))
-        }
-        (&Field::Date(year, month @ 1..=12, day @ 1.., hours, minutes, seconds, fraction), _)
-            if u32::from(day) <= days_of_month(year.into(), month.into()) =>
-        {
-            let civil = Civil {
-                year: year.into(),
-                month: month.into(),
-                day: day.into(),
-                time: microseconds(hours.into(), minutes, seconds, fraction),
-            };
-            match ty {
-                Type::Date => Some(Value::Date(civil.days() as i32)),
-                Type::Timestamp(_) => civil.timestamp().ok().map(Value::Timestamp),
-                Type::Timestamptz(_) => civil.timestamp().ok().map(Value::Timestamptz),
-                _ => None,
-            }
-        }
-        _ => None,
+        _ => native::read(bytes, ty),
     }
 }
 

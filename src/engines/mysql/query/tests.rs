@@ -120,7 +120,7 @@ fn the_select_list_is_evaluated_by_the_agent() {
 
 #[test]
 fn only_used_columns_need_the_check_for_inexact_values() {
-    let checked = |sql| translate(sql, &[]).unwrap().approximating.len();
+    let checked = |sql| translate(sql, &[]).unwrap().reception.checks.len();
     assert_eq!(checked("SELECT id, note, amount FROM orders"), 0);
     assert_eq!(checked("SELECT id FROM orders WHERE weight > 1"), 1);
     for table in schema().tables.values() {

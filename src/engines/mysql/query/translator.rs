@@ -340,6 +340,21 @@ impl<'a> Translator<'a> {
         }
         Ok((text, parameters))
     }
+
+    /// Returns the text of a statement with its values, each of which it casts to its type.
+    pub(super) fn with_literals(&self, sql: &str) -> String {
+        let mut text = String::new();
+        for (at, part) in sql.split(MARK).enumerate() {
+            if at % 2 == 0 {
+                text.push_str(part);
+            } else if let Some((ty, value)) =
+                part.parse().ok().and_then(|it: usize| self.values.get(it))
+            {
+                text.push_str(&Native::of(ty).nearest(value, ty).0.to_string());
+            }
+        }
+        text
+    }
 }
 
 /// Whether a column can hold a value of its class, or of one that it is compared with.

@@ -1,11 +1,12 @@
 //! Lets a session of a source run queries as the session of a mirror does.
 
 use pyql_db_server::query::{
-    Cancellation, Pushdown, PushdownQuery, QueryCall, QueryFailure, RowBatches,
+    Cancellation, Pipelined, Pushdown, PushdownQuery, QueryCall, QueryFailure, RowBatches, Started,
 };
 use pyql_engine::StorageError;
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Queries, Reading};
+use pyql_types::id::Index;
 
 use super::connection::{SYNTAX, SourceConnection, closed};
 use crate::config::{Config, SessionName};
@@ -95,6 +96,10 @@ impl Pushdown for SourceConnection {
         query::run(self.session().await?, query, reception).await
     }
 
+    fn pipelined(&mut self) -> Option<&mut dyn Pipelined> {
+        Some(self)
+    }
+
     fn cancellation(&self) -> Box<dyn Cancellation> {
         Box::new(SessionKiller::of(
             &self.config,
@@ -116,5 +121,33 @@ impl Pushdown for SourceConnection {
             return Ok(());
         }
         end_snapshots(self.session().await?).await
+    }
+}
+
+#[boxed_async]
+impl Pipelined for SourceConnection {
+    async fn run_checked<'a>(
+        &'a mut self,
+        query: &'a PushdownQuery,
+    ) -> Result<Started<'a>, QueryFailure> {
+        let (reception, position) = (self.reader.reception.take(), self.applied_query());
+        query::run_checked(self.session().await?, query, reception, &position).await
+    }
+
+    async fn applied(&mut self) -> Result<Index, StorageError> {
+        let position = self.applied_query();
+        query::applied(self.session().await?, &position).await
+    }
+}
+
+impl SourceConnection {
+    /// The query for the applied index. It has no row unless the write fence has refused all writes.
+    fn applied_query(&self) -> String {
+        let syntax = self.syntax();
+        let [source, edits, fence] = ["source", "edits", "guard"].map(|it| syntax.own(it));
+        format!(
+            "SELECT number FROM {source} WHERE name = 'position' AND NOT EXISTS (SELECT 1 FROM {edits}) \
+             AND EXISTS (SELECT 1 FROM {fence} WHERE is_closed AND refuses)"
+        )
     }
 }

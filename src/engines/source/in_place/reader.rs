@@ -114,7 +114,7 @@ impl QueryConnection for Reader {
         all: &[LookUp<'_>],
         applied: Index,
     ) -> Result<Option<Vec<Vec<Row>>>> {
-        if let Some(pipelined) = self.pushdown().pipelined() {
+        if let Some(pipelined) = self.pushdown().pipelined().filter(|it| it.can_look_up()) {
             return pipelined.look_up(all, applied).await;
         }
         let mut found = Vec::with_capacity(all.len());
