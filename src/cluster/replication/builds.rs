@@ -1,7 +1,7 @@
 //! Has the replicas [build](pyql_engine::index_build) an index or a table before its schema change is
 //! logged.
 //!
-//! Of the external replicas, PostgreSQL builds indexes concurrently. A replica that declines does the
+//! Of the external replicas, the servers build indexes concurrently. A replica that declines does the
 //! work when it applies the change. If that takes long, it is taken out of sync so that writes go
 //! on, and catches up afterwards.
 
@@ -199,5 +199,5 @@ fn blocked() -> Error {
     let message =
         "the index cannot be built while a long transaction is open in an external replica";
     Error::new(SqlState::LOCK_NOT_AVAILABLE, message)
-        .hint("Find the transaction in pg_stat_activity of that database, and try again when it has ended.")
+        .hint("Find the transaction in that database (pg_stat_activity, or innodb_trx in MySQL), and try again when it has ended.")
 }

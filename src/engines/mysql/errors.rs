@@ -1,6 +1,7 @@
 //! The server's errors, by their numbers.
 
 use pyql_base::error::{Error, SqlState};
+use pyql_db_server::index_builder::PROVISIONAL_PREFIX;
 use pyql_engine::{ErrorCode, Reason, StorageError};
 
 /// The server's errors for a lock that was not granted in time, and for a deadlock.
@@ -17,6 +18,9 @@ const TAMPERED: [u16; 22] = [
 /// The server's errors for a missing privilege on a database or a table, and for a missing SUPER
 /// while the binary log is on.
 pub(super) const DENIED: [u16; 3] = [1044, 1142, 1419];
+
+/// The server's error for a missing index.
+pub(super) const NO_SUCH_INDEX: u16 = 1176;
 
 /// The server's error for a statement or a stored trigger that it cannot parse.
 const SYNTAX: u16 = 1064;
@@ -49,8 +53,18 @@ pub(crate) fn storage_error(error: mysql_async::Error) -> StorageError {
     };
     let message = format!("{} (MySQL error {})", found.message, found.code);
     let mut reason = Reason::new(message.clone(), ErrorCode::Mysql(found.code));
+    let mut words = found.message.split(['\'', '.']);
+    let provisional = words.rfind(|it| it.starts_with(PROVISIONAL_PREFIX));
+    if provisional.is_some() && found.code == NO_SUCH_INDEX {
+        // It was dropped just before a schema change took it over. The next try builds it again.
+        return StorageError::failed(reason);
+    }
     if let Some(state) = client_state(&found) {
-        reason = reason.for_client(Error::new(state, message));
+        let error = Error::new(state, message);
+        reason = reason.for_client(match provisional {
+            Some(index) => error.constraint(index),
+            None => error,
+        });
     }
     match found.code {
         code if LOCKED.contains(&code) => StorageError::locked(reason),

@@ -24,6 +24,7 @@ mod entries;
 mod errors;
 mod existing;
 mod fetch;
+mod index_build;
 mod layout;
 mod names;
 mod native;
@@ -50,9 +51,12 @@ mod trigger_error;
 mod writing;
 mod xa;
 
+use std::sync::Arc;
+
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_db_server::connection::{QueryConnection, Result, Server, WriteConnection};
+use pyql_db_server::index_builder::IndexBuilder;
 use pyql_types::id::Index;
 
 pub use config::Config;
@@ -68,6 +72,13 @@ impl Server for Config {
 
     fn location(&self) -> String {
         format!("MySQL database {} at {}", self.database(), self.address())
+    }
+
+    fn index_builder(&self) -> Option<Arc<dyn IndexBuilder>> {
+        Some(Arc::new(index_build::OnlineBuilder {
+            config: self.clone(),
+            is_source: false,
+        }))
     }
 
     fn server_address(&self) -> String {

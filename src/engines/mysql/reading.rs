@@ -32,7 +32,7 @@ use super::session::{LONG_IDLE, SHORT_IDLE, Session};
 
 /// The maximum number of rows of a small table, checked because the server's statistics may be
 /// stale.
-const SMALL_ROWS: u64 = 8192;
+pub(super) const SMALL_ROWS: u64 = 8192;
 
 /// The timeout in seconds is for the next rows of a query to be asked for.
 pub(super) const SETTINGS: &str = "SET net_write_timeout = 600; SET SESSION TRANSACTION READ ONLY";

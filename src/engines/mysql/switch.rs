@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::RwLockWriteGuard;
 
 use super::errors::is_among;
+use super::index_build::adopting;
 use super::layout::Layout;
 use super::names::folded;
 use super::native::Literal;
@@ -80,7 +81,10 @@ impl Move {
                 .chain([format!("COMMENT '{}'", self.comment)]);
             format!("ALTER TABLE {} {}", quote(&self.from), joined(all))
         };
-        let mut clauses = self.clauses.clone();
+        let mut clauses = Vec::new();
+        for clause in &self.clauses {
+            clauses.push(adopting(session, &self.from, clause).await?);
+        }
         match session.run(&statement(&clauses)).await {
             // Dropped columns count towards the limits until the table is rebuilt.
             Err(error) if is_among(&error, &TOO_WIDE) => clauses.push("FORCE".to_owned()),

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use pyql_base::runtime::{Instant, Runtime, TaskSet};
 use pyql_catalog::schema::Schema;
 use pyql_db_server::index_builder::{IndexBuilder, PROVISIONAL_PREFIX, ProvisionalIndex};
-use pyql_engine::StorageError;
 use pyql_engine::index_build::{BUILD_UNWANTED, BuildId, BuildState, PlannedChange};
+use pyql_engine::{ErrorCode, StorageError};
 use pyql_types::id::Index;
 use tokio_util::sync::CancellationToken;
 
@@ -20,6 +20,9 @@ const BUILDS_MAX: usize = 1024;
 /// tries again.
 const DROP_TRIES: u32 = 360;
 const DROP_PAUSE: Duration = Duration::from_secs(5);
+
+/// Ends a transaction that has read a table, and writes to it after online DDL has asked for its lock.
+const MYSQL_DEADLOCK: ErrorCode = ErrorCode::Mysql(1213);
 
 /// The builds of one database. They stop when this is dropped.
 pub(super) struct IndexBuilds {
@@ -131,6 +134,9 @@ impl IndexBuilds {
     /// Only a source may refuse rows for an index, and only while that is wanted. Returns whether
     /// the delivery should be repeated.
     pub(super) async fn give_way(&self, error: &StorageError) -> bool {
+        if error.code() == Some(MYSQL_DEADLOCK) {
+            return true;
+        }
         let is_unwanted = |name: &String| {
             name.starts_with(PROVISIONAL_PREFIX)
                 && !self.shared.all.lock().iter().any(|it| it.name == *name)

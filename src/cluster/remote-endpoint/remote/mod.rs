@@ -322,7 +322,7 @@ impl ApplyEndpoint for Remote {
 
     /// Only the replicas of nodes and PostgreSQL build in advance.
     async fn build_ahead(&self, request: BuildRequest) -> Result<BuildState, Fault> {
-        if !self.calls.transport.has_log() && self.engine != EngineKind::Postgres {
+        if !self.calls.transport.has_log() && self.engine == EngineKind::Sqlite {
             return Ok(BuildState::Declined);
         }
         let request = EndpointRequest::Build(request);

@@ -3,6 +3,7 @@
 //! Its tables are combined here: for a join, MariaDB would open the tables of all databases.
 
 use pyql_db_server::connection::Result;
+use pyql_db_server::index_builder::PROVISIONAL_PREFIX;
 use pyql_types::name::quote;
 
 use super::listed::{ListedCheck, ListedColumn, ListedKeyPart, ListedTable, ServerCatalog};
@@ -129,6 +130,9 @@ fn add_field(table: &mut ListedTable, row: &Record, is_mariadb: bool) {
 }
 
 fn add_index_part(table: &mut ListedTable, row: &Record) {
+    if row.string(1).starts_with(PROVISIONAL_PREFIX) {
+        return;
+    }
     let key = table.keys.entry(row.string(1)).or_default();
     (key.is_unique, key.method) = (row.text(2) == Some("0"), row.string(3));
     key.parts.push(ListedKeyPart {

@@ -26,16 +26,13 @@ mod tests;
 use pyql_db_server::query::{PushdownQuery, QueryCall, QueryFailure, Untranslatable};
 use pyql_engine::StorageError;
 
-use super::errors::error_number;
+use super::errors::{NO_SUCH_INDEX, error_number};
 use super::layout::{EXACT, Layouts};
 use super::session::Session;
 use translator::Translator;
 
 pub(super) use result::Reception;
 pub(super) use run::{SessionKiller, applied, run, run_checked};
-
-/// The server's error for a missing index.
-const NO_SUCH_INDEX: u16 = 1176;
 
 /// The server's error for an overflow.
 const OUT_OF_RANGE: u16 = 1690;

@@ -18,9 +18,11 @@ use super::connection::SourceConnection;
 use super::fence;
 use crate::existing::catalog;
 use crate::existing::listed::{ListedColumn, ListedTable, PRIMARY, ServerCatalog};
+use crate::index_build::adopting;
 use crate::names::{NameAllocator, is_table_name};
 use crate::native::Native;
 use crate::ordinary::{Ordinary, TableProfile};
+use crate::session::Session;
 
 /// The length of a text in a key, which the server needs. Three of them fit into an index.
 const KEY_CHARACTERS: u32 = 255;
@@ -52,6 +54,35 @@ pub(super) async fn translate(
         ));
     }
     let session = connection.session().await?;
+    let mut translated = translator(session, step, table).await?.statement();
+    let start = format!("ALTER TABLE {} ", quote(&table.name));
+    if let Ok(Some(sql)) = &mut translated
+        && let Some(clause) = sql.strip_prefix(&start)
+    {
+        let clause = adopting(session, &table.name, clause).await?;
+        *sql = format!("{start}{clause}");
+    }
+    Ok(translated.map(|it| it.map(Alteration::from).unwrap_or_default()))
+}
+
+/// The clause of ALTER TABLE that makes a change, if there is one.
+pub(crate) async fn clause(
+    session: &mut Session,
+    step: SchemaStep<'_>,
+    table: &Arc<Table>,
+) -> Result<Option<String>> {
+    Ok(translator(session, step, table)
+        .await?
+        .alteration()
+        .ok()
+        .flatten())
+}
+
+async fn translator<'a>(
+    session: &mut Session,
+    step: SchemaStep<'a>,
+    table: &'a Arc<Table>,
+) -> Result<Translator<'a>> {
     let catalog = catalog::read(session).await?;
     let mut shown = String::new();
     if catalog.tables.contains_key(&table.name) {
@@ -63,17 +94,14 @@ pub(super) async fn translate(
                 .map(|it| it.string(1)),
         );
     }
-    let translator = Translator {
+    Ok(Translator {
         step,
         table,
         catalog,
         shown,
         is_mariadb: session.is_mariadb,
         collation: session.collation(),
-    };
-    Ok(translator
-        .statement()
-        .map(|it| it.map(Alteration::from).unwrap_or_default()))
+    })
 }
 
 struct Translator<'a> {

@@ -183,7 +183,9 @@ impl WriteFence for SourceConnection {
     }
 
     async fn removal(&mut self) -> Result<Vec<String>> {
-        self.stray_triggers(&Schema::empty()).await
+        let mut statements = crate::index_build::removal(self.session().await?, &[]).await?;
+        statements.extend(self.stray_triggers(&Schema::empty()).await?);
+        Ok(statements)
     }
 
     async fn become_writer(&mut self, _: &Schema) -> Result<()> {

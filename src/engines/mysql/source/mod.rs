@@ -4,7 +4,7 @@
 //! server keeps that log as long as its own settings say, whatever pyql has read.
 
 mod added;
-mod alter;
+pub(crate) mod alter;
 mod binlog;
 mod capture;
 mod catalog;
@@ -21,16 +21,20 @@ mod statement;
 mod text;
 pub(crate) mod values;
 
+use std::sync::Arc;
+
 use pyql_base::runtime::Runtime;
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
+use pyql_db_server::index_builder::IndexBuilder;
 use pyql_engine::source::message::{Following, Position, SourceError};
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Connection, Engine, StreamLink};
 
 use self::connection::SourceConnection;
 use crate::Config;
+use crate::index_build::OnlineBuilder;
 
 #[boxed_async]
 impl Engine for Config {
@@ -40,6 +44,13 @@ impl Engine for Config {
 
     fn location(&self) -> String {
         pyql_db_server::connection::Server::location(self)
+    }
+
+    fn index_builder(&self) -> Option<Arc<dyn IndexBuilder>> {
+        Some(Arc::new(OnlineBuilder {
+            config: self.clone(),
+            is_source: true,
+        }))
     }
 
     fn server_address(&self) -> String {
