@@ -9,13 +9,13 @@ use std::time::Duration;
 use pyql_base::limits::network::transfer_max;
 use pyql_base::runtime::{Runtime, Task};
 use pyql_db_server::query::Cancellation;
-use pyql_db_server::tls::ClientTls;
 use pyql_engine::StorageError;
 use pyql_macros::boxed_async;
 use tokio_postgres::{CancelToken, Client};
 
 use super::config::Config;
-use super::tls;
+use super::pipeline::PipelineScope;
+use super::tls::{self, Connector};
 use crate::errors::{RowFields, storage_error};
 
 /// The time after which a connection without an answer to keep-alive messages is lost.
@@ -42,6 +42,7 @@ pub(super) struct Connection {
     pub(super) client: Client,
     /// Transfers the messages; ends with the connection.
     messages: Task<()>,
+    connector: Connector,
 }
 
 impl Connection {
@@ -54,13 +55,17 @@ impl Connection {
         driver.keepalives_interval(SILENCE_MAX / 4);
         driver.keepalives_retries(2);
         driver.tcp_user_timeout(SILENCE_MAX);
-        let (client, connection) = Box::pin(tls::connect(driver, &config.tls)).await?;
+        let (client, connection, connector) = Box::pin(tls::connect(driver, &config.tls)).await?;
         let messages = runtime.spawn("postgres-connection", async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "connection to PostgreSQL");
             }
         });
-        Ok(Connection { client, messages })
+        Ok(Connection {
+            client,
+            messages,
+            connector,
+        })
     }
 }
 
@@ -73,7 +78,9 @@ impl Config {
             .timeout(TRANSIT_MAX, Connection::open(self, runtime))
             .await;
         match opened {
-            Ok(Ok(Connection { client, messages })) => {
+            Ok(Ok(Connection {
+                client, messages, ..
+            })) => {
                 // The server would log a session that ends without its last message.
                 drop(client);
                 let _ = runtime.timeout(TRANSIT_MAX, messages).await;
@@ -122,10 +129,15 @@ impl WatchedConnection {
         &self.connection.client
     }
 
+    /// See [`Pipelining::allow`](crate::pipeline::Pipelining::allow).
+    pub(super) fn allow_pipeline(&self) -> PipelineScope {
+        self.connection.connector.pipelining.allow()
+    }
+
     pub(super) fn cancellation(&self) -> Box<dyn Cancellation> {
         Box::new(CancelRequest {
             token: self.client().cancel_token(),
-            tls: self.config.tls.clone(),
+            connector: self.connection.connector.clone(),
             runtime: self.runtime.clone(),
         })
     }
@@ -183,14 +195,14 @@ impl WatchedConnection {
 /// The protocol's request to cancel the query of a connection.
 struct CancelRequest {
     token: CancelToken,
-    tls: ClientTls,
+    connector: Connector,
     runtime: Runtime,
 }
 
 #[boxed_async]
 impl Cancellation for CancelRequest {
     async fn cancel(&self) {
-        let sent = tls::cancel(&self.token, &self.tls);
+        let sent = self.token.cancel_query(self.connector.clone());
         if !matches!(self.runtime.timeout(TRANSIT_MAX, sent).await, Ok(Ok(()))) {
             tracing::warn!("a request to cancel a query did not reach PostgreSQL");
         }

@@ -32,6 +32,7 @@ mod look_up;
 mod named_objects;
 mod objects;
 mod ownership;
+mod pipeline;
 mod pooler;
 mod position;
 mod privileges;

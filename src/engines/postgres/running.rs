@@ -182,6 +182,7 @@ async fn exchange(
     columns: &[Type],
 ) -> Result<Exchanged, QueryFailure> {
     let client = session.connection.client();
+    let _pipeline = session.connection.allow_pipeline();
     let mut has_started = false;
     let first = async {
         let mut rest = execution.send(client).await?;
@@ -215,11 +216,13 @@ async fn exchange(
         Err(other) => return Err(other),
     };
     position.as_mut().await;
-    let found = position.take_output().transpose().map_err(storage_error)?;
-    Ok(Exchanged::Complete(
-        result,
-        applied_in(&found.unwrap_or_default())?,
-    ))
+    let found = match position.take_output() {
+        Some(found) if found.is_ok() || result.is_ok() => found,
+        // The server has skipped the check after the query's error.
+        _ => client.query(check, &[]).await,
+    };
+    let applied = applied_in(&found.map_err(storage_error)?)?;
+    Ok(Exchanged::Complete(result, applied))
 }
 
 /// Reads the result of [`ReaderState::applied`](crate::pushdown::ReaderState::applied).

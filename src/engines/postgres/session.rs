@@ -342,6 +342,13 @@ impl Session {
         results.collect()
     }
 
+    /// Like [`Session::send`] for the statements of a transaction, which the server answers at once.
+    /// After an error the caller must roll back, even if COMMIT was queued.
+    pub(super) async fn send_pipeline(&mut self) -> Result<Vec<Vec<Row>>, StorageError> {
+        let _pipeline = self.connection.allow_pipeline();
+        self.send().await
+    }
+
     /// Runs a query after the queued statements, and returns its rows.
     pub(super) async fn fetch(
         &mut self,

@@ -1,28 +1,36 @@
 //! Connects with or without TLS, as `sslmode` says.
+//!
+//! The driver accepts a layer below itself only as TLS. So it is told to begin a handshake at once,
+//! and [`Connector`] negotiates with the server and returns a [`PipelineStream`] in either case.
 
 use std::error::Error as _;
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
 
+use bytes::BytesMut;
 use futures::future::BoxFuture;
+use postgres_protocol::message::frontend;
 use pyql_base::tls::client::Verification;
 use pyql_db_server::tls::{ClientTls, Encryption};
 use pyql_rpc::keys::tls_error;
 use rustls_pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_postgres::config::SslMode;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio_postgres::config::{Host, SslMode, SslNegotiation};
 use tokio_postgres::error::SqlState;
-use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream};
-use tokio_postgres::{CancelToken, Client, Config, Connection, Error, Socket};
-use tokio_rustls::{TlsConnector, client};
+use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
+use tokio_postgres::{Client, Config, Connection, Error, Socket};
+use tokio_rustls::TlsConnector;
+
+use crate::pipeline::{PipelineStream, Pipelining};
 
 /// The name of the protocol in a handshake, which `sslnegotiation=direct` needs.
 const PROTOCOL: &[u8] = b"postgresql";
 
-type Connected = (Client, Connection<Socket, Encrypted>);
+/// The connector is for requests to cancel a query, which need the same TLS mode.
+type Connected = (Client, Connection<Socket, PipelineStream>, Connector);
+
+type HandshakeError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Opens a connection. With `allow` and `prefer`, a second attempt uses the opposite TLS mode if
 /// the server has refused the first.
@@ -39,7 +47,7 @@ pub(super) async fn connect(mut config: Config, tls: &ClientTls) -> Result<Conne
         Encryption::Preferred => SslMode::Prefer,
         Encryption::Required => SslMode::Require,
     });
-    let first = match config.connect(connector.clone()).await {
+    let first = match connector.clone().open(config.clone()).await {
         Ok(connected) => return Ok(connected),
         Err(error) => error,
     };
@@ -53,15 +61,10 @@ pub(super) async fn connect(mut config: Config, tls: &ClientTls) -> Result<Conne
         }
         _ => return Err(first),
     });
-    match config.connect(connector).await {
+    match connector.open(config).await {
         Err(second) if is_not_admitted(&second) => Err(first),
         connected => connected,
     }
-}
-
-/// Sends a request to cancel a query, in the TLS mode that the query's connection has.
-pub(super) async fn cancel(token: &CancelToken, tls: &ClientTls) -> Result<(), Error> {
-    token.cancel_query(Connector::new(tls)).await
 }
 
 /// Whether `pg_hba.conf` does not admit this kind of connection.
@@ -79,11 +82,14 @@ pub(super) fn is_mismatch(error: &Error) -> bool {
 }
 
 #[derive(Clone)]
-struct Connector {
+pub(super) struct Connector {
     verification: Verification,
     host: String,
     /// Whether the server has agreed to a handshake.
     has_begun: Arc<AtomicBool>,
+    /// The mode to negotiate; `None` if that is left to the driver.
+    mode: Option<SslMode>,
+    pub(super) pipelining: Pipelining,
 }
 
 impl Connector {
@@ -92,12 +98,62 @@ impl Connector {
             verification: tls.verification.clone(),
             host: String::new(),
             has_begun: Arc::default(),
+            mode: None,
+            pipelining: Pipelining::default(),
         }
+    }
+
+    async fn open(mut self, mut config: Config) -> Result<Connected, Error> {
+        // The driver begins no handshake on a Unix socket.
+        let is_tcp = config
+            .get_hosts()
+            .iter()
+            .all(|it| matches!(it, Host::Tcp(_)));
+        if is_tcp && config.get_ssl_negotiation() == SslNegotiation::Postgres {
+            self.mode = Some(config.get_ssl_mode());
+            config.ssl_mode(SslMode::Require);
+            config.ssl_negotiation(SslNegotiation::Direct);
+        }
+        let (client, connection) = config.connect(self.clone()).await?;
+        Ok((client, connection, self))
+    }
+
+    /// Returns whether a handshake follows. Reads only one byte, since more would not be encrypted.
+    async fn negotiate(&self, socket: &mut Socket) -> Result<bool, HandshakeError> {
+        let mode = match self.mode {
+            None => return Ok(true),
+            Some(SslMode::Disable) => return Ok(false),
+            Some(mode) => mode,
+        };
+        let mut request = BytesMut::new();
+        frontend::ssl_request(&mut request);
+        socket.write_all(&request).await?;
+        match socket.read_u8().await? {
+            b'S' => Ok(true),
+            _ if mode == SslMode::Prefer => Ok(false),
+            _ => Err("server does not support TLS".into()),
+        }
+    }
+
+    async fn handshake(self, mut socket: Socket) -> Result<PipelineStream, HandshakeError> {
+        if !self.negotiate(&mut socket).await? {
+            return Ok(PipelineStream::new(Box::new(socket), None, self.pipelining));
+        }
+        self.has_begun.store(true, Ordering::Relaxed);
+        let mut config = self.verification.client().map_err(io::Error::other)?;
+        config.alpn_protocols = vec![PROTOCOL.to_vec()];
+        let host = ServerName::try_from(self.host).map_err(io::Error::other)?;
+        let stream = TlsConnector::from(Arc::new(config))
+            .connect(host, socket)
+            .await?;
+        let certificates = stream.get_ref().1.peer_certificates();
+        let hash = certificates.and_then(|it| pyql_base::tls::channel_binding_hash(it.first()?));
+        Ok(PipelineStream::new(Box::new(stream), hash, self.pipelining))
     }
 }
 
 impl MakeTlsConnect<Socket> for Connector {
-    type Stream = Encrypted;
+    type Stream = PipelineStream;
     type TlsConnect = Connector;
     type Error = io::Error;
 
@@ -110,59 +166,11 @@ impl MakeTlsConnect<Socket> for Connector {
 }
 
 impl TlsConnect<Socket> for Connector {
-    type Stream = Encrypted;
-    type Error = io::Error;
-    type Future = BoxFuture<'static, io::Result<Encrypted>>;
+    type Stream = PipelineStream;
+    type Error = HandshakeError;
+    type Future = BoxFuture<'static, Result<PipelineStream, HandshakeError>>;
 
     fn connect(self, socket: Socket) -> Self::Future {
-        self.has_begun.store(true, Ordering::Relaxed);
-        Box::pin(async move {
-            let mut config = self.verification.client().map_err(io::Error::other)?;
-            config.alpn_protocols = vec![PROTOCOL.to_vec()];
-            let host = ServerName::try_from(self.host).map_err(io::Error::other)?;
-            let stream = TlsConnector::from(Arc::new(config)).connect(host, socket);
-            Ok(Encrypted(Box::new(stream.await?)))
-        })
-    }
-}
-
-pub(super) struct Encrypted(Box<client::TlsStream<Socket>>);
-
-impl TlsStream for Encrypted {
-    /// The hash of the server's certificate, as in RFC 5929, section 4.1.
-    fn channel_binding(&self) -> ChannelBinding {
-        let hash = || {
-            let certificate = self.0.get_ref().1.peer_certificates()?.first()?;
-            pyql_base::tls::channel_binding_hash(certificate)
-        };
-        hash().map_or_else(ChannelBinding::none, ChannelBinding::tls_server_end_point)
-    }
-}
-
-impl AsyncRead for Encrypted {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, buffer)
-    }
-}
-
-impl AsyncWrite for Encrypted {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
+        Box::pin(self.handshake(socket))
     }
 }

@@ -37,7 +37,7 @@ pub(super) async fn search(
         session.queue(&sql, parameters).await?;
         tables.push(table);
     }
-    let results = session.send().await?;
+    let results = session.send_pipeline().await?;
     // Other statements may have been queued before the searches.
     let found = tables.iter().zip(&results[results.len() - all.len()..]);
     found.map(|(table, rows)| table.receive(rows)).collect()

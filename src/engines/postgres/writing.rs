@@ -140,7 +140,8 @@ impl WriteConnection for Session {
             self.queue(sql, vec![Parameter::integer(oldest.0)]).await?;
         }
         position::store(self, &commit.position, commit.outcomes).await?;
-        self.fetch("COMMIT", Vec::new()).await.map(drop)
+        self.queue("COMMIT", Vec::new()).await?;
+        self.send_pipeline().await.map(drop)
     }
 
     async fn replace(

@@ -136,7 +136,7 @@ pub(super) async fn run(
     for (statement, table) in statements.iter().zip(&tables) {
         counts.push(queue(session, statement, table.as_ref()).await?);
     }
-    let mut answers = session.send().await?.into_iter();
+    let mut answers = session.send_pipeline().await?.into_iter();
     let mut results = Vec::new();
     for (count, table) in counts.into_iter().zip(tables) {
         let rows = Vec::from_iter(answers.by_ref().take(count).flatten());

@@ -16,7 +16,7 @@ use pyql_db_server::tls::Encryption;
 use pyql_engine::StorageError;
 use pyql_engine::source::message::Position;
 use rustls_pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_postgres::config::{ChannelBinding, Host};
 use tokio_rustls::TlsConnector;
@@ -24,6 +24,7 @@ use tokio_rustls::TlsConnector;
 use super::connection::FORMATS;
 use crate::Config;
 use crate::errors::{reason, state_named};
+use crate::pipeline::Socket;
 
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
@@ -35,10 +36,6 @@ const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
 /// The room in bytes that each read has at least.
 const READ_BYTES: usize = 64 << 10;
-
-trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
 pub(super) struct Replication {
     socket: Box<dyn Socket>,
