@@ -1,6 +1,7 @@
 //! The prepared statements that find and write the rows of entries, in managed and adopted tables.
 //!
 //! Each column's values travel as one array, so a statement's text is the same for any number of rows.
+//! Only a single row has another text, whose plan needs no join and starts much faster.
 //! Functions are qualified, since a source's search path may have a user's function that fits better.
 
 use pyql_catalog::schema::Table;
@@ -140,18 +141,23 @@ impl ServerTable {
     ) -> (String, Vec<Parameter>) {
         let mut conditions = self.same(positions);
         conditions.extend(nulls.iter().map(|it| self.columns[*it].is_null()));
-        let mut sql = format!(
-            "SELECT {} FROM {} AS t WHERE {} LIMIT $1::int8",
-            joined(self.columns.iter().map(ServerColumn::selected)),
-            self.name,
-            conditions.join(" AND ")
-        );
-        if !positions.is_empty() {
-            sql = format!(
-                "SELECT r.* FROM {} CROSS JOIN LATERAL ({sql}) AS r",
-                self.unnested(positions, 2)
-            );
-        }
+        let select = |beside: &str| {
+            format!(
+                "SELECT {} FROM {} AS t{beside} WHERE {} LIMIT $1::int8",
+                joined(self.columns.iter().map(ServerColumn::selected)),
+                self.name,
+                conditions.join(" AND ")
+            )
+        };
+        let keys = self.unnested(positions, 2, lists);
+        let sql = match lists {
+            _ if positions.is_empty() => select(""),
+            [_] => select(&format!(", {keys}")),
+            _ => format!(
+                "SELECT r.* FROM {keys} CROSS JOIN LATERAL ({}) AS r",
+                select("")
+            ),
+        };
         let mut parameters = vec![Parameter::integer(limit)];
         parameters.extend(self.keys(positions, lists));
         (sql, parameters)
@@ -190,7 +196,7 @@ impl ServerTable {
                         .zip(1..)
                         .map(|(it, number)| self.columns[*it].listed(number))
                 ),
-                self.unnested(&set, 1)
+                self.unnested(&set, 1, rows)
             );
             (sql, self.values(&set, rows))
         })
@@ -215,8 +221,8 @@ impl ServerTable {
                 "UPDATE {} AS t SET {} FROM {}{}",
                 self.name,
                 joined(assignments),
-                self.unnested(&sent, 1),
-                self.joined_by(key)
+                self.unnested(&sent, 1, rows),
+                self.joined_by(key, rows)
             );
             (sql, self.values(&sent, rows))
         })
@@ -231,7 +237,7 @@ impl ServerTable {
         lists: &[Row],
     ) -> Result<usize> {
         queue(session, lists, |lists| {
-            let (using, filter) = (self.unnested(key, 1), self.joined_by(key));
+            let (using, filter) = (self.unnested(key, 1, lists), self.joined_by(key, lists));
             let sql = format!("DELETE FROM {} AS t USING {using}{filter}", self.name);
             (sql, self.keys(key, lists))
         })
@@ -239,7 +245,7 @@ impl ServerTable {
     }
 
     /// The relation `k` with the values for these columns, from the parameter `first` on.
-    fn unnested(&self, positions: &[usize], first: usize) -> String {
+    fn unnested(&self, positions: &[usize], first: usize, rows: &[Row]) -> String {
         let lists = positions.iter().zip(first..).map(|(position, number)| {
             let column = &self.columns[*position];
             match column.converted {
@@ -248,6 +254,10 @@ impl ServerTable {
             }
         });
         let names = (1..=positions.len()).map(|number| format!("k{number}"));
+        if rows.len() == 1 {
+            let values = joined(lists.map(|it| format!("({it})[1]")));
+            return format!("(SELECT {values}) AS k ({})", joined(names));
+        }
         let calls = joined(lists.map(|it| format!("pg_catalog.unnest({it})")));
         format!("ROWS FROM ({calls}) AS k ({})", joined(names))
     }
@@ -262,13 +272,15 @@ impl ServerTable {
 
     /// What follows `k` to join it with `t` by a key. For a plain join, the statistics of a table
     /// that was small would leave a plan that reads all rows.
-    fn joined_by(&self, key: &[usize]) -> String {
+    fn joined_by(&self, key: &[usize], rows: &[Row]) -> String {
+        let (same, proof) = (self.same(key).join(" AND "), self.proof());
+        if rows.len() == 1 {
+            return format!(" WHERE {same} AND {proof}");
+        }
         format!(
-            ", LATERAL (SELECT t.tableoid, t.ctid FROM {} AS t WHERE {} OFFSET 0) AS f (part, address) \
-             WHERE t.ctid = f.address AND t.tableoid = f.part AND {}",
-            self.name,
-            self.same(key).join(" AND "),
-            self.proof()
+            ", LATERAL (SELECT t.tableoid, t.ctid FROM {} AS t WHERE {same} OFFSET 0) AS f (part, address) \
+             WHERE t.ctid = f.address AND t.tableoid = f.part AND {proof}",
+            self.name
         )
     }
 
