@@ -121,11 +121,14 @@ impl PartialReplica for PartialDatabase {
 
     fn load(&mut self, search: &Search, found: Vec<Row>) -> Result<(), StorageError> {
         self.begin()?;
-        self.enforce_keys(false)?;
         match search {
             Search::Rows { table, .. } => {
                 let table = self.tables.get(*table).map_err(broken)?;
                 let table = table.ok_or_else(|| StorageError::failed("no such table"))?;
+                let has_keys = !table.table.foreign_keys.is_empty() || !table.children.is_empty();
+                if has_keys && !found.is_empty() {
+                    self.enforce_keys(false)?;
+                }
                 found
                     .into_iter()
                     .try_for_each(|row| self.load_row(&table, row))
@@ -235,7 +238,7 @@ impl PartialReplica for PartialDatabase {
 
     fn clear(&mut self) -> Result<(), StorageError> {
         if self.database.in_transaction() {
-            self.database.run("ROLLBACK")?;
+            self.database.execute("ROLLBACK", [])?;
         }
         self.loaded.clear();
         self.holders.clear();
@@ -348,7 +351,7 @@ impl PartialDatabase {
 
     /// Loaded rows may lack their parents, so foreign keys are enforced only
     /// for writes. Unlike the pragma, this setting can be changed in a
-    /// transaction.
+    /// transaction. Each change makes SQLite compile all statements again.
     fn enforce_keys(&mut self, wanted: bool) -> Result<(), StorageError> {
         if self.enforces_keys != Some(wanted) {
             let connection = self.database.connection();
