@@ -9,6 +9,9 @@
 //! Between distant nodes, an entry is applied while the next one is logged, and each takes a round
 //! trip. The sequencer then waits for the clients of the entry before the last, which would
 //! otherwise just miss the next one.
+//!
+//! In external replicas an entry costs far more than its rows. If there are no other replicas, a few
+//! clients are served sooner by one entry at a time than by small entries that overlap.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -26,6 +29,12 @@ const DISTANT_PART: u32 = 4;
 
 /// The limit for that wait, since a large entry takes long anywhere.
 const DISTANT_MAX: Duration = Duration::from_millis(20);
+
+/// The maximum time for which an entry is held back while external replicas apply the one before.
+const APPLYING_MAX: Duration = Duration::from_millis(20);
+
+/// The part of such an entry's time for which the sequencer then waits for its clients.
+const APPLIED_PART: u32 = 3;
 
 /// The maximum number of transactions to wait for. Larger entries gain little, since the CPU is
 /// then the limit.
@@ -53,6 +62,9 @@ pub(super) struct GroupCommitDelay {
     expected: Option<(usize, Instant)>,
     /// The number of transactions in the last entry.
     last_count: usize,
+    /// The number of transactions that were held back until the last entry was applied, if it was
+    /// awaited. Any more make the wait a success, since the others may need their locks.
+    held: Option<usize>,
     credit: u32,
     /// The number of entries that remain to be formed without waiting.
     pause: u32,
@@ -63,6 +75,7 @@ impl GroupCommitDelay {
     /// others have come.
     pub(super) fn logged(&mut self, count: usize, queued: usize, time: Range<Instant>) {
         let count_before = std::mem::replace(&mut self.last_count, count);
+        self.held = None;
         let took = time.end.since(time.start);
         self.expected = Some(if took < DISTANT_MIN {
             (count + queued, time.end + RETURN_MAX)
@@ -73,6 +86,35 @@ impl GroupCommitDelay {
                 time.end + DISTANT_MAX.min(took / DISTANT_PART),
             )
         });
+    }
+
+    /// Collects submissions until the last entry, which was formed at `began`, is `applied`. Ends
+    /// early if there are enough clients for entries that overlap.
+    pub(super) async fn hold_until<T>(
+        &mut self,
+        applied: impl Future<Output = ()>,
+        (runtime, began): (&Runtime, Instant),
+        queue: &mut mpsc::Receiver<T>,
+        waiting: &mut Vec<T>,
+    ) {
+        if runtime.now().since(began) >= DISTANT_MIN {
+            return;
+        }
+        let count = self.last_count;
+        let many = async {
+            while count + waiting.len() <= AWAITED_MAX
+                && queue.recv_many(waiting, AWAITED_MAX).await > 0
+            {}
+        };
+        tokio::select! {
+            biased;
+            () = applied => {}
+            _ = runtime.timeout(APPLYING_MAX, many) => return,
+        }
+        let now = runtime.now();
+        let until = now + RETURN_MAX.max(now.since(began) / APPLIED_PART);
+        self.expected = Some((count + waiting.len(), until));
+        self.held = Some(waiting.len());
     }
 
     /// Adds the submissions for the next entry to those that are `waiting`, up to `limit`.
@@ -95,7 +137,8 @@ impl GroupCommitDelay {
                     let all = async {
                         while waiting.len() < count && queue.recv_many(waiting, count).await > 0 {}
                     };
-                    self.settle(runtime.timeout_at(until, all).await.is_ok());
+                    let has_all = runtime.timeout_at(until, all).await.is_ok();
+                    self.settle(has_all || self.held.is_some_and(|it| waiting.len() > it));
                 }
             }
             _ => yield_to_others(queue).await,
@@ -135,8 +178,8 @@ mod tests {
     const SYNC: Duration = Duration::from_micros(300);
 
     /// Returns the mean size and duration of the entries of 8 clients, each of which writes
-    /// again `pause(client)` after its answer.
-    fn entries(pause: fn(u32) -> Duration) -> (f64, Duration) {
+    /// again `pause(client)` after its entry is logged. External replicas need `applying` of that time.
+    fn entries(applying: Option<Duration>, pause: fn(u32) -> Duration) -> (f64, Duration) {
         const ENTRIES: u32 = 500;
         let runtime = Runtime::simulated(1);
         let run = async {
@@ -152,14 +195,22 @@ mod tests {
             let mut delay = GroupCommitDelay::default();
             let mut written = 0;
             let began = runtime.now();
+            let mut entry = Vec::new();
             for _ in 0..ENTRIES {
-                let mut entry = Vec::from_iter(queue.recv().await);
+                if entry.is_empty() {
+                    entry.extend(queue.recv().await);
+                }
                 delay.collect(&runtime, &mut queue, &mut entry, 8).await;
                 runtime.sleep(SYNC).await;
                 let now = runtime.now();
                 delay.logged(entry.len(), queue.len(), now - SYNC..now);
                 written += entry.len() as u32;
-                entry.into_iter().for_each(&mut write);
+                entry.drain(..).for_each(&mut write);
+                if let Some(applied) = applying.map(|it| runtime.sleep(it)) {
+                    delay
+                        .hold_until(applied, (&runtime, now - SYNC), &mut queue, &mut entry)
+                        .await;
+                }
             }
             let size = f64::from(written) / f64::from(ENTRIES);
             (size, runtime.now().since(began) / ENTRIES)
@@ -169,13 +220,20 @@ mod tests {
 
     #[test]
     fn clients_that_return_at_once_share_an_entry() {
-        let (size, _) = entries(|client| Duration::from_micros(50) * (client + 1));
+        let (size, _) = entries(None, |client| Duration::from_micros(50) * (client + 1));
+        assert!(size > 7.9, "{size}");
+    }
+
+    #[test]
+    fn clients_of_external_replicas_share_an_entry() {
+        let pause = |client: u32| SYNC * 10 + Duration::from_micros(50) * (client + 1);
+        let (size, _) = entries(Some(SYNC * 10), pause);
         assert!(size > 7.9, "{size}");
     }
 
     #[test]
     fn group_commit_stops_waiting_for_slow_clients() {
-        let (_, took) = entries(|client| match client {
+        let (_, took) = entries(None, |client| match client {
             0..4 => Duration::from_micros(50) * (client + 1),
             _ => RETURN_MAX * 3,
         });

@@ -207,22 +207,36 @@ impl SequencerTask {
         let runtime = self.replicas.runtime.clone();
         let ordering = self.ordering.clone();
         loop {
+            let has_waiting = !waiting.is_empty();
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
+                () = std::future::ready(()), if has_waiting => {}
                 count = queue.recv_many(&mut waiting, BATCH_TRANSACTIONS_MAX) => if count == 0 { return },
             }
             // Backpressure: the log must not run ahead of the replicas. Transactions that arrive
             // meanwhile share the next entry.
             self.wait_for_replicas(&stop).await;
             (delay.collect(&runtime, &mut queue, &mut waiting, BATCH_TRANSACTIONS_MAX)).await;
-            let _ordering = ordering.lock().await;
+            let turn = ordering.lock().await;
             let count = waiting.len();
             let began = runtime.now();
             self.order(std::mem::take(&mut waiting)).await;
             self.storage.note_logged(|| self.last_write());
             delay.logged(count, queue.len(), began..runtime.now());
+            drop(turn);
+            if self.has_only_external_replicas() {
+                let applied = self.wait_until_applied(self.last_entry);
+                delay
+                    .hold_until(applied, (&runtime, began), &mut queue, &mut waiting)
+                    .await;
+            }
         }
+    }
+
+    fn has_only_external_replicas(&self) -> bool {
+        let definition = self.replicas.definition();
+        definition.is_some_and(|it| it.in_sync().all(|replica| replica.location.is_remote()))
     }
 
     /// The last entry that has changed the data cluster since its creation; 0 if there is none.
