@@ -68,6 +68,10 @@ impl Sender {
         if !is_ready {
             return None;
         }
+        // A mirror has time while the source commits, and would now compete with it and the log.
+        if replica.location.is_remote() && self.source_first().limit().is_some() {
+            return None;
+        }
         let ahead = replicas.log.unapplied_entries(DELIVERY_BYTES_MAX);
         let next = ahead.into_iter().next()?;
         self.announcement(&position, delivery(&replicas.log, replicas.cluster, next)?)
