@@ -27,7 +27,7 @@ use pyql_executor::read::{ReadFailure, cancelled};
 use pyql_expression::query::Query;
 use pyql_types::id::Index;
 use pyql_types::{Row, row_bytes};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -67,7 +67,7 @@ pub(crate) struct PushdownClient {
     engine: EngineKind,
     calls: Arc<ReplicaClient>,
     /// By the hash of the encoded query.
-    refusals: Arc<Mutex<HashMap<u64, Refusal>>>,
+    refusals: Mutex<HashMap<u64, Refusal>>,
     encodings: codec::Encodings,
     tasks: TaskSet,
 }
@@ -84,7 +84,7 @@ impl PushdownClient {
         PushdownClient {
             engine,
             calls: calls.clone(),
-            refusals: Arc::default(),
+            refusals: Mutex::default(),
             encodings: codec::Encodings::default(),
             tasks: TaskSet::new(&calls.runtime),
         }
@@ -103,23 +103,63 @@ impl PushdownClient {
         {
             return Err(ReadError::NotSent(refusal.reason.clone()));
         }
-        let (reply, begun) = oneshot::channel();
         let mut query = PushedQuery::new(&self.calls, request, &read.query);
-        let (refusals, cancel) = (self.refusals.clone(), read.cancel.clone());
+        let mut open = OpenQuery(self, Some(query.id));
+        let id = query.id;
+        let answer = tokio::select! {
+            biased;
+            answer = query.next() => answer,
+            never = keep(&self.calls, id) => match never {},
+        };
+        open.1.take_if(|_| !query.is_open);
+        if let Ok(answer) = &answer {
+            note_answer(
+                &mut self.refusals.lock(),
+                hash,
+                answer,
+                self.calls.runtime.now(),
+            );
+        }
+        let part = query.rows_of(answer)?;
+        open.1.take();
+        let stream = if part.is_last {
+            RowStream::Ready(part.rows)
+        } else {
+            self.stream(query, part.rows, read.cancel.clone())
+        };
+        let rows = QueryRows {
+            index: part.applied,
+            stream,
+            is_fetched: false,
+        };
+        Ok((rows, part.changed))
+    }
+
+    /// Passes on a large result in a task, until it ends or is no longer wanted.
+    fn stream(
+        &self,
+        mut query: PushedQuery,
+        first: Vec<Row>,
+        cancel: CancellationToken,
+    ) -> RowStream {
+        // One place is for rows, and one for an error.
+        let (sender, receiver) = mpsc::channel(2);
+        let end = StreamEnd(sender.clone().try_reserve_owned().ok());
+        let (calls, id) = (self.calls.clone(), query.id);
         self.tasks.spawn("pushed-down query", async move {
-            let (calls, id) = (query.calls.clone(), query.id);
-            let note = |answer: &QueryAnswer| {
-                note_answer(&mut refusals.lock(), hash, answer, calls.runtime.now());
-            };
-            tokio::select! {
+            end.finish(tokio::select! {
                 biased;
-                () = query.deliver(reply, &cancel, note) => {}
+                () = cancel.cancelled() => Err(cancelled().into()),
+                () = sender.closed() => Ok(()),
+                streamed = query.stream(first, &sender) => streamed,
                 never = keep(&calls, id) => match never {},
+            });
+            drop(sender);
+            if query.is_open {
+                close(calls, id).await;
             }
-            query.close().await;
         });
-        let closed = ReadError::CannotServe("its endpoint is closed");
-        begun.await.unwrap_or(Err(closed))
+        RowStream::Flowing(receiver)
     }
 
     /// Returns the query in the language of the agent's engine, or the reason why it is not pushed down.
@@ -226,6 +266,26 @@ async fn keep(calls: &ReplicaClient, id: QueryId) -> Infallible {
     }
 }
 
+/// Ends a query at the agent. If this call is lost, the agent misses [`QueryStep::Keep`].
+async fn close(calls: Arc<ReplicaClient>, id: QueryId) {
+    Box::pin(calls.exchange(EndpointRequest::Query(id, QueryStep::Close))).await;
+}
+
+/// Closes a query whose caller has gone or has failed before the first rows.
+struct OpenQuery<'a>(&'a PushdownClient, Option<QueryId>);
+
+impl Drop for OpenQuery<'_> {
+    fn drop(&mut self) {
+        if let Some(id) = self.1
+            && tokio::runtime::Handle::try_current().is_ok()
+        {
+            self.0
+                .tasks
+                .spawn("close a query", close(self.0.calls.clone(), id));
+        }
+    }
+}
+
 /// One query, as its node sees it.
 struct PushedQuery {
     calls: Arc<ReplicaClient>,
@@ -248,48 +308,6 @@ impl PushedQuery {
             query: query.clone(),
             number: 0,
             is_open: false,
-        }
-    }
-
-    /// Passes on the result, until it ends or is no longer wanted. `note` sees the first answer.
-    async fn deliver(
-        &mut self,
-        mut reply: oneshot::Sender<Begun>,
-        cancel: &CancellationToken,
-        note: impl FnOnce(&QueryAnswer),
-    ) {
-        let answer = tokio::select! {
-            biased;
-            () = reply.closed() => return,
-            answer = self.next() => answer.inspect(note),
-        };
-        let part = match self.rows_of(answer) {
-            Ok(part) => part,
-            Err(error) => return drop(reply.send(Err(error))),
-        };
-        let begin = |stream| {
-            let rows = QueryRows {
-                index: part.applied,
-                stream,
-                is_fetched: false,
-            };
-            drop(reply.send(Ok((rows, part.changed))));
-        };
-        if part.is_last {
-            return begin(RowStream::Ready(part.rows));
-        }
-        // One place is for rows, and one for an error.
-        let (sender, receiver) = mpsc::channel(2);
-        let mut end = StreamEnd(sender.clone().try_reserve_owned().ok());
-        begin(RowStream::Flowing(receiver));
-        let streamed = tokio::select! {
-            biased;
-            () = cancel.cancelled() => Err(cancelled().into()),
-            () = sender.closed() => Ok(()),
-            streamed = self.stream(part.rows, &sender) => streamed,
-        };
-        if let (Some(place), Err(error)) = (end.0.take(), streamed) {
-            place.send(Err(error));
         }
     }
 
@@ -383,19 +401,19 @@ impl PushedQuery {
             Err(fault) => ReadError::Failed(fault.to_string()),
         })
     }
-
-    /// Ends the query at the agent. If this call is lost, the agent misses [`QueryStep::Keep`].
-    async fn close(&self) {
-        if self.is_open {
-            let close = EndpointRequest::Query(self.id, QueryStep::Close);
-            Box::pin(self.calls.exchange(close)).await;
-        }
-    }
 }
 
 /// The place for the error of a stream. If the task is aborted, it sends one, since the receiver
 /// would otherwise take the end of the stream for the end of the rows.
 struct StreamEnd(Option<mpsc::OwnedPermit<Result<Vec<Row>>>>);
+
+impl StreamEnd {
+    fn finish(mut self, streamed: Result<()>) {
+        if let (Some(place), Err(error)) = (self.0.take(), streamed) {
+            place.send(Err(error));
+        }
+    }
+}
 
 impl Drop for StreamEnd {
     fn drop(&mut self) {
