@@ -75,11 +75,17 @@ async fn record(mut client: TcpStream, target: u16, requests: Requests) -> std::
     }
 }
 
-/// Checks what the writers send for a transaction: the number of round trips, and whether they
-/// have SQL. Periodic checks and the first use of a statement add more, so the best try counts.
-async fn expect_trips(client: &Client, requests: &Requests, expected: &[(usize, bool)]) {
+/// Checks what the writers send for a transaction: the number of round trips and of Sync messages,
+/// and whether they have SQL.
+/// Periodic checks and the first use of a statement add more, so the best try counts.
+async fn expect_trips(client: &Client, requests: &Requests, expected: &[(usize, usize, bool)]) {
     let has =
         |trips: &[Vec<u8>], text: &str| String::from_utf8_lossy(&trips.concat()).contains(text);
+    let syncs = |trips: &[Vec<u8>]| {
+        String::from_utf8_lossy(&trips.concat())
+            .matches("S\0\0\0\x04")
+            .count()
+    };
     let mut id = 0;
     for sql in [
         "INSERT INTO accounts VALUES (#, 'marked', 0)",
@@ -93,7 +99,7 @@ async fn expect_trips(client: &Client, requests: &Requests, expected: &[(usize, 
             run(client, &sql.replace('#', &id.to_string())).await;
             let all = requests.lock();
             let writers = all.values().filter(|it| has(it, "marked"));
-            let found = Vec::from_iter(writers.map(|it| (it.len(), has(it, "accounts"))));
+            let found = Vec::from_iter(writers.map(|it| (it.len(), syncs(it), has(it, "accounts"))));
             (found == expected).then_some(()).ok_or(format!("{found:?}"))
         })
         .await;
@@ -135,7 +141,7 @@ async fn trips_of_postgres() {
     let commit = "ALTER TABLE history ADD CHECK (current_setting('synchronous_commit')";
     main.run(&format!("{commit} <> 'off' AND id > 0)")).await;
     copy.run(&format!("{commit} = 'off')")).await;
-    expect_trips(&client, &requests, &[(2, false); 2]).await;
+    expect_trips(&client, &requests, &[(2, 2, false); 2]).await;
 
     // The mirror has prepared this row before the source refuses it.
     assert_eq!(
