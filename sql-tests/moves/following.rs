@@ -49,7 +49,34 @@ pub(crate) async fn restored_server(kind: Kind) -> Vec<String> {
     moved.join(FOLLOW).await;
     becomes(&client, ROWS, "1 3 4").await;
     assert!(has_logged("imported again"));
+    if kind == Kind::Mysql && std::env::var_os("MYSQL_BIN").is_none() {
+        // Another server has taken the address. Its log has the same offsets, but not the same rows.
+        moved.agent = None;
+        let other = "SET GLOBAL server_id = 2; SET sql_log_bin = 0; DELETE FROM t WHERE id = 3";
+        moved.bed.mysql().run("restored", other);
+        moved.join(FOLLOW).await;
+        becomes(&client, ROWS, "1 4").await;
+    }
     Vec::new()
+}
+
+/// While the node is down, the agent keeps the slot from filling the server's disk.
+pub(crate) async fn backlog() {
+    let mut moved = Move::new(Kind::Postgres, "behind", TABLE).await;
+    moved
+        .join(&[FOLLOW, &["--retained-max", "8MB"]].concat())
+        .await;
+    assert_eq!(moved.followed(ROWS).await, "1");
+    moved.bed.node.kill();
+    let server = moved.bed.database("behind").await;
+    run(
+        &server,
+        "INSERT INTO t VALUES (2); SELECT pg_logical_emit_message(true, '', repeat('x', 10000000))",
+    )
+    .await;
+    becomes(&server, "SELECT count(*) FROM pg_replication_slots", "0").await;
+    moved.bed.node.restart();
+    becomes(&moved.client().await, ROWS, "1 2").await;
 }
 
 pub(crate) async fn other_users() -> Vec<String> {
@@ -140,6 +167,19 @@ pub(crate) async fn gaps_of_postgres() -> Vec<String> {
     source.run("COMMIT PREPARED 'pending'").await;
     run(&client, "CALL pyql.cutover()").await;
     assert_eq!(answer(&client, ROWS).await, "1 2 3");
+    run(
+        &client,
+        "CREATE TABLE three PARTITION OF days FOR VALUES IN (3)",
+    )
+    .await;
+    for write in [
+        "INSERT INTO one VALUES (1)",
+        "INSERT INTO three VALUES (3)",
+        "INSERT INTO days VALUES (3)",
+        "TRUNCATE one",
+    ] {
+        refused(source.answer(write).await, "is a replica");
+    }
 
     source
         .run("CREATE TABLE two PARTITION OF days FOR VALUES IN (2); INSERT INTO two VALUES (2)")

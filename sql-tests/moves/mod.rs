@@ -16,6 +16,7 @@ mod ownership;
 mod postgres;
 mod proxy;
 mod proxy_faults;
+mod proxy_mysql;
 mod pushdown;
 mod pushdown_races;
 mod random;
@@ -23,6 +24,7 @@ mod refusals;
 mod rest_contract;
 mod round_trip;
 mod undisturbed;
+mod upgrade;
 mod writes;
 
 use std::process::Command;
@@ -292,6 +294,7 @@ tests! {
 
 tests! {
     #![ignore = "run by ./test all"]
+    agent_drops_a_slot_that_retains_too_much_nightly: self::following::backlog().await,
     many_moves_of_a_bank_on_postgresql_nightly: self::bank::bank(Kind::Postgres, 1, seed() + 1, 60).await,
     many_moves_of_a_bank_on_mysql_nightly: self::bank::bank(Kind::Mysql, 3, seed() + 1, 60).await,
 }

@@ -102,6 +102,15 @@ fn superuser(server: &Postgres) -> String {
     format!("postgres://test@127.0.0.1:{}/postgres", server.port)
 }
 
+pub(super) fn port(url: &str) -> u16 {
+    let url = reqwest::Url::parse(url).expect("it is a URL");
+    url.port().expect("it has a port")
+}
+
+pub(super) fn with_port(url: &str, other: u16) -> String {
+    url.replace(&format!(":{}/", port(url)), &format!(":{other}/"))
+}
+
 pub(super) fn insert(name: &str) -> String {
     format!("INSERT INTO items (name) VALUES ('{name}')")
 }

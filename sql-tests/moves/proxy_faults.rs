@@ -1,11 +1,16 @@
 //! `pyql proxy` while its databases fail, or are changed directly.
 
+use std::cell::Cell;
+use std::sync::atomic::Ordering::SeqCst;
+
 use tokio_postgres::Client;
 
-use super::proxy::{NAMES, Server, directly, insert, try_directly};
+use super::proxy::{NAMES, Server, directly, insert, port, try_directly, with_port};
 use super::{Kind, refused};
 use crate::harness::proxied::Proxied;
+use crate::harness::proxy::Proxy;
 use crate::harness::query::{answer, becomes, run};
+use crate::harness::sandbox::http;
 use crate::harness::tests;
 use crate::harness::wait::eventually;
 
@@ -65,6 +70,75 @@ async fn each_database_fails() {
     directly(&urls[0], &insert("y")).await;
 }
 
+/// What happens between the proxy and one database.
+#[derive(Clone, Copy, PartialEq)]
+enum Link {
+    Cut,
+    /// The open connections pass nothing on, and stay open.
+    Silent,
+    Slow,
+}
+
+/// How often a replica was taken out of sync.
+async fn failures(proxy: &Proxied) -> u64 {
+    let page = http().get(format!("http://127.0.0.1:{}/metrics", proxy.http));
+    let page = page.send().await.expect("it answers");
+    let text = page.text().await.expect("it is text");
+    let lines = text
+        .lines()
+        .filter(|it| it.starts_with("pyql_replica_failures_total"));
+    lines
+        .filter_map(|it| it.rsplit_once(' ')?.1.parse::<u64>().ok())
+        .sum()
+}
+
+/// Each write succeeds exactly once, and each read sees it.
+async fn each_network_fails(kind: Kind, faults: &[Link]) {
+    let server = Server::start(kind).await;
+    let urls = [server.shop().await, server.create("copy").await];
+    let links = [
+        Proxy::to(port(&urls[0])).await,
+        Proxy::to(port(&urls[1])).await,
+    ];
+    let [source, mirror] = [0, 1].map(|it| with_port(&urls[it], links[it].port));
+    let proxy = Proxied::start(&source, &[&mirror]).await;
+    let client = proxy.client().await;
+    let (mut rows, is_over) = (1, Cell::new(false));
+    let working = async {
+        while !is_over.get() {
+            write_and_read(&client, &mut rows).await;
+        }
+    };
+    let failing = async {
+        for fault in faults {
+            for link in &links {
+                let before = failures(&proxy).await;
+                link.is_cut.store(*fault == Link::Cut, SeqCst);
+                link.silences
+                    .fetch_add(u64::from(*fault == Link::Silent), SeqCst);
+                link.delay
+                    .store(1500 * u64::from(*fault == Link::Slow), SeqCst);
+                eventually("the fault is noticed", async || {
+                    failures(&proxy).await > before
+                })
+                .await;
+                link.is_cut.store(false, SeqCst);
+                link.delay.store(0, SeqCst);
+                proxy.await_sync().await;
+            }
+        }
+        is_over.set(true);
+    };
+    tokio::join!(working, failing);
+    proxy.await_sync().await;
+    for url in &urls {
+        assert_eq!(
+            directly(url, "SELECT count(*) FROM items").await,
+            rows.to_string()
+        );
+    }
+}
+
 async fn forced_release_stops_a_running_proxy() {
     let server = Server::start(Kind::Postgres).await;
     let source = server.shop().await;
@@ -85,6 +159,31 @@ async fn advises(client: &Client, text: &str) {
         error.contains(text).then_some(()).ok_or(error)
     })
     .await;
+}
+
+/// Replaying the log onto other rows can lose acknowledged writes, so the owner has to ask for it.
+async fn restored_and_changed() {
+    let mut server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let link = Proxy::to(port(&source)).await;
+    let proxy = Proxied::start(&with_port(&source, link.port), &[]).await;
+    let client = proxy.client().await;
+    server.postgres().save();
+    becomes(&client, NAMES, "a").await;
+    for row in ["2, 'lost'", "3, 'replayed'"] {
+        run(&client, &format!("INSERT INTO items VALUES ({row})")).await;
+    }
+    link.is_cut.store(true, SeqCst);
+    server.postgres().restore();
+    let write = "UPDATE pyql.guard SET refuses = false; INSERT INTO items VALUES (2, 'direct'); UPDATE pyql.guard SET refuses = true";
+    directly(&source, write).await;
+    link.is_cut.store(false, SeqCst);
+    advises(&client, "lacks acknowledged writes").await;
+    assert_eq!(answer(&client, NAMES).await, "57P03");
+    assert_eq!(directly(&source, NAMES).await, "a direct");
+    run(&client, "CALL pyql.reimport()").await;
+    run(&client, "INSERT INTO items VALUES (4, 'new')").await;
+    assert_eq!(answer(&client, NAMES).await, "a direct replayed new");
 }
 
 async fn direct_changes(kind: Kind) {
@@ -221,10 +320,18 @@ async fn emergency_write_with_a_mirror() {
 tests! {
     #![ignore = "run by ./test"]
     proxy_survives_the_loss_and_the_restore_of_each_database: each_database_fails().await,
+    proxy_survives_a_cut_network_to_each_database: each_network_fails(Kind::Postgres, &[Link::Cut]).await,
+    restored_and_changed_source_waits_for_its_owner: restored_and_changed().await,
     forced_release_keeps_a_running_proxy_from_writing: forced_release_stops_a_running_proxy().await,
     only_replica_can_be_changed_directly_in_postgresql: direct_changes(Kind::Postgres).await,
     only_replica_can_be_changed_directly_in_mysql: direct_changes(Kind::Mysql).await,
     only_replica_can_be_changed_directly_in_sqlite: direct_changes(Kind::File).await,
     mirror_that_missed_a_direct_change_is_copied: absent_mirror_is_copied().await,
     emergency_write_can_be_kept_beside_a_mirror: emergency_write_with_a_mirror().await,
+}
+
+tests! {
+    #![ignore = "run by ./test all"]
+    proxy_survives_bad_networks_to_postgresql_nightly: each_network_fails(Kind::Postgres, &[Link::Silent, Link::Slow]).await,
+    proxy_survives_bad_networks_to_mysql_nightly: each_network_fails(Kind::Mysql, &[Link::Cut, Link::Silent, Link::Slow]).await,
 }

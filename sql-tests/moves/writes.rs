@@ -31,10 +31,10 @@ const BUILDING: &str =
     "SELECT count(*) FROM pg_index WHERE indexrelid::regclass::text ~ '_pyql_build' AND indisready";
 
 /// The requests of each connection, one for each round trip.
-type Requests = Arc<Mutex<HashMap<u16, Vec<Vec<u8>>>>>;
+pub(super) type Requests = Arc<Mutex<HashMap<u16, Vec<Vec<u8>>>>>;
 
 /// Passes connections on to a port. Returns its own port.
-async fn recording(target: u16) -> (u16, Requests) {
+pub(super) async fn recording(target: u16) -> (u16, Requests) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let port = listener.local_addr().expect("it is bound").port();
     let requests = Requests::default();
@@ -106,6 +106,26 @@ async fn expect_trips(client: &Client, requests: &Requests, expected: &[(usize, 
     }
 }
 
+/// Checks that a query takes one round trip on each replica. The best try counts, as for writes.
+pub(super) async fn expect_one_trip(client: &Client, requests: &Requests) {
+    let is_marked =
+        |trips: &&Vec<Vec<u8>>| String::from_utf8_lossy(&trips.concat()).contains("987654");
+    for id in answer(client, "SELECT id FROM pyql.replicas")
+        .await
+        .split(' ')
+    {
+        run(client, &format!("SET pyql.replica = {id}")).await;
+        let sql = "SELECT count(balance) FROM accounts WHERE id >= 0 AND note = '987654''\\'";
+        eventually("one round trip", async || {
+            requests.lock().clear();
+            assert_eq!(answer(client, sql).await, "0");
+            let found = Vec::from_iter(requests.lock().values().filter(is_marked).map(Vec::len));
+            (found == [1]).then_some(()).ok_or(format!("{found:?}"))
+        })
+        .await;
+    }
+}
+
 /// Creates the databases `main` and `copy`, and connects to them.
 async fn databases(server: &Postgres, script: &str) -> [Direct; 2] {
     let open = async |name: &str| {
@@ -142,6 +162,7 @@ async fn trips_of_postgres() {
     main.run(&format!("{commit} <> 'off' AND id > 0)")).await;
     copy.run(&format!("{commit} = 'off')")).await;
     expect_trips(&client, &requests, &[(2, 2, false); 2]).await;
+    expect_one_trip(&proxy.client().await, &requests).await;
 
     // The mirror has prepared this row before the source refuses it.
     assert_eq!(

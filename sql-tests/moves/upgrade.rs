@@ -1,0 +1,228 @@
+//! A node, a source and a mirror are upgraded one by one from the release in `PYQL_PREVIOUS`.
+
+use std::process::Command;
+
+use tokio_postgres::Client;
+
+use super::direct::Direct;
+use super::{Kind, Move, PHASE, failure, refused};
+use crate::harness::agent::Agent;
+use crate::harness::group::{PASSWORD, join_token};
+use crate::harness::query::{answer, becomes, run};
+use crate::harness::sandbox::{Sandbox, ServerLog, has_logged};
+use crate::harness::tests;
+
+const TABLES: &str =
+    "CREATE TABLE items (id int PRIMARY KEY, name varchar(20) UNIQUE, price decimal(6, 2));
+    CREATE TABLE notes (item int); CREATE VIEW cheap AS SELECT id FROM items WHERE price < 9";
+
+const TOTALS: &str = "SELECT count(*), max(id) FROM cheap JOIN notes ON item = id";
+const NATIVE: &str = "CALL pyql.set_native_mode(true)";
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Process {
+    Node,
+    Source,
+    Mirror,
+}
+
+struct Upgrade {
+    moved: Move,
+    previous: String,
+    /// The flags with which the source joins.
+    flags: &'static [&'static str],
+    mirror_url: String,
+    mirror: Option<Agent>,
+    rows: usize,
+}
+
+impl Upgrade {
+    async fn start(kind: Kind, flags: &'static [&'static str]) -> Upgrade {
+        let previous = std::env::var("PYQL_PREVIOUS");
+        let previous = previous.unwrap_or_else(|_| pyql_fixtures::skip("PYQL_PREVIOUS is not set"));
+        let mut moved = Move::new(kind, "copy", "SELECT 1").await;
+        let mirror_url = moved.url();
+        moved.create("shop", TABLES).await;
+        let founds =
+            ["--peer=127.0.0.1:0", "--init", "--admin-password", PASSWORD].map(str::to_owned);
+        let data = moved.bed.directory.path().join("previous");
+        moved.bed.node = Sandbox::node_after(&format!("exec '{previous}' \"$@\""), &data, &founds);
+        moved.bed.token = join_token(&moved.bed.node).await;
+        let mut upgrade = Upgrade {
+            moved,
+            previous: previous.clone(),
+            flags,
+            mirror_url,
+            mirror: None,
+            rows: 0,
+        };
+        for process in [Process::Source, Process::Mirror] {
+            upgrade
+                .start_agent(process, &previous)
+                .await
+                .expect("it joins");
+        }
+        upgrade
+    }
+
+    async fn start_agent(&mut self, process: Process, program: &str) -> Result<(), String> {
+        let (url, flags, slot) = match process {
+            Process::Source => (self.moved.url(), self.flags, &mut self.moved.agent),
+            _ => (self.mirror_url.clone(), &self.flags[..0], &mut self.mirror),
+        };
+        *slot = None;
+        let (bed, log) = (&self.moved.bed, ServerLog::create());
+        let child = Command::new(program)
+            .args(["rest", "--http=127.0.0.1:0", "--cluster=shop", "--db", &url])
+            .args([
+                "--cluster-svc",
+                &bed.node.url(),
+                "--join-token",
+                &bed.token,
+                "--data",
+            ])
+            .arg(bed.directory.path().join(format!("{process:?}")))
+            .args(flags)
+            .stdout(log.writer())
+            .stderr(log.writer())
+            .spawn()
+            .expect("pyql starts");
+        slot.insert(Agent { child, log }).says("It joined").await
+    }
+
+    async fn upgrade(&mut self, process: Process) {
+        if process == Process::Node {
+            assert!(self.moved.bed.node.terminate(), "it stops cleanly");
+            self.moved.bed.node.restart_after(":");
+        } else {
+            self.start_agent(process, crate::program())
+                .await
+                .expect("it joins again");
+        }
+    }
+
+    async fn in_sync(&self) -> Client {
+        let client = self.moved.client().await;
+        let behind = "SELECT state, reason FROM pyql.replicas WHERE state <> 'in_sync'";
+        becomes(&client, behind, "").await;
+        client
+    }
+
+    /// Changes the schema and rows, and reads from each replica.
+    async fn work(&mut self) {
+        self.rows += 1;
+        let (n, client) = (self.rows, self.in_sync().await);
+        let is_following = answer(&client, PHASE).await != "serving";
+        for sql in [
+            format!("ALTER TABLE items ADD c{n} int"),
+            format!("CREATE INDEX by_c{n} ON items (c{n})"),
+            format!(
+                "INSERT INTO items (id, name, price) VALUES ({n}, 'n{n}', 1); INSERT INTO notes VALUES ({n})"
+            ),
+            "UPDATE items SET price = price + 0.5".to_owned(),
+        ] {
+            if is_following {
+                self.moved.direct().await.run(&sql).await;
+            } else {
+                run(&client, &sql).await;
+            }
+        }
+        if is_following {
+            becomes(&client, "CALL pyql.catch_up()", "").await;
+        }
+        let client = self.in_sync().await;
+        run(&client, "CALL pyql.verify()").await;
+        for id in answer(&client, "SELECT id FROM pyql.replicas")
+            .await
+            .split(' ')
+        {
+            let sql = format!(
+                "SET pyql.replica = {id}; {TOTALS}; SELECT price FROM items WHERE id = {n}"
+            );
+            assert_eq!(
+                answer(&client, &sql).await,
+                format!("{n} {n} 1.50"),
+                "{sql}"
+            );
+        }
+        let mut mirror = Direct::open(&self.mirror_url).await.expect("it serves");
+        assert_eq!(
+            mirror.run("SELECT count(*) FROM items").await,
+            n.to_string()
+        );
+        refused(mirror.answer("DELETE FROM notes").await, "replica");
+    }
+
+    async fn give_back(&self) {
+        for sign in ["imported again", "quarantine", "differ from the others"] {
+            assert!(!has_logged(sign), "{sign}");
+        }
+        self.moved.remove().await;
+        self.moved.direct().await.run("DELETE FROM notes").await;
+        assert!(!self.moved.dump().await.contains("pyql"));
+    }
+}
+
+async fn serving(kind: Kind, order: [Process; 3]) {
+    let mut upgrade = Upgrade::start(kind, &["--action=init", "--no-embedded"]).await;
+    for process in order {
+        let client = upgrade.in_sync().await;
+        let pushed = "SELECT sum(whole_reads) FROM pyql.replicas";
+        let before = answer(&client, pushed).await;
+        upgrade.work().await;
+        assert!(
+            failure(&client, NATIVE).await.is_err(),
+            "{process:?} is too old"
+        );
+        // An agent runs the queries of an older node, and refuses those of a newer node.
+        let are_refused = order == NODE_FIRST && process == Process::Source;
+        assert_eq!(
+            answer(&client, pushed).await == before,
+            are_refused,
+            "before {process:?}"
+        );
+        upgrade.upgrade(process).await;
+    }
+    if kind == Kind::Postgres {
+        becomes(&upgrade.in_sync().await, NATIVE, "").await;
+        let previous = upgrade.previous.clone();
+        let downgraded = upgrade.start_agent(Process::Mirror, &previous).await;
+        let mode = answer(
+            &upgrade.moved.client().await,
+            "SELECT enabled FROM pyql.native_mode",
+        )
+        .await;
+        assert!(
+            downgraded.is_err() || mode == "f",
+            "an old agent serves in native mode"
+        );
+        upgrade.upgrade(Process::Mirror).await;
+    }
+    upgrade.work().await;
+    upgrade.give_back().await;
+}
+
+async fn following(kind: Kind) {
+    let mut upgrade = Upgrade::start(kind, super::FOLLOW).await;
+    for process in NODE_FIRST {
+        upgrade.work().await;
+        upgrade.upgrade(process).await;
+    }
+    upgrade.work().await;
+    run(&upgrade.in_sync().await, "CALL pyql.cutover()").await;
+    upgrade.work().await;
+    upgrade.give_back().await;
+}
+
+const NODE_FIRST: [Process; 3] = [Process::Node, Process::Source, Process::Mirror];
+const NODE_LAST: [Process; 3] = [Process::Mirror, Process::Source, Process::Node];
+
+tests! {
+    #![ignore = "run by ./test all"]
+    postgresql_serves_through_an_upgrade_nightly: serving(Kind::Postgres, NODE_FIRST).await,
+    mysql_serves_through_an_upgrade_nightly: serving(Kind::Mysql, NODE_FIRST).await,
+    sqlite_serves_through_an_upgrade_nightly: serving(Kind::File, NODE_FIRST).await,
+    upgraded_agents_serve_an_older_node_nightly: serving(Kind::Postgres, NODE_LAST).await,
+    postgresql_is_followed_through_an_upgrade_nightly: following(Kind::Postgres).await,
+    mysql_is_followed_through_an_upgrade_nightly: following(Kind::Mysql).await,
+}
