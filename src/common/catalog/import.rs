@@ -10,10 +10,10 @@ use super::change::SchemaChange;
 use super::schema::{ImportState, Schema};
 
 impl Schema {
-    /// Whether the replica at this endpoint is the source.
+    /// Whether the replica at this endpoint is a source.
     pub fn is_source(&self, endpoint: uuid::Uuid) -> bool {
-        let source = self.source.as_deref();
-        source.is_some_and(|it| it.database == endpoint && it.phase != Phase::HandedOver)
+        let source = self.source_in(endpoint);
+        source.is_some_and(|it| it.phase != Phase::HandedOver)
     }
 
     /// Whether clients may not write, because another database accepts the writes.
@@ -56,6 +56,7 @@ impl Schema {
     /// Whether an import has created a relation for its own use.
     pub fn is_internal(&self, oid: u32) -> bool {
         self.is_progress_table(oid) ||
+        self.sources().any(|it| it.share.is_arriving(oid)) ||
         self.imports.values().any(|import| {
             matches!(import, ImportState::Hidden { relations, .. } if relations.contains(&ObjectId(oid)))
         })
@@ -71,9 +72,16 @@ impl Schema {
                 ..Schema::empty()
             };
         }
-        let mut visible = self.clone();
-        visible.tables.retain(|id| !self.is_importing(id.0));
-        visible.sequences.retain(|id| !self.is_importing(id.0));
+        let mut visible = self.with_relations(&|oid| !self.is_internal(oid));
+        if let Some(source) = self.arriving_source() {
+            let stays = |oid: u32| !source.share.is_arriving(oid);
+            visible.types.retain(|id, _| stays(id.0));
+            visible.routines.retain(|id, _| stays(id.0));
+            visible.objects.retain(|id, _| stays(id.0));
+            visible.extensions.retain(|_, it| stays(it.id.0));
+            visible.created_namespaces.retain(|it| stays(it.oid()));
+            visible.remove_orphans(None);
+        }
         visible.imports.clear();
         visible.source = None;
         visible

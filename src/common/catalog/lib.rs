@@ -8,6 +8,7 @@
 
 pub mod account;
 pub mod actor;
+pub mod adoption;
 mod apply;
 pub mod archive;
 pub mod authors;

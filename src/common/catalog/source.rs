@@ -9,6 +9,8 @@ use pyql_types::digest::Digest;
 use pyql_types::id::{TableId, UserId};
 use serde::{Deserialize, Serialize};
 
+use super::adoption::Share;
+
 /// The state of a data cluster that has a source.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, Msgpack)]
 pub struct Source {
@@ -36,6 +38,9 @@ pub struct Source {
     /// What was carried besides the definitions. It stays empty before format 0.5.
     #[serde(default, skip_serializing_if = "Carried::is_empty")]
     pub carried: Carried,
+    /// The source's part of the objects. It is the whole before format 0.5.
+    #[serde(default, skip_serializing_if = "Share::is_whole")]
+    pub share: Share,
 }
 
 /// The hash that each item had in the source when it was last carried. An import skips the items that

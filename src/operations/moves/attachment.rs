@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::ReplicaState;
+use pyql_catalog::adoption::Share;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{Carried, Phase, Source};
@@ -82,6 +83,7 @@ impl Migration {
                 admin: admin.filter(|_| carry::can_remember(&self.site)),
                 ..Carried::default()
             },
+            share: Share::default(),
         };
         self.reset();
         self.set_source(Some(source)).await?;
@@ -262,6 +264,7 @@ impl Migration {
             progress_table: None,
             verification: None,
             carried: Carried::default(),
+            share: Share::default(),
         };
         self.set_source(Some(source)).await?;
         Ok([lost, self.end_release().await?].concat())

@@ -103,18 +103,18 @@ fn source_rows(view: &CatalogView) -> SparseRows {
 }
 
 fn note_rows(view: &CatalogView) -> SparseRows {
-    let own = view.schema.source.as_ref().filter(|_| is_owner(view));
     let replicas = view.live.replicas().into_iter();
-    let sources = replicas.filter(|it| own.is_some_and(|own| own.database == it.endpoint));
+    let sources =
+        replicas.filter(|it| is_owner(view) && view.schema.source_in(it.endpoint).is_some());
     let notes = sources.filter_map(|it| it.source).flat_map(|it| it.notes);
     let rows = notes.map(|(kind, note)| vec![Value::text(kind), Value::text(note)]);
     SparseRows::new(&[], rows.collect())
 }
 
 fn verification_rows(view: &CatalogView) -> SparseRows {
-    let source = view.schema.source.as_ref().filter(|_| is_owner(view));
+    let sources = view.schema.sources().filter(|_| is_owner(view));
     let mut rows: Vec<Row> = Vec::new();
-    if let Some(verification) = source.and_then(|it| it.verification.as_ref()) {
+    for verification in sources.filter_map(|it| it.verification.as_ref()) {
         rows.extend(verification.tables.iter().map(|it| {
             vec![
                 Value::text(&*it.name),

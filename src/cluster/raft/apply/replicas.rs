@@ -42,7 +42,8 @@ impl CommandMachine {
                 is_imported,
             } => {
                 let mut new = empty_replica(*id, *endpoint, location, index);
-                new.state = if self.cluster(*cluster)?.schema.is_source(*endpoint) {
+                let schema = &self.cluster(*cluster)?.schema;
+                new.state = if schema.is_source(*endpoint) && !schema.is_shared() {
                     ReplicaState::Followed
                 } else {
                     ReplicaState::New

@@ -190,8 +190,8 @@ impl InSyncSet<'_> {
     pub(super) fn public_reason(self, replica: ReplicaId, reason: String) -> String {
         let source = self
             .replicas
-            .source()
-            .filter(|it| it.id == replica && reason != PUBLIC_REASON);
+            .handle(replica)
+            .filter(|_| self.replicas.is_source(replica) && reason != PUBLIC_REASON);
         let Some(source) = source else { return reason };
         source.update(|status| status.private_reason = Some(reason));
         PUBLIC_REASON.to_owned()

@@ -451,19 +451,25 @@ impl Replicas {
         self.confirm_lead().await
     }
 
-    /// The replica in the source.
+    /// The replica in the first source.
     pub fn source(&self) -> Option<Arc<ReplicaHandle>> {
-        let definition = self.definition()?;
+        self.source_in(self.definition()?.schema.source.as_ref()?.database)
+    }
+
+    /// The replica in the database with this uuid, if that is a source.
+    pub fn source_in(&self, database: uuid::Uuid) -> Option<Arc<ReplicaHandle>> {
+        let definition = self
+            .definition()
+            .filter(|it| it.schema.is_source(database))?;
         let mut replicas = definition.replicas.values();
-        self.handle(
-            replicas
-                .find(|it| definition.schema.is_source(it.endpoint))?
-                .id,
-        )
+        self.handle(replicas.find(|it| it.endpoint == database)?.id)
     }
 
     fn is_source(&self, replica: ReplicaId) -> bool {
-        self.source().is_some_and(|it| it.id == replica)
+        self.definition().is_some_and(|cluster| {
+            let found = cluster.replicas.get(&replica);
+            found.is_some_and(|it| cluster.schema.is_source(it.endpoint))
+        })
     }
 
     /// Whether a replica must not be copied over.
