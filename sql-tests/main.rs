@@ -15,6 +15,7 @@ mod deployment;
 mod engines;
 mod harness;
 mod moves;
+mod original;
 mod protocol;
 mod rest;
 mod security;

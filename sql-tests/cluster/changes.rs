@@ -139,9 +139,7 @@ async fn node_that_was_away_deletes_dropped_replicas() {
     shows(&group.nodes[first], in_sync, "3").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "run by ./test"]
-async fn nodes_are_removed_under_load() {
+pub(crate) async fn removal_under_load() {
     let mut group = Group::start(3).await;
     shows(&group.nodes[0], VOTERS, "1 2 3").await;
     let first = leader(&group).await;
@@ -329,9 +327,7 @@ async fn moved_nodes_are_found_without_a_leader_nightly() {
     shows(&group.nodes[2], logged, &urls.join(" ")).await;
 }
 
-#[tokio::test]
-#[ignore = "run by ./test"]
-async fn nodes_accept_original_environment_variables() {
+pub(crate) async fn original_variables() {
     let group = Group::start(1).await;
     let token = crate::harness::group::join_token(&group.nodes[0]).await;
     let url = group.nodes[0].url();

@@ -3,7 +3,7 @@
 pub(crate) mod activity;
 mod administration;
 pub(crate) mod answers;
-mod changes;
+pub(crate) mod changes;
 mod crashes;
 mod damaged_logs;
 pub(crate) mod doctor;
@@ -28,7 +28,7 @@ mod statistics;
 pub(crate) mod storage;
 mod tolerance;
 pub(crate) mod transactions;
-mod upgrades;
+pub(crate) mod upgrades;
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -511,8 +511,7 @@ async fn follower_serves_clients() {
     report(&a_leader_without_a_replica(&group).await);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_node_failover_loses_no_write() {
+pub(crate) async fn three_node_failover() {
     let mut group = Group::start(3).await;
     report(&killed_leaders(&mut group, 3).await);
     report(&stopped_leader(&group).await);

@@ -84,9 +84,7 @@ fn assert_refused(group: &Group, name: &str, command: &str, expected: &str) {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "run by ./test"]
-async fn feature_waits_for_the_last_node_of_a_rolling_upgrade() {
+pub(crate) async fn rolling_upgrade() {
     let mut group = Group::start(3).await;
     under_load(group.nodes[2].client().await, async {
         restart_as(&mut group, 0, NEXT_RELEASE).await;

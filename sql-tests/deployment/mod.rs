@@ -2,7 +2,7 @@
 
 mod configuration;
 mod docs;
-mod kubernetes;
+pub(crate) mod kubernetes;
 mod logs;
 mod operate;
 mod reference;

@@ -89,7 +89,7 @@ impl Testbed {
 }
 
 /// Reads one value as other programs do.
-pub(super) fn value(path: &Path, sql: &str) -> String {
+pub(crate) fn value(path: &Path, sql: &str) -> String {
     let read = || -> rusqlite::Result<String> {
         let file = Connection::open(path)?;
         let text = file.query_row(sql, [], |row| row.get::<_, rusqlite::types::Value>(0))?;

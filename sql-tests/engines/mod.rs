@@ -12,9 +12,8 @@ pub(crate) mod external_only;
 mod faults;
 pub(crate) mod files;
 mod joining;
-mod journey;
 mod large;
-mod mixed;
+pub(crate) mod mixed;
 pub(crate) mod mysql;
 mod native;
 mod network;
@@ -44,7 +43,6 @@ tests! {
     tpch_pushdown_to_postgresql: tpch::postgres_runs_whole_queries().await,
     types_are_imported: user_types::types_are_imported().await,
     faults_that_broke_the_original_are_survived: contract::faults_of_the_original().await,
-    original_readme_works: journey::the_original_journey().await,
     external_replicas_join_over_sql: procedures::databases_join_over_sql().await,
     external_replica_can_be_the_only_replica: external_only::databases_alone().await,
     top_n_rows_are_fetched_from_postgres:
@@ -60,7 +58,6 @@ tests! {
     long_reads_spread_over_external_replicas: read_balancing::long_reads_spread().await,
     followers_read_external_replicas: read_balancing::followers_read_joined_databases().await,
     interference_in_an_external_replica_is_repaired: faults::interference_is_repaired().await,
-    replicas_on_mixed_engines_agree: mixed::replicas_agree().await,
     concurrent_clients_work_on_mixed_engines: mixed::clients_of_mixed(seed()).await,
     slt_scripts_pass_on_mysql: external_only::scripts_alone(MYSQL).await,
     pushdown_to_postgresql: pushdown::queries_are_sent(POSTGRES).await,

@@ -656,11 +656,9 @@ pub(crate) fn rows() -> Vec<(&'static str, Vec<Value>)> {
     ]
 }
 
-use crate::harness::sandbox::Sandbox;
 use crate::harness::tests;
 
 tests! {
-    rest_contract_holds: run(&Sandbox::start().url(), ("admin", "abcd1234")).await,
     agent_serves_sqlite: agent::over_sqlite().await,
 }
 

@@ -4,7 +4,7 @@ mod compaction;
 mod crash;
 mod damage;
 pub(crate) mod full_disk;
-mod heal;
+pub(crate) mod heal;
 mod verify;
 
 use crate::harness::{directory, seed, tests};
@@ -13,7 +13,6 @@ tests! {
     #![ignore = "run by ./test"]
     sigkill_loses_no_write: crash::kills_lose_nothing(directory().path(), seed()).await,
     sigterm_loses_no_write: crash::a_signal_loses_nothing(directory().path(), seed()).await,
-    damage_is_repaired: heal::damage_is_repaired(directory().path()).await,
     silent_damage_is_repaired: verify::silent_damage_is_repaired(directory().path()).await,
     full_disk_stops_only_writes: full_disk::a_full_disk_stops_only_writes(directory().path()).await,
     last_replica_is_not_removed:

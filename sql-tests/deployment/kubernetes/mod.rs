@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-fn run(script: &str) {
+pub(crate) fn run(script: &str) {
     let script = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("sql-tests/deployment/kubernetes")
         .join(script);
@@ -14,12 +14,6 @@ fn run(script: &str) {
         .arg(crate::program())
         .status();
     assert!(ran.expect("it starts").success());
-}
-
-#[test]
-#[ignore = "run by ./test"]
-fn manifests_match_the_schemas() {
-    run("manifests.py");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use pyql_fixtures::require;
 use pyql_node::sandbox::{ROWS, TABLES};
 use serde_json::{Value, json};
 
-use super::files::value;
+use crate::engines::files::value;
 use crate::harness::agent::Agent;
 use crate::harness::group::PASSWORD;
 use crate::harness::query::{answer, becomes};
