@@ -1,5 +1,5 @@
-# The sandbox of containers: three nodes, a MariaDB that provides the sample tables and stays
-# a replica of them, and a PostgreSQL database and a SQLite file as further replicas. See
+# A demo: three nodes, and one data cluster with tables from three databases. MariaDB brings
+# `employees`, a SQLite file `stocks` and PostgreSQL `orders`, and each mirrors the other tables. See
 # docs/guides/install.md#a-demo-with-docker-compose.
 
 x-pyql: &pyql
@@ -97,8 +97,7 @@ services:
     volumes:
       - company-db:/var/lib/mysql
       - passwords:/run/pyql:ro
-      - ./src/programs/node/sandbox/tables-mysql.sql:/docker-entrypoint-initdb.d/1-tables.sql:ro
-      - ./src/programs/node/sandbox/rows.sql:/docker-entrypoint-initdb.d/2-rows.sql:ro
+      - ./packaging/demo/mariadb.sql:/docker-entrypoint-initdb.d/tables.sql:ro
     depends_on:
       passwords: {condition: service_completed_successfully}
 
@@ -126,14 +125,17 @@ services:
     environment:
       POSTGRES_DB: company
       POSTGRES_PASSWORD_FILE: /run/pyql/company-postgres-db
-    volumes: ["company-postgres-db:/var/lib/postgresql/data", "passwords:/run/pyql:ro"]
+    volumes:
+      - company-postgres-db:/var/lib/postgresql/data
+      - passwords:/run/pyql:ro
+      - ./packaging/demo/postgres.sql:/docker-entrypoint-initdb.d/tables.sql:ro
     depends_on:
       passwords: {condition: service_completed_successfully}
 
-  # Serves the PostgreSQL database to the nodes. It receives all tables.
+  # Serves the PostgreSQL database to the nodes. It brings `orders`.
   company-postgres:
     <<: *pyql
-    command: ["agent", "--cluster-svc", "node1:8080", "--cluster", "company"]
+    command: ["agent", "--cluster-svc", "node1:8080", "--cluster", "company", "--action", "init"]
     environment:
       PYQL_ADVERTISE: company-postgres:8080
       PYQL_USER: demo
@@ -148,16 +150,31 @@ services:
       company-postgres-db: {condition: service_started}
       company: {condition: service_healthy}
 
-  # Serves a SQLite file to the nodes. It receives all tables.
+  # Creates the SQLite file at the first start, and gives it to the user of the image pyql.
+  company-file-db:
+    image: python:3.11-slim-bookworm
+    volumes: ["company-file:/data", "./packaging/demo/sqlite.sql:/tables.sql:ro"]
+    entrypoint: ["python3", "-c"]
+    command:
+      - |
+        import os, sqlite3
+        if not os.path.exists("/data/company.db"):
+            sqlite3.connect("/data/company.db").executescript(open("/tables.sql").read())
+            for path in "/data", "/data/company.db":
+                os.chown(path, 900, 900)
+            os.chmod("/data", 0o700)
+
+  # Serves the SQLite file to the nodes. It brings `stocks`.
   company-file:
     <<: *pyql
-    command: ["agent", "--db", "sqlite:/var/lib/pyql/company.db", "--cluster-svc", "node1:8080", "--cluster", "company"]
+    command: ["agent", "--db", "sqlite:/var/lib/pyql/company.db", "--cluster-svc", "node1:8080", "--cluster", "company", "--action", "init"]
     environment:
       PYQL_ADVERTISE: company-file:8080
       PYQL_USER: demo
       PYQL_PASSWORD_FILE: /run/pyql/demo
     volumes: ["company-file:/var/lib/pyql", "passwords:/run/pyql:ro"]
     depends_on:
+      company-file-db: {condition: service_completed_successfully}
       company: {condition: service_healthy}
 
 volumes:
