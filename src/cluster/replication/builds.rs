@@ -13,6 +13,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::EngineKind;
 use pyql_engine::index_build::{BUILD_UNWANTED, BuildId, BuildRequest, BuildState, PlannedChange};
 use pyql_transaction::error::cancelled;
+use pyql_types::id::ReplicaId;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::cluster::DataCluster;
@@ -77,7 +78,7 @@ impl Build {
         }
         // A mirror's build is no reason to do without the source or the embedded replicas.
         if building.iter().all(|it| is_external(&it.0)) {
-            let source = cluster.replicas.source().map(|it| it.id);
+            let source = calls.adopter();
             declined.retain(|it| is_external(&it.0) && Some(it.0.id) != source);
         }
         let end = cluster.tasks.token().child_token();
@@ -110,13 +111,36 @@ impl Build {
 }
 
 impl BuildCalls {
+    /// The source that holds the table in place.
+    fn adopter(&self) -> Option<ReplicaId> {
+        let definition = self.cluster.replicas.definition()?;
+        let endpoint = definition.schema.adopter(self.planned.table.id.0)?;
+        let replica = definition
+            .replicas
+            .values()
+            .find(|it| it.endpoint == endpoint)?;
+        definition.schema.is_source(endpoint).then_some(replica.id)
+    }
+
+    /// Whether a replica takes part. A source builds ahead only on its adopted tables.
+    fn asks(&self, handle: &ReplicaHandle) -> bool {
+        let is_source = self
+            .cluster
+            .replicas
+            .definition()
+            .is_some_and(|definition| {
+                let replica = definition.replicas.get(&handle.id);
+                replica.is_some_and(|it| definition.schema.is_source(it.endpoint))
+            });
+        !is_external(handle)
+            || self.asks_servers && (!is_source || self.adopter() == Some(handle.id))
+    }
+
     /// The replicas in sync with their states; `None` for those whose call has failed.
     async fn poll(&self) -> Vec<(Arc<ReplicaHandle>, Option<BuildState>)> {
         let handles = self.cluster.replicas.handles_in_sync();
         let request = BuildRequest::Continue(self.id, self.planned.clone());
-        let (asked, others): (Vec<_>, Vec<_>) = handles
-            .into_iter()
-            .partition(|it| self.asks_servers || !is_external(it));
+        let (asked, others): (Vec<_>, Vec<_>) = handles.into_iter().partition(|it| self.asks(it));
         let calls = asked.iter();
         let states = join_all(calls.map(|it| it.endpoint.build_ahead(request.clone()))).await;
         let mut all = Vec::from_iter(asked.into_iter().zip(states.into_iter().map(Result::ok)));
@@ -136,7 +160,7 @@ impl BuildCalls {
             let polled = self.poll().await;
             let states = Vec::from_iter(polled.iter().map(|it| it.1));
             // Without this index, the change would stop all writes while it is applied.
-            let source = cluster.replicas.source().map(|it| it.id);
+            let source = self.adopter();
             if polled
                 .iter()
                 .filter(|it| source.is_none_or(|id| id == it.0.id))

@@ -5,7 +5,7 @@
 //! to the entry. It also makes the checks that depend on the order: of the
 //! schema version and of the rows that a serializable transaction has read.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -28,6 +28,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::group_commit::GroupCommitDelay;
+use crate::replica::deciding_source::{has_several_sources, source_of};
 use crate::replica::{Decided, Replicas};
 
 /// The maximum number of transactions in the queue. If it is full, submitting
@@ -206,6 +207,7 @@ impl SequencerTask {
         let mut delay = GroupCommitDelay::default();
         let runtime = self.replicas.runtime.clone();
         let ordering = self.ordering.clone();
+        self.replicas.deciding_source.recall(&self.replicas).await;
         loop {
             let has_waiting = !waiting.is_empty();
             tokio::select! {
@@ -221,7 +223,13 @@ impl SequencerTask {
             let turn = ordering.lock().await;
             let count = waiting.len();
             let began = runtime.now();
-            self.order(std::mem::take(&mut waiting)).await;
+            for (source, submissions) in self.by_source(std::mem::take(&mut waiting)) {
+                if let Some(endpoint) = source {
+                    self.wait_until_applied(self.last_write()).await;
+                    self.replicas.deciding_source.pass_to(endpoint);
+                }
+                self.order(submissions).await;
+            }
             self.storage.note_logged(|| self.last_write());
             delay.logged(count, queue.len(), began..runtime.now());
             drop(turn);
@@ -237,6 +245,23 @@ impl SequencerTask {
     fn has_only_external_replicas(&self) -> bool {
         let definition = self.replicas.definition();
         definition.is_some_and(|it| it.in_sync().all(|replica| replica.location.is_remote()))
+    }
+
+    /// Groups submissions by the source that must get the turn before they are logged. They are
+    /// concurrent and not validated yet, so their order is free.
+    fn by_source(&self, waiting: Vec<Submission>) -> Vec<(Option<uuid::Uuid>, Vec<Submission>)> {
+        let definition = self.replicas.definition();
+        let Some(definition) = definition.filter(|it| has_several_sources(it)) else {
+            return vec![(None, waiting)];
+        };
+        let current = self.replicas.deciding_source.current(&definition.schema);
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for submission in waiting {
+            let source = source_of(&definition, &submission.order.content);
+            let next = source.filter(|it| Some(*it) != current);
+            groups.entry(next).or_default().push(submission);
+        }
+        groups.into_iter().collect()
     }
 
     /// The last entry that has changed the data cluster since its creation; 0 if there is none.

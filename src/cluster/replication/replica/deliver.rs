@@ -73,6 +73,7 @@ impl Sender {
             // It would ask for its lease before the first proof, and get it a tick later.
             stopped.run_until_cancelled(replicas.confirm_lead()).await;
         }
+        replicas.deciding_source.recall(replicas).await;
         while !stopped.is_cancelled() {
             let busy = self.step().await;
             // The data cluster may have been dropped.

@@ -165,7 +165,9 @@ impl<'a> LagDetector<'a> {
         match self.replicas.replica(self.handle.id).map(|it| it.location) {
             Some(ReplicaLocation::Embedded(node)) if !neighbours.is_quiet(node) => SLOW_MIN.get(),
             // Without the source, nobody knows which rows it would refuse.
-            _ if self.source_first().holds_others() => SLOW_MIN.get(),
+            _ if self.replicas.is_source(self.handle.id) && self.source_first().has_others() => {
+                SLOW_MIN.get()
+            }
             _ => SILENT_MAX.get(),
         }
     }

@@ -15,6 +15,7 @@
 mod acks;
 mod agreed;
 mod compare;
+pub(crate) mod deciding_source;
 mod deliver;
 mod differences;
 mod grant;
@@ -104,6 +105,7 @@ pub struct Replicas {
     /// the log has it. Each of the two depends on the other.
     deciding: tokio::sync::Mutex<()>,
     source_progress: source_first::SourceProgress,
+    pub(crate) deciding_source: deciding_source::DecidingSource,
     /// The index that idle replicas must reach, so that the log before it can be removed.
     to_pass: AtomicU64,
     tasks: TaskSet,
@@ -207,6 +209,7 @@ impl Replicas {
             health: Health::default(),
             deciding: tokio::sync::Mutex::default(),
             source_progress: source_first::SourceProgress::default(),
+            deciding_source: deciding_source::DecidingSource::default(),
             verification: Verification::default(),
             idle: IdleState::default(),
             to_pass: 0.into(),

@@ -6,13 +6,12 @@
 //! for later leaders, for replays and for the archive. Only then does the client get the error.
 //!
 //! Holding costs no round trip and no fsync. The others apply one entry while the source applies
-//! the next.
+//! the next. Several sources [take turns](super::deciding_source), and are held like the others.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pyql_catalog::Replica;
 use pyql_types::id::{Index, ReplicaId};
 use tokio::sync::Notify;
 
@@ -47,39 +46,41 @@ pub(super) struct SourceFirst<'a> {
 }
 
 impl SourceFirst<'_> {
-    /// The source and the index since which it is in sync; `None` if it is not.
+    /// The deciding source and the index since which it is in sync; `None` if it is not.
     pub(super) fn source(self) -> Option<(ReplicaId, Index)> {
         let definition = self.replicas.definition()?;
-        let is_source = |it: &&Replica| definition.schema.is_source(it.endpoint);
+        let endpoint = self.replicas.deciding_source.current(&definition.schema)?;
         definition
             .in_sync()
-            .find(is_source)
+            .find(|it| it.endpoint == endpoint)
             .map(|it| (it.id, it.since))
     }
 
     /// Whether this replica is the source, and other replicas wait for it.
     pub(super) fn holds_others(self) -> bool {
-        self.source().is_some_and(|(id, _)| id == self.handle.id)
-            && self
-                .replicas
-                .definition()
-                .is_some_and(|it| it.in_sync().count() > 1)
+        self.source().is_some_and(|(id, _)| id == self.handle.id) && self.has_others()
+    }
+
+    /// Whether this replica is in sync, and another replica too.
+    pub(super) fn has_others(self) -> bool {
+        self.replicas.definition().is_some_and(|definition| {
+            definition.in_sync().count() > 1
+                && definition.in_sync().any(|it| it.id == self.handle.id)
+        })
     }
 
     /// The last entry that this in-sync replica may receive; `None` if it is not held.
     pub(super) fn limit(self) -> Option<Index> {
         let replicas = self.replicas;
-        match self.source() {
-            Some((id, _)) if id == self.handle.id => None,
-            Some((id, _)) => {
-                let applied = replicas.handle(id).map_or(Index(0), |it| it.applied());
-                Some(applied.max(replicas.stable()))
-            }
-            None => {
-                let refused = *replicas.source_progress.refused.lock();
-                refused.map(|it| Index(it.0.saturating_sub(1)))
-            }
-        }
+        let source = self.source().filter(|it| it.0 != self.handle.id);
+        let decided = source.map(|(id, _)| {
+            let applied = replicas.handle(id).map_or(Index(0), |it| it.applied());
+            applied.max(replicas.stable())
+        });
+        // This is read last: the source that has refused may just have left, or lost its turn.
+        let refused = *replicas.source_progress.refused.lock();
+        let unrefused = refused.map(|it| Index(it.0.saturating_sub(1)));
+        decided.into_iter().chain(unrefused).min()
     }
 
     /// Whether there are writes after the index `applied`, and all of them are held.
