@@ -11,6 +11,7 @@ mod dialect;
 mod direct;
 mod endings;
 mod following;
+mod join_faults;
 mod mysql;
 mod ownership;
 mod postgres;
