@@ -86,7 +86,7 @@ fn flags_override_variables_which_override_the_file() {
         "rest",
     )
     .unwrap();
-    assert_contains(&report, &[r#"db = "<hidden>" # file"#]);
+    assert_contains(&report, &[r#"db = ["<hidden>"] # file"#]);
 }
 
 #[test]

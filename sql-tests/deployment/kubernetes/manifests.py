@@ -55,7 +55,7 @@ def generated(program, directory):
     [empty] = load(K8S / "init_config/2-pyql-cluster-auth.yaml")
     assert run("init_config/create_admin_secret.sh", "abc") == [{**empty, "data": {"PYQL_CLUSTER_INIT_ADMIN_PW": "YWJj"}}]
     seed = functools.partial(run, "pyql-rest/generate-pyql-rest.py", **SEED)
-    for wrong in [{"tag": "../a"}, {"tag": "a" * 30}, {"databases": "a,b"}]:
+    for wrong in [{"tag": "../a"}, {"tag": "a" * 30}]:
         assert fails(ValueError, seed, **wrong) and not os.listdir(directory), wrong
     applied, written = seed(), load(directory)
     secret = next(it for it in applied if it["metadata"]["name"] == "pyql-rest-seed-db-secrets-cluster-data1-sitea")

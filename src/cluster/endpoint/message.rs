@@ -37,6 +37,9 @@ use super::{
 /// The URL path at which the agent beside a database accepts calls.
 pub const PATH: &str = "/replica";
 
+/// The reason with which agents of all versions refuse a call for a database that they do not serve.
+pub const OTHER_DATABASE: &str = "the agent at its address serves another database";
+
 /// The header in which nodes and agents tell each other their [`Format`]. Versions 0.1 and 0.2 send
 /// none.
 pub const FORMAT_HEADER: &str = "pyql-format";

@@ -90,13 +90,14 @@ pub(super) fn followed_endpoint(
     }
 }
 
-/// Asks an agent to describe its database.
+/// Asks an agent to describe a database; with `None`, its first.
 pub async fn ask_agent(
     group: &GroupHandle,
     cluster: ClusterId,
     agent: Agent,
+    database: Option<uuid::Uuid>,
 ) -> Result<DatabaseDescription, Fault> {
-    let remote = to_agent(group, agent, None, (cluster, NO_REPLICA));
+    let remote = to_agent(group, agent, database, (cluster, NO_REPLICA));
     remote
         .map_err(|error| Fault::Failed(error.to_string()))?
         .describe()

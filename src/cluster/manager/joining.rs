@@ -6,7 +6,7 @@ use std::time::Duration;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::group::Format;
 use pyql_catalog::{Agent, ClusterState, EngineKind, Replica, ReplicaLocation, SequenceValues};
-use pyql_endpoint::message::DatabaseDescription;
+use pyql_endpoint::message::{DatabaseDescription, OTHER_DATABASE};
 use pyql_endpoint::{AgentEndpoint, Fault};
 use pyql_raft::command::Command;
 use pyql_remote_endpoint::{CONNECT_MAX, Remote, is_address};
@@ -107,7 +107,7 @@ impl JoinManager {
             if known_replica(cluster, found.database).is_none() && !applicant.replace {
                 refuse_clash(cluster, found)?;
             }
-            self.tell_where_to_write(cluster, &agent).await?;
+            self.tell_where_to_write(applicant, found).await?;
             if found.machine.version.format >= Format::V0_5 {
                 let told = self
                     .connect(applicant, found)?
@@ -172,9 +172,13 @@ impl JoinManager {
         ))
     }
 
-    async fn tell_where_to_write(&self, cluster: &ClusterState, agent: &Agent) -> Result<()> {
+    async fn tell_where_to_write(
+        &self,
+        applicant: &Applicant,
+        found: &DatabaseDescription,
+    ) -> Result<()> {
         let location = self.write_location()?;
-        let remote = to_agent(&self.group, agent.clone(), None, (cluster.id, NO_REPLICA))?;
+        let remote = self.connect(applicant, found)?;
         // The text only improves an error message, so the join does not depend on it.
         if let Err(fault) = remote.set_write_to(location).await {
             tracing::warn!(%fault, "a database was not told where other programs must write");
@@ -195,7 +199,14 @@ impl JoinManager {
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
         let began = self.group.runtime.now();
-        let described = ask_agent(&self.group, cluster.id, agent.clone()).await;
+        let mut described =
+            ask_agent(&self.group, cluster.id, agent.clone(), applicant.database).await;
+        if described
+            .as_ref()
+            .is_err_and(|it| it.to_string().contains(OTHER_DATABASE))
+        {
+            described = ask_agent(&self.group, cluster.id, agent.clone(), None).await;
+        }
         if described.as_ref().is_err_and(Fault::is_unreachable) && !applicant.by_admin {
             let passed = self.group.runtime.now().since(began);
             self.group
@@ -223,7 +234,7 @@ impl JoinManager {
         let mut others = catalog.clusters.values().filter(|it| it.id != cluster.id);
         if let Some(other) = others.find(|it| it.joined.contains(&found.database)) {
             let message = format!(
-                "the database is a replica of data cluster \"{}\": remove it there first",
+                "the database is a replica of data cluster \"{}\": remove it there first, or give the two data clusters different tables with --tables",
                 other.name
             );
             return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
@@ -243,7 +254,7 @@ impl JoinManager {
         earlier: &Agent,
         found: &DatabaseDescription,
     ) -> Result<()> {
-        let described = ask_agent(&self.group, cluster, earlier.clone());
+        let described = ask_agent(&self.group, cluster, earlier.clone(), Some(found.database));
         match self.group.runtime.timeout(SECOND_MAX, described).await {
             Ok(Ok(other)) if other.database == found.database && other.process != found.process => {
                 let message = format!(

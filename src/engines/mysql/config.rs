@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::tls::client::Verification;
 use pyql_db_server::tls::{ClientTls, Encryption, TlsParameters};
+use pyql_source::shard::Shard;
 use tokio::sync::RwLock;
 
 /// The time without traffic after which TCP checks a connection.
@@ -43,6 +44,8 @@ const ANY_HOST: &str = "NotValidForName";
 #[derive(Clone)]
 pub struct Config {
     pub(super) options: Opts,
+    /// The part of a source that connections work with.
+    pub shard: Shard,
     tls: ClientTls,
     pub(super) shared: Arc<SessionDirectory>,
 }
@@ -118,6 +121,7 @@ impl Config {
             .client_found_rows(true);
         Ok(Config {
             options: options.into(),
+            shard: Shard::FIRST,
             tls,
             shared: Arc::default(),
         })

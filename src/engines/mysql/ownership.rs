@@ -7,6 +7,7 @@ use pyql_base::runtime::Instant;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Conflict, Inventory, LABEL, Mark, ObjectName};
+use pyql_source::shard::Shard;
 
 use super::names::{OWN, is_table_name, table_name};
 use super::native::Literal;
@@ -27,10 +28,14 @@ fn comment_query(table: &str) -> String {
     )
 }
 
-fn fence_query(table: &str) -> String {
+fn fence_query(table: &str, shard: Shard) -> String {
+    let is_own = match shard.name("").as_str() {
+        "" => format!("instr(trigger_name, '{OWN}') = 1 AND instr(trigger_name, '{OWN}s') <> 1"),
+        prefix => format!("instr(trigger_name, '{OWN}{prefix}') = 1"),
+    };
     format!(
         "SELECT 1 FROM information_schema.triggers WHERE event_object_schema = database() \
-         AND event_object_table = {} AND instr(trigger_name, '{OWN}') = 1",
+         AND event_object_table = {} AND {is_own}",
         Literal::text(table)
     )
 }
@@ -54,7 +59,8 @@ pub(crate) async fn inventory(session: &mut Session, names: &[ObjectName]) -> Re
 }
 
 async fn mark(session: &mut Session, table: &str) -> Result<Option<Mark>> {
-    if has_rows(session, &fence_query(table)).await? {
+    let shard = session.config.shard;
+    if has_rows(session, &fence_query(table, shard)).await? {
         return Ok(Some(Mark::Fenced));
     }
     let Some(comment) = session.fetch(&comment_query(table)).await?.pop() else {
@@ -66,7 +72,7 @@ async fn mark(session: &mut Session, table: &str) -> Result<Option<Mark>> {
         return Ok(Some(Mark::Foreign));
     }
     // In a mirror whose user may not create triggers, the label is the only mark.
-    let can_fence = has_rows(session, &fence_query("_pyql_edits")).await?;
+    let can_fence = has_rows(session, &fence_query("_pyql_edits", shard)).await?;
     Ok(Some(if can_fence {
         Mark::Labelled
     } else {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_db_server::tls::{ClientTls, Encryption, TlsParameters};
+use pyql_source::shard::Shard;
 use tokio_postgres::config::Host;
 
 /// The parameters of a URL that the driver reads.
@@ -33,6 +34,8 @@ const OF_DRIVER: &[&str] = &[
 pub struct Config {
     /// The hosts, the user and the other settings that the driver reads from the URL.
     pub driver: tokio_postgres::Config,
+    /// The part of a source that connections work with.
+    pub shard: Shard,
     pub(super) tls: ClientTls,
 }
 
@@ -58,6 +61,10 @@ impl Config {
             // A server has no TLS on a Unix socket.
             tls.encryption = Encryption::Disabled;
         }
-        Ok(Config { driver, tls })
+        Ok(Config {
+            driver,
+            shard: Shard::FIRST,
+            tls,
+        })
     }
 }

@@ -95,7 +95,7 @@ impl Config {
 /// A connection that asks the server about late answers, and fails if none will come.
 pub(super) struct WatchedConnection {
     connection: Connection,
-    config: Config,
+    pub(super) config: Config,
     pub(super) runtime: Runtime,
     /// The connection's backend process, as [`PROCESS`] names it. `None` if the session has a
     /// default role that may not see it; then only TCP keep-alive detects a lost connection.

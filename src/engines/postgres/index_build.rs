@@ -14,6 +14,7 @@ use pyql_expression::context::constant_context;
 use pyql_expression::function::definitions;
 use pyql_expression::function::string::quote_literal;
 use pyql_macros::boxed_async;
+use pyql_source::shard::Shard;
 use pyql_types::name::quote;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -26,13 +27,18 @@ use super::{Config, extra_indexes, ownership};
 /// The time for which a build waits for an older transaction. No reader or writer queues behind it.
 const WAIT_MAX: &str = "10s";
 
-/// The provisional indexes: the name, the name in SQL, and the table.
-pub(crate) const PROVISIONAL: &str = "SELECT relname::text, oid::regclass::text, indrelid::regclass::text \
-    FROM pg_class JOIN pg_index ON indexrelid = oid WHERE relname ~ '^_pyql_build_[0-9a-f]{16}$' AND NOT relispartition";
+/// The query for a shard's provisional indexes: the name, the name in SQL, and the table.
+pub(crate) fn provisional(shard: Shard) -> String {
+    format!(
+        "SELECT relname::text, oid::regclass::text, indrelid::regclass::text FROM pg_class JOIN pg_index ON indexrelid = oid \
+         WHERE relname ~ '^_pyql_build_[0-9a-f]{{16}}$' AND NOT relispartition AND NOT {}",
+        ownership::is_outside(shard, "indrelid")
+    )
+}
 
 /// Ends the builds whose names are not in `$1`. The server would finish them without their clients.
 const END_BUILDS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
-    WHERE datname = current_database() AND usename = session_user AND application_name = 'pyql index build' \
+    WHERE datname = current_database() AND usename = session_user AND application_name = current_setting('application_name') \
     AND strpos($1::text, substring(query, '^CREATE [A-Z ]+ (_pyql_build_[0-9a-f]{16}) ')) = 0";
 
 pub(crate) struct ConcurrentBuilder {
@@ -111,8 +117,9 @@ impl ConcurrentBuilder {
         } else {
             ""
         };
+        let name = self.config.shard.name("index build");
         let settings = format!(
-            "SET application_name = 'pyql index build'; SET lock_timeout = '{WAIT_MAX}'; \
+            "SET application_name = 'pyql {name}'; SET lock_timeout = '{WAIT_MAX}'; \
              SET default_transaction_read_only = off; {path}"
         );
         session.run(&settings).await?;
@@ -202,7 +209,9 @@ impl IndexBuilder for ConcurrentBuilder {
         let mut session = self.connect(runtime).await?;
         let kept = Parameter::bytes(names.join(" ").into_bytes());
         session.queue(END_BUILDS, vec![kept]).await?;
-        let found = session.fetch(PROVISIONAL, Vec::new()).await?;
+        let found = session
+            .fetch(&provisional(self.config.shard), Vec::new())
+            .await?;
         for row in found {
             let (name, index): (String, String) = (row.field(0)?, row.field(1)?);
             if !names.iter().any(|it| it.contains(&name)) {

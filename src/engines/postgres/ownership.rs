@@ -5,6 +5,7 @@ use pyql_catalog::schema::Table;
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Inventory, LABEL, Mark, ObjectName, ReplicaKind};
 use pyql_expression::function::string::quote_literal;
+use pyql_source::shard::Shard;
 use pyql_types::{Row, Type, Value};
 
 use super::errors::RowFields;
@@ -59,6 +60,25 @@ fn is_fenced(oid: &str) -> String {
     )
 }
 
+/// The function of the triggers of a source's write fence.
+pub(crate) const FUNCTION: &str = "guard_write";
+
+/// The condition that a row of `pg_trigger` is the write fence of a shard.
+pub(crate) fn is_fence_of(shard: Shard) -> String {
+    format!(
+        "(tgname = '_pyql_guard' AND (SELECT proname FROM pg_proc WHERE pg_proc.oid = tgfoid) = '{}')",
+        shard.name(FUNCTION)
+    )
+}
+
+/// The condition that the table with this oid belongs to another shard.
+pub(crate) fn is_outside(shard: Shard, oid: &str) -> String {
+    format!(
+        "EXISTS (SELECT FROM pg_trigger WHERE tgrelid = {oid} AND tgname = '_pyql_guard' AND NOT {})",
+        is_fence_of(shard)
+    )
+}
+
 fn parameters(names: &[ObjectName]) -> Vec<Parameter> {
     let row = |it: &ObjectName| {
         let parts: [&str; 4] = [it.class.word(), &it.schema, &it.name, &it.arguments];
@@ -76,10 +96,11 @@ pub(crate) async fn inventory(session: &mut Session, names: &[ObjectName]) -> Re
         return Ok(inventory);
     }
     let sql = format!(
-        "{FOUND} SELECT number, {}, obj_description(of_table, 'pg_class'), \
+        "{FOUND} SELECT number, {} AND NOT {}, obj_description(of_table, 'pg_class'), \
          EXISTS (SELECT FROM pg_class WHERE oid = of_table AND relkind IN ('r', 'p')), \
          to_regclass('pyql.may_replace') IS NOT NULL FROM found",
-        is_fenced("of_table")
+        is_fenced("of_table"),
+        is_outside(session.connection.config.shard, "of_table")
     );
     for row in session.fetch(&sql, parameters(names)).await? {
         let mark = match (

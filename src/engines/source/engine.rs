@@ -303,9 +303,6 @@ impl From<String> for Alteration {
 /// Keeps other programs from writing. The triggers read the table `guard` of [`crate::state`].
 #[boxed_async]
 pub trait WriteFence: Send {
-    /// Whether the database has the table `source` of [`crate::state`].
-    async fn has_state(&mut self) -> Result<bool>;
-
     /// Prepares the database for pyql's own tables.
     async fn enter(&mut self) -> Result<()>;
 

@@ -14,6 +14,8 @@ use pyql_types::id::TableId;
 use pyql_types::name::{joined, quote};
 use pyql_types::{Row, Type, Value};
 
+use crate::shard::Shard;
+
 /// The character that stands for NUL in the texts of a data cluster, which cannot have that.
 pub const NUL_SUBSTITUTE: &str = "\u{2400}";
 
@@ -21,6 +23,8 @@ pub const NUL_SUBSTITUTE: &str = "\u{2400}";
 pub struct Syntax {
     /// The engine whose dialect this is.
     pub engine: EngineKind,
+    /// The shard whose tables [`Syntax::own`] names.
+    pub shard: Shard,
     /// What precedes the names of pyql's own tables.
     pub own_prefix: &'static str,
     /// The column type for large binary values.
@@ -155,7 +159,12 @@ pub(crate) fn layout_of<'a>(layouts: &'a Layouts, table: &Table) -> Result<&'a A
 impl Syntax {
     /// The name in SQL of one of pyql's own tables.
     pub fn own(&self, table: &str) -> String {
-        format!("{}{table}", self.own_prefix)
+        self.own_of(self.shard, table)
+    }
+
+    /// Like [`Syntax::own`], for any shard.
+    pub fn own_of(&self, shard: Shard, table: &str) -> String {
+        format!("{}{}", self.own_prefix, shard.name(table))
     }
 
     /// Writes a value of one of pyql's own columns.

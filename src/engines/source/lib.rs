@@ -9,18 +9,21 @@
 //! - `in_place` makes the tables a replica while the write fence is closed.
 //!
 //! pyql's own tables are in [`state`]. An engine provides its SQL through [`engine`] and [`layout`].
+//! Several data clusters can each have a [`shard`] of one database; [`holdings`] keeps their tables apart.
 //!
 //! This crate never decides which side accepts writes, and knows nothing of nodes or the log.
 
 pub mod capture;
 pub mod compare;
 pub mod engine;
+pub mod holdings;
 pub mod import;
 mod in_place;
 mod keyless;
 pub mod layout;
 mod ownership;
 pub mod service;
+pub mod shard;
 pub mod sizes;
 mod snapshot;
 pub mod standing;

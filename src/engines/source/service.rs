@@ -19,6 +19,7 @@ use tokio::sync::Mutex;
 
 use crate::capture;
 use crate::engine::{Connection, Engine};
+use crate::holdings;
 use crate::import::Examination;
 use crate::in_place::{self, InPlace};
 use crate::ownership;
@@ -241,6 +242,8 @@ impl SourceService {
                 if let Some(review) = self.review {
                     review(&mut examined);
                 }
+                let conflict = holdings::conflict(connection, &scope.chosen).await?;
+                examined.definitions.report.refusals.extend(conflict);
                 SourceAnswer::Examined(Box::new(examined.definitions))
             }
             SourceRequest::Claim { write_to } => {

@@ -3,7 +3,6 @@
 use pyql_db_server::connection::Result;
 use pyql_engine::position::LogPosition;
 use pyql_types::id::ClusterId;
-use pyql_types::{Type, Value};
 use uuid::Uuid;
 
 use crate::engine::Connection;
@@ -34,16 +33,4 @@ impl Standing {
             replicas: replicas.map(|it| it.1),
         }))
     }
-}
-
-/// Reads the endpoint id of a source or a mirror.
-pub async fn identity(connection: &mut dyn Connection) -> Result<Option<Uuid>> {
-    let sql = format!("SELECT uuid FROM {}", connection.syntax().own("identity"));
-    let rows = connection
-        .fetch(&sql, &state::columns([Type::Text]))
-        .await?;
-    Ok(match rows.first().and_then(|row| row.first()) {
-        Some(Value::Text(text)) => Uuid::parse_str(text).ok(),
-        _ => None,
-    })
 }

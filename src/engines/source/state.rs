@@ -1,4 +1,5 @@
 //! pyql's own tables in a source. They are in the schema `pyql`, or their names begin with `_pyql_`.
+//! Each [shard](Shard) has its own.
 //!
 //! | table | contents |
 //! |---|---|
@@ -11,6 +12,7 @@
 
 use std::sync::Arc;
 
+use pyql_catalog::EngineKind;
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
 use pyql_engine::position::{pack, unpack};
@@ -22,6 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::engine::{Connection, Queries};
 use crate::layout::{StoredColumn, Syntax};
+use crate::shard::Shard;
 
 /// The names of the entries that do not depend on the engine.
 pub(crate) mod entry {
@@ -44,6 +47,8 @@ pub(crate) mod entry {
     /// The progress of a schema change that is not transactional.
     pub(crate) const JOURNAL: &str = "journal";
 }
+
+pub(crate) const IDENTITY_COLUMNS: &str = "id integer PRIMARY KEY, uuid varchar(36) NOT NULL";
 
 /// The table that only a source with a change stream gets.
 pub const HEARTBEAT: &str = "heartbeat";
@@ -107,7 +112,7 @@ pub(crate) async fn create(
         "editor bigint PRIMARY KEY".to_owned(),
         "id integer PRIMARY KEY, is_closed boolean NOT NULL, refuses boolean NOT NULL, write_to text NOT NULL".to_owned(),
         format!("name varchar(32) PRIMARY KEY, number bigint NOT NULL, content {bytes} NOT NULL"),
-        "id integer PRIMARY KEY, uuid varchar(36) NOT NULL".to_owned(),
+        IDENTITY_COLUMNS.to_owned(),
     ];
     for (name, parts) in TABLES.into_iter().chain(["identity"]).zip(definitions) {
         let sql = format!(
@@ -141,18 +146,29 @@ pub async fn drop_all(connection: &mut dyn Queries) -> Result<()> {
     Ok(())
 }
 
-/// Drops the table with the database's uuid.
-pub async fn drop_identity(connection: &mut dyn Queries) -> Result<()> {
-    let sql = format!(
-        "DROP TABLE IF EXISTS {}",
-        connection.syntax().own("identity")
-    );
-    connection.run(&sql).await.map(drop)
+/// Whether a shard has one of pyql's tables.
+pub async fn exists(connection: &mut dyn Queries, shard: Shard, table: &str) -> Result<bool> {
+    let syntax = connection.syntax();
+    let name = syntax.own_of(shard, table);
+    let rows = match syntax.engine {
+        EngineKind::Postgres => format!(
+            "pg_catalog.pg_tables WHERE schemaname = 'pyql' AND tablename = '{}'",
+            shard.name(table)
+        ),
+        EngineKind::Mysql => format!(
+            "information_schema.tables WHERE table_schema = database() AND table_name = '{name}'"
+        ),
+        EngineKind::Sqlite => format!("sqlite_schema WHERE name = '{name}'"),
+    };
+    Ok(number(connection, &format!("SELECT 1 FROM {rows}"))
+        .await?
+        .is_some())
 }
 
 /// Reads which data cluster has a database as its source.
 pub(crate) async fn claim_of(connection: &mut dyn Connection) -> Result<Option<Claim>> {
-    if !connection.has_state().await? {
+    let shard = connection.syntax().shard;
+    if !exists(connection, shard, "source").await? {
         return Ok(None);
     }
     Ok(get(connection, entry::CLAIM).await?.map(|(_, claim)| claim))

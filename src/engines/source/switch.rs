@@ -17,6 +17,7 @@ use pyql_types::id::{SchemaVersion, Term};
 
 use crate::capture;
 use crate::engine::{Connection, Engine};
+use crate::holdings;
 use crate::in_place;
 use crate::keyless;
 use crate::layout::is_keyless;
@@ -73,12 +74,14 @@ impl Switch<'_> {
         let syntax = self.connection.syntax();
         match step {
             SwitchStep::StartCapture(schema) => {
+                holdings::hold(self.connection, &schema).await?;
                 let statements = self.connection.capture_preparation(&schema).await?;
                 run_each(self.connection, &statements, self.runtime).await?;
                 capture::start(self.connection, &schema).await?;
             }
             SwitchStep::StopCapture => capture::stop(self.connection).await?,
             SwitchStep::InstallFence(schema) => {
+                holdings::hold(self.connection, &schema).await?;
                 self.await_prepared().await?;
                 // Since the last cutback, the owner may have renamed a table out of the imported set.
                 let statements = self.connection.stray_triggers(&schema).await?;

@@ -334,9 +334,11 @@ impl Catalog for FileConnection {
     }
 
     async fn inventory(&mut self, names: &[ObjectName]) -> Result<Inventory> {
+        let fence = self.syntax().own(super::fence::PREFIX);
         let names = names.to_vec();
         self.with(move |connection| {
-            pyql_sqlite::user_file::inventory(connection, &names).map_err(storage_error)
+            pyql_sqlite::user_file::inventory_behind(connection, &names, &fence)
+                .map_err(storage_error)
         })
         .await
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -18,6 +18,7 @@ use pyql_engine::{Reason, StorageError};
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Capture, Queries};
 use pyql_source::layout::{StoredColumn, Syntax};
+use pyql_source::shard::Shard;
 use pyql_types::{Row, row_bytes};
 use rusqlite::config::DbConfig;
 use rusqlite::fallible_iterator::FallibleIterator;
@@ -38,8 +39,13 @@ const PAGE_BYTES: usize = 1 << 20;
 /// The table with the counters of AUTOINCREMENT, which exists only if there is one.
 const COUNTERS: &str = "sqlite_sequence";
 
+static SYNTAXES: LazyLock<[Syntax; Shard::COUNT]> =
+    LazyLock::new(|| Shard::each(|shard| Syntax { shard, ..SYNTAX }));
+
+/// What all shards have in common.
 pub(super) static SYNTAX: Syntax = Syntax {
     engine: EngineKind::Sqlite,
+    shard: Shard::FIRST,
     own_prefix: "_pyql_",
     bytes_type: "blob",
     table_options: "",
@@ -62,6 +68,7 @@ type Pages = mpsc::Receiver<Result<Vec<Row>>>;
 
 pub(super) struct FileConnection {
     connection: Arc<Mutex<Connection>>,
+    shard: Shard,
     runtime: Runtime,
     /// The pages of the open query. Its thread ends when they are not received any more.
     query: Option<(Pages, Task<()>)>,
@@ -119,8 +126,13 @@ pub(super) fn no_stream() -> StorageError {
 }
 
 impl FileConnection {
-    pub(super) async fn open(path: &Path, runtime: &Runtime) -> Result<FileConnection> {
-        let lock_path = pyql_sqlite::user_file::lock_path(path);
+    pub(super) async fn open(
+        path: &Path,
+        shard: Shard,
+        runtime: &Runtime,
+    ) -> Result<FileConnection> {
+        let lock_path =
+            pyql_sqlite::user_file::lock_path(path).with_extension(shard.name("pyql-lock"));
         let path = path.to_owned();
         let open = move || -> rusqlite::Result<Connection> {
             let connection = Connection::open_with_flags(
@@ -142,6 +154,7 @@ impl FileConnection {
         Ok(FileConnection {
             reader: ReaderState::of(&connection),
             connection: Arc::new(Mutex::new(connection)),
+            shard,
             runtime: runtime.clone(),
             query: None,
             is_writer: false,
@@ -257,7 +270,7 @@ fn read(
 #[boxed_async]
 impl Queries for FileConnection {
     fn syntax(&self) -> &'static Syntax {
-        &SYNTAX
+        &SYNTAXES[self.shard.number()]
     }
 
     fn is_closed(&self) -> bool {

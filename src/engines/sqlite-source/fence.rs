@@ -9,7 +9,7 @@ use pyql_engine::ownership::ObjectName;
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Catalog, Queries, WriteFence};
 use pyql_source::layout::stores_rows;
-use pyql_source::state;
+use pyql_source::{holdings, state};
 use pyql_sqlite::existing::programs;
 use pyql_types::name::quote;
 use pyql_types::{Row, Type, Value};
@@ -18,8 +18,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::connection::{FileConnection, storage_error};
 use super::values::text;
 
-/// The beginning of the names of the write fence's triggers.
-const PREFIX: &str = "_pyql_guard_";
+/// The beginning of the names of the write fence's triggers, after the prefix of the shard's tables.
+pub(super) const PREFIX: &str = "guard_";
 
 /// The entry that says that the file had no write-ahead log.
 const HAD_JOURNAL: &str = "journal mode";
@@ -44,40 +44,48 @@ impl FileConnection {
 
     /// The names of the write fence's triggers, each with its table.
     async fn triggers(&mut self) -> Result<Vec<[String; 2]>> {
-        self.texts(&format!("SELECT name, tbl_name FROM sqlite_schema WHERE type = 'trigger' AND instr(name, '{PREFIX}') = 1")).await
+        let prefix = self.syntax().own(PREFIX);
+        self.texts(&format!("SELECT name, tbl_name FROM sqlite_schema WHERE type = 'trigger' AND instr(name, '{prefix}') = 1")).await
     }
 }
 
 #[boxed_async]
 impl WriteFence for FileConnection {
-    async fn has_state(&mut self) -> Result<bool> {
-        Ok(state::number(
-            self,
-            "SELECT 1 FROM sqlite_schema WHERE name = '_pyql_source'",
-        )
-        .await?
-        .is_some())
-    }
-
     async fn enter(&mut self) -> Result<()> {
         Ok(())
     }
 
     async fn leave(&mut self) -> Result<()> {
         let had_journal = state::get::<()>(self, HAD_JOURNAL).await?.is_some();
+        let other = holdings::others(self).await?.pop();
+        if let Some(other) = &other {
+            // The last shard to leave restores the journal mode.
+            let (own, heir) = (
+                self.syntax().own("source"),
+                self.syntax().own_of(other.shard, "source"),
+            );
+            self.run(&format!(
+                "REPLACE INTO {heir} SELECT * FROM {own} WHERE name = '{HAD_JOURNAL}'"
+            ))
+            .await?;
+        }
         state::drop_all(self).await?;
         self.remove_lock();
-        if had_journal && let Err(error) = self.run("PRAGMA journal_mode = DELETE").await {
+        if had_journal
+            && other.is_none()
+            && let Err(error) = self.run("PRAGMA journal_mode = DELETE").await
+        {
             tracing::info!(%error, "the file keeps its write-ahead log, since it is open elsewhere");
         }
         Ok(())
     }
 
     async fn forget_identity(&mut self) -> Result<()> {
-        state::drop_identity(self).await
+        holdings::leave(self).await
     }
 
     async fn missing_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
+        let [prefix, guard, edits] = [PREFIX, "guard", "edits"].map(|it| self.syntax().own(it));
         let mut statements = Vec::new();
         if self.texts("PRAGMA journal_mode").await? != [["wal"]] {
             state::put(self, HAD_JOURNAL, &()).await?;
@@ -85,7 +93,7 @@ impl WriteFence for FileConnection {
         }
         let found = self.triggers().await?;
         let [write_to] = self
-            .texts("SELECT write_to FROM _pyql_guard")
+            .texts(&format!("SELECT write_to FROM {guard}"))
             .await?
             .pop()
             .unwrap_or_default();
@@ -106,9 +114,9 @@ impl WriteFence for FileConnection {
                 }
                 let number = xxh3_64(format!("{} {}", table.id, table.name).as_bytes());
                 statements.push(format!(
-                    "CREATE TRIGGER {PREFIX}{number:016x}_{event} BEFORE {event} ON {} WHEN (SELECT is_closed FROM _pyql_guard) BEGIN \
-                     SELECT RAISE(ABORT, {message}) FROM _pyql_guard WHERE refuses; \
-                     INSERT INTO _pyql_edits SELECT 0 WHERE NOT EXISTS (SELECT 1 FROM _pyql_edits); END",
+                    "CREATE TRIGGER {prefix}{number:016x}_{event} BEFORE {event} ON {} WHEN (SELECT is_closed FROM {guard}) BEGIN \
+                     SELECT RAISE(ABORT, {message}) FROM {guard} WHERE refuses; \
+                     INSERT INTO {edits} SELECT 0 WHERE NOT EXISTS (SELECT 1 FROM {edits}); END",
                     quote(&table.name)
                 ));
             }

@@ -22,11 +22,12 @@ use pyql_db_server::connection::Result;
 use pyql_engine::source::message::{Following, Position, SourceError};
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Connection, Engine, StreamLink};
+use pyql_source::shard::Shard;
 
 use self::connection::{FileConnection, no_stream};
 
-/// The path of the file.
-pub struct SourceFile(pub PathBuf);
+/// The path of the file, and the part of it that connections work with.
+pub struct SourceFile(pub PathBuf, pub Shard);
 
 #[boxed_async]
 impl Engine for SourceFile {
@@ -43,7 +44,9 @@ impl Engine for SourceFile {
     }
 
     async fn connect(&self, runtime: &Runtime) -> Result<Box<dyn Connection>> {
-        Ok(Box::new(FileConnection::open(&self.0, runtime).await?))
+        Ok(Box::new(
+            FileConnection::open(&self.0, self.1, runtime).await?,
+        ))
     }
 
     async fn snapshot(&self, _: &Schema, _: &Runtime) -> Result<(Box<dyn Connection>, Position)> {
@@ -73,7 +76,7 @@ mod tests {
         application
             .execute_batch("CREATE TABLE t (id INTEGER PRIMARY KEY)")
             .unwrap();
-        let (engine, runtime) = (Arc::new(SourceFile(path)), Runtime::real());
+        let (engine, runtime) = (Arc::new(SourceFile(path, Shard::FIRST)), Runtime::real());
         let schema = engine
             .connect(&runtime)
             .await

@@ -29,6 +29,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::local::NodeCaller;
+use super::replica::AgentReplica;
 use super::served::ServedDatabase;
 
 /// The maximum size of a call: a delivery with its entries.
@@ -143,9 +144,14 @@ async fn call(
     Ok(([(FORMAT_HEADER, Format::own().0)], Body::from(answer)).into_response())
 }
 
-async fn receive(served: &ServedDatabase, call: &[u8]) -> Option<Vec<u8>> {
-    let answer = served.replica.receive(call).await;
-    unpair_if_released(served).await;
+/// Passes a call to the database that it names, and otherwise to the first.
+async fn receive(first: &ServedDatabase, bytes: &[u8]) -> Option<Vec<u8>> {
+    let call = AgentReplica::decode(bytes)?;
+    let other = call.database.filter(|it| *it != first.identity.uuid);
+    let other = other.and_then(|uuid| first.all().into_iter().find(|it| it.identity.uuid == uuid));
+    let served = other.as_deref().unwrap_or(first);
+    let answer = served.replica.receive_decoded(call, bytes.len()).await;
+    served.unpair_if_released().await;
     answer
 }
 
@@ -153,16 +159,9 @@ impl InProcessAgent for ServedDatabase {
     fn call(&self, call: EndpointCall) -> BoxFuture<'_, CallResult> {
         Box::pin(async move {
             let answer = self.replica.receive_directly(call).await;
-            unpair_if_released(self).await;
+            self.unpair_if_released().await;
             answer
         })
-    }
-}
-
-/// Nodes that have released the replica give up their pairing.
-async fn unpair_if_released(served: &ServedDatabase) {
-    if served.replica.take_release() {
-        served.access.pairing.end().await;
     }
 }
 
@@ -183,7 +182,7 @@ pub(super) async fn join(
         "name": joining.address.replace(['.', ':'], "-"),
         "path": joining.address,
         "token": served.access.pairing.token(),
-        "database": {"name": served.name, "uuid": served.uuid.to_string()},
+        "database": {"name": served.name, "uuid": served.identity.uuid.to_string()},
         "tables": tables,
         "replace": joining.replace,
         "embedded": joining.embedded,
@@ -205,12 +204,18 @@ pub(super) async fn join(
         .is_err_and(|error| error.state() == SqlState::PAIRED_ELSEWHERE)
     {
         // Whoever starts the agent decides to which nodes it belongs.
-        if !joining.replace && served.replica.has_joined().await {
-            return Err(rows_of_another());
+        for database in served.all() {
+            if !joining.replace && database.replica.has_joined().await {
+                return Err(rows_of_another());
+            }
         }
         served.access.pairing.end().await;
         asked = joining::ask(&request, runtime).await;
     }
+    served
+        .replica
+        .end_join(&joining.cluster, asked.is_ok())
+        .await;
     if joining.replace && asked.is_ok() {
         served.replica.allow_replace().await;
     }

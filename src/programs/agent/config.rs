@@ -7,28 +7,24 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::TlsConfig;
-use pyql_endpoint::directory::{failed, keep};
+use pyql_endpoint::directory::failed;
 use pyql_json::database::Database;
 use pyql_mysql as mysql;
 use pyql_mysql::database::MysqlDatabase;
 use pyql_postgres as postgres;
 use pyql_postgres::database::PostgresDatabase;
+use pyql_source::shard::Shard;
 use pyql_sqlite::database::SqliteDatabase;
-use uuid::Uuid;
 
 use super::user_database::mysql::MysqlServer;
 use super::user_database::postgres::PostgresServer;
-use crate::replica::{AgentOptions, AgentReplica};
+use crate::replica::AgentOptions;
 use crate::user_database::{SqliteFile, UserDatabase};
-
-/// The file in the data directory that remembers the uuid of the database, in case
-/// that is deleted, with its location.
-const DATABASE_FILE: &str = "database";
 
 /// The settings with which an agent starts.
 pub struct Config {
-    /// The database to serve.
-    pub location: DatabaseLocation,
+    /// The databases to serve, at least one. A database appears once for each of its data clusters.
+    pub databases: Vec<DatabaseConfig>,
     /// The address to listen on, for REST clients and for nodes.
     pub http: SocketAddr,
     /// The certificate for REST clients. Nodes verify the agent by its token instead.
@@ -39,6 +35,29 @@ pub struct Config {
     pub user: Option<(String, String)>,
     /// What the owner permits pyql to do with the database.
     pub options: AgentOptions,
+}
+
+/// A database to serve, with what decides which of its shards the agent takes.
+pub struct DatabaseConfig {
+    /// Where the database is.
+    pub location: DatabaseLocation,
+    /// The name of the data cluster that the agent is going to join or to leave, if any.
+    pub cluster: Option<String>,
+    /// The tables that the database is going to give, if they are listed.
+    pub tables: Vec<String>,
+    /// Whether the agent is going to release the tables.
+    pub is_released: bool,
+}
+
+impl From<DatabaseLocation> for DatabaseConfig {
+    fn from(location: DatabaseLocation) -> DatabaseConfig {
+        DatabaseConfig {
+            location,
+            cluster: None,
+            tables: Vec::new(),
+            is_released: false,
+        }
+    }
 }
 
 /// The location of a database. It may contain a password.
@@ -62,60 +81,14 @@ pub struct DatabaseLogin {
     pub password: Option<String>,
 }
 
-impl Config {
-    /// Returns the agent's replica for the database, which need not have joined yet.
-    pub(super) async fn replica(&self, uuid: Uuid, runtime: &Runtime) -> Result<Arc<AgentReplica>> {
-        let database = self.location.user_database()?;
-        AgentReplica::start(
-            runtime,
-            database,
-            uuid,
-            self.data.join("replica"),
-            self.options,
-        )
-        .await
+impl DatabaseLocation {
+    /// The location of the database without any password; empty if it is not valid.
+    pub(super) fn path(&self) -> String {
+        self.valid_path().unwrap_or_default()
     }
 
-    /// Fails if the database is a SQLite file that does not exist, which opening it would create.
-    /// A file that this agent has served before may be missing, because the nodes repair it.
-    pub fn require_existing_database(&self, runtime: &Runtime) -> Result<()> {
-        if let DatabaseLocation::Sqlite(path) = &self.location
-            && !runtime.disk().exists(path)
-            && self.remembered_uuid(runtime).is_none()
-        {
-            let path = self.path().unwrap_or_default();
-            let message = format!("the SQLite file {path} does not exist");
-            let hint = "Check the path in --db. To create an empty replica, use --action join.";
-            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message).hint(hint));
-        }
-        Ok(())
-    }
-
-    /// Returns the uuid for a database that has stored none.
-    pub(super) fn uuid(&self, runtime: &Runtime) -> Uuid {
-        self.remembered_uuid(runtime)
-            .unwrap_or_else(|| runtime.random_uuid())
-    }
-
-    fn remembered_uuid(&self, runtime: &Runtime) -> Option<Uuid> {
-        let stored = runtime.disk().read(&self.data.join(DATABASE_FILE));
-        let text = String::from_utf8(stored.ok()?).ok()?;
-        let (uuid, path) = text.split_once(' ')?;
-        (Some(path) == self.path().as_deref()).then(|| Uuid::parse_str(uuid).ok())?
-    }
-
-    /// Remembers the uuid that the database has stored.
-    pub(super) fn remember(&self, uuid: Uuid, runtime: &Runtime) -> Result<()> {
-        let Some(path) = self.path() else {
-            return Ok(());
-        };
-        let content = format!("{uuid} {path}");
-        keep(runtime, &self.data.join(DATABASE_FILE), content.as_bytes())
-    }
-
-    /// The location of the database without any password.
-    fn path(&self) -> Option<String> {
-        match &self.location {
+    fn valid_path(&self) -> Option<String> {
+        match self {
             DatabaseLocation::Sqlite(path) => Some(
                 std::path::absolute(path)
                     .ok()?
@@ -137,20 +110,31 @@ impl Config {
             }
         }
     }
-}
 
-impl DatabaseLocation {
     /// The database as one that can join a data cluster. Nothing is opened yet.
     pub fn user_database(&self) -> Result<Box<dyn UserDatabase>> {
+        self.shard(Shard::FIRST)
+    }
+
+    /// Like [`DatabaseLocation::user_database`], for any shard of the database.
+    pub fn shard(&self, shard: Shard) -> Result<Box<dyn UserDatabase>> {
         Ok(match self {
             DatabaseLocation::Sqlite(path) => {
-                let file = SqliteFile::new(path);
-                Box::new(file.map_err(|error| failed("use", path, &error))?)
+                let mut file =
+                    SqliteFile::new(path).map_err(|error| failed("use", path, &error))?;
+                file.shard = shard;
+                Box::new(file)
             }
             DatabaseLocation::Postgres(url) => {
-                Box::new(PostgresServer(postgres::Config::parse(url)?))
+                let mut server = postgres::Config::parse(url)?;
+                server.shard = shard;
+                Box::new(PostgresServer(server))
             }
-            DatabaseLocation::Mysql(url) => Box::new(MysqlServer(mysql::Config::parse(url)?)),
+            DatabaseLocation::Mysql(url) => {
+                let mut server = mysql::Config::parse(url)?;
+                server.shard = shard;
+                Box::new(MysqlServer(server))
+            }
         })
     }
 

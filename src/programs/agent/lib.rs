@@ -1,10 +1,10 @@
-//! `pyql agent`: the original pyql-rest API over the tables of one
-//! database, which other programs may use at the same time.
+//! `pyql agent`: the original pyql-rest API over the tables of one or more
+//! databases, which other programs may use at the same time.
 //!
 //! The routes are those of the original. Requests are translated by
 //! [`pyql_json`], as on a node, and run on the database itself.
 //!
-//! The database can also be a replica of a data cluster ([`AgentReplica`]).
+//! Each database can also be a replica of a data cluster ([`AgentReplica`]).
 //!
 //! Not handled: the route `sync`, with which the original replaces a table's
 //! rows.
@@ -17,6 +17,7 @@
 mod access;
 mod cluster;
 mod config;
+mod identity;
 mod local;
 mod pairing;
 mod replica;
@@ -37,7 +38,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Router, middleware};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use hyper::Request;
 use hyper::body::Incoming;
 use pyql_base::error::{Error, Result, SqlState};
@@ -54,17 +55,21 @@ use serde_json::json;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
+use identity::Identities;
 use local::Local;
-use served::ServedDatabase;
+use served::{CHANNELS_MAX, ServedDatabase};
 
 pub use cluster::{JoinConfig, TablesToImport};
-pub use config::{Config, DatabaseLocation, DatabaseLogin};
+pub use config::{Config, DatabaseConfig, DatabaseLocation, DatabaseLogin};
 pub use replica::{AgentOptions, AgentReplica};
 pub use review::review;
 pub use user_database::{DatabaseContents, Sizes, SqliteFile, UserDatabase};
 
 /// The maximum number of connections of clients.
 const CONNECTIONS: usize = 1024;
+
+/// The maximum number of databases, each counted once for each of its data clusters.
+const DATABASES_MAX: usize = 32;
 
 /// The number of open files that are not connections of clients.
 const RESERVED_FILES: u64 = 128;
@@ -95,18 +100,19 @@ pub struct RunningAgent {
     pub http: SocketAddr,
     /// The certificates that the listener presents to REST clients.
     pub tls: Arc<ListenerTls>,
-    /// The name of the database in the paths of requests.
+    /// The name of the first database in the paths of requests.
     pub database: String,
     /// The name of the user who can log in with a password.
     pub user: Option<String>,
-    served: Arc<ServedDatabase>,
+    served: Vec<Arc<ServedDatabase>>,
+    identities: Identities,
     tasks: TaskSet,
     /// Prevents other processes from using the same data directory.
     _lock: DirectoryLock,
 }
 
 impl RunningAgent {
-    /// Starts to serve. Waits for the database, at most for 30 seconds.
+    /// Starts to serve. Waits for each database, at most for 30 seconds.
     pub fn start(config: Config, runtime: &Runtime) -> BoxFuture<'_, Result<RunningAgent>> {
         Box::pin(async move {
             let disk = runtime.disk();
@@ -115,7 +121,7 @@ impl RunningAgent {
             let protected = disk.protect_files(&config.data);
             protected
                 .map_err(|error| directory::failed("protect the files in", &config.data, &error))?;
-            let access = access::Access::load(&config, runtime)?;
+            let access = Arc::new(access::Access::load(&config, runtime)?);
             let user = access.user_name();
             let tls = ListenerTls::load(&config.tls).map(Arc::new);
             let tls = tls.map_err(|error| {
@@ -127,86 +133,92 @@ impl RunningAgent {
             };
             let listener = TcpListener::bind(config.http).await.map_err(refused)?;
             let http = listener.local_addr().map_err(refused)?;
-            let (database, name) = config.location.open(runtime)?;
-            let began = runtime.now();
-            let uuid = loop {
-                match database.identify(config.uuid(runtime)).await {
-                    Ok(uuid) => break uuid,
-                    Err(error) if runtime.now().since(began) > DATABASE_WAIT => return Err(error),
-                    Err(error) if !error.kind().is_retryable() => return Err(error),
-                    Err(_) => runtime.sleep(DATABASE_PAUSE).await,
-                }
-            };
-            config.remember(uuid, runtime)?;
-            let replica = config.replica(uuid, runtime).await?;
-            let tasks = TaskSet::new(runtime);
-            let served = Arc::new(ServedDatabase::new(
-                database,
-                name.clone(),
-                uuid,
-                access,
-                replica,
-                &tasks,
-            ));
-            let answering = Arc::new(Routes(router(served.clone()), served.clone()));
+            let (identities, tasks) = (Identities::load(&config, runtime), TaskSet::new(runtime));
+            let served = open_all(&config, &identities, &access, &tasks, runtime).await?;
+            let name = served[0].name.clone();
+            let routers = served
+                .iter()
+                .map(|it| (it.name.clone(), router(it.clone())))
+                .collect();
+            let answering = Arc::new(Routes(routers, access));
             let shutdown = tasks.token().clone();
             let limits = start_limits(&config, runtime)?;
             let serving = server::serve(listener, answering, tls.clone(), limits, shutdown);
             tasks.spawn("http", serving);
-            let stop = tasks.token().clone();
-            let tended = served.clone();
-            let clock = runtime.clone();
-            tasks.spawn("tend the database", async move {
-                loop {
-                    tokio::select! {
-                        biased;
-                        () = stop.cancelled() => return,
-                        () = clock.sleep(POLL_PERIOD) => tended.tend().await,
+            for database in &served {
+                let (stop, tended) = (tasks.token().clone(), database.clone());
+                let clock = runtime.clone();
+                tasks.spawn("tend the database", async move {
+                    loop {
+                        tokio::select! {
+                            biased;
+                            () = stop.cancelled() => return,
+                            () = clock.sleep(POLL_PERIOD) => tended.tend().await,
+                        }
                     }
-                }
-            });
+                });
+            }
             Ok(RunningAgent {
                 http,
                 tls,
                 database: name,
                 user,
                 served,
+                identities,
                 tasks,
                 _lock: lock,
             })
         })
     }
 
-    /// Joins a data cluster, or tells it the address of this agent. Waits until a
+    /// Lets the database at a position of [`Config::databases`] join a data cluster, or tells that the
+    /// address of this agent. Waits until a
     /// node answers. Returns its notes, or `None` if only the address could not be told.
     #[boxed_async]
     pub async fn join(
         &self,
+        position: usize,
         joining: &JoinConfig,
         runtime: &Runtime,
     ) -> Result<Option<Vec<String>>> {
-        cluster::join(&self.served, joining, runtime).await
+        let served = &self.served[position];
+        let notes = cluster::join(served, joining, runtime).await?;
+        self.identities
+            .remember(position, &served.identity, runtime)?;
+        Ok(notes)
+    }
+
+    /// The names of the tables in each database.
+    #[boxed_async]
+    pub async fn table_names(&self) -> Result<Vec<Vec<String>>> {
+        let mut names = Vec::new();
+        for served in &self.served {
+            names.push(served.replica.table_names().await?);
+        }
+        Ok(names)
     }
 
     /// Lets the node of this process call the agent without the network. Returns the token with
     /// which the agent has to join.
     pub fn serve_in_process(&self) -> String {
-        let token = self.served.access.pairing.token();
-        pyql_remote_endpoint::register_in_process(token.clone(), self.served.clone());
+        let token = self.served[0].access.pairing.token();
+        pyql_remote_endpoint::register_in_process(token.clone(), self.served[0].clone());
         token
     }
 
-    /// The permanent id of the database, which is the endpoint id of its replica.
+    /// The permanent id of the first database, which is the endpoint id of its replica.
     pub fn uuid(&self) -> uuid::Uuid {
-        self.served.uuid
+        self.served[0].identity.uuid
     }
 
     /// Makes the tables of a replica ordinary ones and ends the pairing, without asking a node.
     #[boxed_async]
     pub async fn release(&self) -> Result<()> {
-        self.served.replica.release().await?;
-        self.served.replica.take_release();
-        self.served.access.pairing.end().await;
+        for served in &self.served {
+            served.replica.release().await?;
+            served.replica.take_release();
+        }
+        self.served[0].access.pairing.end().await;
         Ok(())
     }
 
@@ -215,8 +227,69 @@ impl RunningAgent {
     pub async fn stop(&self) {
         self.tasks.shutdown(DRAIN_MAX).await;
         // A call may wait for a database that does not respond.
-        let _ = tokio::time::timeout(DRAIN_MAX, self.served.replica.close()).await;
+        let closing = Vec::from_iter(self.served.iter().map(|it| it.replica.close()));
+        let _ = tokio::time::timeout(DRAIN_MAX, join_all(closing)).await;
     }
+}
+
+/// Opens the databases. The first also answers the requests that name none.
+async fn open_all(
+    config: &Config,
+    identities: &Identities,
+    access: &Arc<access::Access>,
+    tasks: &TaskSet,
+    runtime: &Runtime,
+) -> Result<Vec<Arc<ServedDatabase>>> {
+    let wrong = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+    if !(1..=DATABASES_MAX).contains(&config.databases.len()) {
+        return Err(wrong(format!(
+            "an agent serves 1 to {DATABASES_MAX} databases"
+        )));
+    }
+    let mut served: Vec<Arc<ServedDatabase>> = Vec::new();
+    for (position, wanted) in config.databases.iter().enumerate() {
+        let (database, name) = wanted.location.open(runtime)?;
+        let began = runtime.now();
+        let identity = loop {
+            match identities.find(config, position, &*database, runtime).await {
+                Ok(identity) => break identity,
+                Err(error) if runtime.now().since(began) > DATABASE_WAIT => return Err(error),
+                Err(error) if !error.kind().is_retryable() => return Err(error),
+                Err(_) => runtime.sleep(DATABASE_PAUSE).await,
+            }
+        };
+        let uuid = identity.uuid;
+        if served.iter().any(|it| it.identity.uuid == uuid) {
+            let hint = "To share a database, give each --cluster its own --tables, with no table in two lists.";
+            return Err(wrong(format!(
+                "database {name} is given twice, or is a copy of another --db"
+            ))
+            .hint(hint));
+        }
+        let directory = match position {
+            0 => config.data.join("replica"),
+            _ => config.data.join(format!("replica-{position}")),
+        };
+        let shard = wanted.location.shard(identity.shard)?;
+        let replica = AgentReplica::start(runtime, shard, uuid, directory, config.options).await?;
+        served.push(Arc::new(ServedDatabase::new(
+            database,
+            name,
+            identity,
+            access.clone(),
+            replica,
+            tasks,
+        )));
+    }
+    for database in &served {
+        database
+            .all
+            .get_or_init(|| served.iter().map(Arc::downgrade).collect());
+    }
+    served[0]
+        .channels
+        .add_permits(CHANNELS_MAX * (served.len() - 1));
+    Ok(served)
 }
 
 /// Starts the memory watchdog, and returns the limits for the clients.
@@ -231,11 +304,30 @@ fn start_limits(config: &Config, runtime: &Runtime) -> Result<Arc<HttpLimits>> {
     Ok(HttpLimits::new(CONNECTIONS.min(files), process_bytes))
 }
 
-struct Routes(Router, Arc<ServedDatabase>);
+/// The name and the routes of each database.
+struct Routes(Vec<(String, Router)>, Arc<access::Access>);
+
+/// The name of the database in a path, without its percent-encoding.
+fn database_in(path: &str) -> Option<Vec<u8>> {
+    let rest = path
+        .strip_prefix("/internal")
+        .unwrap_or(path)
+        .strip_prefix("/db/")?;
+    let mut parts = rest.split('/').next()?.split('%');
+    let mut name = Vec::from(parts.next()?);
+    for part in parts {
+        let (code, plain) = part.split_at_checked(2)?;
+        name.push(u8::from_str_radix(code, 16).ok()?);
+        name.extend_from_slice(plain.as_bytes());
+    }
+    Some(name)
+}
 
 impl RequestHandler for Routes {
     async fn answer(&self, request: Request<Incoming>) -> Response {
-        route(self.0.clone(), request).await
+        let named = database_in(request.uri().path());
+        let position = named.and_then(|name| self.0.iter().position(|it| it.0.as_bytes() == name));
+        route(self.0[position.unwrap_or(0)].1.clone(), request).await
     }
 
     fn is_open(&self, path: &str) -> bool {
@@ -243,7 +335,7 @@ impl RequestHandler for Routes {
     }
 
     fn key_acceptor(&self) -> Option<TlsAcceptor> {
-        Some(self.1.access.pairing.acceptor())
+        Some(self.1.pairing.acceptor())
     }
 }
 
@@ -270,17 +362,18 @@ fn routes() -> Router<Arc<ServedDatabase>> {
         .merge(cluster::routes())
 }
 
-/// Returns the permanent uuid of the database.
+/// Returns the permanent uuid of the first database.
 async fn node(State(served): State<Arc<ServedDatabase>>) -> Response {
-    ok(&json!({"uuid": served.uuid.to_string()}))
+    ok(&json!({"uuid": served.identity.uuid.to_string()}))
 }
 
-/// Whether the database can be reached. Requires no authentication.
+/// Whether the databases can be reached. Requires no authentication.
 async fn ready(State(served): State<Arc<ServedDatabase>>) -> Result<Response, Failure> {
-    // The check would store the identity again.
-    if !served.replica.has_left() {
-        let found = served.database.identify(served.uuid).await;
-        found.map_err(|error| Failure::read(&error))?;
+    for database in served.all() {
+        // The check would store the identity again.
+        if !database.replica.has_left() {
+            database.reach().await?;
+        }
     }
     Ok(ok(&json!({"ready": true})))
 }
@@ -293,12 +386,14 @@ async fn job(_: Local) -> Response {
     ok(&json!({"status": 200, "message": "no jobs in queue"}))
 }
 
-/// Checks whether the database can be reached.
+/// Checks whether the databases can be reached.
 async fn check(State(served): State<Arc<ServedDatabase>>, _: Local) -> Result<Response, Failure> {
-    let found = served.database.identify(served.uuid).await;
-    let found = found.map_err(|error| Failure::read(&error))?;
-    let message = format!("database {} is {found}", served.name);
-    Ok(ok(&json!({"result": [message], "jobs": []})))
+    let mut messages = Vec::new();
+    for database in served.all() {
+        let found = database.reach().await?;
+        messages.push(format!("database {} is {found}", database.name));
+    }
+    Ok(ok(&json!({"result": messages, "jobs": []})))
 }
 
 #[cfg(test)]

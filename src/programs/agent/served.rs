@@ -1,6 +1,6 @@
-//! The database that the agent serves, and the state that all requests share.
+//! A database that the agent serves, and the state that its requests share.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
@@ -16,6 +16,7 @@ use tokio::sync::{Mutex, Semaphore};
 use uuid::Uuid;
 
 use super::access::Access;
+use super::identity::{Identity, for_first};
 use super::transactions::Transactions;
 use crate::replica::AgentReplica;
 
@@ -29,16 +30,18 @@ const FAILURE_AGE: Duration = Duration::from_millis(500);
 /// How long the schema is cached when a requested table is missing from it.
 const SCHEMA_AGE_MISSING: Duration = Duration::from_millis(50);
 
-/// The maximum number of channels. A node uses one for each read that is under way, and may leave
+/// The maximum number of channels for each database. A node uses one for each read that is under way, and may leave
 /// some behind.
-const CHANNELS_MAX: usize = 128;
+pub(super) const CHANNELS_MAX: usize = 128;
 
 pub(super) struct ServedDatabase {
     pub(super) database: Arc<dyn Database>,
     /// The name of the database in paths.
     pub(super) name: String,
-    pub(super) uuid: Uuid,
-    pub(super) access: Access,
+    pub(super) identity: Identity,
+    pub(super) access: Arc<Access>,
+    /// All databases of the agent, in the order of its configuration.
+    pub(super) all: OnceLock<Vec<Weak<ServedDatabase>>>,
     pub(super) transactions: Transactions,
     /// The replica in the database, which need not have joined yet.
     pub(super) replica: Arc<AgentReplica>,
@@ -60,21 +63,48 @@ impl ServedDatabase {
     pub(super) fn new(
         database: Arc<dyn Database>,
         name: String,
-        uuid: Uuid,
-        access: Access,
+        identity: Identity,
+        access: Arc<Access>,
         replica: Arc<AgentReplica>,
         tasks: &TaskSet,
     ) -> ServedDatabase {
         ServedDatabase {
             database,
             name,
-            uuid,
+            identity,
+            all: OnceLock::new(),
             access,
             transactions: Transactions::default(),
             replica,
             channels: Arc::new(Semaphore::new(CHANNELS_MAX)),
             tasks: tasks.clone(),
             schema: Mutex::default(),
+        }
+    }
+
+    /// All databases of the agent, this one included.
+    pub(super) fn all(&self) -> Vec<Arc<ServedDatabase>> {
+        self.all
+            .get()
+            .into_iter()
+            .flatten()
+            .filter_map(Weak::upgrade)
+            .collect()
+    }
+
+    /// Fails unless the database can be reached. Returns its endpoint id.
+    pub(super) async fn reach(&self) -> Result<Uuid, Failure> {
+        let Identity { shard, uuid, .. } = self.identity;
+        let first = for_first(shard, uuid);
+        let found = self.database.identify(first).await;
+        let found = found.map_err(|error| Failure::read(&error))?;
+        Ok(if first.is_nil() { uuid } else { found })
+    }
+
+    /// Ends the pairing if this database was released, and the nodes need no other.
+    pub(super) async fn unpair_if_released(&self) {
+        if self.replica.take_release() && self.all().iter().all(|it| !it.replica.is_replica()) {
+            self.access.pairing.end().await;
         }
     }
 

@@ -117,6 +117,8 @@ async fn commit(
 
 /// Handles `POST /cache/reset`.
 async fn reset(State(served): State<Arc<ServedDatabase>>, _: Local, _: NoBody) -> Response {
-    served.transactions.clear();
+    for database in served.all() {
+        database.transactions.clear();
+    }
     ok(&json!({"message": "cache reset successfully"}))
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use clap::Args;
 use pyql_agent::{
-    AgentOptions, Config, DatabaseLocation, JoinConfig, RunningAgent, TablesToImport,
+    AgentOptions, Config, DatabaseConfig, DatabaseLocation, JoinConfig, RunningAgent,
+    TablesToImport,
 };
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
@@ -46,9 +47,9 @@ pub(super) struct Agent {
     ///
     /// For TLS, add ?sslmode=verify-full&sslrootcert=FILE. Instead of a URL, you can set DB_TYPE,
     /// DB_HOST, DB_PORT, DB_USER, DB_PASSWORD or DB_PASSWORD_FILE, DB_NAMES, DB_SSLMODE and
-    /// DB_SSLROOTCERT.
+    /// DB_SSLROOTCERT. To serve several databases, repeat --db, or separate DB_NAMES by commas.
     #[arg(long, env = "PYQL_DB", value_name = "URL", hide_env_values = true)]
-    db: Option<String>,
+    db: Vec<String>,
     /// The address on which to listen for REST clients and nodes [default: 127.0.0.1:8080, or
     /// 0.0.0.0:$PYQL_PORT if that variable is set]
     #[arg(
@@ -70,7 +71,7 @@ pub(super) struct Agent {
     )]
     advertise: Option<String>,
     /// Gives the tables back to their owner. Use this if your database still refuses writes after
-    /// you removed it from pyql
+    /// you removed it from pyql. If several pyql databases share it, choose one with --cluster
     #[arg(long, conflicts_with = "cluster_svc", help_heading = "Replication")]
     release: bool,
     /// Joins MariaDB or MySQL without a write fence, if the user cannot create triggers. Other
@@ -105,14 +106,15 @@ struct Cluster {
     cluster_svc: Option<Vec<String>>,
     #[command(flatten)]
     trust: ClientFlags,
-    /// The name of the pyql database, which is created if it does not exist
+    /// The name of the pyql database, which is created if it does not exist. Repeat it to give each
+    /// --db, or each --tables of one --db, to another pyql database
     #[arg(
         long,
         env = "PYQL_CLUSTER_NAME",
         value_name = "NAME",
         help_heading = "Cluster"
     )]
-    cluster: Option<String>,
+    cluster: Vec<String>,
     /// A join token of the pyql database's owner, from "pyql tokens create". You can use --user and
     /// --password instead
     #[arg(
@@ -137,7 +139,8 @@ struct Cluster {
     #[arg(long, env = "PYQL_CLUSTER_ACTION", value_enum, default_value_t = Action::Join,
         help_heading = "Replication")]
     action: Action,
-    /// The tables to import: ALL, or names separated by commas
+    /// The tables to import: ALL, or names separated by commas. Give it once, or once for each --db
+    /// or --cluster
     #[arg(
         long,
         env = "PYQL_CLUSTER_TABLES",
@@ -145,7 +148,7 @@ struct Cluster {
         default_value = "ALL",
         help_heading = "Replication"
     )]
-    tables: String,
+    tables: Vec<String>,
     /// Moves your table aside instead of failing, whenever pyql needs its name. The table moves to
     /// the schema pyql_kept in PostgreSQL, and is renamed in SQLite and MySQL
     #[arg(long, help_heading = "Replication")]
@@ -171,21 +174,67 @@ enum Action {
     Test,
 }
 
+/// The value of a flag that is given once, or once for each database.
+fn value_at(values: &[String], position: usize) -> Option<String> {
+    values.get(position).or(values.first()).cloned()
+}
+
 impl Cluster {
-    /// Returns the data cluster to join, if any. `user` is used without a join token.
-    fn joining(self, user: Option<(String, String)>) -> Result<Option<JoinConfig>> {
-        let service = self.cluster_svc.filter(|_| self.action != Action::Test);
-        let Some((service, cluster)) = service.zip(self.cluster) else {
+    /// Pairs the databases with the values of --cluster and --tables. `user` is used without a join token.
+    fn databases(
+        &self,
+        locations: &[DatabaseLocation],
+        is_released: bool,
+        user: Option<&(String, String)>,
+    ) -> Result<(Vec<DatabaseConfig>, Vec<JoinConfig>)> {
+        let count = locations.len().max(self.cluster.len());
+        if [locations.len(), self.cluster.len(), self.tables.len()]
+            .iter()
+            .any(|it| *it > 1 && *it != count)
+        {
+            let message = "give --db, --cluster and --tables either once or equally often";
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        }
+        let (mut databases, mut joins) = (Vec::new(), Vec::new());
+        for (position, location) in locations.iter().cycle().take(count).enumerate() {
+            let joining = self.joining(position, user.cloned())?;
+            databases.push(DatabaseConfig {
+                location: location.clone(),
+                cluster: value_at(&self.cluster, position)
+                    .filter(|_| is_released || joining.is_some()),
+                tables: match joining.as_ref().map(|it| &it.tables) {
+                    Some(TablesToImport::Some(names)) => names.clone(),
+                    _ => Vec::new(),
+                },
+                is_released,
+            });
+            joins.extend(joining);
+        }
+        Ok((databases, joins))
+    }
+
+    /// Returns the data cluster that the database at a position joins, if any.
+    fn joining(
+        &self,
+        position: usize,
+        user: Option<(String, String)>,
+    ) -> Result<Option<JoinConfig>> {
+        let service = self
+            .cluster_svc
+            .as_ref()
+            .filter(|_| self.action != Action::Test);
+        let Some((service, cluster)) = service.zip(value_at(&self.cluster, position)) else {
             return Ok(None);
         };
+        let listed = value_at(&self.tables, position).unwrap_or_default();
         let user = user.map(|(user, password)| JoinCredentials::Password { user, password });
-        let token = secret(self.join_token, self.join_token_file.as_deref())?;
+        let token = secret(self.join_token.clone(), self.join_token_file.as_deref())?;
         let login = token.map(JoinCredentials::Token).or(user);
         let login = login.ok_or_else(|| {
             let message = "--cluster needs --join-token, or --user and --password";
             Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
         })?;
-        let tables = match (self.action, self.tables.as_str()) {
+        let tables = match (self.action, listed.as_str()) {
             (Action::Join | Action::Test, _) => TablesToImport::None,
             (Action::Init | Action::Follow, "ALL") => TablesToImport::All,
             (Action::Init | Action::Follow, names) => {
@@ -210,20 +259,28 @@ impl Cluster {
 impl Agent {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
         let hangups = Hangups::catch()?;
-        let location = match &self.db {
-            Some(url) => DatabaseLocation::parse(url)?,
-            None => from_variables(&variable)?,
+        let locations = if self.db.is_empty() {
+            from_variables(&variable)?
+        } else {
+            self.db
+                .iter()
+                .map(|url| DatabaseLocation::parse(url))
+                .collect::<Result<Vec<_>>>()?
         };
         let http = self
             .http
             .or_else(|| Some(format!("0.0.0.0:{}", original::port()?)));
         let user = self.login.read()?;
+        let (databases, mut joins) =
+            self.cluster
+                .databases(&locations, self.release, user.as_ref())?;
+        let shares_list = locations.len() > 1 && self.cluster.tables.len() == 1;
         let config = Config {
-            location,
+            databases,
             http: address(http.as_deref().unwrap_or(HTTP))?,
             tls: self.tls.config(),
             data: self.data,
-            user: user.clone(),
+            user,
             options: AgentOptions {
                 allows_unguarded: self.allow_unguarded,
                 retained_bytes_max: self.retained_max as u64,
@@ -231,11 +288,10 @@ impl Agent {
         };
         // The original's seeds, which DB_NAMES configures, begin with an empty volume.
         let imports =
-            self.db.is_some() && matches!(self.cluster.action, Action::Init | Action::Follow);
+            !self.db.is_empty() && matches!(self.cluster.action, Action::Init | Action::Follow);
         if imports || self.release {
             config.require_existing_database(&runtime)?;
         }
-        let mut joining = self.cluster.joining(user)?;
         if self.settings.check_config {
             return check(&config);
         }
@@ -246,11 +302,14 @@ impl Agent {
         let address = agent.http;
         let host = variable("PYQL_HOST").map(|host| format!("{host}:{}", address.port()));
         let reached = self.advertise.or(host).unwrap_or(address.to_string());
-        greet(&agent, &reached, joining.as_ref());
+        greet(&agent, &reached, joins.first());
         let joined = async {
-            if let Some(joining) = &mut joining {
+            if shares_list && !joins.is_empty() {
+                divide_list(&mut joins, &agent.table_names().await?);
+            }
+            for (position, joining) in joins.iter_mut().enumerate() {
                 joining.address.clone_from(&reached);
-                join(&agent, joining, &runtime).await?;
+                join(&agent, position, joining, &runtime).await?;
             }
             std::future::pending().await
         };
@@ -264,9 +323,21 @@ impl Agent {
     }
 }
 
+/// Leaves each database those tables of a common list that it has. A table that none has stays, so
+/// that the nodes refuse it.
+fn divide_list(joins: &mut [JoinConfig], found: &[Vec<String>]) {
+    for (joining, own) in joins.iter_mut().zip(found) {
+        if let TablesToImport::Some(names) = &mut joining.tables {
+            names.retain(|name| own.contains(name) || found.iter().all(|it| !it.contains(name)));
+        }
+    }
+}
+
 /// Checks the database's URL and the certificate, without connecting to anything.
 fn check(config: &Config) -> Result<()> {
-    config.location.user_database()?;
+    for database in &config.databases {
+        database.location.user_database()?;
+    }
     let loaded = ListenerTls::load(&config.tls).map(drop);
     loaded.map_err(|error| Error::new(SqlState::INVALID_PARAMETER_VALUE, error.to_string()))
 }
@@ -290,12 +361,17 @@ fn greet(agent: &RunningAgent, reached: &str, joining: Option<&JoinConfig>) {
     });
 }
 
-async fn join(agent: &RunningAgent, joining: &JoinConfig, runtime: &Runtime) -> Result<()> {
+async fn join(
+    agent: &RunningAgent,
+    position: usize,
+    joining: &JoinConfig,
+    runtime: &Runtime,
+) -> Result<()> {
     let JoinConfig {
         cluster, service, ..
     } = joining;
     let notes = tokio::select! {
-        notes = agent.join(joining, runtime) => notes?,
+        notes = agent.join(position, joining, runtime) => notes?,
         never = point_to_progress(service, runtime) => match never {},
     };
     if let Some(notes) = notes {
@@ -319,15 +395,23 @@ async fn point_to_progress(service: &str, runtime: &Runtime) -> Infallible {
     std::future::pending().await
 }
 
-/// Reads the location of the database from the variables of the original.
-fn from_variables(variable: &impl Fn(&str) -> Option<String>) -> Result<DatabaseLocation> {
+/// Reads the locations of the databases from the variables of the original.
+fn from_variables(variable: &impl Fn(&str) -> Option<String>) -> Result<Vec<DatabaseLocation>> {
+    let names = variable("DB_NAMES").unwrap_or_default();
+    names
+        .split(',')
+        .map(|name| named_by_variables(name.trim(), variable))
+        .collect()
+}
+
+fn named_by_variables(
+    name: &str,
+    variable: &impl Fn(&str) -> Option<String>,
+) -> Result<DatabaseLocation> {
     let wrong = |message: &str| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
     let kind = variable("DB_TYPE").ok_or_else(|| wrong("--db is missing"))?;
-    let name = variable("DB_NAMES").ok_or_else(|| wrong("DB_NAMES is missing"))?;
-    if name.contains(',') {
-        return Err(wrong(
-            "DB_NAMES must have one name: start one agent for each database",
-        ));
+    if name.is_empty() {
+        return Err(wrong("DB_NAMES is missing, or has an empty name"));
     }
     let port = match kind.as_str() {
         "sqlite" | "sqlite3" => return Ok(DatabaseLocation::Sqlite(PathBuf::from(name))),
@@ -344,7 +428,7 @@ fn from_variables(variable: &impl Fn(&str) -> Option<String>) -> Result<Database
         login.push(':');
         login.push_str(&encoded(&password));
     }
-    let mut url = format!("{kind}://{login}@{host}:{port}/{}", encoded(&name));
+    let mut url = format!("{kind}://{login}@{host}:{port}/{}", encoded(name));
     for (parameter, name) in [("sslmode", "DB_SSLMODE"), ("sslrootcert", "DB_SSLROOTCERT")] {
         if let Some(value) = variable(name) {
             let separator = if url.contains('?') { '&' } else { '?' };
@@ -369,7 +453,7 @@ pub(super) fn encoded(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn location(variables: &[(&str, &str)]) -> Result<DatabaseLocation, String> {
+    fn location(variables: &[(&str, &str)]) -> Result<Vec<DatabaseLocation>, String> {
         let variable = |name: &str| {
             let mut variables = variables.iter();
             let found = variables.find(|(known, _)| *known == name);
@@ -380,8 +464,13 @@ mod tests {
 
     #[test]
     fn the_original_s_variables() {
-        let sqlite = location(&[("DB_TYPE", "sqlite3"), ("DB_NAMES", "company")]);
-        assert!(sqlite == Ok(DatabaseLocation::Sqlite(PathBuf::from("company"))));
+        let sqlite = location(&[("DB_TYPE", "sqlite3"), ("DB_NAMES", "a, b")]);
+        assert!(
+            sqlite
+                == Ok(["a", "b"]
+                    .map(|it| DatabaseLocation::Sqlite(it.into()))
+                    .to_vec())
+        );
         let login = [
             ("DB_USER", "a@b"),
             ("DB_PASSWORD", "c:/d"),
@@ -393,16 +482,16 @@ mod tests {
         ]
         .concat();
         let expected = "postgres://a%40b:c%3A%2Fd@h:5432/x".to_owned();
-        assert!(location(&postgres) == Ok(DatabaseLocation::Postgres(expected)));
+        assert!(location(&postgres) == Ok(vec![DatabaseLocation::Postgres(expected)]));
         let mysql = [[("DB_TYPE", "mysql"), ("DB_NAMES", "x")].as_slice(), &login].concat();
         let expected = "mysql://a%40b:c%3A%2Fd@h:3306/x".to_owned();
-        assert!(location(&mysql) == Ok(DatabaseLocation::Mysql(expected)));
+        assert!(location(&mysql) == Ok(vec![DatabaseLocation::Mysql(expected)]));
         let refused = [
             (vec![], "--db is missing"),
             (vec![("DB_TYPE", "sqlite")], "DB_NAMES is missing"),
             (
-                vec![("DB_TYPE", "sqlite"), ("DB_NAMES", "a,b")],
-                "DB_NAMES must have one name",
+                vec![("DB_TYPE", "sqlite"), ("DB_NAMES", "a,")],
+                "DB_NAMES is missing, or has an empty name",
             ),
             (
                 vec![("DB_TYPE", "mysql"), ("DB_NAMES", "a")],

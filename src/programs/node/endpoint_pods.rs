@@ -51,7 +51,8 @@ async fn remove_if_surplus(
     };
     // A pod that still runs may be wanted again before it ends, and joins only when it starts.
     let is_gone = async {
-        let answer = pyql_manager::ask_agent(&services.group, cluster.id, agent.clone()).await;
+        let answer =
+            pyql_manager::ask_agent(&services.group, cluster.id, agent.clone(), None).await;
         answer.is_err_and(|fault| fault.is_unreachable())
     };
     let runtime = services.runtime();

@@ -149,9 +149,15 @@ pub(super) async fn collect(http: &Http) -> Checkup {
                 let name = catalog
                     .cluster(cluster.id)
                     .map(|it| catalog.unambiguous_name(it));
-                agents.extend(
-                    name.map(|it| examine_agent(http, cluster.id, agent, (it, replica.id.0))),
-                );
+                agents.extend(name.map(|it| {
+                    examine_agent(
+                        http,
+                        cluster.id,
+                        agent,
+                        replica.endpoint,
+                        (it, replica.id.0),
+                    )
+                }));
             }
         }
     }
@@ -202,11 +208,13 @@ async fn examine_agent(
     http: &Http,
     cluster: ClusterId,
     agent: &Agent,
+    endpoint: uuid::Uuid,
     replica: (String, u64),
 ) -> ExaminedAgent {
     let runtime = http.services.runtime();
     let sent = runtime.unix_micros();
-    let asked = pyql_manager::ask_agent(&http.services.group, cluster, agent.clone());
+    let asked =
+        pyql_manager::ask_agent(&http.services.group, cluster, agent.clone(), Some(endpoint));
     let (machine, failure) = match runtime.timeout(ANSWER_MAX.get(), asked).await {
         Ok(Ok(description)) => (Some(description.machine), None),
         Ok(Err(fault)) => (None, Some(fault.to_string())),

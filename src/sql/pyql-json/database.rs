@@ -116,7 +116,8 @@ pub fn unreadable(error: impl Display) -> Error {
 /// Reads the uuid that a database has stored in a table.
 pub fn stored_uuid(found: &str, table: &str) -> Result<Uuid> {
     let damaged = |_| Error::new(SqlState::DATA_CORRUPTED, format!("{table} holds no uuid"));
-    Uuid::parse_str(found).map_err(damaged)
+    // The prefix keeps agents of version 0.4.0 out of a database that data clusters share.
+    Uuid::parse_str(found.trim_start_matches("pyql")).map_err(damaged)
 }
 
 /// Transforms the text between the names in a [`Translation`]. Names are its

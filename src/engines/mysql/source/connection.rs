@@ -1,7 +1,7 @@
 //! A session of a source.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use pyql_base::runtime::{Runtime, Task};
@@ -11,6 +11,7 @@ use pyql_engine::StorageError;
 use pyql_macros::boxed_async;
 use pyql_source::engine::Queries;
 use pyql_source::layout::{StoredColumn, Syntax};
+use pyql_source::shard::Shard;
 use pyql_source::statement::{Statement, Text, texts};
 use pyql_types::name::quote;
 use pyql_types::{Row, Value};
@@ -33,8 +34,13 @@ const INTERRUPTED: u16 = 1317;
 /// In a statement for [`Queries::run_briefly`], ends settings that hold only for that statement.
 pub(super) const AFTER_SETTINGS: &str = ";\0";
 
+static SYNTAXES: LazyLock<[Syntax; Shard::COUNT]> =
+    LazyLock::new(|| Shard::each(|shard| Syntax { shard, ..SYNTAX }));
+
+/// What all shards have in common.
 pub(super) static SYNTAX: Syntax = Syntax {
     engine: EngineKind::Mysql,
+    shard: Shard::FIRST,
     own_prefix: "_pyql_",
     bytes_type: "longblob",
     table_options: "ENGINE = InnoDB CHARACTER SET utf8mb4",
@@ -158,7 +164,7 @@ fn decoded(record: &Record, columns: &[StoredColumn]) -> Result<Row> {
 #[boxed_async]
 impl Queries for SourceConnection {
     fn syntax(&self) -> &'static Syntax {
-        &SYNTAX
+        &SYNTAXES[self.config.shard.number()]
     }
 
     fn is_closed(&self) -> bool {

@@ -11,7 +11,8 @@ use pyql_introspection::ForeignTrigger;
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Queries, WriteFence};
 use pyql_source::layout::stores_rows;
-use pyql_source::state;
+use pyql_source::shard::Shard;
+use pyql_source::{holdings, state};
 use pyql_types::name::quote;
 use serde::{Deserialize, Serialize};
 
@@ -21,27 +22,37 @@ use crate::names::backquoted;
 use crate::native::Literal;
 use crate::session::Record;
 
-/// The beginning of the names of the write fence's triggers.
-const PREFIX: &str = "_pyql_guard_";
+/// The beginning of the names of the write fence's triggers, after the prefix of the shard's tables.
+const PREFIX: &str = "guard_";
 
 /// The entry with the triggers that were set aside.
 const SET_ASIDE: &str = "triggers";
 
 /// The name of the lock that a session holds while it writes for a data cluster.
-const WRITER_LOCK: &str = "concat('pyql source ', left(sha2(database(), 256), 32))";
+fn writer_lock(shard: Shard) -> String {
+    format!(
+        "concat('pyql {} ', left(sha2(database(), 256), 32))",
+        shard.name("source")
+    )
+}
 
 const TRIGGERS: &str = "SELECT trigger_name, event_object_table, event_manipulation, action_timing, action_statement, definer \
     FROM information_schema.triggers WHERE event_object_schema = database() ORDER BY 2, 3, 4, action_order";
 
 /// The body of the write fence's triggers. The text of an error has at most 128 characters.
-const BODY: &str = "BEGIN \
+fn body(shard: Shard) -> String {
+    let [writer, guard, edits] = ["writer", "guard", "edits"].map(|it| shard.name(it));
+    format!(
+        "BEGIN \
     DECLARE closed, refusing BOOL; DECLARE refusal VARCHAR(128) CHARACTER SET utf8mb4; \
-    IF @pyql_writer IS NULL THEN \
+    IF @pyql_{writer} IS NULL THEN \
         SELECT is_closed, refuses, concat('this table is a replica: write to ', left(write_to, 62), '; pyql proxy --release frees it') \
-        INTO closed, refusing, refusal FROM _pyql_guard WHERE id = 0 LOCK IN SHARE MODE; \
+        INTO closed, refusing, refusal FROM _pyql_{guard} WHERE id = 0 LOCK IN SHARE MODE; \
         IF closed AND refusing THEN SIGNAL SQLSTATE '25006' SET MESSAGE_TEXT = refusal; \
-        ELSEIF closed THEN INSERT IGNORE INTO _pyql_edits VALUES (connection_id()); END IF; \
-    END IF; END";
+        ELSEIF closed THEN INSERT IGNORE INTO _pyql_{edits} VALUES (connection_id()); END IF; \
+    END IF; END"
+    )
+}
 
 pub(super) struct UserTrigger {
     pub(super) trigger: ForeignTrigger,
@@ -100,11 +111,6 @@ struct SetAside {
 
 #[boxed_async]
 impl WriteFence for SourceConnection {
-    async fn has_state(&mut self) -> Result<bool> {
-        let sql = "SELECT 1 FROM information_schema.tables WHERE table_schema = database() AND table_name = '_pyql_source'";
-        Ok(state::number(self, sql).await?.is_some())
-    }
-
     async fn enter(&mut self) -> Result<()> {
         Ok(())
     }
@@ -114,15 +120,17 @@ impl WriteFence for SourceConnection {
     }
 
     async fn forget_identity(&mut self) -> Result<()> {
-        state::drop_identity(self).await
+        holdings::leave(self).await
     }
 
     async fn missing_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
+        let prefix = self.syntax().own(PREFIX);
+        let body = body(self.config.shard);
         let found = self.records(TRIGGERS).await?;
         let found = Vec::from_iter(
             found
                 .iter()
-                .filter(|row| row.string(0).starts_with(PREFIX))
+                .filter(|row| row.string(0).starts_with(&prefix))
                 .map(|row| (row.string(1), row.string(2))),
         );
         let mut statements = Vec::new();
@@ -137,7 +145,7 @@ impl WriteFence for SourceConnection {
                     .any(|(name, own)| *name == table.name && own == event)
                 {
                     let number = self.runtime.random_u64();
-                    statements.push(format!("CREATE TRIGGER {PREFIX}{number:016x} BEFORE {event} ON {} FOR EACH ROW {BODY}", quote(&table.name)));
+                    statements.push(format!("CREATE TRIGGER {prefix}{number:016x} BEFORE {event} ON {} FOR EACH ROW {body}", quote(&table.name)));
                 }
             }
         }
@@ -145,9 +153,10 @@ impl WriteFence for SourceConnection {
     }
 
     async fn stray_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
+        let prefix = self.syntax().own(PREFIX);
         let mut found = self.records(TRIGGERS).await?;
         found.retain(|row| {
-            row.string(0).starts_with(PREFIX)
+            row.string(0).starts_with(&prefix)
                 && schema
                     .table_named(Namespace::Public, &row.string(1))
                     .is_none()
@@ -189,16 +198,19 @@ impl WriteFence for SourceConnection {
     }
 
     async fn become_writer(&mut self, _: &Schema) -> Result<()> {
+        let lock = writer_lock(self.config.shard);
+        let writer = self.config.shard.name("writer");
         *self.config.shared.writer.lock() = Some(self.reader.name);
         self.run(&format!(
-            "SET @pyql_writer = true, foreign_key_checks = 0; DO get_lock({WRITER_LOCK}, 1)"
+            "SET @pyql_{writer} = true, foreign_key_checks = 0; DO get_lock({lock}, 1)"
         ))
         .await
         .map(drop)
     }
 
     async fn has_writer(&mut self) -> Result<bool> {
-        let sql = format!("SELECT is_used_lock({WRITER_LOCK})");
+        let lock = writer_lock(self.config.shard);
+        let sql = format!("SELECT is_used_lock({lock})");
         Ok(state::number(self, &sql).await?.is_some())
     }
 

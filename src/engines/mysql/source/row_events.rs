@@ -45,6 +45,7 @@ pub(super) struct RowDecoder {
     names: LoggedNames,
     /// The id that events use for the table of the heartbeat.
     heartbeat: Option<u64>,
+    heartbeat_table: String,
     /// The followed tables by their names; without columns if the catalog has none that fit.
     tables: HashMap<String, (TableId, Option<Arc<LoggedTable>>)>,
     /// The followed tables by the ids that events use.
@@ -109,6 +110,7 @@ impl RowDecoder {
         Ok(RowDecoder {
             names,
             heartbeat: None,
+            heartbeat_table: SYNTAX.own_of(connection.config.shard, HEARTBEAT),
             tables,
             maps: HashMap::new(),
             widths: HashMap::new(),
@@ -128,7 +130,7 @@ impl RowDecoder {
             return Ok(());
         }
         let name = self.names.key(&map.table_name());
-        if name.strip_prefix(SYNTAX.own_prefix) == Some(HEARTBEAT) {
+        if name == self.heartbeat_table {
             self.heartbeat = Some(map.table_id());
         }
         let Some((id, logged)) = self.tables.get(&name) else {

@@ -8,7 +8,6 @@ use std::collections::HashMap;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 
-use super::capture::SLOT;
 use super::connection::SourceConnection;
 
 /// The columns of all tables in their order, by the names of the schema and the table.
@@ -25,10 +24,11 @@ pub(super) struct Attribute {
 
 impl Attributes {
     pub(super) async fn read(connection: &mut SourceConnection) -> Result<Attributes> {
+        let slot = connection.slot();
         let sql = format!(
             "SELECT nspname, relname, attname, attgenerated, atthasmissing, array_to_string(attmissingval, ''), \
                  c.oid IN (SELECT attrelid FROM pg_attribute d, pg_replication_slots \
-                     WHERE attisdropped AND slot_name = {SLOT} AND age(d.xmin) BETWEEN 0 AND age(catalog_xmin)) \
+                     WHERE attisdropped AND slot_name = {slot} AND age(d.xmin) BETWEEN 0 AND age(catalog_xmin)) \
              FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
              JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped \
              WHERE relkind = 'r' AND c.oid >= 16384 AND relpersistence <> 't' ORDER BY attnum"

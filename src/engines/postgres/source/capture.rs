@@ -17,11 +17,19 @@ use pyql_types::name::joined;
 
 use super::connection::{SourceConnection, locking, text};
 
-pub(super) const PUBLICATION: &str = "pyql_source";
+impl SourceConnection {
+    pub(super) fn publication(&self) -> String {
+        format!("pyql_{}", self.config.shard.name("source"))
+    }
 
-/// The expression for the name of the slot, which must be unique in the whole server.
-pub(super) const SLOT: &str =
-    "('pyql_source_' || (SELECT oid FROM pg_database WHERE datname = current_database()))";
+    /// The expression for the name of the slot, which must be unique in the whole server.
+    pub(super) fn slot(&self) -> String {
+        format!(
+            "('{}_' || (SELECT oid FROM pg_database WHERE datname = current_database()))",
+            self.publication()
+        )
+    }
+}
 
 /// The entry with the oids of the tables whose replica identity was changed, and what it was.
 pub(super) const IDENTITIES: &str = "identities";
@@ -51,9 +59,10 @@ fn publishable(schema: &Schema) -> String {
 
 /// Ends the session that streams from the slot, which the server may not know to be abandoned.
 pub(super) async fn free_slot(connection: &mut SourceConnection) -> Result<()> {
+    let slot = connection.slot();
     let sql = format!(
         "DO $$ BEGIN FOR attempt IN 1..{DROP_ATTEMPTS} LOOP \
-         PERFORM pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = {SLOT} AND active; \
+         PERFORM pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = {slot} AND active; \
          EXIT WHEN NOT FOUND; PERFORM pg_sleep(0.02); END LOOP; END $$"
     );
     connection.run(&sql).await.map(drop)
@@ -87,9 +96,11 @@ impl Capture for SourceConnection {
     }
 
     async fn start_capture(&mut self, schema: &Schema) -> Result<()> {
+        let publication = self.publication();
+        let slot = self.slot();
         let usable = format!(
-            "SELECT 1 FROM pg_replication_slots WHERE slot_name = {SLOT} AND wal_status <> 'lost' \
-            AND EXISTS (SELECT FROM pg_publication WHERE pubname = '{PUBLICATION}')"
+            "SELECT 1 FROM pg_replication_slots WHERE slot_name = {slot} AND wal_status <> 'lost' \
+            AND EXISTS (SELECT FROM pg_publication WHERE pubname = '{publication}')"
         );
         let is_new = state::number(self, &usable).await?.is_none();
         if is_new {
@@ -100,23 +111,24 @@ impl Capture for SourceConnection {
             } else {
                 ""
             };
-            self.run(&format!("CREATE PUBLICATION {PUBLICATION} {options}"))
+            self.run(&format!("CREATE PUBLICATION {publication} {options}"))
                 .await?;
         }
         let sql = format!(
             "SELECT name {} AND (relreplident = 'f' OR has_key) AND NOT EXISTS (SELECT FROM pg_publication_rel \
-             JOIN pg_publication p ON p.oid = prpubid WHERE pubname = '{PUBLICATION}' AND prrelid = c.oid)",
+             JOIN pg_publication p ON p.oid = prpubid WHERE pubname = '{publication}' AND prrelid = c.oid)",
             publishable(schema)
         );
         let mut tables = self.list(&sql).await?;
+        let table = self.syntax().own(state::HEARTBEAT);
         let heartbeat = format!(
-            "SELECT 'pyql.heartbeat' WHERE NOT EXISTS (SELECT FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid \
-             WHERE pubname = '{PUBLICATION}' AND prrelid = 'pyql.heartbeat'::regclass)"
+            "SELECT '{table}' WHERE NOT EXISTS (SELECT FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid \
+             WHERE pubname = '{publication}' AND prrelid = '{table}'::regclass)"
         );
         tables.extend(self.list(&heartbeat).await?);
         let runtime = self.runtime.clone();
         for table in tables {
-            let add = format!("ALTER PUBLICATION {PUBLICATION} ADD TABLE ONLY {table}");
+            let add = format!("ALTER PUBLICATION {publication} ADD TABLE ONLY {table}");
             if is_new {
                 self.run(&add).await?;
             } else {
@@ -127,26 +139,28 @@ impl Capture for SourceConnection {
         }
         if is_new {
             // This waits for the open transactions of the server, but none waits for it.
-            self.run(&format!("SET LOCAL lock_timeout = 0; SELECT pg_create_logical_replication_slot({SLOT}, 'pgoutput')")).await?;
+            self.run(&format!("SET LOCAL lock_timeout = 0; SELECT pg_create_logical_replication_slot({slot}, 'pgoutput')")).await?;
         }
         Ok(())
     }
 
     async fn is_capture_impaired(&mut self) -> Result<bool> {
+        let publication = self.publication();
         let sql = format!(
             "SELECT 1 FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid JOIN pg_class c ON c.oid = prrelid \
-             WHERE pubname = '{PUBLICATION}' AND relreplident <> 'f' AND NOT {HAS_KEY}"
+             WHERE pubname = '{publication}' AND relreplident <> 'f' AND NOT {HAS_KEY}"
         );
         Ok(state::number(self, &sql).await?.is_some())
     }
 
     /// A table's entry in the publication gets a new oid with a row filter or a column list.
     async fn capture_facts(&mut self) -> Result<BTreeMap<String, String>> {
+        let publication = self.publication();
         let sql = format!(
-            "WITH own AS (SELECT * FROM pg_publication WHERE pubname = '{PUBLICATION}') \
-             SELECT 'the publication {PUBLICATION} was altered or dropped', \
+            "WITH own AS (SELECT * FROM pg_publication WHERE pubname = '{publication}') \
+             SELECT 'the publication {publication} was altered or dropped', \
                  (SELECT pg_catalog.concat(oid, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot) FROM own) \
-             UNION ALL SELECT pg_catalog.format('table %s (oid %s) was filtered or removed in the publication {PUBLICATION}', relname, c.oid), r.oid::text \
+             UNION ALL SELECT pg_catalog.format('table %s (oid %s) was filtered or removed in the publication {publication}', relname, c.oid), r.oid::text \
              FROM pg_class c LEFT JOIN pg_publication_rel r ON prrelid = c.oid AND prpubid = (SELECT oid FROM own) \
              WHERE relkind = 'r' AND relpersistence = 'p' AND c.oid >= 16384"
         );
@@ -155,9 +169,11 @@ impl Capture for SourceConnection {
     }
 
     async fn stop_capture(&mut self) -> Result<()> {
+        let publication = self.publication();
+        let slot = self.slot();
         free_slot(self).await?;
-        self.run(&format!("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = {SLOT}")).await?;
-        self.run(&format!("DROP PUBLICATION IF EXISTS {PUBLICATION}"))
+        self.run(&format!("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = {slot}")).await?;
+        self.run(&format!("DROP PUBLICATION IF EXISTS {publication}"))
             .await
             .map(drop)
     }
@@ -167,8 +183,11 @@ impl Capture for SourceConnection {
         // flushes them.
         let behind = "SELECT 1 WHERE pg_current_wal_flush_lsn() < pg_current_wal_insert_lsn()";
         if state::number(self, behind).await?.is_some() {
-            self.run("UPDATE pyql.source SET number = number WHERE name = 'claim'")
-                .await?;
+            let table = self.syntax().own("source");
+            self.run(&format!(
+                "UPDATE {table} SET number = number WHERE name = 'claim'"
+            ))
+            .await?;
         }
         let sql =
             "SELECT system_identifier, pg_current_wal_flush_lsn() - '0/0' FROM pg_control_system()";
@@ -180,17 +199,19 @@ impl Capture for SourceConnection {
     }
 
     async fn backlog_bytes(&mut self) -> Result<u64> {
+        let slot = self.slot();
         let sql = format!(
             "SELECT (pg_current_wal_lsn() - coalesce(confirmed_flush_lsn, restart_lsn))::int8 \
-             FROM pg_replication_slots WHERE slot_name = {SLOT}"
+             FROM pg_replication_slots WHERE slot_name = {slot}"
         );
         let bytes = state::number(self, &sql).await?;
         Ok(bytes.map_or(0, |it| it.max(0).unsigned_abs()))
     }
 
     async fn retained_bytes(&mut self) -> Result<Option<u64>> {
+        let slot = self.slot();
         let sql = format!(
-            "SELECT (pg_current_wal_lsn() - restart_lsn)::int8 FROM pg_replication_slots WHERE slot_name = {SLOT}"
+            "SELECT (pg_current_wal_lsn() - restart_lsn)::int8 FROM pg_replication_slots WHERE slot_name = {slot}"
         );
         Ok(state::number(self, &sql)
             .await?

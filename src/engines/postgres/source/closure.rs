@@ -25,7 +25,7 @@ const SEQUENCES: &str = "
     ) AS uses (sequence, relation)
     JOIN named s ON s.oid = sequence AND s.relkind = 'S' JOIN relations t ON t.oid = relation AND t.root IS NOT NULL ORDER BY 1, 2";
 
-/// The columns of the foreign keys from tables without the write fence to tables with it.
+/// The columns of the foreign keys to tables with a write fence from tables without the same fence.
 pub(super) const OUTSIDE_KEYS: &str = "
     SELECT k.oid, cn.nspname, c.relname,
         CASE WHEN has_schema_privilege(cn.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND NOT row_security_active(c.oid)
@@ -33,9 +33,9 @@ pub(super) const OUTSIDE_KEYS: &str = "
         (SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND attnum = own),
         (SELECT attname FROM pg_attribute WHERE attrelid = p.oid AND attnum = other)
     FROM pg_constraint k JOIN pg_class c ON c.oid = conrelid JOIN pg_namespace cn ON cn.oid = c.relnamespace
-    JOIN pg_class p ON p.oid = confrelid JOIN pg_namespace pn ON pn.oid = p.relnamespace, unnest(conkey, confkey) AS u (own, other)
-    WHERE contype = 'f' AND EXISTS (SELECT FROM pg_trigger WHERE tgrelid = p.oid AND tgname = '_pyql_guard')
-        AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = '_pyql_guard')
+    JOIN pg_class p ON p.oid = confrelid JOIN pg_namespace pn ON pn.oid = p.relnamespace CROSS JOIN unnest(conkey, confkey) AS u (own, other)
+    JOIN pg_trigger fence ON fence.tgrelid = p.oid AND fence.tgname = '_pyql_guard'
+    WHERE contype = 'f' AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgfoid = fence.tgfoid)
     ORDER BY 1";
 
 const TABLES: &str = " SELECT flat, root FROM relations WHERE root IS NOT NULL";

@@ -1,7 +1,7 @@
 //! A session of a source. Values travel as text, whatever their types are.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use futures::StreamExt;
 use pyql_base::runtime::Runtime;
@@ -11,6 +11,7 @@ use pyql_engine::StorageError;
 use pyql_macros::boxed_async;
 use pyql_source::engine::Queries;
 use pyql_source::layout::{StoredColumn, Syntax};
+use pyql_source::shard::Shard;
 use pyql_source::statement::Statement;
 use pyql_types::settings::Io;
 use pyql_types::{Row, Type, Value};
@@ -39,8 +40,31 @@ const BRIEF_WAIT: &str = "100ms";
 const PAGE_ROWS: usize = 2000;
 const PAGE_BYTES: usize = 1 << 20;
 
+/// The advisory lock that other programs share while they write.
+pub(super) const FENCE_LOCK: usize = 3;
+
+/// The two keys of a shard's advisory lock.
+pub(super) fn lock_keys(shard: Shard, lock: usize) -> String {
+    format!("1887007084, {}", shard.number() * 100 + lock)
+}
+
+static SYNTAXES: LazyLock<[Syntax; Shard::COUNT]> = LazyLock::new(|| {
+    Shard::each(|shard| Syntax {
+        shard,
+        wait_for_writers: format!(
+            "{}SELECT pg_advisory_xact_lock({}); ",
+            SYNTAX.wait_for_writers,
+            lock_keys(shard, FENCE_LOCK)
+        )
+        .leak(),
+        ..SYNTAX
+    })
+});
+
+/// What all shards have in common.
 pub(super) static SYNTAX: Syntax = Syntax {
     engine: EngineKind::Postgres,
+    shard: Shard::FIRST,
     own_prefix: "pyql.",
     bytes_type: "bytea",
     table_options: "",
@@ -48,7 +72,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
     begin_write: "BEGIN",
     // The limit is below the time after which a writer that waits would look for a deadlock.
     wait_for_writers: "SELECT set_config('lock_timeout', least(700, setting::int * 7 / 10)::text, true) \
-        FROM pg_settings WHERE name = 'deadlock_timeout'; SELECT pg_advisory_xact_lock(1887007084, 3); ",
+        FROM pg_settings WHERE name = 'deadlock_timeout'; ",
     before_values: "OVERRIDING SYSTEM VALUE",
     row_address: Some("ctid"),
     has_transactional_ddl: true,
@@ -184,7 +208,7 @@ impl OpenQuery {
 #[boxed_async]
 impl Queries for SourceConnection {
     fn syntax(&self) -> &'static Syntax {
-        &SYNTAX
+        &SYNTAXES[self.config.shard.number()]
     }
 
     fn is_closed(&self) -> bool {

@@ -4,6 +4,8 @@
 //! transaction. Closing the write fence takes that one lock, so it waits for the open writers without the
 //! deadlocks that locking their tables one by one would cause. A transaction whose snapshot is older
 //! than the closing fails with 40001.
+//!
+//! The trigger has the same name in all shards, so a table can be in only one. Its function names the shard.
 
 use std::collections::HashSet;
 
@@ -11,38 +13,45 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Queries, WriteFence};
-use pyql_source::state;
+use pyql_source::shard::Shard;
+use pyql_source::{holdings, state};
 
 use super::capture::IDENTITIES;
-use super::connection::{SourceConnection, locking};
+use super::connection::{FENCE_LOCK, SourceConnection, lock_keys, locking};
 use super::exchange::FOR_ROWS;
 use super::requirements::may_silence_triggers;
-use crate::ownership;
+use crate::ownership::{self, FUNCTION, is_fence_of};
 
 /// The entry with the statements that bring back the triggers which were set aside.
 const SET_ASIDE: &str = "triggers";
 
-/// The lock is that of [`super::connection::SYNTAX`].
-const ENTER: &str = r#"
+/// The statements that create the function of a shard's triggers.
+fn create_function(shard: Shard) -> String {
+    let [function, guard, edits] = [FUNCTION, "guard", "edits"].map(|it| shard.name(it));
+    let lock = lock_keys(shard, FENCE_LOCK);
+    format!(
+        r#"
     CREATE SCHEMA IF NOT EXISTS pyql;
-    CREATE OR REPLACE FUNCTION pyql.guard_write() RETURNS trigger LANGUAGE plpgsql
+    CREATE OR REPLACE FUNCTION pyql.{function}() RETURNS trigger LANGUAGE plpgsql
     SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     DECLARE state record;
     BEGIN
-        PERFORM pg_advisory_xact_lock_shared(1887007084, 3);
+        PERFORM pg_advisory_xact_lock_shared({lock});
         IF current_setting('transaction_isolation') IN ('read committed', 'read uncommitted') THEN
-            SELECT * INTO STRICT state FROM pyql.guard;
+            SELECT * INTO STRICT state FROM pyql.{guard};
         ELSE
-            SELECT * INTO STRICT state FROM pyql.guard FOR SHARE;
+            SELECT * INTO STRICT state FROM pyql.{guard} FOR SHARE;
         END IF;
         IF state.is_closed AND state.refuses THEN
             RAISE 'table "%" is a replica: write to %', TG_TABLE_NAME, state.write_to USING ERRCODE = '25006',
                 HINT = 'To use this database without pyql, run: pyql proxy --release --db URL (with --force if it is a restored copy).';
         ELSIF state.is_closed THEN
-            INSERT INTO pyql.edits VALUES (pg_backend_pid()) ON CONFLICT DO NOTHING;
+            INSERT INTO pyql.{edits} VALUES (pg_backend_pid()) ON CONFLICT DO NOTHING;
         END IF;
         RETURN NULL;
-    END $$"#;
+    END $$"#
+    )
+}
 
 /// The triggers of all tables, with the names of these as [`pyql_catalog::schema::Table::qualified`]
 /// has them.
@@ -53,8 +62,8 @@ const TRIGGERS: &str = r#"
 
 const NAME: &str = "_pyql_guard";
 
-/// The keys of the advisory lock that a session holds while it writes for a data cluster.
-const WRITER_LOCK: &str = "1887007084, 9";
+/// The advisory lock that a session holds while it writes for a data cluster.
+const WRITER_LOCK: usize = 9;
 
 /// Returns a statement for each column of a fenced table that a sequence numbers, also through the
 /// default of a domain. The statement moves the sequence past the column's values.
@@ -67,7 +76,7 @@ SELECT pg_catalog.format('SELECT pg_catalog.setval(%1$L, n::int8) FROM (SELECT p
     seqrelid::regclass, CASE WHEN seqincrement > 0 THEN 'max' ELSE 'min' END, attname, attrelid::regclass, seqmin, seqmax,
     CASE WHEN seqincrement > 0 THEN '>=' ELSE '<=' END)
 FROM used JOIN pg_sequence ON seqrelid = sequence JOIN pg_attribute ON (attrelid, attnum) = (relation, number)
-    JOIN pg_type t ON t.oid = atttypid JOIN pg_trigger ON tgrelid = relation AND tgname = '_pyql_guard'
+    JOIN pg_type t ON t.oid = atttypid JOIN pg_trigger ON tgrelid = relation
 WHERE NOT seqcycle AND has_sequence_privilege(seqrelid, 'UPDATE') AND has_sequence_privilege(seqrelid, 'SELECT')
     AND typoutput::text IN ('int2out', 'int4out', 'int8out', 'numeric_out')";
 
@@ -80,25 +89,30 @@ fn tables(schema: &Schema) -> impl Iterator<Item = String> {
 
 #[boxed_async]
 impl WriteFence for SourceConnection {
-    async fn has_state(&mut self) -> Result<bool> {
-        let sql = "SELECT 1 FROM pg_tables WHERE schemaname = 'pyql' AND tablename = 'source'";
-        Ok(state::number(self, sql).await?.is_some())
-    }
-
     async fn enter(&mut self) -> Result<()> {
-        self.run(ENTER).await.map(drop)
+        self.run(&create_function(self.config.shard))
+            .await
+            .map(drop)
     }
 
     async fn leave(&mut self) -> Result<()> {
-        self.run("DROP FUNCTION IF EXISTS pyql.guard_write").await?;
-        self.run("DROP FUNCTION IF EXISTS pyql.fold_case, pyql.upper_case")
+        let function = self.syntax().own(FUNCTION);
+        self.run(&format!("DROP FUNCTION IF EXISTS {function}"))
             .await?;
-        self.run(ownership::DROP_PROOF).await?;
         state::drop_all(self).await
     }
 
     async fn forget_identity(&mut self) -> Result<()> {
-        state::drop_identity(self).await?;
+        if holdings::others(self).await?.is_empty() {
+            // A released mirror may have left an index that needs one of the functions.
+            self.run(&format!(
+                "DO $$ BEGIN {}; DROP FUNCTION IF EXISTS pyql.fold_case, pyql.upper_case; \
+                 EXCEPTION WHEN dependent_objects_still_exist THEN END $$",
+                ownership::DROP_PROOF
+            ))
+            .await?;
+        }
+        holdings::leave(self).await?;
         // The schema stays if the user has objects in it.
         let sql = "DO $$ BEGIN DROP SCHEMA IF EXISTS pyql; \
             EXCEPTION WHEN dependent_objects_still_exist OR insufficient_privilege THEN END $$";
@@ -106,8 +120,10 @@ impl WriteFence for SourceConnection {
     }
 
     async fn missing_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
+        let is_own = is_fence_of(self.config.shard);
+        let [pass, function] = ["on", FUNCTION].map(|it| self.config.shard.name(it));
         let found = self
-            .texts::<3>(&format!("{TRIGGERS} WHERE tgname = '{NAME}'"))
+            .texts::<3>(&format!("{TRIGGERS} WHERE {is_own}"))
             .await?;
         let missing = tables(schema).filter_map(|table| {
             let enable = format!("ALTER TABLE ONLY {table} ENABLE ALWAYS TRIGGER {NAME}");
@@ -116,8 +132,8 @@ impl WriteFence for SourceConnection {
                 Some(_) => enable,
                 None => format!(
                     "CREATE TRIGGER {NAME} BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON {table} \
-                     WHEN (current_setting('pyql.writer', true) IS DISTINCT FROM 'on') \
-                     EXECUTE FUNCTION pyql.guard_write(); {enable}"
+                     WHEN (current_setting('pyql.writer', true) IS DISTINCT FROM '{pass}') \
+                     EXECUTE FUNCTION pyql.{function}(); {enable}"
                 ),
             };
             Some(locking(&table, &sql))
@@ -126,9 +142,10 @@ impl WriteFence for SourceConnection {
     }
 
     async fn stray_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {
+        let is_own = is_fence_of(self.config.shard);
         let own: HashSet<String> = tables(schema).collect();
         let found = self
-            .texts::<3>(&format!("{TRIGGERS} WHERE tgname = '{NAME}'"))
+            .texts::<3>(&format!("{TRIGGERS} WHERE {is_own}"))
             .await?;
         let stray = found.iter().filter(|[table, ..]| !own.contains(table));
         Ok(stray
@@ -150,7 +167,8 @@ impl WriteFence for SourceConnection {
 
     async fn removal(&mut self) -> Result<Vec<String>> {
         let mut statements = self.stray_triggers(&Schema::empty()).await?;
-        for [_, index, table] in self.texts::<3>(crate::index_build::PROVISIONAL).await? {
+        let provisional = crate::index_build::provisional(self.config.shard);
+        for [_, index, table] in self.texts::<3>(&provisional).await? {
             statements.push(locking(&table, &format!("DROP INDEX IF EXISTS {index}")));
         }
         let (_, identities) = state::get::<Vec<(u32, String)>>(self, IDENTITIES)
@@ -173,8 +191,11 @@ impl WriteFence for SourceConnection {
     }
 
     async fn become_writer(&mut self, _: &Schema) -> Result<()> {
+        let is_own = is_fence_of(self.config.shard);
+        let lock = lock_keys(self.config.shard, WRITER_LOCK);
+        let pass = self.config.shard.name("on");
         self.run(&format!(
-            "SET pyql.writer = on; {FOR_ROWS}; SELECT pg_advisory_lock_shared({WRITER_LOCK})"
+            "SET pyql.writer = {pass}; {FOR_ROWS}; SELECT pg_advisory_lock_shared({lock})"
         ))
         .await?;
         // It is created here, because the sources of version 0.4.0 lack it.
@@ -200,7 +221,7 @@ impl WriteFence for SourceConnection {
         }
         let sql = format!(
             "SELECT tgrelid::regclass FROM pg_trigger WHERE tgenabled = 'O' \
-             AND tgrelid IN (SELECT tgrelid FROM pg_trigger WHERE tgname = '{NAME}') LIMIT 1"
+             AND tgrelid IN (SELECT tgrelid FROM pg_trigger WHERE {is_own}) LIMIT 1"
         );
         match self.list(&sql).await?.pop() {
             None => Ok(()),
@@ -211,12 +232,14 @@ impl WriteFence for SourceConnection {
     }
 
     async fn has_writer(&mut self) -> Result<bool> {
-        let sql = format!("SELECT 1 WHERE NOT pg_try_advisory_xact_lock({WRITER_LOCK})");
+        let lock = lock_keys(self.config.shard, WRITER_LOCK);
+        let sql = format!("SELECT 1 WHERE NOT pg_try_advisory_xact_lock({lock})");
         Ok(state::number(self, &sql).await?.is_some())
     }
 
     async fn raise_counters(&mut self) -> Result<()> {
-        for statement in self.list(RAISE_SEQUENCES).await? {
+        let sql = format!("{RAISE_SEQUENCES} AND {}", is_fence_of(self.config.shard));
+        for statement in self.list(&sql).await? {
             self.run(&statement).await?;
         }
         Ok(())

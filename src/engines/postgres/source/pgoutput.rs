@@ -10,6 +10,7 @@ use pyql_catalog::schema::Table;
 use pyql_engine::source::message::{Change, Following, PartialRow, SourceError};
 use pyql_source::engine::Event;
 use pyql_source::layout::{Layout, Layouts, is_keyless};
+use pyql_source::shard::Shard;
 use pyql_source::state::HEARTBEAT;
 use pyql_types::Value;
 
@@ -19,6 +20,7 @@ use super::replication::malformed;
 
 pub(super) struct Decoder<'a> {
     following: &'a Following,
+    shard: Shard,
     layouts: Layouts,
     attributes: Attributes,
     /// The end of the server's log when those two were read.
@@ -98,9 +100,11 @@ impl<'a> Decoder<'a> {
         layouts: Layouts,
         attributes: Attributes,
         catalog_offset: u64,
+        shard: Shard,
     ) -> Decoder<'a> {
         Decoder {
             following,
+            shard,
             layouts,
             attributes,
             catalog_offset,
@@ -170,7 +174,7 @@ impl<'a> Decoder<'a> {
 
     fn describe(&self, input: &mut Input) -> Result<Described, SourceError> {
         let (namespace, name, identity) = (input.name()?, input.name()?, input.byte()?);
-        if namespace == "pyql" && name == HEARTBEAT {
+        if namespace == "pyql" && name == self.shard.name(HEARTBEAT) {
             return Ok(Described::Heartbeat);
         }
         let schema = &self.following.schema;

@@ -7,7 +7,6 @@ use pyql_introspection::definitions::Report;
 use pyql_source::engine::Queries;
 use pyql_types::name::joined;
 
-use super::capture::SLOT;
 use super::connection::{SourceConnection, text};
 use super::definitions::Chosen;
 use super::queries::{self, COMMON};
@@ -97,10 +96,11 @@ pub(super) async fn may_silence_triggers(connection: &mut SourceConnection) -> R
 }
 
 async fn check_stream(connection: &mut SourceConnection, report: &mut Report) -> Result<()> {
+    let slot = connection.slot();
     let sql = format!(
         "SELECT current_setting('wal_level'), current_setting('max_slot_wal_keep_size'), quote_ident(current_user), \
-         current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots WHERE slot_name <> {SLOT} AND NOT temporary) >= 2 \
-             OR EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = {SLOT})"
+         current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots WHERE slot_name <> {slot} AND NOT temporary) >= 2 \
+             OR EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = {slot})"
     );
     for [level, kept, user, has_slots] in connection.texts(&sql).await? {
         let obstacles = &mut report.stream_obstacles;

@@ -12,7 +12,6 @@ use pyql_engine::source::message::Position;
 use pyql_engine::{ErrorCode, StorageError};
 use pyql_source::engine::{Capture, Queries};
 
-use super::capture::{PUBLICATION, SLOT};
 use super::connection::{SYNTAX, SourceConnection, text};
 use super::replication::Replication;
 
@@ -51,9 +50,12 @@ pub(super) async fn open(connection: &mut SourceConnection) -> Result<Position> 
 async fn await_standbys(connection: &mut SourceConnection) -> Result<()> {
     let standbys = connection.list("SHOW synchronous_standby_names").await?;
     if !standbys.concat().is_empty() {
-        let commit = "BEGIN; SET LOCAL synchronous_commit = remote_apply; \
-            UPDATE pyql.source SET number = number WHERE name = 'capture'; COMMIT";
-        connection.run(commit).await?;
+        let table = connection.syntax().own("source");
+        let commit = format!(
+            "BEGIN; SET LOCAL synchronous_commit = remote_apply; \
+            UPDATE {table} SET number = number WHERE name = 'capture'; COMMIT"
+        );
+        connection.run(&commit).await?;
         connection.runtime.sleep(EXPORT_WAIT).await;
     }
     Ok(())
@@ -88,20 +90,22 @@ async fn position_of(
     connection: &mut SourceConnection,
     snapshot: &str,
 ) -> Result<Option<Position>> {
+    let publication = connection.publication();
+    let slot = connection.slot();
     let Position { origin, offset } = connection.marker().await?;
     let (snapshot, end) = (
         text(snapshot),
         format!("'{:X}/{:X}'", offset >> 32, offset as u32),
     );
     let copy = format!("'pyql_snapshot_{:x}'", connection.runtime.random_u64());
-    let create = format!("SELECT pg_copy_logical_replication_slot({SLOT}, {copy}, true)");
+    let create = format!("SELECT pg_copy_logical_replication_slot({slot}, {copy}, true)");
     connection.run(&create).await?;
     // A message `B` has the offset of its commit. The id of its transaction lacks the epoch.
     let sql = format!(
         "SELECT least({offset}, min(lsn) FILTER (WHERE NOT is_visible)) FROM ( \
              SELECT ('x' || encode(substr(data, 2, 8), 'hex'))::bit(64)::int8 AS lsn, \
                  pg_visible_in_snapshot((next + (xid::text::int8 - next)::bit(32)::int4)::text::xid8, {snapshot}) AS is_visible \
-             FROM pg_logical_slot_peek_binary_changes({copy}, {end}, NULL, 'proto_version', '1', 'publication_names', '{PUBLICATION}'), \
+             FROM pg_logical_slot_peek_binary_changes({copy}, {end}, NULL, 'proto_version', '1', 'publication_names', '{publication}'), \
                  (SELECT pg_snapshot_xmax({snapshot})::text::int8) AS s (next) \
              WHERE get_byte(data, 0) = ascii('B')) AS commits \
          HAVING (max(lsn) FILTER (WHERE is_visible) > min(lsn) FILTER (WHERE NOT is_visible)) IS NOT TRUE"

@@ -8,7 +8,7 @@ use pyql_engine::source::message::{Following, SourceError};
 use pyql_source::engine::{Catalog, Event, StreamLink};
 
 use super::added::Attributes;
-use super::capture::{PUBLICATION, SLOT, free_slot};
+use super::capture::free_slot;
 use super::connection::SourceConnection;
 use super::pgoutput::Decoder;
 use super::replication::{Replication, Streamed};
@@ -42,10 +42,11 @@ pub(super) async fn run(
     let slot = usable_slot(&mut connection, following.start()).await?;
     let layouts = connection.layouts(&following.schema).await?;
     let attributes = Attributes::read(&mut connection).await?;
-    let mut decoder = Decoder::new(following, layouts, attributes, end.offset);
+    let mut decoder = Decoder::new(following, layouts, attributes, end.offset, config.shard);
+    let publication = connection.publication();
     drop(connection);
     replication
-        .start(&slot, PUBLICATION, following.start())
+        .start(&slot, &publication, following.start())
         .await?;
     let mut received = 0;
     let (mut told, mut heard) = (runtime.now(), runtime.now());
@@ -92,9 +93,11 @@ async fn shutdown(config: &Config, runtime: &Runtime) -> SourceError {
 
 /// Returns the name of the slot. A slot that is ahead would skip changes without a word.
 async fn usable_slot(connection: &mut SourceConnection, from: u64) -> Result<String, SourceError> {
+    let publication = connection.publication();
+    let slot = connection.slot();
     let sql = format!(
         "SELECT slot_name, wal_status = 'lost', confirmed_flush_lsn - '0/0' > {from} FROM pg_replication_slots \
-         WHERE slot_name = {SLOT} AND EXISTS (SELECT FROM pg_publication WHERE pubname = '{PUBLICATION}')"
+         WHERE slot_name = {slot} AND EXISTS (SELECT FROM pg_publication WHERE pubname = '{publication}')"
     );
     let reason = match connection.texts(&sql).await?.pop() {
         None => "the replication slot or the publication is gone",

@@ -26,6 +26,7 @@ use super::sequences::FreeSequences;
 use super::tables::{Search, Tables, shapes};
 use super::{referenced, repair, rows};
 use crate::engine::{Connection, ForeignKey};
+use crate::holdings;
 use crate::keyless;
 use crate::layout::{is_keyless, stores_rows};
 use crate::ownership;
@@ -258,6 +259,7 @@ impl Writer {
 
     /// The statements that store a schema, with the shapes that the tables have now.
     async fn storing(&mut self, schema: &Schema) -> Result<String> {
+        holdings::follow(self.connection(), schema).await?;
         let syntax = self.connection().syntax();
         let checked = unaltered(self.connection(), schema).await?;
         let shapes = shapes(&checked, &self.connection().layouts(&checked).await?)?;

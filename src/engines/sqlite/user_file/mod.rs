@@ -30,7 +30,7 @@ use super::existing::KEPT_PREFIX;
 use super::file::BUSY_TIMEOUT;
 use super::stored_schema;
 
-pub use inventory::inventory;
+pub use inventory::{inventory, inventory_behind};
 pub use load::load;
 pub(super) use room::make_room_for;
 

@@ -35,10 +35,25 @@ impl AgentReplica {
     /// Answers an encoded call. `None` if the bytes are not a valid call.
     pub fn receive<'a>(self: &'a Arc<Self>, bytes: &'a [u8]) -> BoxFuture<'a, Option<Vec<u8>>> {
         Box::pin(async move {
-            let call: EndpointCall = message::decode(bytes)
-                .inspect_err(|error| tracing::warn!(%error, "a call of the leader"))
-                .ok()?;
-            let is_long = bytes.len() > SHORT_CALL_BYTES || call.request.is_long();
+            self.receive_decoded(Self::decode(bytes)?, bytes.len())
+                .await
+        })
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<EndpointCall> {
+        message::decode(bytes)
+            .inspect_err(|error| tracing::warn!(%error, "a call of the leader"))
+            .ok()
+    }
+
+    /// Answers a call that has had this many bytes.
+    pub(crate) fn receive_decoded(
+        self: &Arc<Self>,
+        call: EndpointCall,
+        bytes: usize,
+    ) -> BoxFuture<'_, Option<Vec<u8>>> {
+        Box::pin(async move {
+            let is_long = bytes > SHORT_CALL_BYTES || call.request.is_long();
             let site = if is_long { Site::Thread } else { Site::Task };
             message::encode(&self.answer(call, site).await).ok()
         })

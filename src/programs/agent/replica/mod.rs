@@ -21,7 +21,7 @@ use pyql_catalog::group::Version;
 use pyql_endpoint::directory::failed;
 use pyql_endpoint::message::{
     AgentInfo, CallResult, DatabaseDescription, DeliveryHeader, EndpointAnswer, EndpointCall,
-    EndpointRequest, EntryChunk, EntryContent, OrderedEntry,
+    EndpointRequest, EntryChunk, EntryContent, OTHER_DATABASE, OrderedEntry,
 };
 use pyql_endpoint::{
     Apply, CallHandler, CopyProgress, Delivery, DeliveryContent, Fault, LocalEndpoint, RunningCalls,
@@ -173,8 +173,7 @@ impl AgentReplica {
 
     fn check_database(&self, call: &EndpointCall) -> Result<(), Fault> {
         if call.database.is_some_and(|expected| expected != self.uuid) {
-            let reason = "the agent at its address serves another database";
-            return Err(Fault::Unreachable(reason.to_owned()));
+            return Err(Fault::Unreachable(OTHER_DATABASE.to_owned()));
         }
         Ok(())
     }
@@ -406,6 +405,7 @@ impl AgentReplica {
             let opened = if self.is_source().await? {
                 OpenReplica::in_server(self.source.replica(), cluster, copies, &self.runtime)
             } else {
+                self.check_unshared().await?;
                 self.database.open(cluster, copies, &self.runtime).await?
             };
             *self.fetching.lock().await = None;

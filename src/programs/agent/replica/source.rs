@@ -5,19 +5,24 @@ use std::sync::atomic::Ordering;
 use pyql_base::error::Error;
 use pyql_catalog::SequenceValues;
 use pyql_endpoint::{Fault, ReplicaPosition};
+use pyql_engine::StorageError;
 use pyql_engine::source::message::{SourceAnswer, SourceError, SourceRequest, SwitchStep};
+use pyql_source::holdings;
+use pyql_source::shard::Shard;
 use pyql_types::id::ClusterId;
 
 use super::AgentReplica;
+
+fn unreachable(error: StorageError) -> Fault {
+    Fault::Unreachable(error.to_string())
+}
 
 impl AgentReplica {
     /// Whether the database is the source of a data cluster. If that cannot be read, the database
     /// counts as unreachable, so that it is never mistaken for a replica that pyql owns.
     pub(super) async fn is_source(&self) -> Result<bool, Fault> {
         let claim = self.source.claim().await;
-        Ok(claim
-            .map_err(|error| Fault::Unreachable(error.to_string()))?
-            .is_some())
+        Ok(claim.map_err(unreachable)?.is_some())
     }
 
     pub(super) async fn answer_as_source(
@@ -51,7 +56,7 @@ impl AgentReplica {
         sequence_values: &SequenceValues,
     ) -> Result<bool, Fault> {
         let claim = self.source.claim().await;
-        let Some(claim) = claim.map_err(|error| Fault::Unreachable(error.to_string()))? else {
+        let Some(claim) = claim.map_err(unreachable)? else {
             return Ok(false);
         };
         if cluster.is_some_and(|it| it != claim.cluster) {
@@ -105,6 +110,42 @@ impl AgentReplica {
         if let Err(error) = self.source.allow_replace(true).await {
             tracing::warn!(%error, "--replace may not have been recorded in the database");
         }
+    }
+
+    /// See [`holdings::end_join`].
+    pub(crate) async fn end_join(&self, cluster: &str, has_joined: bool) {
+        let ended = async {
+            let mut connection = self.database.source().connect(&self.runtime).await?;
+            holdings::end_join(&mut *connection, cluster, has_joined).await
+        };
+        if let Err(error) = ended.await {
+            tracing::warn!(%error, "the join was not recorded in the database's table of shards");
+        }
+    }
+
+    /// Fails if data clusters share the database. A mirror's own tables and locks exist only once.
+    pub(super) async fn check_unshared(&self) -> Result<(), Fault> {
+        let mut connection = self
+            .database
+            .source()
+            .connect(&self.runtime)
+            .await
+            .map_err(unreachable)?;
+        let others = holdings::others(&mut *connection)
+            .await
+            .map_err(unreachable)?;
+        if others.is_empty() && connection.syntax().shard == Shard::FIRST {
+            return Ok(());
+        }
+        Err(Fault::Failed("a database that data clusters share cannot be a mirror: remove it, and join with --tables".to_owned()))
+    }
+
+    /// The names of the database's tables, apart from those of a mirror.
+    pub(crate) async fn table_names(&self) -> Result<Vec<String>, Error> {
+        let described = self.database.describe(&self.runtime).await;
+        Ok(described
+            .map_err(|error| Error::unavailable(error.to_string()))?
+            .1)
     }
 
     /// Whether the database was given back without anything of pyql's.

@@ -11,6 +11,7 @@ use pyql_engine::StorageError;
 use pyql_local_endpoint::OpenReplica;
 use pyql_macros::boxed_async;
 use pyql_source::engine::Engine;
+use pyql_source::shard::Shard;
 use pyql_sqlite::user_file;
 use pyql_sqlite_source::SourceFile;
 use pyql_types::id::{ClusterId, Index};
@@ -20,6 +21,7 @@ use super::{DatabaseContents, Sizes, UserDatabase};
 /// A SQLite file of a user.
 pub struct SqliteFile {
     path: PathBuf,
+    pub(crate) shard: Shard,
     /// Keeps other agents from serving the same file.
     lock: parking_lot::Mutex<Option<FileLock>>,
 }
@@ -30,6 +32,7 @@ impl SqliteFile {
         Ok(SqliteFile {
             // Files beside it are searched for in its directory.
             path: std::path::absolute(path)?,
+            shard: Shard::FIRST,
             lock: parking_lot::Mutex::default(),
         })
     }
@@ -105,6 +108,6 @@ impl UserDatabase for SqliteFile {
     }
 
     fn source(&self) -> Arc<dyn Engine> {
-        Arc::new(SourceFile(self.path.clone()))
+        Arc::new(SourceFile(self.path.clone(), self.shard))
     }
 }

@@ -38,7 +38,7 @@ pub(super) struct Endpoints {
     /// The tables to import: ALL, or names separated by commas
     #[arg(long)]
     tables: String,
-    /// The name of your database, or of the SQLite file
+    /// The names of your databases or SQLite files, separated by commas. One agent serves them all
     #[arg(long)]
     databases: String,
     /// The type of your database
@@ -112,10 +112,6 @@ fn namespace_of(address: &str) -> Option<&str> {
 
 impl Endpoints {
     pub(super) fn manifests(&self) -> Result<Vec<Manifest>> {
-        if self.databases.contains(',') {
-            let message = "--databases takes one name: generate a seed with another --tag for each";
-            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
-        }
         let name = format!("pyql-rest-cluster-config-{}", self.clusterid);
         let shared = config_map(
             &name,

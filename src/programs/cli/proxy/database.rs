@@ -11,6 +11,8 @@ use pyql_endpoint::directory::keep;
 use pyql_engine::StorageError;
 use pyql_manager::joining::Applicant;
 use pyql_node::NodeConfig;
+use pyql_source::holdings;
+use pyql_source::shard::Shard;
 use pyql_source::standing::Standing;
 use pyql_types::id::ClusterId;
 use xxhash_rust::xxh3::xxh3_64;
@@ -23,6 +25,7 @@ const PORT_FILE: &str = "port";
 
 pub(super) struct Database {
     pub(super) location: DatabaseLocation,
+    pub(super) shard: Shard,
     pub(super) engine: Box<dyn UserDatabase>,
     /// Describes the database without its password.
     pub(super) name: String,
@@ -43,9 +46,33 @@ impl Database {
         Ok(Database {
             name: engine.source().location(),
             location,
+            shard: Shard::FIRST,
             engine,
             agent: OnceLock::new(),
         })
+    }
+
+    /// The parts that the database has in several data clusters; none unless it is shared.
+    pub(super) async fn shards(&self, runtime: &Runtime) -> Result<Vec<Database>> {
+        let read = async {
+            self.engine.refuse_pooler(runtime).await?;
+            holdings::read(&mut *self.engine.source().connect(runtime).await?).await
+        };
+        let mut held = read.await.map_err(|error| self.unread(&error))?;
+        held.retain(|it| it.is_claimed);
+        if held.iter().all(|it| it.shard == Shard::FIRST) {
+            return Ok(Vec::new());
+        }
+        let parts = held.iter().map(|it| {
+            Ok(Database {
+                location: self.location.clone(),
+                shard: it.shard,
+                engine: self.location.shard(it.shard)?,
+                name: format!("{} (the tables of {})", self.name, it.holder()),
+                agent: OnceLock::new(),
+            })
+        });
+        parts.collect()
     }
 
     /// Whether the database is a SQLite file that does not exist.
@@ -92,7 +119,7 @@ impl Database {
         let agent = loop {
             let port = last_port.filter(|it| TcpListener::bind((host, *it)).is_ok());
             let config = Config {
-                location: self.location.clone(),
+                databases: vec![self.location.clone().into()],
                 http: SocketAddr::new(host, port.unwrap_or(0)),
                 tls: node.tls.clone(),
                 data: data.clone(),

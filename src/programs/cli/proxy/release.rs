@@ -8,7 +8,8 @@ use pyql_agent::{AgentOptions, AgentReplica};
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
 use pyql_endpoint::directory::failed;
-use pyql_source::standing::{Standing, identity};
+use pyql_source::holdings::identity;
+use pyql_source::standing::Standing;
 use pyql_types::id::ClusterId;
 use tempfile::TempDir;
 use uuid::Uuid;
@@ -37,6 +38,25 @@ struct CheckedMirror<'a> {
 }
 
 pub(super) async fn run(
+    source: &Database,
+    mirrors: &[Database],
+    data: Option<&Path>,
+    force: bool,
+    runtime: &Runtime,
+) -> Result<()> {
+    let shards = source.shards(runtime).await?;
+    let parts = if shards.is_empty() {
+        std::slice::from_ref(source)
+    } else {
+        shards.as_slice()
+    };
+    for part in parts {
+        release(part, mirrors, data, force, runtime).await?;
+    }
+    Ok(())
+}
+
+async fn release(
     source: &Database,
     mirrors: &[Database],
     data: Option<&Path>,
@@ -215,7 +235,9 @@ async fn open_mirror(
         .connect(runtime)
         .await
         .map_err(unread)?;
-    let endpoint = identity(&mut *connection).await.map_err(unread)?;
+    let endpoint = identity(&mut *connection, mirror.shard)
+        .await
+        .map_err(unread)?;
     Ok(Some((Offline::open(mirror, runtime).await?, endpoint)))
 }
 
@@ -225,7 +247,7 @@ impl Offline {
             |error: std::io::Error| -> Error { failed("use", &std::env::temp_dir(), &error) };
         let directory = tempfile::tempdir().map_err(unusable)?;
         let (engine, path) = (
-            database.location.user_database()?,
+            database.location.shard(database.shard)?,
             directory.path().to_owned(),
         );
         let replica =

@@ -1,0 +1,255 @@
+//! Finds the [shard](Shard) that the agent serves in a database, and its endpoint id.
+//!
+//! The data directory remembers both, so that a database which was emptied stays the same endpoint.
+
+use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::Runtime;
+use pyql_endpoint::directory::keep;
+use pyql_engine::StorageError;
+use pyql_json::database::Database;
+use pyql_source::engine::Connection;
+use pyql_source::holdings::{self, Holding};
+use pyql_source::shard::Shard;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::config::{Config, DatabaseConfig, DatabaseLocation};
+use crate::pairing::PAIRING_FILE;
+
+/// The file with the uuid and the location of the agent's first database, which may join through SQL.
+const DATABASE_FILE: &str = "database";
+
+/// The file with the endpoints that the agent has joined by itself.
+const ENDPOINTS_FILE: &str = "endpoints";
+
+/// A database's part in one data cluster.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Identity {
+    location: String,
+    cluster: Option<String>,
+    pub(super) shard: Shard,
+    pub(super) uuid: Uuid,
+}
+
+/// What the data directory remembers.
+pub(super) struct Identities {
+    data: PathBuf,
+    /// The endpoint that each database of the configuration was at its last join.
+    joined: Mutex<Vec<Option<Identity>>>,
+}
+
+impl Identities {
+    pub(super) fn load(config: &Config, runtime: &Runtime) -> Identities {
+        let stored = runtime
+            .disk()
+            .read(&config.data.join(ENDPOINTS_FILE))
+            .unwrap_or_default();
+        let stored: Vec<Identity> = serde_json::from_slice(&stored).unwrap_or_default();
+        let find = |wanted: &DatabaseConfig| {
+            let location = wanted.location.path();
+            let here = Vec::from_iter(stored.iter().filter(|it| it.location == location));
+            let served = config
+                .databases
+                .iter()
+                .filter(|it| it.location == wanted.location);
+            // The data cluster may have been renamed.
+            let is_alone = here.len() == 1
+                && served.count() == 1
+                && !(wanted.is_released && wanted.cluster.is_some());
+            here.into_iter()
+                .find(|it| is_alone || it.cluster == wanted.cluster)
+                .cloned()
+        };
+        Identities {
+            data: config.data.clone(),
+            joined: Mutex::new(config.databases.iter().map(find).collect()),
+        }
+    }
+
+    /// Identifies the database at a position of the configuration. Some errors may be retried.
+    pub(super) async fn find(
+        &self,
+        config: &Config,
+        position: usize,
+        database: &dyn Database,
+        runtime: &Runtime,
+    ) -> Result<Identity> {
+        let wanted = &config.databases[position];
+        let location = wanted.location.path();
+        let is_paired = runtime.disk().exists(&self.data.join(PAIRING_FILE));
+        let joined = self.joined.lock()[position]
+            .as_ref()
+            .map(|it| (it.shard, it.uuid));
+        let first = first_uuid(&self.data, &location, runtime).filter(|_| position == 0);
+        let known = joined.or(first.map(|it| (Shard::FIRST, it)));
+        let (former, uuid) = known.unwrap_or((Shard::FIRST, runtime.random_uuid()));
+        database.identify(for_first(former, uuid)).await?;
+        let user_database = wanted.location.user_database()?;
+        let unusable = |error: StorageError| {
+            Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                error.to_string(),
+            )
+        };
+        let is_mirror = user_database
+            .replica_schema(runtime)
+            .await
+            .map_err(unusable)?
+            .is_some();
+        let mut connection = user_database
+            .source()
+            .connect(runtime)
+            .await
+            .map_err(unread)?;
+        let connection = &mut *connection;
+        let held = holdings::read(connection).await.map_err(unread)?;
+        let stored = holdings::identity(connection, former)
+            .await
+            .map_err(unread)?;
+        let is_back = known.is_some() && is_paired && stored.is_none_or(|it| it == uuid);
+        let named = held
+            .iter()
+            .find(|it| wanted.cluster.as_ref() == Some(&it.data_cluster));
+        let shard = match named {
+            _ if is_mirror => Shard::FIRST,
+            Some(named) => named.shard,
+            None if wanted.is_released && wanted.cluster.is_some() => without_list(wanted, &held)?,
+            None if is_back => former,
+            None if wanted.tables.is_empty() => without_list(wanted, &held)?,
+            None => for_list(connection, wanted, &held).await?,
+        };
+        if is_back
+            && shard == Shard::FIRST
+            && let Err(error) = holdings::hold_stored(connection).await
+        {
+            tracing::warn!(
+                reason = error.reason(),
+                "the source's list of tables was not recorded"
+            );
+        }
+        let new = if shard == former {
+            uuid
+        } else {
+            runtime.random_uuid()
+        };
+        let uuid = holdings::identify(connection, shard, new)
+            .await
+            .map_err(unread)?;
+        if position == 0 && shard == Shard::FIRST {
+            keep(
+                runtime,
+                &self.data.join(DATABASE_FILE),
+                format!("{uuid} {location}").as_bytes(),
+            )?;
+        }
+        Ok(Identity {
+            location,
+            cluster: wanted.cluster.clone(),
+            shard,
+            uuid,
+        })
+    }
+
+    /// Remembers that the database at a position has joined.
+    pub(super) fn remember(
+        &self,
+        position: usize,
+        identity: &Identity,
+        runtime: &Runtime,
+    ) -> Result<()> {
+        let mut joined = self.joined.lock();
+        joined[position] = Some(identity.clone());
+        let content = serde_json::to_vec(&Vec::from_iter(joined.iter().flatten()));
+        let content = content.map_err(|error| Error::internal(error.to_string()))?;
+        keep(runtime, &self.data.join(ENDPOINTS_FILE), &content)
+    }
+}
+
+impl Config {
+    /// Fails if a database is a SQLite file that does not exist, which opening it would create.
+    /// A file that this agent has served before may be missing, because the nodes repair it.
+    pub fn require_existing_database(&self, runtime: &Runtime) -> Result<()> {
+        let joined = Identities::load(self, runtime).joined.into_inner();
+        for (database, joined) in self.databases.iter().zip(joined) {
+            let location = database.location.path();
+            if let DatabaseLocation::Sqlite(path) = &database.location
+                && !runtime.disk().exists(path)
+                && joined.is_none()
+                && first_uuid(&self.data, &location, runtime).is_none()
+            {
+                let message = format!("the SQLite file {location} does not exist");
+                let hint = "Check the path in --db. To create an empty replica, use --action join.";
+                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message).hint(hint));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The argument for [`Database::identify`], which knows only the first shard. Nil stands for no id.
+pub(super) fn for_first(shard: Shard, uuid: Uuid) -> Uuid {
+    if shard == Shard::FIRST {
+        uuid
+    } else {
+        Uuid::nil()
+    }
+}
+
+fn first_uuid(data: &Path, location: &str, runtime: &Runtime) -> Option<Uuid> {
+    let text = String::from_utf8(runtime.disk().read(&data.join(DATABASE_FILE)).ok()?).ok()?;
+    let (uuid, path) = text.split_once(' ')?;
+    Uuid::parse_str(uuid).ok().filter(|_| path == location)
+}
+
+fn unread(error: StorageError) -> Error {
+    Error::unavailable(error.to_string())
+}
+
+/// Returns the first shard, unless the agent would then act for the wrong data cluster.
+fn without_list(wanted: &DatabaseConfig, held: &[Holding]) -> Result<Shard> {
+    let claimed = Vec::from_iter(held.iter().filter(|it| it.is_claimed));
+    let is_shared = claimed.iter().any(|it| it.shard != Shard::FIRST);
+    let names_another =
+        wanted.cluster.is_some() && claimed.iter().any(|it| !it.data_cluster.is_empty());
+    let hint = if wanted.is_released && (is_shared || names_another) {
+        "Name the data cluster whose tables you release with --cluster."
+    } else if is_shared && wanted.cluster.is_some() {
+        "Join with --action init, and name other tables with --tables."
+    } else {
+        return Ok(Shard::FIRST);
+    };
+    let holders = Vec::from_iter(claimed.iter().map(|it| it.holder())).join(" and ");
+    let message = format!("the database gives tables to {holders}");
+    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(hint))
+}
+
+/// Returns the shard that holds one of the tables, or else reserves a free shard. The nodes refuse a
+/// shard that belongs to another data cluster.
+async fn for_list(
+    connection: &mut dyn Connection,
+    wanted: &DatabaseConfig,
+    held: &[Holding],
+) -> Result<Shard> {
+    if let Some(holder) = held.iter().find(|it| it.any_of(&wanted.tables).is_some()) {
+        return Ok(holder.shard);
+    }
+    let free = Shard::each(|it| it)
+        .into_iter()
+        .find(|shard| held.iter().all(|it| it.shard != *shard));
+    let Some(free) = free else {
+        let message = format!(
+            "a database can give tables to at most {} data clusters",
+            Shard::COUNT
+        );
+        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+            .hint("Add the tables to one of them."));
+    };
+    let cluster = wanted.cluster.as_deref().unwrap_or_default();
+    holdings::reserve(connection, free, cluster, &wanted.tables)
+        .await
+        .map_err(unread)?;
+    Ok(free)
+}
