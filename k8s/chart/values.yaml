@@ -10,8 +10,15 @@ fullnameOverride: ""
 commonLabels: {}
 commonAnnotations: {}
 
-# The number of nodes.
+# The number of nodes. With autoscaling it is the minimum, and no database can get more voters.
 replicas: 3
+
+# A HorizontalPodAutoscaler for the nodes. See docs/guides/autoscaling.md.
+autoscaling:
+  enabled: false
+  maxReplicas: 6
+  # In percent of resources.requests.cpu.
+  targetCPUUtilizationPercentage: 70
 
 image:
   repository: pyql
@@ -123,4 +130,10 @@ monitoring:
 #     env: {PYQL_RETAINED_MAX: 20GB}
 #     resources: {requests: {cpu: 100m, memory: 128Mi}}
 #     affinity: {}
+# With autoscaling, each pod keeps its own SQLite mirror on its volume, and the Secret has only the token:
+#   - name: readers
+#     cluster: shop
+#     action: join
+#     secretName: shop-token
+#     autoscaling: {enabled: true, minReplicas: 2, maxReplicas: 6, targetCPUUtilizationPercentage: 70}
 endpoints: []

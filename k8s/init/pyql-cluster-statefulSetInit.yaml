@@ -76,6 +76,8 @@ spec:
           args: [node, --stateful-set]
           envFrom:
             - configMapRef: {name: pyql-cluster-config}
+            # From "pyql k8s generate-autoscaler".
+            - configMapRef: {name: pyql-cluster-autoscaling, optional: true}
             - secretRef: {name: pyql-cluster-init-auth}
             - secretRef: {name: pyql-cluster-join-token, optional: true}
           env:

@@ -159,6 +159,9 @@ volumeClaimTemplates:
       "AWS_REGION" .region "AWS_ENDPOINT_URL" .endpoint) }}
   {{- end }}
 {{- end }}
+{{- if (.Values.autoscaling).enabled }}
+  {{- $_ := set $settings "PYQL_MAX_VOTERS" (min 7 .Values.replicas) }}
+{{- end }}
 {{- range $name := list "CLUSTER_SVC" "PORT" "HTTP" "PG" "PEER" "ADVERTISE" "DATA" }}
   {{- if hasKey $.Values.env (print "PYQL_" $name) }}
     {{- fail (printf "env cannot have PYQL_%s, which the chart sets" $name) }}
@@ -169,4 +172,44 @@ volumeClaimTemplates:
   {{ $name }}: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{/*
+The pods of an autoscaled StatefulSet. Takes the root, the name and the minimum. An upgrade keeps the
+current number: if it left the field out, Kubernetes would shrink the StatefulSet to one pod.
+*/}}
+{{- define "pyql.currentPods" -}}
+{{ lookup "apps/v1" "StatefulSet" (first .).Release.Namespace (index . 1) | dig "spec" "replicas" 0 | max (last .) }}
+{{- end }}
+
+{{/* Takes a dict with "root", the "name" and the "labels" of a StatefulSet, "min", "autoscaling" and "resources". */}}
+{{- define "pyql.autoscaler" -}}
+{{- $max := .autoscaling.maxReplicas | default 6 | int }}
+{{- if le $max (int .min) }}
+  {{- fail (printf "autoscaling.maxReplicas of %s must be greater than its minimum of %d pods" .name (int .min)) }}
+{{- else if not (or ((.resources).requests).cpu ((.resources).limits).cpu) }}
+  {{- fail (printf "autoscaling of %s needs resources.requests.cpu" .name) }}
+{{- end -}}
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata:
+  name: {{ .name }}
+  {{- include "pyql.metadata" . | nindent 2 }}
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: StatefulSet, name: {{ .name }}}
+  minReplicas: {{ .min }}
+  maxReplicas: {{ $max }}
+  metrics:
+    - type: Resource
+      resource:
+        name: cpu
+        target: {type: Utilization, averageUtilization: {{ .autoscaling.targetCPUUtilizationPercentage | default 70 }}}
+  # Each pod that comes or goes moves data, and the copies must not look like load.
+  behavior:
+    scaleUp:
+      stabilizationWindowSeconds: 180
+      policies: [{type: Pods, value: 1, periodSeconds: 180}]
+    scaleDown:
+      stabilizationWindowSeconds: 900
+      policies: [{type: Pods, value: 1, periodSeconds: 900}]
 {{- end }}

@@ -2,15 +2,26 @@
 {{- range .Values.endpoints }}
 {{- $name := printf "%s-%s" $app .name }}
 {{- include "pyql.checkName" $name }}
+{{- $resources := .resources | default (dict "requests" (dict "cpu" "100m" "memory" "128Mi")) }}
+{{- $min := (.autoscaling).minReplicas | default 2 }}
+{{- $annotations := dict }}
+{{- if (.autoscaling).enabled }}
+{{- if or (ne .action "join") (.env).PYQL_DB }}
+  {{- fail (printf "autoscaling of %s needs the action join and no PYQL_DB: each pod keeps its own SQLite mirror" $name) }}
+{{- end }}
+{{- $_ := set $annotations "pyql/remove-on-scale-down" "true" }}
+---
+{{ include "pyql.autoscaler" (dict "root" $ "name" $name "labels" (dict "app" "pyql-rest") "min" $min "autoscaling" .autoscaling "resources" $resources) }}
+{{- end }}
 ---
 # The agent of one database.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
-  {{- include "pyql.metadata" (dict "root" $ "labels" (dict "app" "pyql-rest")) | nindent 2 }}
+  {{- include "pyql.metadata" (dict "root" $ "labels" (dict "app" "pyql-rest") "annotations" $annotations) | nindent 2 }}
 spec:
-  replicas: 1
+  replicas: {{ if (.autoscaling).enabled }}{{ include "pyql.currentPods" (list $ $name $min) }}{{ else }}1{{ end }}
   serviceName: {{ $name }}
   selector:
     matchLabels: {app: pyql-rest, pyql-rest-set: {{ $name }}}
@@ -34,11 +45,16 @@ spec:
             - secretRef: {name: {{ .secretName }}}
           env:
             - {name: PYQL_HTTP, value: "0.0.0.0:80"}
-            - {name: PYQL_ADVERTISE, value: "{{ $name }}-0.{{ $name }}.{{ $.Release.Namespace }}.svc:80"}
+            - name: POD
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: PYQL_ADVERTISE, value: "$(POD).{{ $name }}.{{ $.Release.Namespace }}.svc:80"}
             - {name: PYQL_VOLUME_PATH, value: /mnt/pyql-cluster/data}
             - {name: PYQL_CLUSTER_SVC, value: "{{ $app }}-lb.{{ $.Release.Namespace }}.svc:80"}
             - {name: PYQL_CLUSTER_NAME, value: {{ quote .cluster }}}
             - {name: PYQL_CLUSTER_ACTION, value: {{ .action }}}
+            {{- if (.autoscaling).enabled }}
+            - {name: PYQL_DB, value: "sqlite:/mnt/pyql-cluster/data/mirror.db"}
+            {{- end }}
             {{- if $.Values.tls.required }}
             - {name: PYQL_TLS_CA, value: /etc/pyql/tls/ca.crt}
             {{- end }}
@@ -48,7 +64,7 @@ spec:
           ports:
             - {name: http, containerPort: 80}
           {{- include "pyql.container" $ | nindent 10 }}
-          resources: {{ .resources | default (dict "requests" (dict "cpu" "100m" "memory" "128Mi")) | toJson }}
+          resources: {{ toJson $resources }}
           volumeMounts:
             - {name: {{ $app }}-db, mountPath: /mnt/pyql-cluster}
             - {name: tmp, mountPath: /tmp}

@@ -6,7 +6,11 @@ metadata:
   name: {{ $app }}
   {{- include "pyql.metadata" (dict "root" $) | nindent 2 }}
 spec:
+  {{- if (.Values.autoscaling).enabled }}
+  replicas: {{ include "pyql.currentPods" (list $ $app .Values.replicas) }}
+  {{- else }}
   replicas: {{ .Values.replicas }}
+  {{- end }}
   serviceName: {{ $app }}
   # After a stop of all pods, the first is not ready without the second. Upgrades still go one by one.
   podManagementPolicy: Parallel
@@ -57,6 +61,8 @@ spec:
           args: [node, --stateful-set]
           envFrom:
             - configMapRef: {name: {{ $app }}-config}
+            # From "pyql k8s generate-autoscaler".
+            - configMapRef: {name: {{ $app }}-autoscaling, optional: true}
             - secretRef: {name: {{ $app }}-init-auth}
             - secretRef: {name: {{ $app }}-join-token, optional: true}
             {{- with .Values.archive.credentialsSecretName }}

@@ -68,6 +68,10 @@ def generated(program, directory):
     assert annotated == "pyql-rest-replica-ss-cluster-data1"
     assert role["rules"] == [{"apiGroups": ["apps"], "resources": ["statefulsets"], "resourceNames": [annotated], "verbs": ["get"]}]
     assert binding["subjects"] == [{"kind": "ServiceAccount", "name": "pyql-cluster", "namespace": "default"}]
+    assert fails(ValueError, seed, dbtype="postgres", **{"max-replicas": "4"})
+    seed(**{"max-replicas": "4"})
+    [scaler] = [it["spec"] for it in load(directory) if it["kind"] == "HorizontalPodAutoscaler"]
+    assert (scaler["scaleTargetRef"]["name"], scaler["minReplicas"], scaler["maxReplicas"]) == (annotated, 2, 4)
     # Values that look like numbers must remain texts.
     applied += seed(dbtype="sqlite3", clusterid="1", clustername="2")
     return applied + load(directory) + run("pyql-rest/generate_pvs.py", "1") + run("join_config/create_secret_join_token.sh", "a")

@@ -1,5 +1,6 @@
 """Renders the chart with helm, and checks that each value reaches its objects."""
 import subprocess
+import sys
 
 import yaml
 from kubernetes_validate import utils
@@ -58,3 +59,20 @@ assert rule["http"]["paths"][0]["backend"]["service"]["name"] == "db-lb"
 assert ("StatefulSet", "myrelease-pyql") in render(nameOverride="pyql")
 for wrong in [{"podLabels": {"app": "x"}}, {"ingress": {"enabled": True}}, {"fullnameOverride": "a.b"}]:
     assert fails(ValueError, render, **wrong), wrong
+
+AUTOSCALER, ON = "HorizontalPodAutoscaler", {"enabled": True, "maxReplicas": 8}
+READERS = {"name": "readers", "cluster": "shop", "action": "join", "secretName": "token", "autoscaling": ON}
+assert all(kind != AUTOSCALER for kind, _ in objects), "autoscaling is opt-in"
+objects = render(fullnameOverride="pyql-cluster", replicas=5, autoscaling=ON, endpoints=[READERS])
+for name, least in [("pyql-cluster", 5), ("pyql-cluster-readers", 2)]:
+    utils.validate(objects[AUTOSCALER, name], VERSIONS[-1], strict=True)
+    spec = objects[AUTOSCALER, name]["spec"]
+    assert (spec["scaleTargetRef"]["name"], spec["minReplicas"], spec["maxReplicas"]) == (name, least, 8)
+    assert objects["StatefulSet", name]["spec"]["replicas"] == least
+    assert name in objects["Role", "pyql-cluster"]["rules"][0]["resourceNames"]
+assert objects["StatefulSet", "pyql-cluster-readers"]["metadata"]["annotations"] == {"pyql/remove-on-scale-down": "true"}
+for wrong in [{"replicas": 2}, {"replicas": 8}, {"resources": None}, {"endpoints": [{**READERS, "action": "init"}]}]:
+    assert fails(ValueError, render, autoscaling=ON, **wrong), wrong
+settings, generated = yaml.safe_load_all(subprocess.check_output([sys.argv[1], *"k8s generate-autoscaler --min 5 --max 8 --print".split()]))
+assert generated == objects[AUTOSCALER, "pyql-cluster"]
+assert settings["data"]["PYQL_MAX_VOTERS"] == objects["ConfigMap", "pyql-cluster-config"]["data"]["PYQL_MAX_VOTERS"] == "5"

@@ -4,7 +4,9 @@
 use clap::Args;
 use pyql_base::error::{Error, Result, SqlState};
 
-use super::objects::{ENDPOINTS, Manifest, REPLICA_CLASS, config_map, secret, volume};
+use super::objects::{
+    CPU_PERCENT, ENDPOINTS, Manifest, REPLICA_CLASS, autoscaler, config_map, secret, volume,
+};
 use super::workload::{PodSet, Workload};
 
 /// The maximum length of a StatefulSet's name. Kubernetes adds 11 characters to it for a label,
@@ -13,6 +15,9 @@ const SET_NAME_MAX: usize = 52;
 
 /// The name of a side-car's database has 18 more characters, and can have 64.
 const NAME_MAX: usize = 46;
+
+/// The number of replicas with a side-car, and the minimum of their autoscaler.
+const REPLICAS: u16 = 2;
 
 /// The user of a side-car's database.
 const REPLICA_USER: &str = "pyql";
@@ -81,6 +86,9 @@ pub(super) struct Endpoints {
     /// The container image of pyql
     #[arg(long, default_value = concat!("pyql:", env!("CARGO_PKG_VERSION")))]
     image: String,
+    /// Adds a HorizontalPodAutoscaler, which keeps from 2 to this many MySQL replicas
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(3..))]
+    max_replicas: Option<u16>,
 }
 
 fn name_part(text: &str) -> Result<String, String> {
@@ -124,6 +132,9 @@ impl Endpoints {
         all.extend(self.seed()?);
         if matches!(self.dbtype.as_str(), "mysql" | "mariadb") {
             all.extend(self.replicas()?);
+        } else if self.max_replicas.is_some() {
+            let message = "--max-replicas needs --dbtype mysql: only then are replicas generated";
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
         Ok(all)
     }
@@ -184,7 +195,7 @@ impl Endpoints {
         let password = self.dbpassword.as_str();
         let set = PodSet {
             name: &named("ss"),
-            replicas: 2,
+            replicas: REPLICAS.into(),
             action: "join",
             config: &config,
             secret: &secrets,
@@ -249,8 +260,12 @@ impl Endpoints {
             port: self.port,
             node_namespace: namespace_of(&self.pyqlclustersvc),
         };
+        let mut objects = workload.objects();
+        if let Some(max) = self.max_replicas.filter(|_| workload.set.has_sidecar) {
+            objects.push(autoscaler(ENDPOINTS, name, [REPLICAS, max], CPU_PERCENT));
+        }
         Ok(Manifest {
-            objects: workload.objects(),
+            objects,
             file: Some(name.to_owned()),
             is_applied: false,
         })

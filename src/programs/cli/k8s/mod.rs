@@ -12,7 +12,10 @@ use pyql_base::error::{Error, Result, SqlState};
 
 use super::run::print;
 
-use objects::{ENDPOINTS, Manifest, NODES, REPLICA_CLASS, secret, volume, yaml};
+use objects::{
+    CPU_PERCENT, ENDPOINTS, Manifest, NODES, REPLICA_CLASS, autoscaler, secret, volume, with_data,
+    yaml,
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -64,6 +67,19 @@ enum Generator {
     },
     /// Applies the settings for a database's agents, and writes their StatefulSets to files.
     GeneratePyqlRest(Box<endpoints::Endpoints>),
+    /// Applies a HorizontalPodAutoscaler for the nodes.
+    #[command(after_help = "Examples:\n  pyql k8s generate-autoscaler --min 3 --max 6")]
+    GenerateAutoscaler {
+        /// The nodes that always stay: at least 3, and at least the voters of each database
+        #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(3..))]
+        min: u16,
+        /// The maximum number of nodes
+        #[arg(long, value_name = "COUNT")]
+        max: u16,
+        /// The CPU use to aim at, in percent of the pods' requests
+        #[arg(long, value_name = "PERCENT", default_value_t = CPU_PERCENT, value_parser = clap::value_parser!(u16).range(1..))]
+        cpu: u16,
+    },
 }
 
 impl Generator {
@@ -90,6 +106,19 @@ impl Generator {
                 &[("PYQL_CLUSTER_JOIN_TOKEN", &token)],
             )],
             Generator::GeneratePyqlRest(endpoints) => endpoints.manifests()?,
+            Generator::GenerateAutoscaler { min, max, cpu } => {
+                if max <= min {
+                    let message = format!("--max must be greater than --min, which is {min}");
+                    return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+                }
+                let (name, voters) = (format!("{NODES}-autoscaling"), min.to_string());
+                let data = [("PYQL_MAX_VOTERS", voters.as_str())];
+                let mut manifest = with_data("ConfigMap", NODES, &name, &data, str::to_owned);
+                manifest
+                    .objects
+                    .push(autoscaler(NODES, NODES, [min, max], cpu));
+                vec![manifest]
+            }
         })
     }
 }

@@ -15,6 +15,9 @@ pub(super) const REPLICA_CLASS: &str = "pyql-rest-pv-manual-sc";
 /// The capacity of volumes and of the claims on them.
 pub(super) const VOLUME_SIZE: &str = "20Gi";
 
+/// The default for the use of CPUs at which an autoscaler aims, in percent of the requests.
+pub(super) const CPU_PERCENT: u16 = 70;
+
 /// One or more Kubernetes objects, and whether they are applied or written to a file.
 pub(super) struct Manifest {
     pub(super) objects: Vec<Json>,
@@ -54,6 +57,30 @@ pub(super) fn volume(app: &str, name: &str, class: &str) -> Manifest {
     }))
 }
 
+/// A HorizontalPodAutoscaler for the StatefulSet with this name. Each pod that comes or goes moves
+/// data, so it changes one pod at a time, and waits until the copies no longer look like load.
+pub(super) fn autoscaler(app: &str, name: &str, [min, max]: [u16; 2], cpu_percent: u16) -> Json {
+    let one_pod = |seconds: u32| {
+        json!({
+            "stabilizationWindowSeconds": seconds,
+            "policies": [{"type": "Pods", "value": 1, "periodSeconds": seconds}],
+        })
+    };
+    let target = json!({"type": "Utilization", "averageUtilization": cpu_percent});
+    json!({
+        "apiVersion": "autoscaling/v2",
+        "kind": "HorizontalPodAutoscaler",
+        "metadata": {"name": name, "labels": {"app": app}},
+        "spec": {
+            "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": name},
+            "minReplicas": min,
+            "maxReplicas": max,
+            "metrics": [{"type": "Resource", "resource": {"name": "cpu", "target": target}}],
+            "behavior": {"scaleUp": one_pod(180), "scaleDown": one_pod(900)},
+        },
+    })
+}
+
 pub(super) fn config_map(name: &str, data: &[(&str, &str)]) -> Manifest {
     with_data("ConfigMap", ENDPOINTS, name, data, str::to_owned).written_to(name)
 }
@@ -62,7 +89,7 @@ pub(super) fn secret(app: &str, name: &str, data: &[(&str, &str)]) -> Manifest {
     with_data("Secret", app, name, data, |value| STANDARD.encode(value))
 }
 
-fn with_data(
+pub(super) fn with_data(
     kind: &str,
     app: &str,
     name: &str,
