@@ -3,6 +3,7 @@
 pub(crate) mod activity;
 mod administration;
 pub(crate) mod answers;
+mod autoscaling;
 pub(crate) mod changes;
 mod crashes;
 mod damaged_logs;

@@ -30,6 +30,7 @@ POST /cluster/{id}/table/t/state/{id} {"in_sync": false}
 GET /cluster/{id}/tablelogs/t/{id}/getAll
 POST /cluster/jobqueue/job
 POST /pyql/quorum/check
+POST /pyql/placement {"voters": 1}
 GET /internal/jobs
 GET /pyql/checkup
 GET /pyql/checkup/findings

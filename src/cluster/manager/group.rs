@@ -23,6 +23,7 @@ use pyql_types::id::{ClusterId, Index, NodeId, UserId};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::balancer::ScalingConfig;
 use super::retention::LogRetention;
 use super::system_link::SystemLink;
 
@@ -57,6 +58,8 @@ pub struct NodeParts {
     pub archive: Mutex<ArchiveStatus>,
     /// The silence after which the members of a node are replaced.
     pub replace_after: Duration,
+    /// How the replicas and the nodes follow the load.
+    pub scaling: ScalingConfig,
     /// The time without use after which a data cluster that this node leads hibernates.
     pub close_after: Duration,
     /// The counters of the whole node, which `/metrics` shows.

@@ -58,7 +58,7 @@ mod voters;
 #[cfg(test)]
 use pyql_binder as _;
 
-pub use balancer::REPLACE_AFTER;
+pub use balancer::{REPLACE_AFTER, ScalingConfig};
 pub use cluster::ClusterManager;
 pub use compact::Compactor;
 pub use endpoints::{ask_agent, check_agent_key};

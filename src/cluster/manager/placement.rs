@@ -3,7 +3,7 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::Cluster;
-use pyql_catalog::placement::PlacementChange;
+use pyql_catalog::placement::{Placement, PlacementChange};
 use pyql_raft::command::CatalogCommand;
 use pyql_types::id::NodeId;
 
@@ -11,13 +11,16 @@ use super::admin::CatalogAdmin;
 
 impl CatalogAdmin {
     /// Changes the placement of a data cluster. Fails with 22023 if it is out of range, and with
-    /// 55000 if no node has its labels.
+    /// 55000 if no node has its labels or it has more voters than `--max-voters`.
     pub async fn set_placement(
         &self,
         cluster: &Cluster,
         change: &PlacementChange,
     ) -> Result<Option<String>> {
         let placement = cluster.placement.with(change)?;
+        if placement.voters > cluster.placement.voters {
+            self.check_voters(placement.voters)?;
+        }
         let catalog = self.group.catalog();
         let admitted = catalog
             .nodes
@@ -35,6 +38,54 @@ impl CatalogAdmin {
         .await?;
         Ok((admitted < voters)
             .then(|| format!("only {admitted} nodes qualify for the {voters} voters")))
+    }
+
+    /// Sets the voters of new data clusters. Fails like [`CatalogAdmin::set_placement`].
+    pub async fn set_default_voters(
+        &self,
+        voters: i64,
+        raises_existing: bool,
+    ) -> Result<Option<String>> {
+        let change = PlacementChange {
+            voters: Some(voters),
+            ..PlacementChange::default()
+        };
+        let voters = Placement::default().with(&change)?.voters;
+        self.check_voters(voters)?;
+        let command = CatalogCommand::SetDefaultVoters {
+            voters,
+            raises_existing,
+        };
+        self.change(command).await?;
+        let catalog = self.group.catalog();
+        let nodes = catalog.nodes.len();
+        let mut notes = Vec::new();
+        if nodes < voters as usize {
+            notes.push(format!(
+                "only {nodes} nodes qualify for the {voters} voters"
+            ));
+        }
+        if catalog
+            .clusters
+            .values()
+            .any(|it| it.placement.voters < voters)
+        {
+            let note =
+                "existing databases keep fewer voters, unless you add the option \"existing\"";
+            notes.push(note.to_owned());
+        }
+        Ok((!notes.is_empty()).then(|| notes.join("; ")))
+    }
+
+    fn check_voters(&self, voters: u32) -> Result<()> {
+        let max = self.group.parts.scaling.max_voters;
+        if voters <= max {
+            return Ok(());
+        }
+        let message = format!(
+            "a database cannot have {voters} voters: the cluster may shrink to {max} nodes"
+        );
+        Err(refused(message).hint("An admin can raise the autoscaler's minimum number of nodes, and --max-voters with it."))
     }
 
     /// Asks the leader of a data cluster to transfer leadership. Fails with 55000 if the node is no

@@ -143,7 +143,9 @@ impl GroupServices {
         let cluster = OpenCluster::new(group.clone());
         let manager = closing.run_until_cancelled(async {
             match log.cluster_id() {
-                None => SystemManager::start(&group).await.map(Manager::System),
+                None => SystemManager::start(&group, node_services)
+                    .await
+                    .map(Manager::System),
                 Some(_) => ClusterManager::start(&cluster).await.map(Manager::Cluster),
             }
         });

@@ -15,7 +15,7 @@ use super::compact::Compactor;
 use super::group::GroupHandle;
 use super::leases::CatalogLeases;
 use super::nodes::NodeManager;
-use super::{balancer, leadership_transfer};
+use super::{NodeServices, balancer, leadership_transfer};
 
 /// The parts with which a node manages the system group, for one term.
 pub struct SystemManager {
@@ -30,7 +30,10 @@ pub struct SystemManager {
 
 impl SystemManager {
     /// Creates what a new group needs once, and starts the background tasks of the term.
-    pub async fn start(group: &Arc<GroupHandle>) -> Result<Arc<SystemManager>> {
+    pub async fn start(
+        group: &Arc<GroupHandle>,
+        node: &Arc<NodeServices>,
+    ) -> Result<Arc<SystemManager>> {
         let catalog = group.catalog();
         if catalog.token_key.is_none() {
             let mut key = vec![0; 32];
@@ -52,7 +55,7 @@ impl SystemManager {
         });
         group.spawn("compact", manager.compactor.clone().run());
         group.spawn("change voters", manager.nodes.clone().run());
-        group.spawn("balance", balancer::run(group.clone()));
+        group.spawn("balance", balancer::run(group.clone(), node.clone()));
         group.spawn(
             "transfer leadership",
             leadership_transfer::run(group.clone(), None),

@@ -126,6 +126,8 @@ pub fn check_bounds(command: &CatalogCommand) -> Result<()> {
         | C::ReportDamage { .. }
         | C::ReplaceMember { .. }
         | C::PauseBalancer(_)
+        | C::Scale { .. }
+        | C::SetDefaultVoters { .. }
         | C::Archive(_)
         | C::BarChanges
         | C::Nothing => check_record(bytes),

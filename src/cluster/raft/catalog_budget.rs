@@ -162,6 +162,8 @@ fn payers(catalog: &Catalog, command: &CatalogCommand) -> Option<Vec<UserId>> {
         | C::ReportDamage { .. }
         | C::ReplaceMember { .. }
         | C::PauseBalancer(_)
+        | C::Scale { .. }
+        | C::SetDefaultVoters { .. }
         | C::Archive(_)
         | C::BarChanges
         | C::Nothing => return None,

@@ -14,6 +14,7 @@ use pyql_catalog::placement::{
     GroupReport, Labels, MemberId, MemberRole, Placement, PlacementChange,
 };
 use pyql_catalog::role::{Attributes, RoleChange, RoleOptions, Sharing};
+use pyql_catalog::scaling::ScalingDecision;
 use pyql_catalog::{Catalog, PeerAddress, ScramVerifier, TokenKey, UserKind};
 use pyql_macros::Msgpack;
 use pyql_types::id::{ClusterId, Index, NodeId, UserId};
@@ -328,6 +329,22 @@ pub enum CatalogCommand {
     },
     /// Pauses (`true`) or resumes the balancer.
     PauseBalancer(bool),
+    /// Records a decision about read replicas, and changes the assignment accordingly.
+    Scale {
+        /// The data cluster whose entry in the directory is meant.
+        cluster: ClusterId,
+        /// The version of the assignment that the sender has read.
+        replaces: Index,
+        /// What the balancer has decided, and why.
+        decision: ScalingDecision,
+    },
+    /// Sets the number of voters of new data clusters.
+    SetDefaultVoters {
+        /// From 1 to [`Placement::VOTERS_MAX`].
+        voters: u32,
+        /// Whether the existing data clusters with fewer voters get that number too.
+        raises_existing: bool,
+    },
     /// Changes what the cluster remembers about its archive.
     Archive(ArchiveChange),
     /// Keeps all changes that were checked earlier from taking effect later.
@@ -351,6 +368,12 @@ impl CatalogCommand {
                 Format::V0_5
             }
             CatalogCommand::Archive(_) | CatalogCommand::RotateKey(_) => Format::V0_5,
+            CatalogCommand::Scale { .. } | CatalogCommand::SetDefaultVoters { .. } => Format::V0_5,
+            CatalogCommand::SetPlacement { placement, .. }
+                if placement.read_replicas.maximum().is_some() =>
+            {
+                Format::V0_5
+            }
             CatalogCommand::CreateUser { options, .. } => options.format(),
             CatalogCommand::AlterUser { attributes, .. } => {
                 RoleOptions::default().with(*attributes).format()
@@ -407,6 +430,7 @@ impl CatalogCommand {
                 | C::DismissNode(_)
                 | C::RemoveNode(_)
                 | C::Assign { .. }
+                | C::Scale { .. }
                 | C::MoveLeader { .. }
                 | C::Report { .. }
                 | C::AllocateReplica { .. }

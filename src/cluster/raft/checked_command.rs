@@ -106,6 +106,8 @@ fn privileges(command: &CatalogCommand, user: &User) -> Vec<Condition> {
         | C::ReportDamage { .. }
         | C::ReplaceMember { .. }
         | C::PauseBalancer(_)
+        | C::Scale { .. }
+        | C::SetDefaultVoters { .. }
         | C::Archive(_)
         | C::BarChanges => Vec::new(),
     }
@@ -160,13 +162,16 @@ fn values_read(command: &CatalogCommand, seen: &Catalog) -> Vec<Condition> {
         | C::ReportDamage { .. }
         | C::ReplaceMember { .. }
         | C::PauseBalancer(_)
+        | C::SetDefaultVoters { .. }
         | C::Archive(_)
         | C::BarChanges
         | C::Nothing => Vec::new(),
         // These carry a version, which the state machine compares.
-        C::Assign { .. } | C::RecoverCluster { .. } | C::Report { .. } | C::RotateKey(_) => {
-            Vec::new()
-        }
+        C::Assign { .. }
+        | C::Scale { .. }
+        | C::RecoverCluster { .. }
+        | C::Report { .. }
+        | C::RotateKey(_) => Vec::new(),
         // These have a single writer: the leader of the system group, or a stopped node.
         C::AddNode { .. } | C::SetTokenKey(_) | C::SetSystemCluster(_) | C::Recover { .. } => {
             Vec::new()

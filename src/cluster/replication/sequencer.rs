@@ -482,7 +482,7 @@ impl SequencerTask {
             .into_iter()
             .map(|admitted| (admitted.transaction, admitted.refused))
             .unzip();
-        self.replicas.metrics.logged(transactions.len());
+        self.count_logged(transactions.len());
         let batch = Arc::new(Batch {
             idempotency_records,
             ..self.batch(transactions)
@@ -553,6 +553,12 @@ impl SequencerTask {
         self.propose_chunked(admitted, chunked, tables).await;
     }
 
+    fn count_logged(&self, transactions: usize) {
+        self.replicas.metrics.logged(transactions);
+        let writes = &self.replicas.logged_writes;
+        writes.fetch_add(transactions as u64, Ordering::Relaxed);
+    }
+
     /// Logs the last entry of a large transaction.
     async fn propose_chunked(
         &mut self,
@@ -562,7 +568,7 @@ impl SequencerTask {
     ) {
         let id = admitted.transaction.id;
         let of = chunked.of;
-        self.replicas.metrics.logged(1);
+        self.count_logged(1);
         let mut batch = self.batch(vec![admitted.transaction]);
         batch.chunks = Some(chunked);
         batch

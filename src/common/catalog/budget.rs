@@ -8,8 +8,7 @@ use pyql_types::id::UserId;
 use serde::{Deserialize, Serialize};
 
 use super::account::lineage;
-use super::placement::Placement;
-use super::{Catalog, Cluster, User, UserKind};
+use super::{Catalog, Cluster, Node, User, UserKind};
 
 /// A kind of limit, either for the whole cluster or for the data clusters of one owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
@@ -131,10 +130,9 @@ impl Catalog {
         let share = |total| Some(self.limit(total, owner, disk)?.div_ceil(USER_PART));
         set_for(None).or_else(|| match limit {
             Limit::Databases => {
-                let fitting =
-                    nodes.map(|it| it.memory / REPLICA_BYTES / u64::from(it.replicas.max(1)));
+                let fitting = nodes.filter_map(Node::members_max);
                 // Further nodes take a share of the data clusters.
-                let copies = u64::from(Placement::default().voters);
+                let copies = u64::from(self.default_placement().voters);
                 let nodes = (self.nodes.len() as u64).max(copies);
                 Some((fitting.min()? * nodes / copies).max(DATABASES_MIN))
             }
@@ -182,6 +180,14 @@ impl Limit {
         Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message).hint(format!(
             "See pyql.limits. Drop or delete something, or ask an admin to CALL pyql.set_limit('{name}', …)."
         ))
+    }
+}
+
+impl Node {
+    /// The number of data clusters for which the node has memory; `None` if that is not known.
+    pub fn members_max(&self) -> Option<u64> {
+        let fitting = self.memory / REPLICA_BYTES / u64::from(self.replicas.max(1));
+        (self.memory > 0).then_some(fitting)
     }
 }
 

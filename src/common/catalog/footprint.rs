@@ -85,6 +85,7 @@ fn measure(catalog: &Catalog, mut charge: impl FnMut(Option<UserId>, usize)) {
         next_replica: _,
         last_member: _,
         is_balancer_paused: _,
+        default_voters: _,
         recoveries: _,
         skipped_node: _,
         defined_at: _,

@@ -44,6 +44,7 @@ pub mod role;
 pub mod role_graph;
 pub mod routine;
 mod row_type;
+pub mod scaling;
 pub mod schema;
 mod search;
 mod shared_map;
@@ -99,6 +100,9 @@ pub struct Catalog {
     pub last_member: u64,
     /// Whether the balancer only restores missing members and empties leaving nodes.
     pub is_balancer_paused: bool,
+    /// The number of voters of new data clusters, if an admin has set it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_voters: Option<u32>,
     /// The nodes that were removed. Their ids and certificates are refused.
     pub removed: Arc<Vec<KnownNode>>,
     /// The number of recoveries of the system group from the loss of its majority.

@@ -12,6 +12,7 @@ use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
 use super::replica::{Replica, ReplicaLocation, ReplicaState};
+use super::scaling::ScalingDecision;
 use super::{Catalog, Cluster, Node};
 
 /// The labels of a node, or those that a data cluster requires of its nodes.
@@ -40,6 +41,10 @@ pub struct PlacementChange {
     pub voters: Option<i64>,
     /// A count, or -1 for all nodes.
     pub read_replicas: Option<i64>,
+    /// The count up to which read replicas are added under load. The same number as
+    /// `read_replicas` turns that off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_read_replicas: Option<i64>,
     /// Each as `key=value`.
     pub labels: Option<Vec<String>>,
 }
@@ -51,6 +56,13 @@ pub enum ReadReplicas {
     Count(u32),
     /// One on every qualifying node that has no voter.
     AllNodes,
+    /// As many as the load needs. The assignment has the current number.
+    Range {
+        /// The number without load.
+        min: u32,
+        /// Is greater than `min`.
+        max: u32,
+    },
 }
 
 /// A node's part in the Raft group of a data cluster.
@@ -112,6 +124,9 @@ pub struct GroupRecord {
     /// The assigned and retiring members whose nodes have reported that their logs are damaged.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub damaged: BTreeSet<MemberId>,
+    /// The last [`ScalingDecision::KEPT_MAX`] decisions about read replicas, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub scaling: Vec<ScalingDecision>,
 }
 
 /// Permits the only assigned member of a group to continue without a majority.
@@ -187,6 +202,11 @@ impl Placement {
             let most = Placement::VOTERS_MAX;
             return Err(invalid(format!("a database has 1 to {most} voters")));
         }
+        if let ReadReplicas::Range { min, max } = self.read_replicas
+            && (min >= max || i32::try_from(max).is_err())
+        {
+            return Err(invalid_range(min.into(), max.into()));
+        }
         check_labels(&self.labels)
     }
 
@@ -196,12 +216,11 @@ impl Placement {
             .labels
             .as_ref()
             .map(|all| parse_labels(all.iter().map(String::as_str)));
-        let read_replicas = change.read_replicas.map(ReadReplicas::of_number);
         let changed = Placement {
             voters: change
                 .voters
                 .map_or(self.voters, |it| u32::try_from(it).unwrap_or(0)),
-            read_replicas: read_replicas.transpose()?.unwrap_or(self.read_replicas),
+            read_replicas: self.read_replicas.with(change)?,
             labels: labels.transpose()?.unwrap_or_else(|| self.labels.clone()),
         };
         changed.check().map(|()| changed)
@@ -231,10 +250,31 @@ impl ReadReplicas {
         }
     }
 
-    /// The count as clients write it, with -1 for all nodes.
+    /// Merges a change. A minimum that reaches the old maximum ends the range.
+    fn with(self, change: &PlacementChange) -> Result<ReadReplicas> {
+        let min = change.read_replicas.unwrap_or(self.number());
+        let kept = self.maximum().map(i64::from);
+        let kept = kept.filter(|max| (0..*max).contains(&min));
+        let max = change.max_read_replicas.or(kept).unwrap_or(min);
+        match (u32::try_from(min), u32::try_from(max)) {
+            _ if min == max => ReadReplicas::of_number(min),
+            (Ok(min), Ok(max)) => Ok(ReadReplicas::Range { min, max }),
+            _ => Err(invalid_range(min, max)),
+        }
+    }
+
+    /// The upper end of a range; `None` if the number does not follow the load.
+    pub fn maximum(self) -> Option<u32> {
+        match self {
+            ReadReplicas::Range { max, .. } => Some(max),
+            ReadReplicas::Count(_) | ReadReplicas::AllNodes => None,
+        }
+    }
+
+    /// The count as clients write it, with -1 for all nodes. For a range it is the minimum.
     pub fn number(self) -> i64 {
         match self {
-            ReadReplicas::Count(count) => count.into(),
+            ReadReplicas::Count(count) | ReadReplicas::Range { min: count, .. } => count.into(),
             ReadReplicas::AllNodes => -1,
         }
     }
@@ -366,6 +406,11 @@ pub fn check_labels(labels: &Labels) -> Result<()> {
     )))
 }
 
+fn invalid_range(min: i64, max: i64) -> Error {
+    invalid(format!("read replicas cannot range from {min} to {max}"))
+        .hint("Set read_replicas to 0 or more, and max_read_replicas to at least that number.")
+}
+
 fn invalid(message: String) -> Error {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }
@@ -397,6 +442,15 @@ impl Placement {
 }
 
 impl Catalog {
+    /// The placement of a new data cluster.
+    pub fn default_placement(&self) -> Placement {
+        let built_in = Placement::default();
+        Placement {
+            voters: self.default_voters.unwrap_or(built_in.voters),
+            ..built_in
+        }
+    }
+
     /// Whether a member may take part in its group: its node is known, and has not lost state
     /// since the member was assigned.
     pub fn is_usable(&self, member: MemberId) -> bool {
@@ -416,6 +470,37 @@ impl Catalog {
 
 #[cfg(test)]
 mod tests {
+    use super::{Placement, PlacementChange, ReadReplicas};
+
+    #[test]
+    fn each_end_of_a_range_can_change_alone() {
+        let range = |min, max| Some(ReadReplicas::Range { min, max });
+        let old = Placement {
+            read_replicas: ReadReplicas::Range { min: 1, max: 3 },
+            ..Placement::default()
+        };
+        for (read_replicas, max_read_replicas, expected) in [
+            (None, None, range(1, 3)),
+            (Some(2), None, range(2, 3)),
+            (None, Some(5), range(1, 5)),
+            (None, Some(1), Some(ReadReplicas::Count(1))),
+            (Some(4), None, Some(ReadReplicas::Count(4))),
+            (Some(-1), None, Some(ReadReplicas::AllNodes)),
+            (None, Some(0), None),
+            (None, Some(-1), None),
+            (None, Some(1 << 31), None),
+            (Some(-1), Some(2), None),
+        ] {
+            let change = PlacementChange {
+                read_replicas,
+                max_read_replicas,
+                ..PlacementChange::default()
+            };
+            let found = old.with(&change).ok().map(|it| it.read_replicas);
+            assert_eq!(found, expected, "{change:?}");
+        }
+    }
+
     #[test]
     fn majority_is_more_than_half() {
         let ids = [0, 1, 2, 3, 4];

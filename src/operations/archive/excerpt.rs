@@ -31,6 +31,7 @@ pub(crate) fn archived(catalog: &Catalog) -> Catalog {
         defaults: catalog.defaults.clone(),
         names: catalog.names.clone(),
         limits: catalog.limits.clone(),
+        default_voters: catalog.default_voters,
         ..Catalog::default()
     }
 }

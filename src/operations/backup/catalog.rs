@@ -203,6 +203,13 @@ impl Run<'_> {
     async fn restore_definitions(&mut self) -> Result<()> {
         self.create_roles().await?;
         self.set_limits(RestoreStep::Definitions).await?;
+        if let Some(voters) = self.old.default_voters {
+            let command = CatalogCommand::SetDefaultVoters {
+                voters,
+                raises_existing: false,
+            };
+            self.admin.change(command).await?;
+        }
         let everybody = DefaultScope {
             cluster: None,
             user: None,

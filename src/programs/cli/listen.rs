@@ -112,6 +112,7 @@ impl Listen {
             zone: None,
             labels: Default::default(),
             replace_after: pyql_manager::REPLACE_AFTER,
+            scaling: pyql_manager::ScalingConfig::DEFAULT,
             close_after: self.close_after,
             timeout_scale: 1,
             tls: self.tls.config(),

@@ -12,6 +12,7 @@ use pyql_base::runtime::{Runtime, TIMEOUT_SCALE_MAX};
 use pyql_catalog::UserKind;
 use pyql_catalog::placement::parse_labels;
 use pyql_manager::NodeRole;
+use pyql_manager::ScalingConfig;
 use pyql_node::{Bootstrap, GroupConfig, Node as Running};
 use pyql_rpc::joining::JoinCredentials;
 
@@ -152,6 +153,23 @@ pub(super) struct Node {
         default_value = in_minutes(pyql_manager::REPLACE_AFTER),
         help_heading = "Replica placement")]
     replace_after: Duration,
+    /// How long the replicas of a database must be busy before it gets another read replica
+    #[arg(long, env = "PYQL_SCALE_OUT_AFTER", value_name = "DURATION", value_parser = duration,
+        default_value = in_minutes(ScalingConfig::DEFAULT.out_after),
+        help_heading = "Replica placement")]
+    scale_out_after: Duration,
+    /// How long the replicas of a database must be quiet before it loses a read replica
+    #[arg(long, env = "PYQL_SCALE_IN_AFTER", value_name = "DURATION", value_parser = duration,
+        default_value = in_minutes(ScalingConfig::DEFAULT.in_after),
+        help_heading = "Replica placement")]
+    scale_in_after: Duration,
+    /// Refuses placements with more voters. Set it to the number of nodes that your autoscaler
+    /// always keeps
+    #[arg(long, env = "PYQL_MAX_VOTERS", value_name = "COUNT",
+        default_value_t = ScalingConfig::DEFAULT.max_voters,
+        value_parser = clap::value_parser!(u32).range(3..),
+        help_heading = "Replica placement")]
+    max_voters: u32,
     /// Multiplies all timeouts between nodes. Use 1 for each 30 ms of the longest round trip, and
     /// the same value on all nodes
     #[arg(long, env = "PYQL_TIMEOUT_SCALE", value_name = "FACTOR", default_value_t = 1,
@@ -175,6 +193,11 @@ impl Node {
                 .filter(|it| !it.is_empty()),
         )?;
         config.replace_after = self.replace_after;
+        config.scaling = ScalingConfig {
+            out_after: self.scale_out_after,
+            in_after: self.scale_in_after,
+            max_voters: self.max_voters,
+        };
         config.archive = self.archive.config()?;
         config.timeout_scale = self.timeout_scale;
         let password = secret(self.admin_password, self.admin_password_file.as_deref())?;

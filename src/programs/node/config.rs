@@ -33,6 +33,8 @@ pub struct NodeConfig {
     /// The silence after which the members of another node are replaced, while this one leads the
     /// system group.
     pub replace_after: Duration,
+    /// How the replicas and the nodes follow the load.
+    pub scaling: pyql_manager::ScalingConfig,
     /// The time without use after which a data cluster that this node leads hibernates.
     pub close_after: Duration,
     /// The factor for all timeouts and leases between nodes.

@@ -430,6 +430,7 @@ fn parts(
             membership.transport(Service::Catalog),
         ),
         replace_after: config.replace_after,
+        scaling: config.scaling,
         close_after: config.close_after,
         led: Default::default(),
         join_turns: Default::default(),

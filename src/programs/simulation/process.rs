@@ -10,7 +10,7 @@ use pyql_base::runtime::scheduler::Pid;
 use pyql_base::runtime::{Rule, Runtime, TaskSet};
 use pyql_endpoint::Host;
 use pyql_local_endpoint::{applied_by_most, open_embedded};
-use pyql_manager::{Groups, NodeParts, REPLACE_AFTER, SystemLink};
+use pyql_manager::{Groups, NodeParts, REPLACE_AFTER, ScalingConfig, SystemLink};
 use pyql_raft::{LogConfig, Logs, Transport};
 use pyql_replication::cluster::TransactionIds;
 use pyql_rpc::Peers;
@@ -119,6 +119,7 @@ impl Process {
             stopped: CancellationToken::new(),
             link: SystemLink::new(&runtime, logs.system.clone(), catalog),
             replace_after: REPLACE_AFTER,
+            scaling: ScalingConfig::DEFAULT,
             close_after: Duration::ZERO,
             led: Default::default(),
             join_turns: Default::default(),

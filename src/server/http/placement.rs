@@ -8,6 +8,7 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
+use pyql_backup::format::shown_time;
 use pyql_base::error::Error;
 use pyql_catalog::placement::label_texts;
 use pyql_catalog::{Cluster, User};
@@ -49,6 +50,14 @@ struct Recover {
     dry_run: bool,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DefaultPlacement {
+    voters: i64,
+    #[serde(default)]
+    existing: bool,
+}
+
 pub(super) fn routes() -> Router {
     Router::new()
         .route("/cluster/{cluster}/placement", get(show).post(change))
@@ -56,6 +65,7 @@ pub(super) fn routes() -> Router {
         .route("/cluster/{cluster}/placement/replica", post(move_replica))
         .route("/cluster/{cluster}/placement/recover", post(recover))
         .route("/pyql/balancer", get(balancer).post(pause))
+        .route("/pyql/placement", get(show_default).post(set_default))
 }
 
 async fn show(http: Http, caller: RestCaller, Path(name): Path<String>) -> RouteResult {
@@ -65,14 +75,25 @@ async fn show(http: Http, caller: RestCaller, Path(name): Path<String>) -> Route
     let is_led = group.closure().is_none() && group.assignment.has_majority(answers);
     let members = group.assignment.members.iter();
     let members = members.map(|(member, role)| json!({"node": member.node, "role": role.name()}));
+    let decisions = group.scaling.iter().map(|it| {
+        json!({
+            "decided": shown_time(it.at),
+            "action": it.action.name(),
+            "node": it.action.node(),
+            "read_replicas": it.read_replicas,
+            "reason": it.reason,
+        })
+    });
     Ok(ok(&json!({
         "voters": placement.voters,
         "read_replicas": placement.read_replicas.number(),
+        "max_read_replicas": placement.read_replicas.maximum(),
         "labels": Vec::from_iter(label_texts(&placement.labels)),
         "members": Vec::from_iter(members),
         "leader": group.report.leader.filter(|it| is_led && answers(*it)),
         "is_moving": group.is_moving(),
         "reason": group.reason,
+        "scaling": Vec::from_iter(decisions),
     })))
 }
 
@@ -126,6 +147,16 @@ async fn recover(
     let recovery = http.services.recover_cluster(&admin, &cluster, dry_run);
     let recovery = recovery.await.map_err(|error| Failure::request(&error))?;
     Ok(ok(&json!(recovery)))
+}
+
+async fn show_default(http: Http, _: RestCaller) -> Response {
+    ok(&json!({"voters": http.services.catalog().default_placement().voters}))
+}
+
+async fn set_default(http: Http, Admin(user): Admin, body: Body) -> RouteResult {
+    let DefaultPlacement { voters, existing } = parsed(&body)?;
+    let admin = http.admin(&user)?;
+    begun(admin.set_default_voters(voters, existing).await)
 }
 
 async fn balancer(http: Http, _: RestCaller) -> Response {

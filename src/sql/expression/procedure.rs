@@ -54,6 +54,8 @@ pub enum Procedure {
     AcceptArchive,
     /// Begins or ends native mode.
     SetNativeMode,
+    /// Sets the number of voters of new data clusters.
+    SetDefaultVoters,
 }
 
 /// A parameter of a procedure.
@@ -71,7 +73,7 @@ const FIRST_OID: u32 = 14_001;
 
 impl Procedure {
     /// Every procedure of the schema `pyql`.
-    pub const ALL: [Procedure; 23] = [
+    pub const ALL: [Procedure; 24] = [
         Procedure::Join,
         Procedure::Remove,
         Procedure::SetEmbedded,
@@ -95,6 +97,7 @@ impl Procedure {
         Procedure::EndArchiving,
         Procedure::AcceptArchive,
         Procedure::SetNativeMode,
+        Procedure::SetDefaultVoters,
     ];
 
     /// The name without the schema, such as `set_limit`.
@@ -110,6 +113,7 @@ impl Procedure {
             Procedure::RevokeJoinToken => "revoke_join_token",
             Procedure::SetReplicaWeight => "set_replica_weight",
             Procedure::SetPlacement => "set_placement",
+            Procedure::SetDefaultVoters => "set_default_voters",
             Procedure::MoveLeader => "move_leader",
             Procedure::MoveReplica => "move_replica",
             Procedure::PauseBalancer => "pause_balancer",
@@ -172,7 +176,11 @@ impl Procedure {
                 parameter("read_replicas", Type::Int4, Some(Value::Null)),
                 parameter("labels", texts, Some(Value::Null)),
                 database,
+                parameter("max_read_replicas", Type::Int4, Some(Value::Null)),
             ],
+            Procedure::SetDefaultVoters => {
+                vec![parameter("voters", Type::Int4, None), option("existing")]
+            }
             Procedure::MoveLeader => vec![parameter("node", Type::Int8, None), database],
             Procedure::MoveReplica => vec![
                 parameter("from_node", Type::Int8, None),

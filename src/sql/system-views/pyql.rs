@@ -42,6 +42,7 @@ pub(crate) fn relations() -> Vec<Relation> {
     let mut all = of_catalog();
     all.push(super::pyql_limits::relation());
     all.push(super::pyql_members::relation());
+    all.push(super::pyql_members::scaling_relation());
     all.extend(super::pyql_source::relations());
     all.extend(super::pyql_joins::relations());
     all.extend(super::pyql_work::relations());
@@ -128,6 +129,7 @@ fn cluster_columns() -> Vec<(&'static str, Type)> {
         ("voters", Type::Int4),
         ("read_replicas", Type::Int4),
         ("labels", Type::Array(Box::new(Type::Text))),
+        ("max_read_replicas", Type::Int4),
     ]
 }
 
@@ -184,6 +186,7 @@ fn clusters(view: &CatalogView) -> Vec<Row> {
             };
             let leader = summary.as_ref().and_then(|it| it.leader);
             let placement = &cluster.placement;
+            let max_read_replicas = placement.read_replicas.maximum();
             let nodes = cluster
                 .group
                 .assignment
@@ -203,6 +206,7 @@ fn clusters(view: &CatalogView) -> Vec<Row> {
                 int(placement.voters.into()),
                 Value::Int(placement.read_replicas.number()),
                 list(Type::Text, label_texts(&placement.labels).map(Value::text)),
+                max_read_replicas.map_or(Value::Null, |it| int(it.into())),
             ]
         })
         .collect()

@@ -1,8 +1,9 @@
-//! `pyql.members`: on which nodes each data cluster lives, and why.
+//! `pyql.members` and `pyql.scaling`: on which nodes each data cluster lives, and why.
 
 use pyql_catalog::Cluster;
 use pyql_catalog::placement::MemberId;
 use pyql_catalog::schema::Namespace;
+use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::{Row, Type, Value};
 
 use super::relation::{Relation, SparseRows};
@@ -63,4 +64,35 @@ fn row(
         Value::text(&*cluster.group.reason),
         Value::Uuid(*cluster.id.0.as_bytes()),
     ]
+}
+
+pub(super) fn scaling_relation() -> Relation {
+    let columns = [
+        ("cluster", Type::Text),
+        ("decided", Type::Timestamptz(None)),
+        ("action", Type::Text),
+        ("node", Type::Int8),
+        ("read_replicas", Type::Int4),
+        ("reason", Type::Text),
+        ("cluster_id", Type::Uuid),
+    ];
+    Relation::new(9041, Namespace::Pyql, "scaling", &columns, decisions)
+}
+
+fn decisions(view: &CatalogView) -> SparseRows {
+    let mut rows = Vec::new();
+    for cluster in view.clusters() {
+        for decision in &cluster.group.scaling {
+            rows.push(vec![
+                Value::text(&*cluster.name),
+                Value::Timestamptz(decision.at + UNIX_EPOCH),
+                Value::text(decision.action.name()),
+                decision.action.node().map_or(Value::Null, |it| int(it.0)),
+                int(decision.read_replicas.into()),
+                Value::text(&*decision.reason),
+                Value::Uuid(*cluster.id.0.as_bytes()),
+            ]);
+        }
+    }
+    SparseRows::new(&[], rows)
 }

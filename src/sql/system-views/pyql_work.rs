@@ -11,8 +11,16 @@ use super::value::{int, list, optional};
 use super::work::{JobView, TransactionView};
 
 pub(super) fn relations() -> [Relation; 3] {
-    let of_quorum =
-        ["leader", "term", "voters", "reached", "needed", "applied"].map(|it| (it, Type::Int8));
+    let of_quorum = [
+        "leader",
+        "term",
+        "voters",
+        "reached",
+        "needed",
+        "applied",
+        "default_voters",
+    ]
+    .map(|it| (it, Type::Int8));
     let of_transactions = [
         ("cluster", Type::Text),
         ("session", Type::Int8),
@@ -63,6 +71,7 @@ fn quorum(view: &CatalogView) -> SparseRows {
             quorum.reached,
             quorum.needed(),
             quorum.applied,
+            u64::from(view.catalog.default_placement().voters),
         ]
         .map(int),
     );

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use pyql_catalog::placement::{MemberRole, Placement};
+use pyql_catalog::placement::{MemberRole, Placement, ReadReplicas};
 use pyql_catalog::{Catalog, Cluster, Node};
 use pyql_types::id::NodeId;
 
@@ -47,6 +47,17 @@ pub(super) fn nodes_with(roles: &Roles, role: MemberRole) -> impl Iterator<Item 
     roles.iter().filter(move |it| *it.1 == role).map(|it| *it.0)
 }
 
+/// The newest read replicas, beyond the minimum of a range.
+pub(super) fn added_for_load(cluster: &Cluster, roles: &Roles) -> Vec<NodeId> {
+    let ReadReplicas::Range { min, .. } = cluster.placement.read_replicas else {
+        return Vec::new();
+    };
+    let assignment = &cluster.group.assignment;
+    let mut nodes = Vec::from_iter(nodes_with(roles, MemberRole::ReadReplica));
+    nodes.sort_by_key(|it| assignment.on(*it).map_or(u64::MAX, |it| it.0.number));
+    nodes.into_iter().skip(min as usize).collect()
+}
+
 impl<'a> Loads<'a> {
     /// The nodes without their data clusters.
     pub(super) fn empty(catalog: &'a Catalog, health: &'a BTreeMap<NodeId, Health>) -> Loads<'a> {
@@ -68,11 +79,13 @@ impl<'a> Loads<'a> {
     }
 
     pub(super) fn reassign(&mut self, cluster: &Cluster, from: &Roles, to: &Roles) {
-        for node in to.keys() {
+        // If temporary replicas counted, each peak would move other data clusters away and back.
+        let stays = |roles: &Roles, node: NodeId| !added_for_load(cluster, roles).contains(&node);
+        for node in to.keys().filter(|it| stays(to, **it)) {
             let bytes = self.bytes.entry(*node).or_default();
             *bytes = bytes.saturating_add(weight(cluster));
         }
-        for node in from.keys() {
+        for node in from.keys().filter(|it| stays(from, **it)) {
             let bytes = self.bytes.entry(*node).or_default();
             *bytes = bytes.saturating_sub(weight(cluster));
         }

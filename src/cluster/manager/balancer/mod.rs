@@ -2,13 +2,15 @@
 //! the directory: the leaders of the data clusters carry the moves out.
 //!
 //! [`plan::next_moves`] is a pure function from the catalog and the health of the nodes to the next
-//! few moves. This module feeds it.
+//! few moves. This module feeds it, and also feeds [`scaling`] with the load of the nodes.
 
 mod load;
 mod plan;
+mod scaling;
 pub(crate) mod system_voters;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,9 +22,13 @@ use pyql_catalog::group::Format;
 use pyql_raft::command::{CatalogChange, CatalogCommand, Command, Condition};
 use pyql_types::id::{ClusterId, NodeId};
 
+use super::NodeServices;
 use super::group::GroupHandle;
 use load::Health;
 pub(crate) use plan::founders;
+pub use scaling::ScalingConfig;
+use scaling::{Facts, Scaler};
+use usage::Meter;
 
 /// The interval at which moves are planned.
 const POLL_EVERY: Duration = Duration::from_millis(250);
@@ -37,12 +43,14 @@ pub const REPLACE_AFTER: Duration = Duration::from_secs(600);
 const MOVE_AWAITED_MAX: Duration = Duration::from_secs(300);
 
 /// Plans and logs moves at intervals. Never returns.
-pub(super) async fn run(group: Arc<GroupHandle>) {
+pub(super) async fn run(group: Arc<GroupHandle>, services: Arc<NodeServices>) {
     let mut answers_since = BTreeMap::<NodeId, Instant>::new();
     let mut begun = BTreeMap::<ClusterId, Instant>::new();
     let mut planned = None;
+    let (mut meter, mut scaler) = (Meter::default(), Scaler::new(group.parts.scaling));
     loop {
         group.runtime.tick(POLL_EVERY).await;
+        let usage = meter.measure_if_due(&services).await;
         let now = group.runtime.now();
         let catalog = group.catalog();
         let mut health = health(&group);
@@ -56,25 +64,36 @@ pub(super) async fn run(group: Arc<GroupHandle>) {
             let record = catalog.cluster(*id).map(|it| &it.group);
             record.is_some_and(|it| it.has_orders()) && now.since(*since) < MOVE_AWAITED_MAX
         });
-        let facts = (group.log.position().applied, health, begun.len());
-        if planned.as_ref() == Some(&facts) {
-            continue;
-        }
         let in_flight = Vec::from_iter(begun.keys().copied());
-        for command in plan::next_moves(&catalog, &facts.1, &in_flight) {
+        let mut commands = usage.map_or_else(Vec::new, |usage| {
+            scaler.decide(Facts {
+                catalog: &catalog,
+                health: &health,
+                usage: &usage,
+                in_flight: in_flight.clone(),
+                disk_bytes: group.log.node.disk_bytes().map(|[_, total]| total),
+                unix_micros: group.log.node.clock.now(),
+            })
+        });
+        let facts = (group.log.position().applied, health, begun.len());
+        if commands.is_empty() && planned.as_ref() != Some(&facts) {
+            commands = plan::next_moves(&catalog, &facts.1, &in_flight);
+            planned = Some(facts);
+        }
+        for command in commands {
             let (CatalogCommand::Assign { cluster, .. }
+            | CatalogCommand::Scale { cluster, .. }
             | CatalogCommand::MoveLeader { cluster, .. }) = command
             else {
                 continue;
             };
             let database = catalog.cluster(cluster).map(|it| it.name.as_str());
-            tracing::info!(database, ?command, "a data cluster moves");
+            tracing::info!(database, ?command, "the balancer has decided");
             let command = unless_changed(command, cluster, &catalog);
             if group.agree(command).await.is_ok() {
                 begun.entry(cluster).or_insert(now);
             }
         }
-        planned = Some(facts);
     }
 }
 

@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 
 use pyql_catalog::placement::MemberRole::{ReadReplica, Voter};
-use pyql_catalog::placement::{Placement, ReadReplicas};
+use pyql_catalog::placement::ReadReplicas;
 use pyql_catalog::{Catalog, Cluster};
 use pyql_raft::command::CatalogCommand;
 use pyql_types::id::{ClusterId, NodeId};
 
-use super::load::{Health, Loads, Roles, nodes_with, weight};
+use super::load::{Health, Loads, Roles, added_for_load, nodes_with, weight};
 
 /// The maximum number of data clusters that move at a time, and the number up to which moves begin
 /// that only even out the load.
@@ -21,8 +21,8 @@ const BALANCING_MOVES_MAX: usize = 4;
 
 /// The number up to which moves begin that owners ask for, and the same for one owner. An owner can
 /// delay these, and must leave room for repairs and for others.
-const WISHED_MOVES_MAX: usize = 8;
-const OWNER_MOVES_MAX: usize = 3;
+pub(super) const WISHED_MOVES_MAX: usize = 8;
+pub(super) const OWNER_MOVES_MAX: usize = 3;
 
 /// Disks are not evened out if they differ by less than the fuller one divided by this number.
 const TOLERATED_PART: u64 = 10;
@@ -98,7 +98,7 @@ pub(crate) fn founders(
     near: Option<NodeId>,
 ) -> Vec<(NodeId, u32)> {
     let loads = Loads::of(catalog, health);
-    let placement = Placement::default();
+    let placement = catalog.default_placement();
     let first = first.or_else(|| {
         let rank = |it: &NodeId| {
             (
@@ -187,6 +187,10 @@ fn conform(loads: &Loads, cluster: &Cluster) -> Option<Change> {
     let read_replicas = match cluster.placement.read_replicas {
         ReadReplicas::Count(count) => count as usize,
         ReadReplicas::AllNodes => usize::MAX,
+        ReadReplicas::Range { min, max } => {
+            let assigned = nodes_with(&current, ReadReplica).count();
+            assigned.clamp(min as usize, max as usize)
+        }
     };
     for (role, wanted) in [
         (Voter, cluster.placement.voters as usize),
@@ -296,8 +300,10 @@ fn best_swap(loads: &Loads, cluster: &Cluster) -> Option<Swap> {
         );
         (helps && loads.keeps_rows(to) >= loads.keeps_rows(from)).then_some(Swap { from, to, gain })
     };
+    let is_scaled_out = !added_for_load(cluster, &roles).is_empty();
     let swaps = roles
         .keys()
+        .filter(|it| !is_scaled_out || roles[*it] == Voter)
         .flat_map(|from| targets.iter().filter_map(|to| swap(*from, *to)));
     swaps.max_by_key(|it| it.gain)
 }

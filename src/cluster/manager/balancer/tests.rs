@@ -14,16 +14,16 @@ use uuid::Uuid;
 use super::load::Health;
 use super::plan::{founders, next_moves};
 
-const FIRST: ClusterId = ClusterId(Uuid::from_u128(0));
+pub(super) const FIRST: ClusterId = ClusterId(Uuid::from_u128(0));
 
 #[derive(Default)]
-struct World {
-    catalog: Arc<Catalog>,
-    health: BTreeMap<NodeId, Health>,
+pub(super) struct World {
+    pub(super) catalog: Arc<Catalog>,
+    pub(super) health: BTreeMap<NodeId, Health>,
 }
 
 impl World {
-    fn new(zones: &[&str], clusters: u128) -> World {
+    pub(super) fn new(zones: &[&str], clusters: u128) -> World {
         let mut world = World::default();
         world.apply(&create_user(1, "owner", None));
         zones.iter().for_each(|zone| world.add_node(zone));
@@ -42,7 +42,7 @@ impl World {
         world
     }
 
-    fn apply(&mut self, command: &CatalogCommand) {
+    pub(super) fn apply(&mut self, command: &CatalogCommand) {
         self.catalog = preview(self.catalog.clone(), [command]).unwrap();
     }
 
@@ -69,7 +69,7 @@ impl World {
     }
 
     /// Carries out moves until none is planned, and returns their number.
-    fn settle(&mut self) -> usize {
+    pub(super) fn settle(&mut self) -> usize {
         let mut count = 0;
         while let moves @ [_, ..] = &next_moves(&self.catalog, &self.health, &[])[..] {
             for command in moves {
@@ -101,7 +101,12 @@ impl World {
         self.health.keys().map(load).collect()
     }
 
-    fn place(&mut self, voters: u32, read_replicas: ReadReplicas, labels: &[&str]) -> Vec<u64> {
+    pub(super) fn place(
+        &mut self,
+        voters: u32,
+        read_replicas: ReadReplicas,
+        labels: &[&str],
+    ) -> Vec<u64> {
         let labels = parse_labels(labels.iter().copied()).unwrap();
         let placement = Placement {
             voters,

@@ -21,6 +21,7 @@ use pyql_transaction::lock::Owner;
 use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::{ClusterId, Index, NodeId, Term, UserId};
 
+use super::counters::NodeCounters;
 use super::open_transactions;
 use super::registry::SessionEntry;
 use super::report::{
@@ -222,10 +223,19 @@ impl NodeServices {
             ReportRequest::States(scope) => report.states = self.states(scope, identity).await,
             ReportRequest::Dependents(role) => report.dependents = self.dependents(role).await,
             ReportRequest::Member(cluster) => report.member = self.member(cluster).await,
+            ReportRequest::Load => report.load = Some(NodeCounters::read(self)),
             ReportRequest::SystemEnd => report.system_end = self.parts.logs.system.end(),
             ReportRequest::Interrupt(process, how) => self.interrupt(process, how, true).await,
         }
         msgpack::encode(&report).ok()
+    }
+
+    /// Returns the counters of this node or another. `None` if it does not answer.
+    pub(crate) async fn ask_load(&self, node: NodeId) -> Option<NodeCounters> {
+        if node == self.parts.logs.node.id() {
+            return Some(NodeCounters::read(self));
+        }
+        self.ask(node, ReportRequest::Load).await?.load
     }
 
     async fn ask_others(&self, request: ReportRequest) -> Vec<(NodeId, NodeReport)> {

@@ -1,6 +1,7 @@
 //! The sessions, transactions and replicas of all nodes, as `pg_stat_activity` and the other
 //! system views show them.
 
+pub(crate) mod counters;
 mod gather;
 mod live;
 pub(crate) mod registry;

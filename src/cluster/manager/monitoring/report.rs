@@ -15,6 +15,7 @@ use pyql_types::difference::Difference;
 use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId, Term, UserId};
 use serde::{Deserialize, Serialize};
 
+use super::counters::NodeCounters;
 use super::registry::RemoteSession;
 use crate::recovery::RecoverySource;
 
@@ -32,6 +33,8 @@ pub(crate) enum ReportRequest {
     SystemEnd,
     /// Interrupts the session with this process id.
     Interrupt(i32, Interrupt),
+    /// Asks for the counters from which the balancer computes the load.
+    Load,
 }
 
 /// Which data clusters a request is about.
@@ -55,6 +58,8 @@ pub(crate) struct NodeReport {
     pub(crate) dependents: Vec<(ClusterId, bool)>,
     pub(crate) member: Option<MemberReport>,
     pub(crate) system_end: (Term, Index),
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) load: Option<NodeCounters>,
 }
 
 /// What a member has of its data cluster, with or without a leader.

@@ -90,6 +90,8 @@ pub struct Replicas {
     role: Role,
     /// The node's counters and histograms for `/metrics`.
     pub metrics: Arc<Metrics>,
+    /// The number of write transactions that this node has logged in its term.
+    pub logged_writes: AtomicU64,
     /// The replicas by id. The map is replaced as a whole when one is added, since every read uses
     /// it.
     handles: ArcSwap<BTreeMap<ReplicaId, Arc<ReplicaHandle>>>,
@@ -204,6 +206,7 @@ impl Replicas {
                 Role::Leader,
             ),
             metrics,
+            logged_writes: AtomicU64::new(0),
             handles: ArcSwap::default(),
             acks: Acknowledgements::new(),
             health: Health::default(),

@@ -82,12 +82,38 @@ pub(super) unsafe fn cpu_time(thread: libc::pthread_t) -> Option<Duration> {
 }
 
 pub(super) fn container_memory_bytes() -> Option<u64> {
-    cgroup_limit(Path::new("/"))
+    memory_limit(Path::new("/"))
 }
 
-/// The lowest memory limit of this process's control groups and their parents,
-/// in version 1 or 2. The files are looked up below `root`.
-fn cgroup_limit(root: &Path) -> Option<u64> {
+pub(super) fn container_millicores() -> Option<u64> {
+    cpu_limit(Path::new("/"))
+}
+
+fn memory_limit(root: &Path) -> Option<u64> {
+    cgroup_limit(root, "memory", |folder| {
+        number_in(folder, "memory.max", 0).or_else(|| number_in(folder, "memory.limit_in_bytes", 0))
+    })
+}
+
+fn cpu_limit(root: &Path) -> Option<u64> {
+    cgroup_limit(root, "cpu", |folder| {
+        let read = |word, v1_file| {
+            number_in(folder, "cpu.max", word).or_else(|| number_in(folder, v1_file, 0))
+        };
+        let quota = read(0, "cpu.cfs_quota_us")?.saturating_mul(1000);
+        quota.checked_div(read(1, "cpu.cfs_period_us")?)
+    })
+}
+
+/// Returns `None` also for `max` and `-1`, which mean that there is no limit.
+fn number_in(folder: &Path, file: &str, word: usize) -> Option<u64> {
+    let text = fs::read_to_string(folder.join(file)).ok()?;
+    text.split_whitespace().nth(word)?.parse().ok()
+}
+
+/// The lowest limit of this process's control groups and their parents, in version 1 or 2. The
+/// files are looked up below `root`.
+fn cgroup_limit(root: &Path, controller: &str, read: fn(&Path) -> Option<u64>) -> Option<u64> {
     let groups = fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
     let mounted = root.join("sys/fs/cgroup");
     let mut least = None;
@@ -96,20 +122,16 @@ fn cgroup_limit(root: &Path) -> Option<u64> {
         let (Some(controllers), Some(group)) = (parts.next(), parts.next()) else {
             continue;
         };
-        let (top, file) = match controllers {
-            "" => (mounted.clone(), "memory.max"),
-            _ if controllers.split(',').any(|name| name == "memory") => {
-                (mounted.join("memory"), "memory.limit_in_bytes")
-            }
+        let top = match controllers {
+            "" => mounted.clone(),
+            _ if controllers.split(',').any(|name| name == controller) => mounted.join(controller),
             _ => continue,
         };
         // In a container, the path of the group may not be visible. Its limit
         // is then in the top folder.
         let mut folder: PathBuf = top.join(group.trim_start_matches('/'));
         loop {
-            let limit = fs::read_to_string(folder.join(file));
-            let limit = limit.ok().and_then(|text| text.trim().parse::<u64>().ok());
-            least = [least, limit].into_iter().flatten().min();
+            least = [least, read(&folder)].into_iter().flatten().min();
             if folder == top || !folder.pop() {
                 break;
             }
@@ -132,6 +154,16 @@ mod tests {
             ),
             ("0::/a\n", &[("memory.max", "700\n")][..], Some(700)),
             ("0::/a\n", &[][..], None),
+            ("0::/\n", &[("cpu.max", "max 100\n")][..], None),
+            ("0::/\n", &[("cpu.max", "150 100\n")][..], Some(1500)),
+            (
+                "1:cpu,cpuacct:/\n",
+                &[
+                    ("cpu/cpu.cfs_quota_us", "25\n"),
+                    ("cpu/cpu.cfs_period_us", "100\n"),
+                ][..],
+                Some(250),
+            ),
             (
                 "5:cpu:/x\n4:memory:/a\n0::/\n",
                 &[
@@ -151,7 +183,8 @@ mod tests {
             for (path, text) in files {
                 write(root.path().join("sys/fs/cgroup").join(path), text);
             }
-            assert_eq!(cgroup_limit(root.path()), expected, "{groups}");
+            let found = memory_limit(root.path()).or(cpu_limit(root.path()));
+            assert_eq!(found, expected, "{groups}");
         }
     }
 }

@@ -122,3 +122,7 @@ pub(super) unsafe fn cpu_time(thread: libc::pthread_t) -> Option<Duration> {
 pub(super) fn container_memory_bytes() -> Option<u64> {
     None
 }
+
+pub(super) fn container_millicores() -> Option<u64> {
+    None
+}

@@ -74,6 +74,19 @@ fn read_clock(clock: libc::clockid_t) -> Option<Duration> {
     Some(Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
 }
 
+/// The number of CPUs that this process may use, which a container's limit can make a fraction.
+pub fn cores() -> f64 {
+    // This rounds a container's limit down, and also knows to which CPUs the process is bound.
+    let whole = std::thread::available_parallelism().map_or(1, usize::from) as f64;
+    let limit = os::container_millicores().map(|it| it.max(1) as f64 / 1000.0);
+    limit.filter(|it| *it < whole + 1.0).unwrap_or(whole)
+}
+
+/// The CPU time that all threads of this process have used.
+pub fn process_cpu_time() -> Duration {
+    read_clock(libc::CLOCK_PROCESS_CPUTIME_ID).unwrap_or_default()
+}
+
 /// The CPU time that a thread has used; `None` once it has finished.
 pub(crate) fn cpu_time(thread: &JoinHandle<()>) -> Option<Duration> {
     if thread.is_finished() {

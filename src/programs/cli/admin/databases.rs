@@ -5,7 +5,7 @@ use pyql_base::error::Result;
 use serde::Serialize;
 use serde_json::json;
 
-use super::client::{Client, Confirmation, identifier, route};
+use super::client::{Client, Confirmation, identifier, route, table};
 use super::examples;
 
 const COLUMNS: &str =
@@ -41,12 +41,30 @@ pub(crate) enum Action {
     #[command(after_help = examples(&["databases unshare shop bob"]))]
     Unshare(Sharing),
     /// Sets on how many nodes, and on which, a database has replicas
-    #[command(after_help = examples(&["databases set-placement shop --voters 5 --labels disk=ssd"]))]
+    #[command(after_help = examples(&[
+        "databases set-placement shop --voters 5 --labels disk=ssd",
+        "databases set-placement shop --read-replicas 0 --max-read-replicas 3",
+    ]))]
     SetPlacement {
         /// The database, as NAME or OWNER/NAME
         database: String,
         #[command(flatten)]
         placement: Placement,
+    },
+    /// Shows when and why read replicas were added or removed
+    #[command(after_help = examples(&["databases scaling shop"]))]
+    Scaling {
+        /// The database, as NAME or OWNER/NAME
+        database: String,
+    },
+    /// Sets the number of voters of new databases
+    #[command(after_help = examples(&["databases set-default-voters 5 --existing"]))]
+    SetDefaultVoters {
+        /// From 1 to 7. Five voters survive the loss of two nodes
+        voters: u32,
+        /// Also raises the voters of all databases that have fewer
+        #[arg(long)]
+        existing: bool,
     },
     /// Transfers the leadership of a database to another of its voters
     #[command(after_help = examples(&["databases move-leader shop --to 2"]))]
@@ -77,6 +95,10 @@ pub(crate) struct Placement {
     /// The number of additional nodes that only serve reads; -1 for all
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true)]
     read_replicas: Option<i32>,
+    /// Adds read replicas under load, up to this number
+    #[arg(long, value_name = "COUNT")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_read_replicas: Option<u32>,
     /// The labels that the nodes must have, with commas in between. Without a value: any node
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', num_args = 0..=1)]
     labels: Option<Vec<String>>,
@@ -127,6 +149,12 @@ impl Action {
                     format!("Set the placement of {database}. Replicas move in the background.");
                 client.report(&message, client.post(&path, json!(placement)).await)
             }
+            Action::Scaling { database } => show_scaling(client, &database).await,
+            Action::SetDefaultVoters { voters, existing } => {
+                let body = json!({"voters": voters, "existing": existing});
+                let message = format!("Set the default number of voters to {voters}.");
+                client.report(&message, client.post("/pyql/placement", body).await)
+            }
             Action::MoveLeader { database, to } => {
                 let path = route(&database, "placement/leader");
                 let message = format!("The leadership of {database} is moving to node {to}.");
@@ -134,4 +162,20 @@ impl Action {
             }
         }
     }
+}
+
+async fn show_scaling(client: &Client, database: &str) -> Result<()> {
+    let placement = client.get(&route(database, "placement")).await?;
+    let min = &placement["read_replicas"];
+    let range = match placement["max_read_replicas"].as_u64() {
+        Some(max) => format!("{database} has {min} to {max} read replicas, depending on the load."),
+        None => format!(
+            "Autoscaling is off for {database}. To turn it on, use set-placement --max-read-replicas."
+        ),
+    };
+    let decisions = placement["scaling"].as_array().map(Vec::as_slice);
+    let columns = ["decided", "action", "node", "read_replicas", "reason"];
+    let decisions = table(&columns, decisions.unwrap_or_default());
+    client.show(&placement, &format!("{range}\n\n{decisions}"));
+    Ok(())
 }

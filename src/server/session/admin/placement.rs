@@ -22,15 +22,19 @@ impl Administration<'_> {
             self.need_admin()?;
         }
         let note = match (procedure, values) {
-            (Procedure::SetPlacement, [voters, read_replicas, labels, database]) => {
+            (Procedure::SetPlacement, [voters, read_replicas, labels, database, max]) => {
                 let change = PlacementChange {
                     voters: integer(voters),
                     read_replicas: integer(read_replicas),
+                    max_read_replicas: integer(max),
                     labels: names(labels)?,
                 };
                 self.admin
                     .set_placement(&*self.placed(database)?, &change)
                     .await?
+            }
+            (Procedure::SetDefaultVoters, [Value::Int(voters), Value::Bool(existing)]) => {
+                self.admin.set_default_voters(*voters, *existing).await?
             }
             (Procedure::MoveLeader, [Value::Int(to), database]) => {
                 self.admin

@@ -37,6 +37,7 @@ impl Administration<'_> {
         self.env.check_access()?;
         match call.procedure {
             Procedure::SetPlacement
+            | Procedure::SetDefaultVoters
             | Procedure::MoveLeader
             | Procedure::MoveReplica
             | Procedure::PauseBalancer => {

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::Node;
 use pyql_catalog::placement::{
-    Assignment, Founder, GroupRecord, GroupReport, MemberId, MemberRole, PendingRecovery, Tombstone,
+    Assignment, Founder, GroupRecord, GroupReport, MemberId, MemberRole, PendingRecovery,
+    Placement, Tombstone,
 };
+use pyql_catalog::scaling::{ScalingAction, ScalingDecision};
 use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId};
 
 use super::{CatalogMachine, no_cluster};
@@ -71,6 +73,18 @@ impl CatalogMachine {
             CatalogCommand::PauseBalancer(is_paused) => {
                 Arc::make_mut(&mut self.catalog).is_balancer_paused = *is_paused;
             }
+            CatalogCommand::Scale {
+                cluster,
+                replaces,
+                decision,
+            } => {
+                self.check_version(*cluster, *replaces)?;
+                self.scale(version, *cluster, decision)?;
+            }
+            CatalogCommand::SetDefaultVoters {
+                voters,
+                raises_existing,
+            } => self.set_default_voters(*voters, *raises_existing)?,
             CatalogCommand::BarChanges | CatalogCommand::Nothing => {}
             _ => return Err(Error::internal("the command changes no member")),
         }
@@ -203,6 +217,42 @@ impl CatalogMachine {
             .successor
             .take_if(|it| roles.get(it) != Some(&MemberRole::Voter));
         group.assignment = Assignment { version, members };
+        Ok(())
+    }
+
+    fn scale(&mut self, version: Index, id: ClusterId, decision: &ScalingDecision) -> Result<()> {
+        if let Some(node) = decision.action.node() {
+            let mut roles = self.cluster(id)?.group.assignment.roles();
+            if roles.remove(&node) == Some(MemberRole::Voter) {
+                return Err(refused(format!("node {node} is a voter of the database")));
+            }
+            if decision.action == ScalingAction::Add(node) {
+                roles.insert(node, MemberRole::ReadReplica);
+            }
+            self.assign(version, id, &roles)?;
+            self.group_mut(id)?.reason.clone_from(&decision.reason);
+        }
+        let history = &mut self.group_mut(id)?.scaling;
+        if history.len() >= ScalingDecision::KEPT_MAX {
+            history.remove(0);
+        }
+        history.push(decision.clone());
+        Ok(())
+    }
+
+    fn set_default_voters(&mut self, voters: u32, raises_existing: bool) -> Result<()> {
+        let placement = Placement {
+            voters,
+            ..Placement::default()
+        };
+        placement.check()?;
+        let catalog = Arc::make_mut(&mut self.catalog);
+        catalog.default_voters = Some(voters);
+        for cluster in catalog.clusters.values_mut() {
+            if raises_existing && cluster.placement.voters < voters {
+                Arc::make_mut(cluster).placement.voters = voters;
+            }
+        }
         Ok(())
     }
 

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::joins::Joins;
-use pyql_catalog::placement::Placement;
 use pyql_catalog::role_graph::RoleGraph;
 use pyql_catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User, UserKind};
 use pyql_types::id::{ClusterId, Index, UserId};
@@ -411,7 +410,7 @@ impl CatalogMachine {
             created_by: created_by.clone(),
             locale: locale.clone(),
             created_at: index,
-            placement: Placement::default(),
+            placement: self.catalog.default_placement(),
             group,
             joined: BTreeSet::new(),
         };

@@ -9,7 +9,7 @@ import { clusters, isLed, live, nodeOf, watch } from "../lib/live.js";
 import { badge, button, card, copyable, stateName, table, toneOf } from "../lib/widgets.js";
 import { addEndpoint, createCluster, removeEndpoint, setWeight } from "./members.js";
 import { replicaTile } from "./picture.js";
-import { setPlacement, whereabouts } from "./placement.js";
+import { setPlacement, showScaling, whereabouts } from "./placement.js";
 
 /** The states of a database with their tones, the worst first. */
 const STATES = { Unavailable: "bad", Degraded: "warn", Unknown: "plain", Healthy: "good" };
@@ -85,6 +85,7 @@ function details(cluster) {
   const actions = h(
     "div.actions",
     button("Placement", () => setPlacement(cluster)),
+    Boolean(cluster.max_read_replicas) && button("Scaling history", () => showScaling(cluster)),
     mayChange
       ? button("Add external replica", () => addEndpoint(cluster), { icon: "add" })
       : h("span.muted", "To connect or to change replicas, share this database with yourself on the Sharing page."),
