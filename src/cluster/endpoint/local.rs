@@ -4,12 +4,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::SequenceValues;
 use pyql_macros::boxed_async;
 use pyql_types::id::{ClusterId, Index, Term};
 
-use crate::message::{CallResult, EndpointRequest};
+use crate::message::{CallResult, EndpointAnswer, EndpointRequest};
+use crate::pushdown::message::{QueryId, QueryStep};
 use crate::{Apply, ApplyEndpoint, CopyEndpoint, Endpoint, Fault, LeaseEndpoint, VerifyEndpoint};
 
 /// A replica that this process, a node or an agent, has open and serves to the leader.
@@ -38,6 +40,14 @@ pub trait LocalEndpoint: ApplyEndpoint + LeaseEndpoint + CopyEndpoint + VerifyEn
 pub trait EmbeddedEndpoint: LocalEndpoint + Endpoint {
     /// The database file.
     fn path(&self) -> &Path;
+
+    /// Starts, continues or ends a query of another node, within the limits of this node.
+    async fn serve_query(
+        &self,
+        id: QueryId,
+        step: QueryStep,
+        limits: Arc<NodeLimits>,
+    ) -> EndpointAnswer;
 
     /// Closes the replica and deletes its files.
     async fn remove(&self);

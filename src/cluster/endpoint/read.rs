@@ -90,8 +90,8 @@ pub enum QueryMode {
     Run,
     /// Queries are sent to the replica's agent, or else their rows are fetched.
     FetchRows,
-    /// Queries run on the replica's own node, for that node's clients. For other sessions that
-    /// have chosen the replica, the rows are fetched.
+    /// Queries run on the replica's own node, to which other nodes can push them down. For
+    /// sessions that have chosen the replica, the rows are fetched.
     OnItsNode,
     /// The replica only takes part in writes.
     Refuse,
@@ -151,11 +151,13 @@ pub fn sees_overlay(overlay: Option<&Overlay>, query: &Query) -> bool {
 /// The terms on which a replica in another process answers a query.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Delegation {
-    /// Whether the query has row policies or a security barrier. It is then never pushed down:
+    /// Whether the query has row policies or a security barrier. No agent gets it then:
     /// another optimizer could evaluate a condition on a hidden row, and show it in an error.
     pub is_guarded: bool,
     /// Whether to fail with [`ReadError::NotSent`] where rows would have to be fetched.
     pub pushdown_only: bool,
+    /// Whether a busy replica turns the query away, instead of letting it wait.
+    pub unless_busy: bool,
     /// On a follower, the index of the last change of users or the schema that it knows. The
     /// replica refuses a strong read if its lease names a later one. `None` on the leader.
     pub catalog: Option<Index>,

@@ -63,7 +63,7 @@ impl OpenReplica {
         let replica = Arc::new(Embedded::open(config, runtime).await?);
         Ok(OpenReplica {
             reads: replica.reads().clone(),
-            queries: Arc::new(replica.query_service(copies)),
+            queries: Arc::new(replica.query_service(QueryService::limits_at(copies))),
             reader: Some(replica.clone()),
             replica,
         })

@@ -70,8 +70,7 @@ pub(super) async fn open_endpoint(
     }
 }
 
-/// Returns the endpoint through which a follower reads a replica. `None` if it belongs to another
-/// node, or cannot be used yet.
+/// Returns the endpoint through which a follower reads a replica. `None` if it cannot be used yet.
 pub(super) fn followed_endpoint(
     group: &GroupHandle,
     cluster: ClusterId,
@@ -81,7 +80,12 @@ pub(super) fn followed_endpoint(
         ReplicaLocation::Embedded(node) if *node == group.node => {
             Some(group.parts.host.replica(replica.id)?)
         }
-        ReplicaLocation::Embedded(_) => None,
+        ReplicaLocation::Embedded(node) => {
+            let (peers, node) = (group.parts.peers.clone()?, *node);
+            let transport = Transport::Node { peers, node };
+            let id = (cluster, replica.id);
+            Some(Arc::new(remote(group, transport, replica.engine, id)))
+        }
         ReplicaLocation::Remote(agent) => {
             let id = (cluster, replica.id);
             let remote = to_agent(group, agent.clone(), Some(replica.endpoint), id);

@@ -1,4 +1,4 @@
-//! Sends queries to an agent, and receives their rows.
+//! Sends queries to an agent or to another node, and receives their rows.
 //!
 //! The agent is not trusted: its values must have the types of the query's columns, and it can
 //! raise only the errors that a query can have.
@@ -195,10 +195,15 @@ impl PushdownClient {
 
     /// Returns the request for a read, or the reason why it is not pushed down.
     fn request(&self, read: &Read) -> Result<QueryRequest, String> {
+        let is_node = self.calls.transport.has_log();
+        let folds = is_node || read.context.schema.native.is_on();
         let reasons = [
-            (self.calls.transport.has_log(), "a replica of another node"),
             (
-                read.delegation.is_guarded,
+                is_node && !read.delegation.pushdown_only,
+                "a replica of another node",
+            ),
+            (
+                read.delegation.is_guarded && !is_node,
                 "row policies, a security barrier or a system relation",
             ),
         ];
@@ -220,16 +225,17 @@ impl PushdownClient {
             level: read.level,
             schema: read.schema,
             pinned: read.snapshot,
-            catalog: read.delegation.catalog,
+            // A follower asks a node only after its own replica has confirmed its catalog.
+            catalog: read.delegation.catalog.filter(|_| !is_node),
             knows_stable: self.calls.is_leader(),
-            may_wait: !read.delegation.pushdown_only,
+            may_wait: !read.delegation.unless_busy,
             explains: false,
             pending: self.pending_rows(read, with_values.as_ref().unwrap_or(&read.query))?,
             query: match &with_values {
-                Some(query) => codec::encode_in(query, &read.parameters, &read.context)?,
+                Some(query) => codec::encode_in(query, &read.parameters, &read.context, folds)?,
                 None => self
                     .encodings
-                    .of(&read.query, &read.parameters, &read.context)?,
+                    .of(&read.query, &read.parameters, &read.context, folds)?,
             },
             parameters: read.parameters.clone(),
             context: SentContext::of(&read.context),

@@ -5,11 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dashmap::DashMap;
 use serde::{Deserialize, Serialize};
+
+use crate::runtime::{Instant, Runtime};
 
 /// The upper bounds of the buckets of histograms, in microseconds.
 const BOUNDS: [u64; 14] = [
@@ -63,6 +65,9 @@ impl Timing {
 pub struct ReadCounter {
     whole: AtomicU64,
     fetched: AtomicU64,
+    /// The reads that other nodes have sent, which count in `whole` there.
+    served: AtomicU64,
+    micros: AtomicU64,
 }
 
 impl ReadCounter {
@@ -76,12 +81,129 @@ impl ReadCounter {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Counts a read that this node's replica runs for another node.
+    pub fn count_served(&self) {
+        self.served.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The work of an embedded replica of this node, for the clients of all nodes.
+    pub fn work(&self) -> ReadWork {
+        ReadWork {
+            reads: self.whole.load(Ordering::Relaxed) + self.served.load(Ordering::Relaxed),
+            time: Duration::from_micros(self.micros.load(Ordering::Relaxed)),
+        }
+    }
+
     /// The counts since the start of this node.
     pub fn get(&self) -> ReadCounts {
         ReadCounts {
             whole: self.whole.load(Ordering::Relaxed),
             fetched: self.fetched.load(Ordering::Relaxed),
         }
+    }
+}
+
+/// The reads that have run on an embedded replica since its node's start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReadWork {
+    /// The number of reads.
+    pub reads: u64,
+    /// Their time until the first rows, including the wait for a CPU. Point reads are not timed.
+    pub time: Duration,
+}
+
+/// The reads that use or await the CPUs of this node, in all data clusters.
+#[derive(Debug)]
+pub struct ReadLoad {
+    /// The number of CPUs. A container's quota lowers it.
+    capacity: usize,
+    /// By [`ReadOrigin`].
+    running: [AtomicUsize; 2],
+}
+
+/// The node that has routed a read.
+#[derive(Clone, Copy, Debug)]
+pub enum ReadOrigin {
+    /// This node.
+    Own,
+    /// Another node.
+    Sent,
+}
+
+impl Default for ReadLoad {
+    fn default() -> ReadLoad {
+        ReadLoad {
+            capacity: std::thread::available_parallelism().map_or(1, usize::from),
+            running: Default::default(),
+        }
+    }
+}
+
+impl ReadLoad {
+    /// The number of reads of any origin.
+    pub fn running(&self) -> usize {
+        self.running
+            .iter()
+            .map(|it| it.load(Ordering::Relaxed))
+            .sum()
+    }
+
+    /// Whether another read would have a CPU for itself.
+    pub fn has_spare_capacity(&self) -> bool {
+        self.running() < self.capacity
+    }
+
+    /// Whether the node's own reads leave a CPU for the reads of other nodes.
+    pub fn can_help(&self) -> bool {
+        self.of(ReadOrigin::Own).load(Ordering::Relaxed) < self.capacity
+    }
+
+    fn of(&self, origin: ReadOrigin) -> &AtomicUsize {
+        &self.running[origin as usize]
+    }
+}
+
+/// Counts a read in the [`ReadLoad`] until it is dropped, and then in the [`ReadWork`].
+pub struct RunningRead {
+    metrics: Arc<Metrics>,
+    counter: Arc<ReadCounter>,
+    origin: ReadOrigin,
+    runtime: Runtime,
+    began: Instant,
+}
+
+impl RunningRead {
+    /// Begins a read on the replica that has this counter.
+    pub fn begin(
+        metrics: &Arc<Metrics>,
+        counter: &Arc<ReadCounter>,
+        origin: ReadOrigin,
+        runtime: &Runtime,
+    ) -> RunningRead {
+        metrics.read_load.of(origin).fetch_add(1, Ordering::Relaxed);
+        RunningRead {
+            metrics: metrics.clone(),
+            counter: counter.clone(),
+            origin,
+            runtime: runtime.clone(),
+            began: runtime.now(),
+        }
+    }
+
+    /// When the read began, and how long ago that is.
+    pub fn span(&self) -> (Instant, Duration) {
+        (self.began, self.runtime.now().since(self.began))
+    }
+}
+
+impl Drop for RunningRead {
+    fn drop(&mut self) {
+        let micros = self.span().1.as_micros() as u64;
+        self.counter.micros.fetch_add(micros, Ordering::Relaxed);
+        self.metrics
+            .read_load
+            .of(self.origin)
+            .fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -165,6 +287,8 @@ pub struct Metrics {
     pub comparison: Timing,
     /// The number of reads that this node has answered while another one led.
     pub follower_reads: AtomicU64,
+    /// The reads that are running, by which the node routes the next read.
+    pub read_load: ReadLoad,
     /// The number of reads that each replica has answered.
     pub reads: ReplicaReads,
     /// How often this node has taken a replica out of sync, by the replica's id.

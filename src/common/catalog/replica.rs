@@ -26,7 +26,7 @@ pub struct Replica {
     pub diverged_at: Vec<i64>,
     /// Why the replica is not in sync, as text for the operator.
     pub reason: Option<String>,
-    /// The replica's share of the reads, relative to equally fast replicas. With 0, it answers only
+    /// The replica's share of the reads, relative to the other replicas. With 0, it answers only
     /// if no other can take its place.
     #[serde(default = "Replica::default_weight")]
     pub weight: u32,

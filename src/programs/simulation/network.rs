@@ -114,7 +114,13 @@ async fn exchange(world: Arc<World>, call: Message, bytes: Vec<u8>) -> Option<Ve
                     .await
             }
             Some(node) if call.is_log => node.parts().logs.receive(&bytes).boxed().await,
-            Some(node) => node.parts().host.receive(&bytes).boxed().await,
+            Some(node) => {
+                node.parts()
+                    .host
+                    .receive(&bytes, &node.parts().metrics)
+                    .boxed()
+                    .await
+            }
             None => agent?.receive(&bytes).boxed().await,
         }
     });

@@ -186,7 +186,7 @@ async fn explain_read(
     let mut passed_over = Vec::new();
     for attempt in &route.attempts {
         let incarnation = attempt.incarnation.unwrap_or(Incarnation(0));
-        let read = request.for_replica(cluster, incarnation, false)?;
+        let read = request.for_replica(cluster, incarnation, attempt.pushdown_only)?;
         let query = read.query.clone();
         let explained = attempt.handle.endpoint.explain(read).await;
         let cause = match &explained {
@@ -208,7 +208,7 @@ async fn explain_read(
         }
         text.lines.append(&mut passed_over);
         let competing = route.attempts.iter();
-        let competing = competing.filter(|it| it.pushdown_only || it.expected.is_some());
+        let competing = competing.filter(|it| it.pushdown_only);
         text.lines.extend(competing.map(describe_candidate));
         if !attempt.is_own() {
             text.lines.push(match explained.not_sent {
@@ -223,10 +223,9 @@ async fn explain_read(
 }
 
 fn describe_candidate(attempt: &Attempt) -> String {
-    let time = attempt.expected.map_or("unknown".to_owned(), milliseconds);
     let reads = attempt.handle.reads.get();
     format!(
-        "  Candidate: {}, weight {}, time {time}, in flight {}, reads {}",
+        "  Candidate: {}, weight {}, in flight {}, reads {}",
         name(attempt),
         attempt.weight,
         attempt.in_flight(),

@@ -37,7 +37,7 @@ use pyql_types::{Row, Value, row_bytes};
 use tokio_util::sync::CancellationToken;
 
 use super::partitions::for_replicas;
-use super::route::{Attempt, Route, Routing};
+use super::route::{Attempt, OwnRead, Route, Routing, is_weighted};
 
 /// The maximum time that a read waits for a replica that can answer.
 const READ_WAIT_MAX: Scaled = Scaled::from_secs(5);
@@ -80,13 +80,13 @@ impl ClusterReadRequest {
     }
 
     pub(super) fn routing<'a>(&'a self, cluster: &'a DataCluster) -> Routing<'a> {
-        let is_movable = !self.is_guarded
-            && !self.is_evaluation()
-            && !sees_overlay(self.overlay.as_deref(), &self.query);
+        let is_movable =
+            !self.is_evaluation() && !sees_overlay(self.overlay.as_deref(), &self.query);
         Routing {
             cluster,
             chosen: self.replica,
             movable: is_movable.then_some(&*self.query),
+            is_guarded: self.is_guarded,
             is_drawn: true,
         }
     }
@@ -94,6 +94,14 @@ impl ClusterReadRequest {
     /// Whether the query finds the rows of a write.
     fn is_evaluation(&self) -> bool {
         matches!(self.level, ReadLevel::Evaluate(_))
+    }
+
+    /// Counts the query as load of this node, if it is a client's read on a replica here.
+    fn as_load(&self, cluster: &DataCluster, handle: &Arc<ReplicaHandle>) -> Option<Arc<OwnRead>> {
+        if self.is_evaluation() {
+            return None;
+        }
+        OwnRead::begin(cluster, handle)
     }
 
     /// Returns the index of the definitions against which the query's privileges were checked, or
@@ -132,6 +140,7 @@ impl ClusterReadRequest {
             delegation: Delegation {
                 is_guarded: self.is_guarded,
                 pushdown_only,
+                unless_busy: pushdown_only,
                 catalog: follows.then(|| self.checked_at(cluster)),
             },
         })
@@ -172,8 +181,10 @@ async fn ask_snapshot(
 ) -> Result<QueryRows, StatementError> {
     let handle = &held.handle;
     let asked = async {
-        let read = request.for_replica(cluster, held.incarnation, false)?;
-        let _busy = InFlightRead::on(handle);
+        let mut read = request.for_replica(cluster, held.incarnation, false)?;
+        let own = request.as_load(cluster, handle);
+        let _busy = own.is_none().then(|| InFlightRead::on(handle));
+        read.until_rows = own.map(|it| it as _);
         let restart = request.context.restart_point();
         let read = handle.endpoint.read(read).await;
         finish(handle, request, read, restart)
@@ -400,6 +411,9 @@ pub fn read_now(
     definition: &ClusterState,
     read: &PlainRead<'_>,
 ) -> Option<Vec<Row>> {
+    if is_weighted(definition) {
+        return None;
+    }
     let handle = replicas.readers().least_busy(definition)?;
     let request = ReadNow {
         incarnation: handle.incarnation()?,
@@ -498,44 +512,46 @@ async fn ask(
 ) -> Result<QueryRows, ReadError> {
     let handle = &*attempt.handle;
     let incarnation = attempt.incarnation.ok_or(UNKNOWN)?;
-    let measured = route.measure(cluster, attempt);
-    let read = Read {
+    let own = request.as_load(cluster, &attempt.handle);
+    let mut read = Read {
         schema,
-        until_rows: measured.clone().map(|it| it as _),
+        until_rows: own.clone().map(|it| it as _),
         ..request.for_replica(cluster, incarnation, attempt.pushdown_only)?
     };
-    let _busy = measured.is_none().then(|| InFlightRead::on(handle));
+    read.delegation.unless_busy = attempt.unless_busy;
+    let _busy = own.is_none().then(|| InFlightRead::on(handle));
     let restart = request.context.restart_point();
+    if attempt.is_own() {
+        let read = handle.endpoint.read(read).await;
+        if let (Some(own), Ok(rows)) = (own, &read) {
+            own.learn(cluster, route, &request.query, rows);
+        }
+        return finish(handle, request, read, restart);
+    }
     let began = cluster.runtime.now();
     let read = if attempt.pushdown_only {
-        Box::pin(ask_joined(cluster, attempt, read)).await
+        Box::pin(push_down(cluster, route, attempt, read)).await
     } else {
-        Some(handle.endpoint.read(read).await)
+        handle.endpoint.read(read).await
     };
-    if let (Some(measured), Some(Ok(_))) = (measured, &read) {
-        measured.has_run.store(true, Ordering::Relaxed);
-    }
     let took = cluster.runtime.now().since(began);
-    route.record(cluster, attempt, read.as_ref(), took);
-    let read = match read {
-        None => Err(ReadError::CannotServe("it is slower than the node")),
+    let read = match route.review(cluster, handle, read, took) {
         // The error may be due to the database's limits, or to the order in which it evaluates.
-        Some(Err(ReadError::Statement(_)))
-            if attempt.timeout.is_some() && !request.cancel.is_cancelled() =>
-        {
+        Err(ReadError::Statement(_)) if route.has_own() && !request.cancel.is_cancelled() => {
             Err(ReadError::CannotServe("the query has failed there"))
         }
-        Some(read) => read,
+        read => read,
     };
     finish(handle, request, read, restart)
 }
 
-/// Pushes a query down. Returns `None` if the timeout of the attempt runs out.
-async fn ask_joined(
+/// Pushes a query down, within the timeout of the route.
+async fn push_down(
     cluster: &DataCluster,
+    route: &Route,
     attempt: &Attempt,
     read: Read,
-) -> Option<Result<QueryRows, ReadError>> {
+) -> Result<QueryRows, ReadError> {
     let asked = async {
         tokio::select! {
             biased;
@@ -545,10 +561,11 @@ async fn ask_joined(
             }
         }
     };
-    match attempt.timeout {
-        Some(timeout) => cluster.runtime.timeout(timeout, asked).await.ok(),
-        None => Some(asked.await),
-    }
+    let Some(timeout) = route.timeout() else {
+        return asked.await;
+    };
+    let answer = cluster.runtime.timeout(timeout, asked).await;
+    answer.unwrap_or_else(|_| Err(ReadError::NotSent("a slow answer".to_owned())))
 }
 
 /// Counts a read that was answered, and calls `restart` if the query may run again.

@@ -1,57 +1,60 @@
 //! Orders the replicas that a node asks for a read.
 //!
-//! Short queries stay on the node's own replicas. A long one goes to these or to an external
-//! replica, whichever is expected to answer first. The choice is drawn at random, so that replicas
-//! of similar speed share the reads by their weights, and nodes do not all choose the same one.
+//! A read runs on the node's own replica while the node has a spare CPU. Beyond that, a query that
+//! costs more than sending it goes to the less loaded of two replicas that are drawn at random
+//! (Mitzenmacher, "The power of two choices in randomized load balancing", 2001). Once an owner has
+//! raised a weight, the weights alone decide.
 //!
 //! Rows are fetched from an external replica only by a leader that has no replica in sync, or for a
 //! session that has chosen it. A replica of weight 0 answers only if no other can take its place.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use pyql_base::error::Result;
-use pyql_base::runtime::{Instant, Runtime};
-use pyql_catalog::{ClusterState, Replica};
-use pyql_endpoint::{QueryMode, QueryRows, ReadError};
+use pyql_base::metrics::{ReadOrigin, RunningRead};
+use pyql_catalog::group::Format;
+use pyql_catalog::{ClusterState, Replica, ReplicaLocation};
+use pyql_endpoint::{QueryMode, QueryRows, ReadError, RowStream};
 use pyql_executor::dialect::tables;
 use pyql_expression::expression::ExpressionKind;
 use pyql_expression::query::Query;
 use pyql_expression::visit;
 use pyql_replication::cluster::DataCluster;
-use pyql_replication::read_times::{Expected, ReadTimes, Shape};
+use pyql_replication::read_times::{ReadTimes, Shape};
 use pyql_replication::replica::ReplicaHandle;
 use pyql_replication::replica_choice::ChosenReplica;
 use pyql_replication::transaction::HeldSnapshot;
 use pyql_types::id::Incarnation;
 
-/// A database that has not run a query yet is expected to take this share of the best known time,
-/// so that it is tried soon.
-const UNKNOWN_SHARE: f64 = 0.9;
-
-/// The least expected time. Smaller differences are noise.
-const EXPECTED_MIN: Duration = Duration::from_millis(2);
-
-/// A replica that is expected to take twice as long gets this power of two fewer reads.
-const PREFERENCE: i32 = 3;
-
-/// A read that the node could run itself is taken back from an external replica after this multiple
-/// of the node's time, plus [`PUSHDOWN_TIMEOUT_MIN`].
+/// A read that was sent because of load is taken back after this multiple of the node's time, plus
+/// [`PUSHDOWN_TIMEOUT_MIN`].
 const PUSHDOWN_TIMEOUT_FACTOR: u32 = 4;
 const PUSHDOWN_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// A replica that takes longer to turn a read away counts as failed, as a silent one does.
 const REFUSAL_MAX: Duration = Duration::from_secs(1);
 
+/// A replica that has failed is avoided for this time, or for [`REST_FACTOR`] times as long as the
+/// failure has delayed the read.
+const REST_MIN: Duration = Duration::from_secs(5);
+const REST_FACTOR: u32 = 20;
+
+/// The time for which a busy node is not asked to help again.
+const BUSY_REST: Duration = Duration::from_millis(100);
+
+/// The CPU time that it costs to receive one value of a result.
+const VALUE_COST: Duration = Duration::from_nanos(200);
+
 /// The replicas to ask, in order. It is empty if this node cannot answer.
 pub(super) struct Route {
     pub(super) attempts: Vec<Attempt>,
     /// Why the first replica is asked first; `None` if the node has only its own replicas.
     pub(super) reason: Option<&'static str>,
-    /// The key under which times are recorded, if they can affect a route.
-    shape: Option<Shape>,
+    /// The query and its time on the node, if it is routed because the node is busy.
+    cost: Option<(Shape, Duration)>,
 }
 
 /// A replica to ask, and the terms.
@@ -60,13 +63,10 @@ pub(super) struct Attempt {
     pub(super) handle: Arc<ReplicaHandle>,
     pub(super) incarnation: Option<Incarnation>,
     pub(super) weight: u32,
-    /// The time that a read is expected to take while the replica has no other.
-    pub(super) expected: Option<Duration>,
     /// Whether to pass on to the next attempt instead of fetching rows.
     pub(super) pushdown_only: bool,
-    /// The time after which the node's own replica is asked instead. It is also asked after any
-    /// error.
-    pub(super) timeout: Option<Duration>,
+    /// Whether to pass on to the next attempt instead of waiting for a busy replica.
+    pub(super) unless_busy: bool,
 }
 
 /// What a route depends on.
@@ -74,167 +74,191 @@ pub(super) struct Attempt {
 pub(super) struct Routing<'a> {
     pub(super) cluster: &'a DataCluster,
     pub(super) chosen: Option<ChosenReplica>,
-    /// The query, if it may be pushed down to any replica.
+    /// The query, if it may be pushed down.
     pub(super) movable: Option<&'a Query>,
+    /// Whether only the replicas of nodes may get the query.
+    pub(super) is_guarded: bool,
     /// Whether the order is drawn at random. Otherwise it is the most likely one.
     pub(super) is_drawn: bool,
+}
+
+/// Whether an owner has set weights that decide regardless of load.
+pub(super) fn is_weighted(definition: &ClusterState) -> bool {
+    definition.in_sync().any(|it| it.weight > 1) && definition.replicas.len() > 1
 }
 
 impl Routing<'_> {
     /// Fails if the session has chosen a replica that cannot answer.
     pub(super) fn route(&self) -> Result<Route> {
         let Some(definition) = self.cluster.replicas.definition() else {
-            return Ok(Route::fixed(Vec::new(), None));
+            return Ok(Route::new(Vec::new(), "the database was dropped"));
         };
         if let Some(chosen) = self.chosen {
             let attempt = self.attempt(chosen.of(&definition)?);
             if attempt.as_ref().is_some_and(Attempt::is_damaged) {
                 return Err(chosen.unusable("damaged"));
             }
-            let reason = Some("the session has chosen it");
-            return Ok(Route::fixed(Vec::from_iter(attempt), reason));
+            return Ok(Route::new(
+                Vec::from_iter(attempt),
+                "the session has chosen it",
+            ));
         }
         let mut own = self.in_sync(&definition, QueryMode::Run);
         own.sort_by_cached_key(|it| it.handle.load(it.weight));
-        let joined = self.in_sync(&definition, QueryMode::FetchRows);
-        let mut route = if self.cluster.replicas.leads() {
-            self.at_leader(own, joined)
+        let is_alone = own.len() == definition.replicas.len();
+        let mut route = if own.iter().any(|it| it.weight > 0) {
+            self.beside_own(&definition, own)
         } else {
-            self.at_follower(&definition, own, joined)
+            self.elsewhere(&definition, own)
         };
+        route.reason = route.reason.filter(|_| !is_alone);
         route.attempts.sort_by_cached_key(Attempt::is_damaged);
         Ok(route)
     }
 
-    fn at_leader(&self, own: Vec<Attempt>, mut joined: Vec<Attempt>) -> Route {
-        if !own.is_empty() {
-            return self.beside_own(own, joined);
-        }
-        keep_weighted_if_any(&mut joined);
-        // The same replica always comes first, so that its fetched rows are used again.
-        let now = self.cluster.runtime.now();
-        let times = &self.cluster.read_times;
-        joined.sort_by_cached_key(|it| times.is_resting(it.handle.id, now));
-        let mut route = match joined.len() {
-            0 | 1 => Route::fixed(Vec::new(), Some("the node has no replica in sync")),
-            _ => self.among_joined(joined.clone()),
+    /// Routes a read on a node that has a replica with a weight. `own` has the least busy first.
+    fn beside_own(&self, definition: &ClusterState, mut own: Vec<Attempt>) -> Route {
+        let replicas = &self.cluster.replicas;
+        own.retain(|it| it.weight > 0 || replicas.leads());
+        let Some(query) = self.movable else {
+            return Route::new(own, "this read stays on the node");
         };
-        route.attempts.append(&mut joined);
+        if is_weighted(definition) {
+            own.append(&mut self.others(definition));
+            return self.by_weight(own);
+        }
+        if replicas.metrics.read_load.has_spare_capacity() {
+            return Route::new(own, "the node has spare capacity");
+        }
+        let mut drawn = self.others(definition);
+        if drawn.is_empty() {
+            return Route::new(own, "no other replica can take it");
+        }
+        let (shape, now) = (shape_of(query), self.cluster.runtime.now());
+        let times = &self.cluster.read_times;
+        let Some(time) = times.cost(shape, now) else {
+            return Route::new(own, "sending the query would cost more");
+        };
+        drawn.retain_mut(|it| {
+            // Only a node has clients of its own.
+            it.unless_busy = !it.is_external();
+            !times.is_refused(shape, it.handle.id, now)
+        });
+        // The node's replicas share its CPUs, so they compete as one.
+        drawn.extend(own.first().cloned());
+        let mut route = self.by_load(drawn);
+        route.attempts.truncate(1);
+        route.attempts.retain(|it| !it.is_own());
+        route.attempts.append(&mut own);
+        route.cost = Some((shape, time));
         route
     }
 
-    /// The leader answers what a follower cannot.
-    fn at_follower(
-        &self,
-        definition: &ClusterState,
-        mut own: Vec<Attempt>,
-        mut joined: Vec<Attempt>,
-    ) -> Route {
-        own.retain(|it| it.weight > 0);
-        if !own.is_empty() {
-            return self.beside_own(own, joined);
+    /// Routes a read on a node whose replicas, if it has any, have the weight 0. The leader answers
+    /// what a follower cannot.
+    fn elsewhere(&self, definition: &ClusterState, own: Vec<Attempt>) -> Route {
+        let leads = self.cluster.replicas.leads();
+        let mut others = self.others(definition);
+        if !leads && own.is_empty() {
+            // Nothing but an external replica would confirm the catalog of this node.
+            others.retain(Attempt::is_external);
         }
-        let embedded = definition.in_sync().filter(|it| !it.location.is_remote());
-        match embedded.map(|it| it.weight).max() {
-            None => keep_weighted_if_any(&mut joined),
-            Some(0) => joined.retain(|it| it.weight > 0),
-            // A node's replica answers most reads sooner than an external replica.
-            Some(_) => joined.clear(),
+        let last_resort = if !leads {
+            Vec::new()
+        } else if own.is_empty() {
+            self.fetching_order(definition)
+        } else {
+            own
+        };
+        if others.is_empty() || leads && definition.replicas.len() == 1 {
+            return Route::new(last_resort, "no other replica can take it");
         }
-        self.among_joined(joined)
+        let mut route = if is_weighted(definition) {
+            self.by_weight(others)
+        } else {
+            // A busy replica must not push reads to a replica of weight 0.
+            let can_wait_later = last_resort.first().is_some_and(|it| it.weight > 0);
+            for attempt in &mut others {
+                attempt.unless_busy = can_wait_later && attempt.is_external();
+            }
+            self.by_load(others)
+        };
+        route.attempts.extend(last_resort);
+        route
     }
 
-    /// Routes a read on a node that has replicas in sync.
-    fn beside_own(&self, mut own: Vec<Attempt>, mut joined: Vec<Attempt>) -> Route {
-        if joined.is_empty() {
-            return Route::fixed(own, None);
+    /// The same replica always comes first, so that its fetched rows are used again.
+    fn fetching_order(&self, definition: &ClusterState) -> Vec<Attempt> {
+        let mut external = self.in_sync(definition, QueryMode::FetchRows);
+        if external.iter().any(|it| it.weight > 0) {
+            external.retain(|it| it.weight > 0);
         }
-        joined.retain(|it| it.weight > 0);
-        if joined.is_empty() {
-            return Route::fixed(own, Some("the external replicas have weight 0"));
-        }
-        let Some(query) = self.movable else {
-            return Route::fixed(own, Some("this read stays on the node"));
-        };
-        if own.iter().all(|it| it.weight == 0) {
-            let mut route = self.among_joined(joined);
-            route.attempts.append(&mut own);
-            return route;
-        }
-        let shape = shape_of(query);
         let now = self.cluster.runtime.now();
-        let Some(time) = self.cluster.read_times.long_on_node(shape, now) else {
-            return Route {
-                attempts: own,
-                reason: Some("the query is not known to be long"),
-                shape: Some(shape),
-            };
+        external.sort_by_cached_key(|it| it.handle.is_resting(now));
+        external
+    }
+
+    /// Returns the attempts to push the query down to replicas in other processes.
+    fn others(&self, definition: &ClusterState) -> Vec<Attempt> {
+        let node = &self.cluster.log.node;
+        let takes_query = |replica: &&Replica| match replica.location {
+            _ if self.movable.is_none() => false,
+            ReplicaLocation::Embedded(host) => {
+                host != node.id()
+                    && replica.weight > 0
+                    && !node.neighbours.is_quiet(host)
+                    && node.with_catalog(|it| it.common_format() >= Format::V0_5)
+            }
+            ReplicaLocation::Remote(_) => {
+                let is_spare = |it: &Replica| it.weight == 0 && it.location.is_remote();
+                !self.is_guarded && (replica.weight > 0 || definition.in_sync().all(is_spare))
+            }
         };
-        let mut attempts = self.able(joined, shape);
-        for attempt in &mut attempts {
-            attempt.timeout = Some(time * PUSHDOWN_TIMEOUT_FACTOR + PUSHDOWN_TIMEOUT_MIN);
+        let now = self.cluster.runtime.now();
+        let able = definition.in_sync().filter(takes_query);
+        able.filter_map(|it| self.attempt(it))
+            .filter(|it| !it.handle.is_resting(now))
+            .map(|it| Attempt {
+                pushdown_only: true,
+                ..it
+            })
+            .collect()
+    }
+
+    fn by_weight(&self, mut attempts: Vec<Attempt>) -> Route {
+        for start in 0..attempts.len() {
+            self.draw_first(&mut attempts[start..]);
         }
-        // The node's replicas share its processors, so they compete as one.
-        let in_flight = own.iter().map(Attempt::in_flight).sum();
-        let mut first = own.remove(0);
-        first.expected = Some(time);
-        let first_id = first.handle.id;
-        attempts.push(first);
-        self.order(&mut attempts, |it| {
-            if it.handle.id == first_id {
-                in_flight
+        Route::new(attempts, "it was drawn by weight")
+    }
+
+    fn by_load(&self, mut attempts: Vec<Attempt>) -> Route {
+        let load = |it: &Attempt| {
+            if it.is_own() {
+                self.cluster.replicas.metrics.read_load.running()
             } else {
                 it.in_flight()
             }
-        });
-        attempts.append(&mut own);
-        Route::by_time(attempts, shape)
-    }
-
-    /// Routes a read to those external replicas to which it may be pushed down.
-    fn among_joined(&self, joined: Vec<Attempt>) -> Route {
-        let Some(query) = self.movable else {
-            return Route::fixed(Vec::new(), Some("this read does not move between replicas"));
         };
-        let shape = shape_of(query);
-        let mut attempts = self.able(joined, shape);
-        self.order(&mut attempts, Attempt::in_flight);
-        Route::by_time(attempts, shape)
+        if attempts.len() >= 2 {
+            self.draw_first(&mut attempts);
+            self.draw_first(&mut attempts[1..]);
+            if load(&attempts[1]) < load(&attempts[0]) {
+                attempts.swap(0, 1);
+            }
+        }
+        Route::new(attempts, "it is the less loaded of two")
     }
 
-    /// Returns the attempts to push a query down to those databases that have neither refused it
-    /// nor failed recently.
-    fn able(&self, mut joined: Vec<Attempt>, shape: Shape) -> Vec<Attempt> {
-        let now = self.cluster.runtime.now();
-        let times = &self.cluster.read_times;
-        joined.retain_mut(|attempt| {
-            attempt.pushdown_only = true;
-            attempt.expected = match times.on_external(shape, attempt.handle.id, now) {
-                Expected::Refusal => return false,
-                Expected::Unknown => None,
-                Expected::Time(time) => Some(time),
-            };
-            !times.is_resting(attempt.handle.id, now)
-        });
-        joined
-    }
-
-    /// Sorts the attempts by a weighted random sample without replacement (Efraimidis and Spirakis,
-    /// "Weighted random sampling with a reservoir", 2006).
-    fn order(&self, attempts: &mut [Attempt], in_flight: impl Fn(&Attempt) -> usize) {
-        let best = attempts.iter().filter_map(|it| it.expected).min();
-        let unknown = best.unwrap_or_default().mul_f64(UNKNOWN_SHARE);
-        attempts.sort_by_cached_key(|it| {
-            let share = share(it.expected.unwrap_or(unknown), it.weight, in_flight(it));
-            let exponential = if self.is_drawn {
-                let uniform = (self.cluster.runtime.random_u64() as f64 + 1.0) / u64::MAX as f64;
-                uniform.ln().abs()
-            } else {
-                1.0
-            };
-            // Numbers that are not negative have the order of their bits.
-            (exponential / share).to_bits()
-        });
+    /// Moves an attempt to the front, each with a chance in proportion to its weight.
+    fn draw_first(&self, attempts: &mut [Attempt]) {
+        if !self.is_drawn {
+            attempts.sort_by_key(|it| std::cmp::Reverse(it.weight));
+        } else if attempts.len() > 1 {
+            let weights = attempts.iter().map(|it| u64::from(it.weight));
+            let position = drawn(weights, self.cluster.runtime.random_u64());
+            attempts.swap(0, position);
+        }
     }
 
     pub(super) fn in_sync(&self, definition: &ClusterState, mode: QueryMode) -> Vec<Attempt> {
@@ -247,103 +271,136 @@ impl Routing<'_> {
     fn attempt(&self, replica: &Replica) -> Option<Attempt> {
         let replicas = &self.cluster.replicas;
         let handle = replicas.handle(replica.id)?;
-        // Only the leader hears from agents. An agent refuses any incarnation but its own.
-        let incarnation = if replica.location.is_remote() && !replicas.leads() {
-            replica.incarnation
-        } else {
+        // Only the leader hears from other processes. A replica refuses any incarnation but its own.
+        let incarnation = if replicas.leads() || handle.endpoint.queries() == QueryMode::Run {
             handle.incarnation()
+        } else {
+            replica.incarnation
         };
         Some(Attempt::new(handle, incarnation, replica.weight))
     }
 }
 
 impl Route {
-    fn fixed(attempts: Vec<Attempt>, reason: Option<&'static str>) -> Route {
+    fn new(attempts: Vec<Attempt>, reason: &'static str) -> Route {
         Route {
             attempts,
-            reason,
-            shape: None,
+            reason: Some(reason),
+            cost: None,
         }
     }
 
     pub(super) fn to_snapshot(held: &HeldSnapshot) -> Route {
         let attempt = Attempt::new(held.handle.clone(), Some(held.incarnation), 1);
-        Route::fixed(
-            vec![attempt],
-            Some("it has the snapshot of the transaction"),
-        )
+        Route::new(vec![attempt], "it has the snapshot of the transaction")
     }
 
-    fn by_time(attempts: Vec<Attempt>, shape: Shape) -> Route {
-        Route {
-            attempts,
-            reason: Some("it is expected to answer first"),
-            shape: Some(shape),
-        }
+    /// The time after which a pushdown is given up for the node's own replica.
+    pub(super) fn timeout(&self) -> Option<Duration> {
+        Some(self.cost?.1 * PUSHDOWN_TIMEOUT_FACTOR + PUSHDOWN_TIMEOUT_MIN)
     }
 
-    /// Begins to measure an attempt on the node's own replica, if its time can affect a route.
-    pub(super) fn measure(&self, cluster: &DataCluster, attempt: &Attempt) -> Option<Arc<OwnRead>> {
-        let shape = self.shape.filter(|_| attempt.is_own())?;
-        attempt.handle.in_flight.fetch_add(1, Ordering::Relaxed);
-        Some(Arc::new(OwnRead {
-            handle: attempt.handle.clone(),
-            times: cluster.read_times.clone(),
-            runtime: cluster.runtime.clone(),
-            shape,
-            began: cluster.runtime.now(),
-            has_run: AtomicBool::new(false),
-        }))
+    /// Whether the node's own replica can repeat a query that has failed elsewhere.
+    pub(super) fn has_own(&self) -> bool {
+        self.attempts.iter().any(|it| it.is_own() && it.weight > 0)
     }
 
-    /// Records a failure, or the answer of an external replica, for later routes. The result is
-    /// `None` if the timeout has run out.
-    pub(super) fn record(
+    /// Learns from the answer of a replica in another process, and decides whether it is used.
+    pub(super) fn review(
         &self,
         cluster: &DataCluster,
-        attempt: &Attempt,
-        result: Option<&Result<QueryRows, ReadError>>,
+        handle: &ReplicaHandle,
+        result: Result<QueryRows, ReadError>,
         took: Duration,
-    ) {
-        let (times, id) = (&cluster.read_times, attempt.handle.id);
-        match (result, self.shape) {
-            (Some(Err(ReadError::Failed(_))), _) => {
-                times.record_failure(id, took, cluster.runtime.now());
-            }
-            (Some(Err(ReadError::CannotServe(_))), _) if took >= REFUSAL_MAX => {
-                times.record_failure(id, took, cluster.runtime.now());
-            }
-            (Some(Ok(_)) | None, Some(shape)) if attempt.pushdown_only => {
-                times.record_on_external(shape, id, Some(took), cluster.runtime.now());
-            }
-            // A refusal may be due to the constants, and fetching instead can cost much more than
-            // asking again. So it is only remembered if the node can run the query itself.
-            (Some(Err(ReadError::NotSent(_))), Some(shape)) if attempt.timeout.is_some() => {
-                times.record_on_external(shape, id, None, cluster.runtime.now());
+    ) -> Result<QueryRows, ReadError> {
+        let rest = |time: Duration| handle.rest_until(cluster.runtime.now() + time);
+        let failed = || rest(REST_MIN.max(took * REST_FACTOR));
+        let refused = |shape: Shape| {
+            let now = cluster.runtime.now();
+            cluster
+                .read_times
+                .record_refusal(shape, handle.id, took, now);
+        };
+        match (&result, self.cost) {
+            (Err(ReadError::Failed(_)), _) => failed(),
+            (Err(ReadError::CannotServe(_)), _) if took >= REFUSAL_MAX => failed(),
+            (Err(ReadError::CannotServe(_)), Some(_)) => rest(BUSY_REST),
+            (Err(ReadError::NotSent(_)), Some((shape, _))) => refused(shape),
+            (Ok(rows), Some((shape, time))) => {
+                let RowStream::Ready(rows) = &rows.stream else {
+                    // The client would also depend on that replica until its last row.
+                    refused(shape);
+                    return Err(ReadError::NotSent("the size of its result".to_owned()));
+                };
+                let values = rows.first().map_or(0, |it| it.len() * rows.len());
+                if VALUE_COST.mul_f64(values as f64) > time {
+                    refused(shape);
+                }
             }
             _ => {}
         }
+        result
     }
 }
 
-/// A read on the node's own replica. It is in flight until this is dropped, which records its time.
+/// A read on the node's own replica. It counts as load until this is dropped.
 pub(super) struct OwnRead {
     handle: Arc<ReplicaHandle>,
-    times: Arc<ReadTimes>,
-    runtime: Runtime,
-    shape: Shape,
-    began: Instant,
-    /// Whether the replica has accepted the read.
-    pub(super) has_run: AtomicBool,
+    running: RunningRead,
+    /// Where the time is recorded, if the query has needed a thread of its own.
+    timed: OnceLock<(Arc<ReadTimes>, Shape)>,
+}
+
+impl OwnRead {
+    /// Returns `None` if the replica is in another process.
+    pub(super) fn begin(
+        cluster: &DataCluster,
+        handle: &Arc<ReplicaHandle>,
+    ) -> Option<Arc<OwnRead>> {
+        (handle.endpoint.queries() == QueryMode::Run).then(|| {
+            handle.in_flight.fetch_add(1, Ordering::Relaxed);
+            let metrics = &cluster.replicas.metrics;
+            Arc::new(OwnRead {
+                handle: handle.clone(),
+                running: RunningRead::begin(
+                    metrics,
+                    &handle.reads,
+                    ReadOrigin::Own,
+                    &cluster.runtime,
+                ),
+                timed: OnceLock::new(),
+            })
+        })
+    }
+
+    /// Learns the cost of a query. A result that is ready at once was cheaper than any call.
+    pub(super) fn learn(
+        &self,
+        cluster: &DataCluster,
+        route: &Route,
+        query: &Query,
+        rows: &QueryRows,
+    ) {
+        let times = &cluster.read_times;
+        match (&rows.stream, route.cost.map(|it| it.0)) {
+            (RowStream::Flowing(_), shape) => {
+                let shape = shape.unwrap_or_else(|| shape_of(query));
+                self.timed.get_or_init(|| (times.clone(), shape));
+            }
+            (RowStream::Ready(_), Some(shape)) => {
+                times.record_on_node(shape, Duration::ZERO, cluster.runtime.now())
+            }
+            (RowStream::Ready(_), None) => {}
+        }
+    }
 }
 
 impl Drop for OwnRead {
     fn drop(&mut self) {
         self.handle.in_flight.fetch_sub(1, Ordering::Relaxed);
-        if *self.has_run.get_mut() {
-            let now = self.runtime.now();
-            self.times
-                .record_on_node(self.shape, now.since(self.began), now);
+        if let Some((times, shape)) = self.timed.get() {
+            let (began, took) = self.running.span();
+            times.record_on_node(*shape, took, began + took);
         }
     }
 }
@@ -354,15 +411,18 @@ impl Attempt {
             handle,
             incarnation,
             weight,
-            expected: None,
             pushdown_only: false,
-            timeout: None,
+            unless_busy: false,
         }
     }
 
     /// Whether the replica is in this process.
     pub(super) fn is_own(&self) -> bool {
         self.handle.endpoint.queries() == QueryMode::Run
+    }
+
+    fn is_external(&self) -> bool {
+        self.handle.endpoint.queries() == QueryMode::FetchRows
     }
 
     pub(super) fn in_flight(&self) -> usize {
@@ -374,17 +434,15 @@ impl Attempt {
     }
 }
 
-fn keep_weighted_if_any(attempts: &mut Vec<Attempt>) {
-    if attempts.iter().any(|it| it.weight > 0) {
-        attempts.retain(|it| it.weight > 0);
-    }
-}
-
-/// Returns a number in proportion to which a replica is asked first.
-fn share(expected: Duration, weight: u32, in_flight: usize) -> f64 {
-    let weight = f64::from(weight.max(1));
-    let time = expected.max(EXPECTED_MIN).as_secs_f64() * (1.0 + in_flight as f64 / weight);
-    weight / time.powi(PREFERENCE)
+/// Returns the position that a random number selects; 0 if all weights are 0.
+fn drawn(mut weights: impl Iterator<Item = u64> + Clone, random: u64) -> usize {
+    let point = random % weights.clone().sum::<u64>().max(1);
+    let mut end = 0;
+    let position = weights.position(|weight| {
+        end += weight;
+        point < end
+    });
+    position.unwrap_or(0)
 }
 
 /// Hashes the tables, columns and calls of a query. Queries with the same hash only share their
@@ -408,21 +466,13 @@ fn shape_of(query: &Query) -> Shape {
 mod tests {
     use super::*;
 
-    fn ratio(first: (u64, u32, usize), second: (u64, u32, usize)) -> f64 {
-        let of = |(millis, weight, busy)| share(Duration::from_millis(millis), weight, busy);
-        (of(first) / of(second) * 1000.0).round() / 1000.0
-    }
-
     #[test]
-    fn equally_fast_replicas_share_by_weight() {
-        assert_eq!(ratio((50, 3, 0), (50, 1, 0)), 3.0);
-        assert_eq!(ratio((50, 3, 6), (50, 1, 2)), 3.0);
-        assert_eq!(ratio((0, 1, 0), (1, 1, 0)), 1.0);
-    }
-
-    #[test]
-    fn a_slow_replica_competes_with_a_busy_one() {
-        assert_eq!(ratio((50, 1, 0), (100, 1, 0)), 8.0);
-        assert_eq!(ratio((50, 1, 1), (100, 1, 0)), 1.0);
+    fn replicas_are_drawn_in_proportion_to_their_weights() {
+        let mut counts = [0; 4];
+        for random in 0..400 {
+            counts[drawn([0, 3, 0, 1].into_iter(), random)] += 1;
+        }
+        assert_eq!(counts, [0, 300, 0, 100]);
+        assert_eq!(drawn([0, 0].into_iter(), 7), 0);
     }
 }

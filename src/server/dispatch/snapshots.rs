@@ -66,6 +66,7 @@ impl<'a> WantedSnapshot<'a> {
             cluster,
             chosen,
             movable: None,
+            is_guarded: false,
             is_drawn: true,
         };
         loop {

@@ -8,6 +8,7 @@
 //! It keeps no state of a leader, and knows no client.
 
 mod damaged;
+mod queries;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,7 @@ use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::NodeLimits;
+use pyql_base::metrics::Metrics;
 use pyql_base::runtime::{Instant, Runtime, Scaled, TaskSet};
 use pyql_catalog::placement::Hibernation;
 use pyql_catalog::{Cluster, ClusterState, Replica, ReplicaLocation, ReplicaState};
@@ -318,13 +320,22 @@ impl Host {
         let _ = self.runtime.timeout(CLOSE_MAX, closed).await;
     }
 
-    /// Answers a call of the leader. `None` if the bytes are not a valid call.
-    pub fn receive<'a>(&'a self, bytes: &'a [u8]) -> BoxFuture<'a, Option<Vec<u8>>> {
+    /// Answers a call of the leader, or a query of any node. `None` if the bytes are not a valid call.
+    pub fn receive<'a>(
+        &'a self,
+        bytes: &'a [u8],
+        metrics: &'a Arc<Metrics>,
+    ) -> BoxFuture<'a, Option<Vec<u8>>> {
         Box::pin(async move {
             let call: EndpointCall = message::decode(bytes)
                 .inspect_err(|error| tracing::warn!(%error, "a call of the leader"))
                 .ok()?;
-            let outcome: CallResult = self.serve(call).await;
+            let outcome: CallResult = match call.request {
+                EndpointRequest::Query(id, step) => {
+                    self.serve_query(call.replica, id, step, metrics).await
+                }
+                _ => self.serve(call).await,
+            };
             message::encode(&outcome).ok()
         })
     }

@@ -20,15 +20,17 @@ mod writer_thread;
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::{Next, Runtime, Scaled, SharedWorker, Worker};
 use pyql_catalog::{EngineKind, SequenceValues};
-use pyql_endpoint::message::{CallResult, EndpointRequest};
+use pyql_endpoint::message::{CallResult, EndpointAnswer, EndpointRequest};
+use pyql_endpoint::pushdown::message::{QueryId, QueryStep};
 use pyql_endpoint::{
     AgentEndpoint, Apply, ApplyEndpoint, ApplyResult, CopyEndpoint, CopyFile, CopyProgress,
     CopySource, EmbeddedConfig, EmbeddedEndpoint, Endpoint, Fault, Gate, HashRequest, HashSubject,
@@ -51,6 +53,7 @@ use pyql_types::id::{Index, Term};
 use pyql_vfs::wal_index;
 use tokio::sync::oneshot;
 
+use super::pushdown::service::QueryService;
 use super::reads::ReadService;
 use super::saved_rows::SavedRows;
 use idle::Idle;
@@ -95,6 +98,8 @@ pub(crate) struct Embedded {
     reader: Arc<Reader>,
     /// Serves rows to other processes.
     reads: Arc<ReadService>,
+    /// Runs the queries of other nodes.
+    sent_queries: OnceLock<QueryService>,
     writer: SharedWorker<WriterThread, WriterJob>,
     checkpoints: Worker<()>,
     /// The bytes that the last checkpoint had to leave in the write-ahead log.
@@ -161,6 +166,7 @@ impl Embedded {
                 gate,
                 reader,
                 reads,
+                sent_queries: OnceLock::new(),
                 writer: writer.map_err(started)?,
                 checkpoints: checkpoints.map_err(started)?,
                 retained_bytes,
@@ -198,6 +204,9 @@ impl Embedded {
     /// Ends both threads after the queued jobs, and moves the write-ahead log
     /// into the file.
     async fn end(&self) {
+        if let Some(queries) = self.sent_queries.get() {
+            queries.close().await;
+        }
         self.writer.close().await;
         self.checkpoints.close(&self.runtime).await;
         if let Some(mut checkpointer) = self.checkpointer.lock().take()
@@ -526,6 +535,16 @@ impl LocalEndpoint for Embedded {
 impl EmbeddedEndpoint for Embedded {
     fn path(&self) -> &Path {
         &self.path
+    }
+
+    async fn serve_query(
+        &self,
+        id: QueryId,
+        step: QueryStep,
+        limits: Arc<NodeLimits>,
+    ) -> EndpointAnswer {
+        let queries = self.sent_queries.get_or_init(|| self.query_service(limits));
+        queries.answer(id, step).await
     }
 
     async fn remove(&self) {

@@ -1,11 +1,12 @@
-//! Runs the queries that nodes send to the agent beside a file, with the executor of the nodes.
+//! Runs the queries that nodes send to a replica in a file, at an agent or at another node.
 //!
 //! Readers of a file are never in the way of its writer.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::Gate;
@@ -33,8 +34,8 @@ struct FileQueries {
 }
 
 impl Embedded {
-    /// Creates the service that runs the queries of nodes. `copies` is a path of the agent's own.
-    pub(crate) fn query_service(&self, copies: &Path) -> QueryService {
+    /// Creates the service that runs the queries of nodes.
+    pub(crate) fn query_service(&self, limits: Arc<NodeLimits>) -> QueryService {
         let file = FileQueries {
             runtime: self.runtime.clone(),
             path: self.path.clone(),
@@ -46,7 +47,7 @@ impl Embedded {
             Box::new(file),
             &self.gate,
             &self.reads.pinned,
-            copies,
+            limits,
             &self.runtime,
         )
     }

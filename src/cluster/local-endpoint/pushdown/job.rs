@@ -90,7 +90,7 @@ impl QueryRunner {
         source: Box<dyn QuerySource>,
         gate: &Arc<Gate>,
         pinned: &Arc<PinnedSnapshots>,
-        limits: NodeLimits,
+        limits: Arc<NodeLimits>,
         runtime: &Runtime,
     ) -> QueryRunner {
         codec::prepare();
@@ -99,7 +99,7 @@ impl QueryRunner {
             gate: gate.clone(),
             source,
             pinned: pinned.clone(),
-            limits: Arc::new(limits),
+            limits,
             admission: QueryAdmission::new(),
             decoded: Mutex::default(),
         }

@@ -1,4 +1,4 @@
-//! Answers the calls with which nodes run queries at an agent.
+//! Answers the calls with which nodes run queries at an agent or at another node.
 //!
 //! Each query runs in a task, which ends it in the database when its node closes it or is lost.
 
@@ -51,15 +51,18 @@ struct OpenQuery {
 }
 
 impl QueryService {
-    /// The limit of temporary files follows from the disk on which `path` is.
+    /// The limits of an agent. The limit of temporary files follows from the disk on which `path` is.
+    pub(crate) fn limits_at(path: &Path) -> Arc<NodeLimits> {
+        Arc::new(NodeLimits::new(None, path.parent().unwrap_or(path)))
+    }
+
     pub(crate) fn new(
         source: Box<dyn QuerySource>,
         gate: &Arc<Gate>,
         pinned: &Arc<PinnedSnapshots>,
-        path: &Path,
+        limits: Arc<NodeLimits>,
         runtime: &Runtime,
     ) -> QueryService {
-        let limits = NodeLimits::new(None, path.parent().unwrap_or(path));
         QueryService {
             runtime: runtime.clone(),
             runner: Arc::new(QueryRunner::new(source, gate, pinned, limits, runtime)),

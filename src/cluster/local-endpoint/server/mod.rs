@@ -152,7 +152,7 @@ impl ServerEndpoint {
             readers,
             &self.gate,
             &self.reads.pinned,
-            &self.copies,
+            QueryService::limits_at(&self.copies),
             &self.runtime,
         )
     }

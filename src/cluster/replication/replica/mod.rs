@@ -132,6 +132,8 @@ pub struct ReplicaHandle {
     pub endpoint: Arc<dyn Endpoint>,
     /// The number of reads in progress, used to find the least busy replica.
     pub in_flight: AtomicUsize,
+    /// Until when reads avoid the replica, in microseconds of the runtime's clock.
+    rests_until: AtomicU64,
     /// Counts the replica's reads for `/metrics`.
     pub reads: Arc<ReadCounter>,
     /// Whether the replica's rows are damaged. It will be taken out of sync, and reads use other
@@ -228,7 +230,7 @@ impl Replicas {
             .spawn("deliver", Sender { replicas, handle }.run());
     }
 
-    /// Whether this node leads. Otherwise it only reads, on its own replicas.
+    /// Whether this node leads. Otherwise it only reads.
     pub fn leads(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
@@ -250,6 +252,7 @@ impl Replicas {
             id,
             endpoint,
             in_flight: AtomicUsize::new(0),
+            rests_until: AtomicU64::new(0),
             reads: self.metrics.reads.counter(id.0),
             damaged: AtomicBool::new(false),
             status: Mutex::default(),

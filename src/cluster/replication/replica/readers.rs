@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use pyql_base::runtime::Instant;
 use pyql_catalog::{ClusterState, Replica, ReplicaLocation, ReplicaState};
 use pyql_endpoint::{Endpoint, LeasedPosition, QueryMode};
 use pyql_types::id::Index;
@@ -11,6 +12,17 @@ use pyql_types::id::Index;
 use super::{ReplicaHandle, Replicas, Role};
 
 impl ReplicaHandle {
+    /// Lets reads prefer other replicas until this time.
+    pub fn rest_until(&self, end: Instant) {
+        let micros = end.elapsed_since_start().as_micros() as u64;
+        self.rests_until.fetch_max(micros, Ordering::Relaxed);
+    }
+
+    /// Whether the replica has recently failed, or turned a read away.
+    pub fn is_resting(&self, now: Instant) -> bool {
+        now.elapsed_since_start().as_micros() < u128::from(self.rests_until.load(Ordering::Relaxed))
+    }
+
     /// Returns a number by which a node's own replicas are ordered, the least busy first.
     pub fn load(&self, weight: u32) -> usize {
         let waiting = self.in_flight.load(Ordering::Relaxed) + 1;
@@ -94,8 +106,8 @@ impl Readers<'_> {
     /// Whether this is a follower that can read only external replicas. These answer only if the
     /// node's catalog is current, which the node itself cannot tell.
     pub fn reads_only_external(self) -> bool {
-        let is_external = |it: &Arc<ReplicaHandle>| it.endpoint.queries() == QueryMode::FetchRows;
-        !self.replicas.leads() && self.replicas.handles.load().values().all(is_external)
+        let is_own = |it: &Arc<ReplicaHandle>| it.endpoint.queries() == QueryMode::Run;
+        !self.replicas.leads() && !self.replicas.handles.load().values().any(is_own)
     }
 
     /// Whether the leader may send queries to this replica when it is in sync.

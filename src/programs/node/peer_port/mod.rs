@@ -292,7 +292,7 @@ impl PeerServer {
         let parts = self.groups.parts();
         let answer = match service {
             Service::Log => parts.logs.receive(bytes).await,
-            Service::Replica => parts.host.receive(bytes).await,
+            Service::Replica => parts.host.receive(bytes, &parts.metrics).await,
             Service::Catalog => parts.link.receive(caller, bytes).await,
             Service::Roster => self.register(bytes, caller).await,
             Service::Outcome => self.outcome(bytes).await,

@@ -38,6 +38,7 @@ impl Encodings {
         query: &Arc<Query>,
         parameters: &[Value],
         context: &Context,
+        folds: bool,
     ) -> Result<Vec<u8>, String> {
         if row_bytes(parameters) > BYTES_MAX {
             return Err(TOO_LARGE.to_owned());
@@ -49,7 +50,7 @@ impl Encodings {
             return Ok(known.bytes.clone());
         }
         let Ok(bytes) = encode(query, parameters, &context.schema) else {
-            return encode_in(query, parameters, context);
+            return encode_in(query, parameters, context, folds);
         };
         let encoding = Encoding {
             _query: Arc::downgrade(query),

@@ -62,15 +62,16 @@ pub fn prepare() {
     registry::all().find(|function| is_portable(function));
 }
 
-/// Like [`encode`]. In native mode it first evaluates the parts that need the session but no row, as
+/// Like [`encode`]. With `folds` it first evaluates the parts that need the session but no row, as
 /// in `tenant = current_setting('app.tenant')`.
 pub fn encode_in(
     query: &Query,
     parameters: &[Value],
     context: &Context,
+    folds: bool,
 ) -> Result<Vec<u8>, String> {
     let encoded = encode(query, parameters, &context.schema);
-    if encoded.is_ok() || !context.schema.native.is_on() || stored_tables(query).is_empty() {
+    if encoded.is_ok() || !folds || stored_tables(query).is_empty() {
         return encoded;
     }
     let mut folded = query.clone();

@@ -107,7 +107,7 @@ function tokenIn(text) {
 export function setWeight({ name }, { id, weight: before }) {
   ask({
     title: `Weight of replica ${id}`,
-    text: "Slow queries are spread over equally fast replicas by weight. A replica with weight 0 is read only if no other replica is available.",
+    text: "Once a replica has a weight above 1, reads are spread by weight. A replica with weight 0 is read only if no other replica is available.",
     fields: textField("Weight", "weight", "From 0 to 1000.", { value: String(before), pattern: "[0-9]+" }),
     action: "Set weight",
     act: async ({ weight }, signal) => {
