@@ -18,6 +18,9 @@ impl Connection {
     pub(super) async fn continue_forwarded(&mut self, body: &[u8]) -> Result<()> {
         let forwarded: ForwardedState =
             msgpack::decode(body).map_err(|error| Error::internal(error.to_string()))?;
+        for name in &forwarded.defined {
+            self.session.define_setting(name);
+        }
         if let Some(block) = &forwarded.block {
             self.session.continue_block(block).await;
         }

@@ -158,14 +158,23 @@ pub(super) struct StatementDescription {
 
 /// What the requests that the client's node has answered itself have left in the session. It
 /// precedes the next request that goes to the leader, and has no response.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct ForwardedState {
+    /// The new custom settings. As in PostgreSQL, they exist until the session ends.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) defined: Vec<String>,
     pub(super) block: Option<CarriedBlock>,
     /// The names of the block's portals, which have returned all their rows, each with the number of
     /// open savepoints that are older.
     pub(super) portals: Vec<(String, usize)>,
     /// The prepared statements that have changed; `None` for those that were closed.
     pub(super) statements: Vec<(String, Option<StatementDescription>)>,
+}
+
+impl ForwardedState {
+    pub(super) fn is_empty(&self) -> bool {
+        self.block.is_none() && self.statements.is_empty() && self.defined.is_empty()
+    }
 }
 
 /// The state that a leader needs to resume a session. It replaces the startup message.

@@ -19,6 +19,7 @@ use pyql_types::Value;
 use crate::environment::Environment;
 use crate::reply::{Reply, Tag};
 use crate::settings::statements::{set, show};
+use crate::transaction::carried::BlockStep;
 
 /// The maximum duration of pg_sleep().
 const SLEEP_MAX: Duration = Duration::from_secs(365 * 86_400);
@@ -43,6 +44,21 @@ fn own_targets(query: &Query) -> Option<&[Expression]> {
     let known = targets.len() == query.columns.len() && targets.iter().all(is_evaluable);
     let own = targets.iter().any(|target| own_call(target).is_some());
     (own && bare && whole && known).then_some(targets)
+}
+
+/// Whether a query has no effect but its calls of set_config(). Unless `may_outlast`, these must
+/// be known to last only for the transaction.
+pub(crate) fn only_sets(query: &Query, may_outlast: bool) -> bool {
+    let is_true = |it: &Expression| matches!(it.kind, ExpressionKind::Constant(Value::Bool(true)));
+    let fits = |target: &Expression| match own_call(target) {
+        Some((SessionFunction::SetConfig, arguments)) => {
+            !arguments.iter().any(visit::is_volatile)
+                && (may_outlast || arguments.get(2).is_some_and(is_true))
+        }
+        Some((SessionFunction::Sleep, _)) => false,
+        None => !visit::is_volatile(target),
+    };
+    own_targets(query).is_some_and(|targets| targets.iter().all(fits))
 }
 
 /// Returns the expressions of a SELECT from nothing but a call that sleeps, preceded by that call.
@@ -160,5 +176,12 @@ fn set_config(env: &mut Environment, arguments: &[Value]) -> Result<Value> {
     };
     let local = matches!(arguments.get(2), Some(Value::Bool(true)));
     set(env, name, text(1), local)?;
+    if env.block.is_open() && !env.database.cluster().replicas.leads() {
+        env.block.steps.add(BlockStep::Set {
+            name: name.to_owned(),
+            value: text(1).map(str::to_owned),
+            is_local: local,
+        });
+    }
     Ok(Value::text(show(env, name)?))
 }

@@ -17,7 +17,7 @@ use crate::error::Stop;
 use crate::introduction::ForwardedState;
 use crate::objects::{Portal, PortalState, WireStatement};
 
-/// The maximum number of named statements whose changes the leader has not seen.
+/// The maximum number of named statements, and of custom settings, that the leader has not seen.
 const UNSHARED_MAX: usize = 256;
 
 /// The classes of errors that depend only on the statement, the catalog and the rows, so that the
@@ -36,6 +36,8 @@ pub(super) struct LocalSession {
     pub(super) connection: Box<Connection>,
     /// The prepared statements that only this node has created or closed.
     unshared: BTreeSet<String>,
+    /// The custom settings that only this node has defined.
+    defined: Vec<String>,
     /// The statements that the running request has replaced or closed, oldest first.
     replaced: Vec<(String, Option<Arc<WireStatement>>)>,
     /// The open block after the last request that was answered.
@@ -56,6 +58,7 @@ impl LocalSession {
         LocalSession {
             connection: Box::new(connection),
             unshared: BTreeSet::new(),
+            defined: Vec::new(),
             replaced: Vec::new(),
             block: None,
             moved: None,
@@ -71,7 +74,7 @@ impl LocalSession {
     }
 
     pub(super) fn is_ahead_of_leader(&self) -> bool {
-        self.is_in_block() || !self.unshared.is_empty()
+        self.is_in_block() || !self.unshared.is_empty() || !self.defined.is_empty()
     }
 
     /// Answers the request that the connection's wire has received first. Returns `false` if the
@@ -130,7 +133,7 @@ impl LocalSession {
             is_current,
             ..LocalAttempt::default()
         });
-        if self.must_move {
+        if self.must_move || self.defined.len() >= UNSHARED_MAX {
             return Err(needs_leader().into());
         }
         let start = self.connection.wire.taken();
@@ -210,6 +213,8 @@ impl LocalSession {
 
     /// Records the state after a request that was answered.
     fn keep_changes(&mut self, journal: &ResumeJournal) {
+        self.defined
+            .extend(self.connection.session.take_defined_settings());
         let connection = &self.connection;
         for (name, _) in self.replaced.drain(..) {
             let exists = connection.statements.get(&name).is_some();
@@ -242,6 +247,8 @@ impl LocalSession {
         connection.implicit = false;
         connection.session.control().forget_cancel();
         connection.session.leave_to_leader();
+        // The leader defines them itself when it repeats the request.
+        connection.session.take_defined_settings();
         self.must_move = self.is_in_block();
     }
 
@@ -265,11 +272,12 @@ impl LocalSession {
         }
         self.moved = self.block.as_ref().map(|it| it.guard.clone());
         let forwarded = ForwardedState {
+            defined: std::mem::take(&mut self.defined),
             block: self.block.take(),
             portals: std::mem::take(&mut self.portals),
             statements,
         };
-        (forwarded.block.is_some() || !forwarded.statements.is_empty()).then_some(forwarded)
+        (!forwarded.is_empty()).then_some(forwarded)
     }
 }
 

@@ -38,9 +38,9 @@ impl Session {
                 T::Modes(_) | T::Savepoint(_) | T::Release(_) | T::RollbackTo(_),
             ) => takes_step,
             Statement::Transaction(T::Commit { .. } | T::Rollback { .. }) => !block.is_explicit(),
-            // A new custom setting outlasts the block, so the leader's session must get it.
             Statement::Session(S::Set { name, .. } | S::Reset { name }) => {
-                takes_step && self.env.settings.variables().get(name).is_ok()
+                let is_known = self.env.settings.variables().get(name).is_ok();
+                takes_step && (is_known || self.failover().may_define_settings())
             }
             Statement::Session(S::Show { .. } | S::ShowAll) => true,
             _ => false,
@@ -73,6 +73,22 @@ impl Session {
         };
         self.env.block.steps.add(step);
         Ok(())
+    }
+
+    /// Returns the custom settings that a follower has defined since the last call.
+    pub fn take_defined_settings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.env.settings.defined)
+    }
+
+    /// Defines a custom setting that the session has used on another node, with an empty value.
+    pub fn define_setting(&mut self, name: &str) {
+        let env = &mut self.env;
+        if env.settings.variables().get(name).is_err() {
+            // A session with too many settings forgets the empty ones anyway.
+            let _ = env
+                .settings
+                .change(&mut env.identity, |it| it.set(name, None));
+        }
     }
 
     /// Returns what the leader needs to continue the explicit block of a follower, if one is open.

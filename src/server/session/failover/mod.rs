@@ -8,11 +8,13 @@ use std::sync::atomic::Ordering;
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::User;
+use pyql_catalog::group::Format;
 use pyql_dispatch::runs_on_follower;
 use pyql_expression::effects::Effects;
 use pyql_macros::Msgpack;
 use pyql_manager::GroupServices;
 use pyql_plan::Plan;
+use pyql_plan::statement::Statement;
 use pyql_replication::cluster::DataCluster;
 use pyql_replication::replica::TransactionEffect;
 use pyql_types::id::{ClusterId, Index, UserId};
@@ -24,6 +26,7 @@ use crate::effects::ChannelAction;
 use crate::effects::listener::ChannelListener;
 use crate::environment::Environment;
 use crate::planning::prepared::PreparedStatements;
+use crate::session_functions::only_sets;
 use crate::settings::parsed::Consistency;
 use crate::settings::variables::SessionVariables;
 use request::ClientRequest;
@@ -168,9 +171,25 @@ impl Failover<'_> {
         self.request.has_ended_transaction() && !self.request.has_changes(self.env)
     }
 
-    /// Whether a follower can run a plan as a read without side effects.
+    /// Whether a follower can run a plan as a read, which changes at most the settings.
     pub fn reads_anywhere(&self, plan: &Plan) -> bool {
-        self.suits_follower() && runs_on_follower(plan) && self.suits_isolation(plan)
+        self.suits_follower()
+            && (runs_on_follower(plan) && self.suits_isolation(plan) || self.only_sets(plan))
+    }
+
+    /// Whether a plan only calls set_config(), in a way that the leader can repeat or need not know.
+    fn only_sets(&self, plan: &Plan) -> bool {
+        let block = &self.env.block;
+        matches!(&plan.statement, Statement::Query(query) if only_sets(query, block.is_explicit()))
+            && !plan.needs_session
+            && block.steps.has_room()
+            && self.may_define_settings()
+    }
+
+    /// Whether a follower may define custom settings. They outlast their transaction, and a leader
+    /// of 0.4 cannot be told of them.
+    pub(crate) fn may_define_settings(&self) -> bool {
+        self.env.services.catalog().common_format() >= Format::V0_5
     }
 
     /// Whether a follower may run a query at the isolation level of the open block.

@@ -43,6 +43,8 @@ pub(crate) struct SessionSettings {
     are_reports_due: bool,
     /// Whether anything has changed since [`SessionSettings::take_changed`].
     has_changed: bool,
+    /// The custom settings that a follower has defined, and the leader does not know yet.
+    pub(crate) defined: Vec<String>,
 }
 
 /// The settings that a session has after its open transaction commits or rolls back.
@@ -94,6 +96,7 @@ impl SessionSettings {
             reported: Vec::new(),
             are_reports_due: true,
             has_changed: true,
+            defined: Vec::new(),
         }
     }
 

@@ -68,7 +68,12 @@ pub(crate) fn set(
         (true, false) => SetScope::SessionIfCommitted,
         (true, true) => SetScope::Transaction,
     };
+    let follows = !env.database.cluster().replicas.leads();
+    let is_new = follows && env.settings.variables().get(name).is_err();
     env.settings.set(&mut env.identity, name, value, scope)?;
+    if is_new {
+        env.settings.defined.push(lower);
+    }
     if scope == SetScope::Statement {
         let message = "SET LOCAL can only be used in transaction blocks";
         env.warning(SqlState::NO_ACTIVE_SQL_TRANSACTION, message);
