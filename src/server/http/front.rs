@@ -1,5 +1,5 @@
 //! Decides which node answers a request: the leader of its data cluster, or else of the system
-//! group, except for questions about the state of this node and for reads that this node can answer.
+//! group, except for questions about the state of this node and for reads that a follower can answer.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use http_body_util::BodyExt;
 use hyper::Request;
@@ -17,7 +18,7 @@ use pyql_base::error::Result;
 use pyql_listener::logins::Logins;
 use pyql_manager::{GroupServices, Leader, LeaderFinder, Leaders, NodeParts, Quorum};
 use pyql_rpc::keys::Key;
-use pyql_types::id::NodeId;
+use pyql_types::id::{ClusterId, NodeId};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -93,8 +94,13 @@ impl Front {
         Box::pin(async move {
             relay::learn_client(&mut request);
             let request = request.map(Body::new);
-            let Addressee::LeaderOf(group) = Addressee::of(request.headers()) else {
-                return self.answer_as_node(request).await;
+            let group = match Addressee::of(request.headers()) {
+                Addressee::Node => return self.answer_as_node(request).await,
+                Addressee::ReaderOf(cluster) => {
+                    let answer = Box::pin(self.answer_as_reader(cluster, request)).await;
+                    return answer.unwrap_or_else(|| relay::refusal(None));
+                }
+                Addressee::LeaderOf(group) => group,
             };
             let attempt = RelayAttempt::of(request.headers());
             let services = self.leaders.of(group).leading_once_open().await;
@@ -113,6 +119,59 @@ impl Front {
                 answer
             }
         })
+    }
+
+    /// Answers a read for a node that has no replica.
+    async fn answer_as_reader(
+        &self,
+        cluster: ClusterId,
+        request: Request<Body>,
+    ) -> Option<Response> {
+        let (parts, body) = request.into_parts();
+        let body = axum::body::to_bytes(body, SHORT_BODY_BYTES as usize)
+            .await
+            .ok()?;
+        let reads = self.local_reads(&self.leaders.of(Some(cluster)))?;
+        let login = match reads.answer(cluster, &parts, &body).await {
+            Ok(answer) => return Some(answer),
+            Err(Declined::Password(login)) => login,
+            Err(Declined::Other) => return None,
+        };
+        login.learn(&self.node).await;
+        reads.answer(cluster, &parts, &body).await.ok()
+    }
+
+    fn local_reads(&self, finder: &LeaderFinder) -> Option<LocalReads<'_>> {
+        Some(LocalReads {
+            http: self.context(finder.following()?),
+            routes: &self.routes,
+        })
+    }
+
+    /// Passes a read to a random member, unless that is the leader.
+    async fn ask_member(
+        &self,
+        finder: &LeaderFinder,
+        leader: NodeId,
+        parts: &Parts,
+        body: &Bytes,
+    ) -> Result<Response, Declined> {
+        let readers = finder.readers();
+        if readers.is_empty()
+            || body.len() as u64 > SHORT_BODY_BYTES
+            || target::looks_like_write(body)
+        {
+            return Err(Declined::Other);
+        }
+        let catalog = self.parts().logs.node.catalog();
+        let caller = local_reads::authenticate(&self.node, &catalog, parts)?;
+        let admitted = Admission::admit(&parts.extensions, catalog.quota_user(&caller.user));
+        let reader = readers[rand::random_range(0..readers.len())];
+        if admitted.is_err() || reader == leader {
+            return Err(Declined::Other);
+        }
+        let answer = relay::pass_read(self.parts(), finder, reader, parts.clone(), body.clone());
+        answer.await.ok_or(Declined::Other)
     }
 
     fn context(&self, services: Arc<GroupServices>) -> Http {
@@ -189,7 +248,7 @@ impl Front {
                 let request = Request::from_parts(parts, Body::new(body.into_body()));
                 Ok(self.answer_with(services, request).await)
             }
-            Leader::There(_) => self.answer_as_follower(&finder, parts, body).await,
+            Leader::There(leader) => self.answer_as_follower(&finder, leader, parts, body).await,
         }
     }
 
@@ -223,28 +282,28 @@ impl Front {
     async fn answer_as_follower(
         &self,
         finder: &LeaderFinder,
+        leader: NodeId,
         parts: Parts,
         body: RelayedBody,
     ) -> Result<Response> {
         let mut unverified = None;
         if let (Some(cluster), Some(bytes)) = (finder.group, body.buffered())
             && target::may_be_read(&parts.method, parts.uri.path())
-            && let Some(services) = finder.following()
         {
-            let reads = LocalReads {
-                http: self.context(services),
-                routes: &self.routes,
+            let answer = match self.local_reads(finder) {
+                Some(reads) => reads.answer(cluster, &parts, bytes).await,
+                None => Box::pin(self.ask_member(finder, leader, &parts, bytes)).await,
             };
-            match reads.answer(cluster, &parts, bytes).await {
+            match answer {
                 Ok(answer) => return Ok(answer),
-                Err(Declined::Password(login)) => unverified = Some((reads, login)),
+                Err(Declined::Password(login)) => unverified = Some(login),
                 Err(Declined::Other) => {}
             }
         }
         self.admit_if_known(&parts)?;
         let answer = Box::pin(relay::pass_on(self.parts(), finder, parts, body)).await?;
-        if let Some((reads, login)) = unverified.filter(|_| answer.status().is_success()) {
-            reads.learn(login).await;
+        if let Some(login) = unverified.filter(|_| answer.status().is_success()) {
+            login.learn(&self.node).await;
         }
         Ok(answer)
     }

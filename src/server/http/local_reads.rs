@@ -39,7 +39,7 @@ pub(super) struct LocalReads<'a> {
 
 /// Why the leader must get a read.
 pub(super) enum Declined {
-    /// The leader must accept the password first; see [`LocalReads::learn`].
+    /// The leader must accept the password first; see [`Login::learn`].
     Password(Login),
     Other,
 }
@@ -73,34 +73,33 @@ impl LocalReads<'_> {
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(self.http.clone());
         let response = route(self.routes.clone(), request).await;
-        let status = response.status();
-        // A statement that has used up its time is not run again.
-        if !status.is_success() && status != StatusCode::REQUEST_TIMEOUT {
+        if !is_final(&response) {
             return Err(Declined::Other);
         }
         let answered = &services.metrics().follower_reads;
         answered.fetch_add(1, Ordering::Relaxed);
         Ok(response)
     }
+}
 
+/// Whether the client gets a follower's response. A statement that has used up its time is not run
+/// again.
+pub(super) fn is_final(response: &Response) -> bool {
+    response.status().is_success() || response.status() == StatusCode::REQUEST_TIMEOUT
+}
+
+impl Login {
     /// Remembers a password that the leader has accepted. It is verified here once more, because
     /// the leader may have had another verifier.
-    pub(super) async fn learn(&self, login: Login) {
+    pub(super) async fn learn(self, node: &NodeState) {
         let Login {
             user,
             password,
             client,
-        } = login;
+        } = self;
         let known = user.verifier.as_ref().map(|verifier| (user.id, verifier));
-        if self
-            .http
-            .node
-            .passwords
-            .check(known, password)
-            .await
-            .is_ok()
-        {
-            self.http.node.logins.note_accepted(client, &user.name);
+        if node.passwords.check(known, password).await.is_ok() {
+            node.logins.note_accepted(client, &user.name);
         }
     }
 }

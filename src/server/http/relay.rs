@@ -17,11 +17,12 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Scaled;
 use pyql_manager::{GroupId, LeaderFinder, LeaderProcess, LostLeaders, NOT_RUN_AGAIN, NodeParts};
 use pyql_session::ClientInfo;
-use pyql_types::id::{Index, NodeId};
+use pyql_types::id::{ClusterId, Index, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::admission::{Admission, BodyMemory};
 use super::body::MAX_BODY_BYTES;
+use super::local_reads::is_final;
 
 /// The header with an [`RelayAttempt`], which only nodes may send.
 pub(super) const ATTEMPT: HeaderName = HeaderName::from_static("pyql-attempt");
@@ -58,6 +59,8 @@ pub(super) enum Addressee {
     #[default]
     Node,
     LeaderOf(GroupId),
+    /// As a follower, if the request is a read. The sender has verified its credentials.
+    ReaderOf(ClusterId),
 }
 
 impl Addressee {
@@ -163,6 +166,20 @@ pub(super) async fn pass_to(
     send(node, target, Request::from_parts(parts, body), lost)
         .await
         .map_err(AttemptFailure::into_error)
+}
+
+/// Returns the answer of a follower to a read; `None` if the leader must get the request.
+pub(super) async fn pass_read(
+    node: &NodeParts,
+    finder: &LeaderFinder,
+    reader: NodeId,
+    mut parts: Parts,
+    body: Bytes,
+) -> Option<Response> {
+    address(&mut parts, Addressee::ReaderOf(finder.group?));
+    let request = Request::from_parts(parts, whole_body(body));
+    let answer = send(node, reader, request, finder.reader_lost(reader)).await;
+    answer.ok().filter(is_final)
 }
 
 /// Returns the answer of the node that leads a group. Fails with 08007 if the request may have

@@ -103,6 +103,16 @@ pub(super) fn may_be_read(method: &Method, path: &str) -> bool {
     }
 }
 
+/// Whether a body has a word with which most writes begin. This only saves useless attempts.
+pub(super) fn looks_like_write(body: &[u8]) -> bool {
+    let mut words = body.split(|it| !it.is_ascii_alphanumeric() && *it != b'_');
+    words.any(|word| {
+        ["insert", "update", "delete"]
+            .iter()
+            .any(|it| word.eq_ignore_ascii_case(it.as_bytes()))
+    })
+}
+
 fn claimed_user<'a>(catalog: &'a Catalog, parts: &Parts) -> Option<&'a Arc<User>> {
     match credentials(&parts.headers).ok()? {
         Credentials::Password { user, .. } => catalog.user_named(&user),

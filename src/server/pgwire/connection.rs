@@ -69,7 +69,7 @@ pub(super) struct Connection {
     pub(super) is_unnamed_used: bool,
     /// During a simple query: whether its last statement is running.
     pub(super) is_last_of_query: Option<bool>,
-    services: Arc<GroupServices>,
+    pub(super) services: Arc<GroupServices>,
     /// Set while the session could not continue at another leader.
     bound: Option<BoundSession>,
     /// Asks the session to leave after its transaction.

@@ -215,6 +215,9 @@ pub(super) struct Introduction {
     /// A random number that identifies the session at every leader.
     pub(super) session: Option<u64>,
     pub(super) resumes: bool,
+    /// Whether the connection only brings the session's reads, which need no leader.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) only_reads: bool,
     pub(super) client: ClientInfo,
 }
 

@@ -139,6 +139,9 @@ impl Server {
             let introduced = async {
                 let packet = wire.startup_packet().await?;
                 let introduction = Introduction::decode(&packet)?;
+                if introduction.only_reads {
+                    return Ok(Some((introduction, None)));
+                }
                 let services = self
                     .leaders
                     .of(introduction.group)
@@ -154,6 +157,10 @@ impl Server {
                 Ok(leads.then_some((introduction, services)))
             };
             match introduced.await {
+                Ok(Some((introduction, _))) if introduction.only_reads => {
+                    drop(slot);
+                    Box::pin(relay::guest::serve(self, wire, client, &introduction)).await;
+                }
                 Ok(Some((introduction, Some(services)))) if introduction.resumes => {
                     drop(slot);
                     Box::pin(resume::serve(&self, &services, wire, client, &introduction)).await;

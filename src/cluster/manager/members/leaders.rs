@@ -11,8 +11,9 @@ use futures::future::{OptionFuture, join_all};
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Scaled;
-use pyql_catalog::Catalog;
+use pyql_catalog::group::Format;
 use pyql_catalog::placement::majority_of;
+use pyql_catalog::{Catalog, ReplicaLocation};
 use pyql_raft::{DEMAND_FOR, DamageSummary, LocalNode, LogPosition};
 use pyql_transaction::error::dropped;
 use pyql_types::id::{ClusterId, Index, NodeId};
@@ -33,6 +34,9 @@ const OPENING_MAX: Scaled = Scaled::from_millis(500);
 
 /// The interval at which the hints of connected clients are renewed.
 const RENEW_EVERY: Duration = Duration::from_secs(5);
+
+/// The interval at which a read that waits for another node checks whether that node is alive.
+const READER_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// Where the transactions of a group run.
 pub enum Leader {
@@ -159,9 +163,40 @@ impl LeaderFinder {
         self.leading()
     }
 
-    /// The services for follower reads, if this node has a member.
+    /// The services for follower reads, if this node has a member. A member without a replica
+    /// leaves reads to the members that have one.
     pub fn following(&self) -> Option<Arc<GroupServices>> {
-        Some(self.groups.serving(self.group)?.following().clone())
+        let serving = self.groups.serving(self.group)?;
+        let here = ReplicaLocation::Embedded(self.node().id());
+        let can_read = serving.log.with_cluster(|cluster| {
+            cluster.replicas.values().any(|it| it.location == here)
+                || cluster.in_sync().all(|it| it.location.is_remote())
+        })?;
+        can_read.then(|| serving.following().clone())
+    }
+
+    /// The nodes over which this node spreads reads while it has no replica, including the leader.
+    pub fn readers(&self) -> Vec<NodeId> {
+        let node = self.node();
+        let catalog = node.catalog();
+        let cluster = self.group.and_then(|it| catalog.cluster(it));
+        let Some(cluster) = cluster.filter(|_| catalog.common_format() >= Format::V0_5) else {
+            return Vec::new();
+        };
+        let mut nodes = Vec::from_iter(cluster.group.assignment.members.keys().map(|it| it.node));
+        nodes.retain(|it| *it != node.id() && !node.neighbours.is_quiet(*it));
+        let keeps_rows = |id: &NodeId| catalog.nodes.get(id).is_some_and(|it| it.replicas > 0);
+        if nodes.iter().any(keeps_rows) {
+            nodes.retain(keeps_rows);
+        }
+        nodes
+    }
+
+    /// Completes when one of the [`LeaderFinder::readers`] has stopped answering.
+    pub async fn reader_lost(&self, reader: NodeId) {
+        while !self.node().neighbours.is_quiet(reader) {
+            self.groups.parts().runtime.sleep(READER_CHECK_EVERY).await;
+        }
     }
 
     /// Returns the leader as soon as there is one. Fails with 57P04 if the data cluster was dropped,

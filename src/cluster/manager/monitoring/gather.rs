@@ -179,10 +179,23 @@ impl NodeServices {
     /// Interrupts a session that runs on another node, or whose reads do.
     pub async fn interrupt_elsewhere(&self, process: i32, session: &SessionEntry, how: Interrupt) {
         let host = session.elsewhere.as_ref().map(|it| it.node);
-        let nodes = host
-            .into_iter()
-            .chain(session.reader.filter(|it| Some(*it) != host));
-        join_all(nodes.map(async |node| {
+        let mut nodes = Vec::from_iter(host.into_iter().chain(session.reader));
+        if session.reader.is_some() {
+            // A node without a replica sends the session's reads to the members.
+            let node = &self.parts.logs.node;
+            let catalog = node.catalog();
+            if let Some(cluster) = catalog
+                .clusters
+                .values()
+                .find(|it| it.id.oid() == session.database)
+            {
+                let members = cluster.group.members().map(|it| it.node);
+                nodes.extend(members.filter(|it| !node.neighbours.is_quiet(*it)));
+            }
+        }
+        nodes.sort();
+        nodes.dedup();
+        join_all(nodes.into_iter().map(async |node| {
             if node == self.parts.logs.node.id() {
                 self.interrupt(process, how, host == Some(node)).await;
             } else {

@@ -18,7 +18,7 @@ use crate::introduction::ForwardedState;
 use crate::objects::{Portal, PortalState, WireStatement};
 
 /// The maximum number of named statements, and of custom settings, that the leader has not seen.
-const UNSHARED_MAX: usize = 256;
+pub(super) const UNSHARED_MAX: usize = 256;
 
 /// The classes of errors that depend only on the statement, the catalog and the rows, so that the
 /// leader would report the same.
@@ -250,6 +250,33 @@ impl LocalSession {
         // The leader defines them itself when it repeats the request.
         connection.session.take_defined_settings();
         self.must_move = self.is_in_block();
+    }
+
+    /// Takes what an answered request has changed, for a client of another node. An open block
+    /// stays open.
+    pub(super) fn take_changes(&mut self) -> ForwardedState {
+        let describe = |name: String| {
+            let described = self
+                .connection
+                .statements
+                .get(&name)
+                .map(|it| it.described());
+            (name, described)
+        };
+        let statements = std::mem::take(&mut self.unshared)
+            .into_iter()
+            .map(describe)
+            .collect();
+        if !self.is_in_block() {
+            // The next statement may run anywhere, so `pg_stat_activity` must not keep this one.
+            self.connection.session.leave_to_leader();
+        }
+        ForwardedState {
+            defined: std::mem::take(&mut self.defined),
+            block: self.connection.session.carried_block(),
+            portals: self.portals.clone(),
+            statements,
+        }
     }
 
     /// Takes what the leader must get before the client's next message, if anything.

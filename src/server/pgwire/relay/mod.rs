@@ -7,13 +7,15 @@
 //! the next one and sends the unanswered requests again: see [`journal`].
 //!
 //! While the leader has no open transaction of the session, this node answers reads itself:
-//! see [`reads`].
+//! see [`reads`]. Without a replica it sends them to the [`members`] in turn.
 
 mod ahead;
 mod conversation;
 mod frames;
+pub(super) mod guest;
 mod journal;
 mod local;
+mod members;
 mod reads;
 mod request;
 
@@ -127,6 +129,7 @@ fn journal_memory(server: &Server, user: QuotaUser) -> Reservation {
 
 /// A connection to the leader.
 struct LeaderConnection {
+    node: NodeId,
     process: LeaderProcess,
     from: ReadHalf<SessionStream>,
     to: WriteHalf<SessionStream>,
@@ -419,7 +422,11 @@ impl Relay {
             self.client.shrink();
             wire::make_room(&mut leader.received);
             if !self.client.received().is_empty() {
-                match self.reads.answer(conversation, &mut self.client).await {
+                match self
+                    .reads
+                    .answer(conversation, &mut self.client, leader.node)
+                    .await
+                {
                     Ok(Tried::Answered) => {
                         let limit = self.reads.idle_limit();
                         self.idle_end = limit.map(|(time, error)| (Instant::now() + time, error));
@@ -535,6 +542,7 @@ impl LeaderConnection {
         let (from, to) = tokio::io::split(stream);
         let finder = finder.clone();
         LeaderConnection {
+            node,
             process: LeaderProcess::current(server.parts(), node),
             from,
             to,

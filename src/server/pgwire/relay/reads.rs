@@ -13,10 +13,12 @@ use pyql_base::error::Error;
 use pyql_base::msgpack;
 use pyql_manager::LeaderFinder;
 use pyql_session::{ClientInfo, Session};
+use pyql_types::id::NodeId;
 use tokio_util::sync::CancellationToken;
 
 use super::conversation::Conversation;
 use super::local::LocalSession;
+use super::members::MemberReads;
 use super::request::{Request, first};
 use crate::Server;
 use crate::client_socket::ClientSocket;
@@ -34,7 +36,9 @@ pub(super) struct LocalReads {
     /// The termination token of the client's [`Wire`].
     terminated: CancellationToken,
     /// The session for reads; `None` if there is none yet.
-    local: Option<LocalSession>,
+    pub(super) local: Option<LocalSession>,
+    /// The sessions at other nodes, while this node has no replica.
+    members: Option<Box<MemberReads>>,
     /// The request that went to the leader, if it is a read without side effects.
     passed_on: Option<Vec<u8>>,
 }
@@ -60,6 +64,7 @@ impl LocalReads {
             client,
             terminated: wire.terminated.clone(),
             local: None,
+            members: None,
             passed_on: None,
         }
     }
@@ -69,10 +74,18 @@ impl LocalReads {
         &mut self,
         conversation: &mut Conversation,
         wire: &mut Wire,
+        leader: NodeId,
     ) -> Result<Tried, Stop> {
         self.passed_on = None;
         let is_answered = match first(wire.received()) {
             Request::Incomplete => return Ok(Tried::Incomplete),
+            Request::Candidate(length) if self.needs_members() => {
+                let new = || Box::new(MemberReads::new(&self.server, &self.finder));
+                let members = self.members.get_or_insert_with(new);
+                Box::pin(members.answer(conversation, wire, length, leader)).await?
+            }
+            // The leader must first learn what the members have done.
+            Request::Candidate(_) if self.members.is_some() => false,
             Request::Candidate(length) => self.try_answer(conversation, wire, length).await?,
             Request::Other => false,
         };
@@ -86,7 +99,20 @@ impl LocalReads {
         Ok(Tried::NeedsLeader)
     }
 
-    async fn try_answer(
+    /// Whether the next read must go to another node. Leaves the members once this node has a
+    /// replica.
+    fn needs_members(&mut self) -> bool {
+        if self.local.is_some() {
+            return false;
+        }
+        let is_needed = self.is_in_block() || self.finder.following().is_none();
+        self.members
+            .take_if(|it| !is_needed && !it.is_ahead_of_leader());
+        is_needed
+    }
+
+    /// Runs the request that has the first `length` received bytes. Returns whether it is answered.
+    pub(super) async fn try_answer(
         &mut self,
         conversation: &mut Conversation,
         wire: &mut Wire,
@@ -131,14 +157,18 @@ impl LocalReads {
         self.passed_on.as_deref() == Some(bytes)
     }
 
-    /// Whether the client is in a transaction block that runs on this node.
+    /// Whether the client is in a transaction block of which the leader does not know.
     pub(super) fn is_in_block(&self) -> bool {
         self.local.as_ref().is_some_and(LocalSession::is_in_block)
+            || self.members.as_ref().is_some_and(|it| it.is_in_block())
     }
 
     /// Returns for how long the client may be idle in a block on this node, if there is a limit,
     /// and its error after that.
     pub(super) fn idle_limit(&self) -> Option<(Duration, Error)> {
+        if let Some(members) = &self.members {
+            return members.idle_limit();
+        }
         let local = self.local.as_ref().filter(|it| it.is_in_block())?;
         let env = local.connection.session.env();
         Some((env.idle_limit()?, env.idle_error()))
@@ -168,11 +198,23 @@ impl LocalReads {
             .local
             .as_ref()
             .is_some_and(LocalSession::is_ahead_of_leader)
+            || self
+                .members
+                .as_ref()
+                .is_some_and(|it| it.is_ahead_of_leader())
         {
             return;
         }
         let has_new_state = std::mem::take(&mut conversation.has_new_state);
         let changed = conversation.journal.take_changed();
+        if let Some(members) = &mut self.members {
+            members.learn(has_new_state, changed.as_deref());
+        }
+        // The node's member may have been removed or replaced.
+        self.local.take_if(|local| {
+            let current = self.finder.following();
+            current.is_none_or(|it| !Arc::ptr_eq(&it, &local.connection.services))
+        });
         let Some(local) = &mut self.local else { return };
         local.moved = None;
         let connection = &mut local.connection;
@@ -195,6 +237,11 @@ impl LocalReads {
             .local
             .as_mut()
             .and_then(|it| it.take_forwarded_state(replaces_unnamed))
+            .or_else(|| {
+                self.members
+                    .as_mut()?
+                    .take_forwarded_state(replaces_unnamed)
+            })
         else {
             return Ok(None);
         };

@@ -90,6 +90,16 @@ pub(super) fn first(bytes: &[u8]) -> Request {
     }
 }
 
+/// Returns the types and bodies of the complete messages at the beginning of the bytes.
+pub(super) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+    std::iter::from_fn(move || {
+        let [tag, size @ ..] = *bytes.first_chunk::<HEADER_BYTES>()?;
+        let (message, rest) = bytes.split_at_checked(u32::from_be_bytes(size) as usize + 1)?;
+        bytes = rest;
+        Some((tag, message.get(HEADER_BYTES..)?))
+    })
+}
+
 /// Returns the name of the prepared statement that a message creates, uses or removes.
 pub(super) fn statement_name(tag: u8, body: &[u8]) -> Option<&[u8]> {
     let from_name = match (tag, body) {

@@ -57,13 +57,20 @@ impl SessionState {
         self.listens || !self.locks.is_empty()
     }
 
+    /// Adds a custom setting that a follower has defined, with an empty value.
+    pub fn define_setting(&mut self, name: &str) {
+        if self.settings.iter().all(|it| it.0 != name) {
+            self.settings.push((name.to_owned(), String::new()));
+        }
+    }
+
     /// Removes the advisory locks and channels, for a session that is about to end.
     pub fn drop_signals(&mut self) {
         (self.listens, self.channels, self.locks) = Default::default();
     }
 
     /// Whether only the leader can answer the session's reads.
-    pub(crate) fn needs_leader(&self) -> bool {
+    pub fn needs_leader(&self) -> bool {
         self.has_temporary
     }
 

@@ -28,6 +28,13 @@ pub struct CarriedBlock {
     pub guard: SnapshotGuard,
 }
 
+impl CarriedBlock {
+    /// Whether the leader needs a snapshot of the follower to continue the block.
+    pub fn has_snapshot(&self) -> bool {
+        self.snapshot.is_some()
+    }
+}
+
 /// Keeps the snapshot of a follower's block open, if it has one, so that a leader can adopt it.
 #[derive(Clone, Default)]
 pub struct SnapshotGuard {
