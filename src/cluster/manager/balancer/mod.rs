@@ -4,6 +4,7 @@
 //! [`plan::next_moves`] is a pure function from the catalog and the health of the nodes to the next
 //! few moves. This module feeds it, and also feeds [`scaling`] with the load of the nodes.
 
+mod leaders;
 mod load;
 mod plan;
 mod scaling;

@@ -12,6 +12,7 @@ use pyql_catalog::{Catalog, Cluster};
 use pyql_raft::command::CatalogCommand;
 use pyql_types::id::{ClusterId, NodeId};
 
+use super::leaders::best_transfer;
 use super::load::{Health, Loads, Roles, added_for_load, nodes_with, weight};
 
 /// The maximum number of data clusters that move at a time, and the number up to which moves begin
@@ -257,8 +258,7 @@ fn improve(loads: &mut Loads, clusters: &[&Cluster]) -> Option<(usize, CatalogCo
         };
         return Some((at, assign(loads, clusters[at], (roles, reason))));
     }
-    let transfers = numbered().filter_map(|(at, it)| Some((best_transfer(loads, it)?, at)));
-    let ((_, from, to), at) = transfers.max()?;
+    let (at, from, to) = best_transfer(loads, clusters)?;
     loads.move_leader(Some(from), Some(to));
     let (cluster, to) = (clusters[at].id, Some(to));
     Some((at, CatalogCommand::MoveLeader { cluster, to }))
@@ -306,16 +306,4 @@ fn best_swap(loads: &Loads, cluster: &Cluster) -> Option<Swap> {
         .filter(|it| !is_scaled_out || roles[*it] == Voter)
         .flat_map(|from| targets.iter().filter_map(|to| swap(*from, *to)));
     swaps.max_by_key(|it| it.gain)
-}
-
-/// Returns by how many leaderships the leader of a data cluster exceeds the voter with the fewest,
-/// and the two nodes, if a transfer would even that out.
-fn best_transfer(loads: &Loads, cluster: &Cluster) -> Option<(u64, NodeId, NodeId)> {
-    let leader = cluster.group.report.leader?;
-    let roles = cluster.group.assignment.roles();
-    let able =
-        nodes_with(&roles, Voter).filter(|it| loads.keeps_rows(*it) >= loads.keeps_rows(leader));
-    let least = able.min_by_key(|it| loads.leaders(*it))?;
-    let excess = loads.leaders(leader).saturating_sub(loads.leaders(least));
-    (excess >= 2).then_some((excess, leader, least))
 }

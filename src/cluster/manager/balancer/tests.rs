@@ -250,3 +250,26 @@ fn an_impaired_node_votes_in_a_new_database_but_does_not_lead_it() {
     let nodes = founders(&world.catalog, &world.health, None, Some(NodeId(1)));
     assert_eq!(Vec::from_iter(nodes.iter().map(|it| it.0.0)), [2, 3, 1]);
 }
+
+#[test]
+fn leaderships_even_out_through_a_chain_of_transfers() {
+    let mut world = World::new(&[""; 6], 0);
+    // Node 1 leads two data clusters, and shares neither with node 6, which leads none.
+    let groups = [
+        [1, 2, 3],
+        [1, 2, 3],
+        [2, 4, 6],
+        [3, 5, 6],
+        [4, 5, 6],
+        [5, 1, 4],
+    ];
+    for (number, nodes) in groups.into_iter().enumerate() {
+        let id = ClusterId(Uuid::from_u128(number as u128));
+        let owner = UserId(Uuid::from_u128(1));
+        let nodes = nodes.map(|node| (node, 1));
+        world.apply(&create_cluster(id, &number.to_string(), owner, &nodes));
+        world.report(id);
+    }
+    assert_eq!(world.settle(), 2);
+    assert_eq!(world.loads(), [(3, 1); 6]);
+}
