@@ -4,6 +4,7 @@ pub(crate) mod activity;
 mod administration;
 pub(crate) mod answers;
 mod autoscaling;
+mod balancing;
 pub(crate) mod changes;
 mod crashes;
 mod damaged_logs;

@@ -22,18 +22,26 @@ use crate::harness::wire::{Login, authenticate, connect, message, read_message};
 /// The number of changes that must be seen at once on the other node.
 const CHANGES: usize = 20;
 
-const CREATE: &str = "CREATE TABLE notes (id int PRIMARY KEY, at timestamptz);
+pub(super) const CREATE: &str = "CREATE TABLE notes (id int PRIMARY KEY, at timestamptz);
     INSERT INTO notes VALUES (1)";
 
 /// The requests of a session, separated by `|`, how many queries its node answers itself, and the
 /// values or SQLSTATEs.
 #[rustfmt::skip]
-const CASES: [(&str, &str); 26] = [
+pub(super) const CASES: [(&str, &str); 32] = [
     ("BEGIN | SELECT id FROM notes | SELECT 2 | COMMIT", "2: 1 2"),
     ("START TRANSACTION READ ONLY | /* a */ TABLE notes | ROLLBACK", "1: 1 NULL"),
     ("BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; SELECT 1 | SELECT 2; END", "2: 1 2"),
     ("BEGIN READ ONLY | COMMIT AND CHAIN | SELECT 1 | DELETE FROM notes | ROLLBACK", "1: 1 25006"),
-    ("BEGIN | SET LOCAL a.b = 1 | RESET a.c | SELECT 2 | ROLLBACK | SELECT current_setting('a.b') = ''", "1: 2 t"),
+    ("BEGIN | SET LOCAL a.b = 1 | RESET a.c | SELECT 2 | ROLLBACK | SELECT current_setting('a.b') = ''", "2: 2 t"),
+    ("BEGIN | SELECT set_config('a.d', 'x', true) | SELECT current_setting('a.d') | COMMIT
+        | SELECT current_setting('a.d') = '' | SELECT current_setting('a.d') = '', random() < 2", "3: x x t t t"),
+    ("BEGIN | SELECT set_config('a.e', 'x', true), set_config('role', 'demo', true) | SAVEPOINT a
+        | SELECT set_config('a.e', 'y', true) | DELETE FROM notes | SHOW a.e | ROLLBACK TO a | SHOW a.e | SHOW role | END", "2: x demo y y x demo"),
+    ("SELECT set_config('a.f', 'x', true); SELECT current_setting('a.f') | SELECT current_setting('a.f') = ''", "3: x x t"),
+    ("BEGIN | SELECT set_config('a.g', 'x', false) | COMMIT | SELECT current_setting('a.g'), random() < 2", "1: x x t"),
+    ("BEGIN | SELECT set_config('a.h', (random() < 2)::text, true) | END", "0: true"),
+    ("BEGIN | SELECT set_config('role', 'admin', true) | END", "0: 42501"),
     ("BEGIN | SET LOCAL a.b = 1 | SHOW a.b | SELECT 2 | COMMIT | SELECT current_setting('a.b') = ''", "2: 1 2 t"),
     ("BEGIN | SET a.c = 1 | SELECT 2 | COMMIT | SELECT current_setting('a.c'), random() < 2", "1: 2 1 t"),
     ("BEGIN | SET a.c = 3 | SELECT 2 | ROLLBACK | SELECT current_setting('a.c')", "2: 2 1"),

@@ -1,5 +1,6 @@
-//! Which replica answers a read: the node's own or a joined database, by times and weights.
+//! Which replica answers a read: the node's own or a joined database, by load and weights.
 
+use futures::future::join_all;
 use pyql_fixtures::Postgres;
 use serde_json::json;
 use tokio_postgres::Client;
@@ -9,21 +10,18 @@ use crate::harness::group::{Group, PASSWORD, join_token};
 use crate::harness::query::{answer, becomes, check, run};
 use crate::harness::sandbox;
 use crate::harness::testbed::{Engine, Testbed};
+use crate::harness::wait::eventually;
 
 const NUMBERS: &str = "CREATE TABLE numbers (n int PRIMARY KEY);
     INSERT INTO numbers SELECT generate_series(1, 1000)";
 
-const LONG: &str = "SELECT count(*) FROM numbers a, numbers b WHERE a.n + b.n > 1001";
-const LONG_ANSWER: &str = "499500";
-
-/// The number of long reads within which each replica with a high weight must have answered one.
-const LONG_READS_MAX: usize = 40;
+const LONG_ANSWER: &str = "1000";
 
 const WEIGHTS: &str = "SELECT weight FROM pyql.replicas ORDER BY id";
 const HAVE_ANSWERED: &str = "SELECT reads > 0 FROM pyql.replicas ORDER BY id";
 
 /// The node has replica 1, the database that brought the table 2, and two empty ones 3 and 4.
-pub(crate) async fn long_reads_spread() -> Vec<String> {
+pub(crate) async fn reads_spread() -> Vec<String> {
     let testbed = Testbed::start().await;
     testbed.create("shop", NUMBERS).await;
     let _source = testbed
@@ -36,26 +34,41 @@ pub(crate) async fn long_reads_spread() -> Vec<String> {
     let client = testbed.client("shop").await;
     let ids = answer(&client, "SELECT id FROM pyql.replicas ORDER BY id").await;
     let ids: Vec<&str> = ids.split(' ').collect();
-    wrong.extend(weights_are_set(&testbed, &client, &ids).await);
-
-    for n in 1..=20 {
-        run(
-            &client,
-            &format!("SELECT n FROM numbers WHERE n > {n} LIMIT 1"),
-        )
-        .await;
-    }
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    let long = format!(
+        "SELECT count(DISTINCT a.n) FROM numbers a, numbers b WHERE b.n <= {cpus} + 2 AND a.n + b.n > 1"
+    );
+    let long = long.as_str();
+    check(&client, &[(long, LONG_ANSWER); 2], &mut wrong).await;
     check(&client, &[(HAVE_ANSWERED, "t f f f")], &mut wrong).await;
-    for _ in 0..LONG_READS_MAX {
-        check(&client, &[(LONG, LONG_ANSWER)], &mut wrong).await;
-        if answer(&client, HAVE_ANSWERED).await.ends_with("t t") {
-            break;
+    let clients = join_all((0..cpus + 4).map(|_| testbed.client("shop"))).await;
+    eventually("both mirrors help the busy node", async || {
+        for found in join_all(clients.iter().map(|it| answer(it, long))).await {
+            assert_eq!(found, LONG_ANSWER);
         }
-    }
-    check(&client, &[(HAVE_ANSWERED, "t f t t")], &mut wrong).await;
-    let explained = answer(&client, &format!("EXPLAIN ANALYZE {LONG}")).await;
+        answer(&client, HAVE_ANSWERED).await.ends_with("t t")
+    })
+    .await;
+
+    wrong.extend(weights_are_set(&testbed, &client, &ids).await);
+    let of_mirrors = "FROM pyql.replicas WHERE weight = 1000";
+    eventually("the mirrors get the short reads", async || {
+        let before = answer(&client, &format!("SELECT sum(reads) {of_mirrors}")).await;
+        for n in 1..=10 {
+            run(&client, &format!("SELECT n FROM numbers WHERE n = {n}")).await;
+            run(
+                &client,
+                &format!("SELECT n FROM numbers WHERE n > {n} LIMIT 1"),
+            )
+            .await;
+        }
+        let added = format!("SELECT sum(reads) - {before} {of_mirrors}");
+        answer(&client, &added).await == "20"
+    })
+    .await;
+    let explained = answer(&client, &format!("EXPLAIN ANALYZE {long}")).await;
     let expected = [
-        "Reason: it is expected to answer first",
+        "Reason: it was drawn by weight",
         "weight 1000",
         "Answered by",
     ];
@@ -74,7 +87,7 @@ pub(crate) async fn long_reads_spread() -> Vec<String> {
     let [silent, gone] = agents;
     silent.signal("-STOP");
     drop(gone);
-    check(&client, &[(LONG, LONG_ANSWER); 3], &mut wrong).await;
+    check(&client, &[(long, LONG_ANSWER); 3], &mut wrong).await;
     check(&client, &[(HAVE_ANSWERED, "t f t t")], &mut wrong).await;
     wrong
 }
