@@ -92,12 +92,20 @@ pub(crate) async fn adopting(session: &mut Session, table: &str, clause: &str) -
 pub(crate) async fn removal(session: &mut Session, kept: &[String]) -> Result<Vec<String>> {
     // The server would finish a build without its client.
     let running = format!(
-        "SELECT id FROM information_schema.processlist WHERE db = database() \
+        "SELECT id, info FROM information_schema.processlist WHERE db = database() \
          AND info REGEXP '^ALTER TABLE .* ADD (INDEX|UNIQUE) {PROVISIONAL_PREFIX}.*{ONLINE}$'"
     );
     for row in session.fetch(&running).await? {
         let id: u64 = row.parsed(0)?;
-        session.run(&format!("KILL {id}")).await?;
+        let table = row
+            .string(1)
+            .split('"')
+            .nth(1)
+            .unwrap_or_default()
+            .to_owned();
+        if !ownership::is_outside(session, &table).await? {
+            session.run(&format!("KILL {id}")).await?;
+        }
     }
     let built = format!(
         "SELECT DISTINCT table_name, index_name FROM information_schema.statistics \
@@ -109,6 +117,9 @@ pub(crate) async fn removal(session: &mut Session, kept: &[String]) -> Result<Ve
     if !found.is_empty() {
         let mut tables = catalog::read(session).await?.tables;
         for row in found {
+            if ownership::is_outside(session, &row.string(0)).await? {
+                continue;
+            }
             let mut clauses = vec![format!("DROP INDEX {}", row.string(1))];
             clauses.extend(
                 tables

@@ -58,6 +58,11 @@ pub(crate) async fn inventory(session: &mut Session, names: &[ObjectName]) -> Re
     Ok(inventory)
 }
 
+/// Whether a table is the owner's or another shard's.
+pub(crate) async fn is_outside(session: &mut Session, table: &str) -> Result<bool> {
+    Ok(mark(session, table).await? == Some(Mark::Foreign))
+}
+
 async fn mark(session: &mut Session, table: &str) -> Result<Option<Mark>> {
     let shard = session.config.shard;
     if has_rows(session, &fence_query(table, shard)).await? {

@@ -17,6 +17,7 @@ use pyql_introspection::generated::is_generated;
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
 use pyql_types::Row;
+use pyql_types::id::TableId;
 use tokio::sync::{mpsc, watch};
 
 use crate::import::Examination;
@@ -233,9 +234,19 @@ pub trait Catalog: Send {
         Ok(())
     }
 
+    /// Returns the statements that would create a schema's objects again. An engine that reads them
+    /// from the database leaves out what that lacks.
+    async fn creation(&mut self, schema: &Schema) -> Result<Creation>;
+
     /// Translates a schema change. The inner error names what the database cannot do.
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>>;
 }
+
+/// The statements for each table and view. The first statement creates the relation itself.
+pub type Creation = BTreeMap<TableId, Vec<String>>;
+
+/// The key in a [`Creation`] for all other objects.
+pub const NO_TABLE: TableId = TableId(0);
 
 /// A foreign key as the database has it.
 pub struct ForeignKey {

@@ -6,6 +6,7 @@
 //! - `snapshot` reads tables at a known position of the change stream, and [`compare`] sums them up;
 //! - `stream` cuts the change stream into pages, and [`capture`] checks that it is complete;
 //! - `switch` closes and opens the write fence, which refuses the writes of other programs;
+//! - [`refill`] creates the tables of an emptied source again;
 //! - `in_place` makes the tables a replica while the write fence is closed.
 //!
 //! pyql's own tables are in [`state`]. An engine provides its SQL through [`engine`] and [`layout`].
@@ -22,6 +23,7 @@ mod in_place;
 mod keyless;
 pub mod layout;
 mod ownership;
+pub mod refill;
 pub mod service;
 pub mod shard;
 pub mod sizes;

@@ -23,6 +23,7 @@ use crate::holdings;
 use crate::import::Examination;
 use crate::in_place::{self, InPlace};
 use crate::ownership;
+use crate::refill::Memory;
 use crate::snapshot::Snapshot;
 use crate::state::{self, Claim, claim_of};
 use crate::stream::Stream;
@@ -323,6 +324,16 @@ impl SourceService {
         }
         self.is_claimed.store(false, Ordering::Relaxed);
         Ok(connection.forget_identity().await?)
+    }
+
+    /// Brings the agent's memory up to date, if the database is a source.
+    pub async fn remember(&self, memory: &Memory) -> Result<(), StorageError> {
+        if self.is_claimed.load(Ordering::Relaxed) {
+            let mut connection = self.connection().await?;
+            memory.update(&mut *connection, &self.runtime).await?;
+            self.keep(connection);
+        }
+        Ok(())
     }
 
     /// Whether [`SourceRequest::LeaveNoTrace`] was asked since the last call.

@@ -16,7 +16,9 @@ use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Constraint, ConstraintKind, Existing};
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
-use pyql_source::engine::{Alteration, Catalog, ForeignKey, Queries, SchemaStep, Translation};
+use pyql_source::engine::{
+    Alteration, Catalog, Creation, ForeignKey, Queries, SchemaStep, Translation,
+};
 use pyql_source::import::{Examination, examine};
 use pyql_source::layout::{Assignment, Layout, Layouts, PLAIN, StoredColumn, stores_rows};
 use pyql_source::views::VIEW_TIME_MAX;
@@ -375,6 +377,24 @@ impl Catalog for FileConnection {
                 .collect())
         })
         .await
+    }
+
+    async fn creation(&mut self, schema: &Schema) -> Result<Creation> {
+        let sql = "SELECT lower(tbl_name), sql FROM sqlite_schema WHERE sql IS NOT NULL AND instr(name, '_pyql_') <> 1 \
+            ORDER BY type NOT IN ('table', 'view'), rowid";
+        let found = self.texts::<2>(sql).await?;
+        let ids = schema.tables.keys().chain(schema.views.keys());
+        let each = ids.filter_map(|id| {
+            let name = schema.heading(*id)?.name.to_ascii_lowercase();
+            let statements = Vec::from_iter(
+                found
+                    .iter()
+                    .filter(|it| it[0] == name)
+                    .map(|it| it[1].clone()),
+            );
+            (!statements.is_empty()).then_some((*id, statements))
+        });
+        Ok(each.collect())
     }
 
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>> {

@@ -202,6 +202,7 @@ impl Migration {
         }
         let handle = self.handle()?;
         let schema = self.site.schema()?;
+        let mut notes = self.prepare_refill(true).await?.unwrap_or_default();
         // An agent of version 0.4.0 cannot answer, and would overwrite its owner's tables.
         match handle
             .endpoint
@@ -249,6 +250,7 @@ impl Migration {
             ));
         }
         let goes_on = "the source is not in sync yet; pyql.replicas shows its repair";
-        Ok(Vec::from_iter((!is_in_sync).then(|| goes_on.to_owned())))
+        notes.extend((!is_in_sync).then(|| goes_on.to_owned()));
+        Ok(notes)
     }
 }

@@ -232,6 +232,9 @@ impl Driver {
         let is_in_sync = migration.replica_state(source)? == Some(ReplicaState::InSync);
         if is_in_sync {
             migration.manager.joins.list_replicas_in_source().await?;
+        } else {
+            self.told_counters.clear();
+            Box::pin(migration.refill_if_allowed()).await?;
         }
         if is_in_sync
             && migration.handle()?.endpoint.engine() == EngineKind::Postgres
@@ -428,7 +431,10 @@ impl Driver {
                 self.migration.cut_back(discards).await
             }
             Order::SetNativeMode(is_on) => self.migration.set_native_mode(is_on).await,
-            Order::Repair => self.migration.repair_source().await,
+            Order::Repair => {
+                self.told_counters.clear();
+                self.migration.repair_source().await
+            }
             Order::Record(verification) => {
                 let site = &self.migration.site;
                 site.update(|it| it.verification = Some(verification))

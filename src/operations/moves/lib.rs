@@ -42,6 +42,7 @@ mod losses;
 mod migration;
 mod native;
 mod pipeline;
+mod refill;
 mod verify;
 mod verify_views;
 mod work;

@@ -78,6 +78,10 @@ pub(super) struct Agent {
     /// programs can then write to the tables, and a repair erases their writes
     #[arg(long, env = "PYQL_ALLOW_UNGUARDED", help_heading = "Replication")]
     allow_unguarded: bool,
+    /// Refills a source that has lost all its tables or rows, without waiting for "pyql move repair".
+    /// Stop this agent before you restore a backup into its database
+    #[arg(long, env = "PYQL_REFILL", help_heading = "Replication")]
+    refill: bool,
     /// How far pyql may fall behind a PostgreSQL source's write-ahead log. Beyond this size, the
     /// replication slot is dropped and all tables are imported again
     #[arg(long, env = "PYQL_RETAINED_MAX", value_name = "SIZE", default_value = "10GB",
@@ -283,6 +287,7 @@ impl Agent {
             user,
             options: AgentOptions {
                 allows_unguarded: self.allow_unguarded,
+                refills: self.refill,
                 retained_bytes_max: self.retained_max as u64,
             },
         };

@@ -70,6 +70,9 @@ pub enum SourceRequest {
     CheckPartitions,
     /// Stores the endpoint id and a description of each other replica of the data cluster.
     ListReplicas(Vec<(uuid::Uuid, String)>),
+    /// Creates the tables that the source has lost. Answered by [`SourceAnswer::Refilling`], or by
+    /// [`SourceAnswer::Done`] if nothing was changed.
+    Refill(Refill),
 }
 
 /// A step that moves the right to write between the source and the data cluster, or prepares that.
@@ -213,6 +216,8 @@ pub enum SourceAnswer {
     View(ViewSummary),
     /// Why the source could not compute a view. The snapshot stays open.
     ViewFailed(String),
+    /// The tables wait for a repair. The notes say what could not be created.
+    Refilling(Vec<String>),
 }
 
 /// Why a request was not carried out.
@@ -229,6 +234,19 @@ pub enum SourceError {
     Refused(String),
     /// Another attempt may succeed.
     Failed(String),
+}
+
+/// The parameters of [`SourceRequest::Refill`].
+#[derive(Clone, Debug, Serialize, Deserialize, Msgpack)]
+pub struct Refill {
+    /// The objects that the source should have.
+    pub schema: Arc<Schema>,
+    /// The number of the last cutover.
+    pub number: u64,
+    /// See [`SourceRequest::Claim`].
+    pub write_to: String,
+    /// Whether the owner has asked. Otherwise the agent needs its flag, and no table may have a row.
+    pub is_commanded: bool,
 }
 
 /// What to examine.
@@ -397,6 +415,7 @@ impl SourceRequest {
         matches!(
             self,
             SourceRequest::Examine(_)
+                | SourceRequest::Refill(_)
                 | SourceRequest::Snapshot(
                     _,
                     SnapshotStep::Summarize(_) | SnapshotStep::List(..) | SnapshotStep::View(_)

@@ -11,7 +11,9 @@ use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Existing, ForeignTrigger, ForeignView};
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
-use pyql_source::engine::{Alteration, Catalog, ForeignKey, Queries, SchemaStep, Translation};
+use pyql_source::engine::{
+    Alteration, Catalog, Creation, ForeignKey, Queries, SchemaStep, Translation,
+};
 use pyql_source::import::{Examination, examine};
 use pyql_source::layout::{Layout, Layouts, PLAIN, stores_rows};
 use pyql_source::views::VIEW_TIME_MAX;
@@ -19,7 +21,7 @@ use pyql_types::name::{joined, quote};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::capture::LoggedNames;
-use super::connection::SourceConnection;
+use super::connection::{AFTER_SETTINGS, SourceConnection};
 use super::{added, alter, fence, remainder, requirements, values};
 use crate::existing::listed::ServerCatalog;
 use crate::existing::{self, catalog};
@@ -263,6 +265,36 @@ impl Catalog for SourceConnection {
             })
         };
         Ok(counters.iter().map(value).collect())
+    }
+
+    async fn creation(&mut self, schema: &Schema) -> Result<Creation> {
+        let present = self.records("SHOW TABLES").await?;
+        let present = Vec::from_iter(present.iter().map(|it| it.string(0)));
+        let triggers = fence::triggers_aside(self).await?;
+        let ids = Vec::from_iter(schema.tables.keys().chain(schema.views.keys()).copied());
+        let mut creation = Creation::new();
+        for id in ids {
+            let Some(table) = schema.heading(id).filter(|it| present.contains(&it.name)) else {
+                continue;
+            };
+            let shown = match fence::shown(self, "TABLE", &table.name).await {
+                // That needs the privilege SHOW VIEW.
+                Err(_) if schema.views.contains_key(&id) => continue,
+                shown => shown?,
+            };
+            let create = shown.iter().map(|it| {
+                format!(
+                    "SET sql_mode = '', foreign_key_checks = 0{AFTER_SETTINGS}{}",
+                    it.string(1)
+                )
+            });
+            let own = triggers
+                .iter()
+                .filter(|it| it.table == table.name)
+                .map(|it| it.create.clone());
+            creation.insert(id, create.chain(own).collect());
+        }
+        Ok(creation)
     }
 
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>> {

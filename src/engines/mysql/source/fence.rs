@@ -78,12 +78,16 @@ pub(super) async fn user_triggers(connection: &mut SourceConnection) -> Result<V
     Ok(triggers.collect())
 }
 
-/// The result of SHOW CREATE TRIGGER.
-async fn shown(connection: &mut SourceConnection, name: &str) -> Result<Vec<Record>> {
+/// The result of SHOW CREATE for a kind of object.
+pub(super) async fn shown(
+    connection: &mut SourceConnection,
+    kind: &str,
+    name: &str,
+) -> Result<Vec<Record>> {
     // MySQL quotes the names in its answer as the session's mode says, not the trigger's.
     connection.run("SET sql_mode = ''").await?;
     let shown = connection
-        .records(&format!("SHOW CREATE TRIGGER {}", backquoted(name)))
+        .records(&format!("SHOW CREATE {kind} {}", backquoted(name)))
         .await;
     connection.run(crate::session::SETTINGS).await?;
     shown
@@ -95,18 +99,18 @@ pub(super) async fn read_exactly(
     connection: &mut SourceConnection,
     trigger: &mut ForeignTrigger,
 ) -> Result<()> {
-    for row in shown(connection, &trigger.name).await? {
+    for row in shown(connection, "TRIGGER", &trigger.name).await? {
         (trigger.mode, trigger.body) = (row.string(1), row.string(2));
     }
     Ok(())
 }
 
 #[derive(Serialize, Deserialize)]
-struct SetAside {
+pub(super) struct SetAside {
     name: String,
-    table: String,
+    pub(super) table: String,
     /// The statement that creates the trigger, after the settings under which it was created.
-    create: String,
+    pub(super) create: String,
 }
 
 #[boxed_async]
@@ -228,7 +232,7 @@ impl WriteFence for SourceConnection {
         let mut statements = Vec::new();
         for ForeignTrigger { name, table, .. } in triggers.into_iter().map(|it| it.trigger) {
             statements.push(format!("DROP TRIGGER IF EXISTS {}", quote(&name)));
-            for row in shown(self, &name).await? {
+            for row in shown(self, "TRIGGER", &name).await? {
                 let (mode, text, collation) = (row.string(1), row.string(2), row.string(4));
                 // The text is sent in UTF-8.
                 let charset = if text.is_ascii() {
@@ -277,8 +281,11 @@ pub(super) async fn has_triggers_aside(
     connection: &mut SourceConnection,
     table: &str,
 ) -> Result<bool> {
-    let (_, all) = state::get::<Vec<SetAside>>(connection, SET_ASIDE)
-        .await?
-        .unwrap_or_default();
+    let all = triggers_aside(connection).await?;
     Ok(all.iter().any(|it| it.table == table))
+}
+
+pub(super) async fn triggers_aside(connection: &mut SourceConnection) -> Result<Vec<SetAside>> {
+    let stored = state::get::<Vec<SetAside>>(connection, SET_ASIDE).await?;
+    Ok(stored.unwrap_or_default().1)
 }

@@ -8,7 +8,9 @@ use pyql_engine::ownership::{Inventory, ObjectName};
 use pyql_engine::source::message::{Counter, Scope};
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
-use pyql_source::engine::{Alteration, Catalog, ForeignKey, Queries, SchemaStep, Translation};
+use pyql_source::engine::{
+    Alteration, Catalog, Creation, ForeignKey, Queries, SchemaStep, Translation,
+};
 use pyql_source::import::{Examination, SourceNames};
 use pyql_source::layout::Layouts;
 use xxhash_rust::xxh3::xxh3_64;
@@ -140,6 +142,10 @@ impl Catalog for SourceConnection {
             }
         }
         Ok(found)
+    }
+
+    async fn creation(&mut self, schema: &Schema) -> Result<Creation> {
+        Ok(alter::creation::creation(schema))
     }
 
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>> {

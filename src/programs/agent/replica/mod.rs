@@ -32,6 +32,7 @@ use pyql_local_endpoint::OpenReplica;
 use pyql_macros::boxed_async;
 use pyql_raft::command::ChunkList;
 use pyql_remote_endpoint::RowFetcher;
+use pyql_source::refill::Memory;
 use pyql_source::service::SourceService;
 use pyql_types::chunk;
 use pyql_types::chunk::ChunkReader;
@@ -47,6 +48,9 @@ const CALLS_MAX: usize = 64;
 
 /// The maximum number of lookups of followers that run or wait. Each follower has four at a time.
 const LOOK_UPS_MAX: usize = 32;
+
+/// The maximum number of updates of the source's [`Memory`] that run or wait.
+const UPDATES_MAX: usize = 2;
 
 /// The size of the header that precedes a chunk in its file and holds its number of changes.
 const COUNT_BYTES: usize = 8;
@@ -74,8 +78,10 @@ pub struct AgentReplica {
     was_released: AtomicBool,
     /// Whether the database was given back without its identity, which is not to be stored again.
     has_left: AtomicBool,
-    source: SourceService,
-    allows_unguarded: bool,
+    source: Arc<SourceService>,
+    memory: Arc<Memory>,
+    updates: Arc<Semaphore>,
+    options: AgentOptions,
 }
 
 /// What the owner of a database permits.
@@ -83,6 +89,8 @@ pub struct AgentReplica {
 pub struct AgentOptions {
     /// Whether the database may join although it cannot refuse the writes of other programs.
     pub allows_unguarded: bool,
+    /// Whether a source that has lost all its rows gets them back without a command.
+    pub refills: bool,
     /// The bytes of its log that a source's server may keep for the change stream.
     pub retained_bytes_max: u64,
 }
@@ -91,6 +99,7 @@ impl Default for AgentOptions {
     fn default() -> AgentOptions {
         AgentOptions {
             allows_unguarded: false,
+            refills: false,
             retained_bytes_max: pyql_source::service::RETAINED_BYTES_MAX,
         }
     }
@@ -126,6 +135,7 @@ impl AgentReplica {
         .with_review(crate::review);
         let is_replica =
             replica.map_err(storage)?.is_some() || source.claim().await.map_err(storage)?.is_some();
+        let memory = Arc::new(Memory::load(directory.join("source"), uuid, runtime));
         Ok(Arc::new(AgentReplica {
             runtime: runtime.clone(),
             database,
@@ -141,8 +151,10 @@ impl AgentReplica {
             serves: AtomicBool::new(is_replica),
             was_released: AtomicBool::new(false),
             has_left: AtomicBool::new(false),
-            source,
-            allows_unguarded: options.allows_unguarded,
+            source: Arc::new(source),
+            memory,
+            updates: Arc::new(Semaphore::new(UPDATES_MAX)),
+            options,
         }))
     }
 
@@ -163,6 +175,7 @@ impl AgentReplica {
             self.database.describe(&self.runtime).await,
             Ok((Some(_), _))
         ) || self.is_source().await.unwrap_or(false)
+            || self.memory.cluster().await.is_some()
     }
 
     /// Records that the database is a replica, or is about to become one.
@@ -221,6 +234,8 @@ impl AgentReplica {
             )),
             EndpointRequest::Describe => self.describe().await,
             EndpointRequest::WriteTo(location) => {
+                // The database joins as a mirror.
+                self.memory.forget(&self.runtime).await;
                 let stored = self.database.set_write_to(&location, &self.runtime).await;
                 stored
                     .map(|()| EndpointAnswer::Done)
@@ -273,7 +288,16 @@ impl AgentReplica {
                 replica.stable_at(order.stable);
                 let apply = self.delivered(call.cluster, order, contents)?;
                 let stored: Vec<(Index, usize)> = apply.entries.iter().filter_map(stored).collect();
+                let alters = apply.entries.iter().any(|it| {
+                    matches!(
+                        it.content,
+                        DeliveryContent::Schema(_) | DeliveryContent::ChunkedSchema(..)
+                    )
+                });
                 let applied = replica.apply(apply).await?;
+                if alters {
+                    self.remember_source();
+                }
                 for (entry, count) in stored {
                     for position in 0..count {
                         let _ = self.runtime.disk().remove(&self.chunk(entry, position));
@@ -348,7 +372,7 @@ impl AgentReplica {
         let failed = |error: StorageError| Fault::Failed(error.to_string());
         let (cluster, tables) = described.map_err(failed)?;
         let sizes = self.database.sizes(&tables, &self.runtime).await;
-        let is_unguarded = !self.allows_unguarded
+        let is_unguarded = !self.options.allows_unguarded
             && !self
                 .database
                 .can_fence_writes(&self.runtime)
@@ -386,6 +410,7 @@ impl AgentReplica {
             opened.reads.forget_idle();
             opened.replica.prepare(None).await;
         }
+        self.remember_source();
         if let Err(setback) = self.source.tend().await {
             tracing::debug!(reason = setback.reason(), "the source was not looked after");
         }
@@ -403,9 +428,10 @@ impl AgentReplica {
             }
             let copies = copies(&self.directory);
             let opened = if self.is_source().await? {
+                self.remember_source();
                 OpenReplica::in_server(self.source.replica(), cluster, copies, &self.runtime)
             } else {
-                self.check_unshared().await?;
+                self.check_may_mirror(cluster).await?;
                 self.database.open(cluster, copies, &self.runtime).await?
             };
             *self.fetching.lock().await = None;

@@ -6,9 +6,9 @@ use pyql_base::error::Error;
 use pyql_catalog::SequenceValues;
 use pyql_endpoint::{Fault, ReplicaPosition};
 use pyql_engine::StorageError;
-use pyql_engine::source::message::{SourceAnswer, SourceError, SourceRequest, SwitchStep};
-use pyql_source::holdings;
+use pyql_engine::source::message::{Refill, SourceAnswer, SourceError, SourceRequest, SwitchStep};
 use pyql_source::shard::Shard;
+use pyql_source::{holdings, refill};
 use pyql_types::id::ClusterId;
 
 use super::AgentReplica;
@@ -30,6 +30,9 @@ impl AgentReplica {
         cluster: ClusterId,
         request: SourceRequest,
     ) -> Result<SourceAnswer, SourceError> {
+        if let SourceRequest::Refill(request) = &request {
+            return self.refill(cluster, request).await;
+        }
         if matches!(request, SourceRequest::Claim { .. }) {
             self.expect_leader();
         }
@@ -48,6 +51,38 @@ impl AgentReplica {
         Ok(answer)
     }
 
+    async fn refill(
+        &self,
+        cluster: ClusterId,
+        request: &Refill,
+    ) -> Result<SourceAnswer, SourceError> {
+        if !request.is_commanded && !self.options.refills {
+            return Ok(SourceAnswer::Done);
+        }
+        let engine = self.database.source();
+        let Some(notes) =
+            refill::prepare(&*engine, &self.memory, cluster, request, &self.runtime).await?
+        else {
+            return Ok(SourceAnswer::Done);
+        };
+        self.close().await;
+        Ok(SourceAnswer::Refilling(notes))
+    }
+
+    /// Keeps what a refill would need, without delaying the caller.
+    pub(super) fn remember_source(&self) {
+        let Ok(permit) = self.updates.clone().try_acquire_owned() else {
+            return;
+        };
+        let (source, memory) = (self.source.clone(), self.memory.clone());
+        self.tasks.spawn("remember the source", async move {
+            if let Err(error) = source.remember(&memory).await {
+                tracing::debug!(%error, "the source's definitions were not stored");
+            }
+            drop(permit);
+        });
+    }
+
     /// Gives the database back if it is a source, of this data cluster or with `None` of any. Returns
     /// whether it was a source.
     pub(super) async fn release_source(
@@ -56,16 +91,18 @@ impl AgentReplica {
         sequence_values: &SequenceValues,
     ) -> Result<bool, Fault> {
         let claim = self.source.claim().await;
-        let Some(claim) = claim.map_err(unreachable)? else {
+        let claimed = claim.map_err(unreachable)?.map(|it| it.cluster);
+        let Some(own) = claimed.or(self.memory.cluster().await) else {
             return Ok(false);
         };
-        if cluster.is_some_and(|it| it != claim.cluster) {
+        if cluster.is_some_and(|it| it != own) {
             return Err(Fault::Failed(
                 "the database is the source of another data cluster".to_owned(),
             ));
         }
         self.close_replica().await;
         self.forget_identity(sequence_values).await?;
+        self.memory.forget(&self.runtime).await;
         self.note_release();
         Ok(true)
     }
@@ -123,8 +160,15 @@ impl AgentReplica {
         }
     }
 
-    /// Fails if data clusters share the database. A mirror's own tables and locks exist only once.
-    pub(super) async fn check_unshared(&self) -> Result<(), Fault> {
+    /// Fails for an emptied source, and if data clusters share the database, since a mirror's own
+    /// tables and locks exist only once.
+    pub(super) async fn check_may_mirror(&self, cluster: ClusterId) -> Result<(), Fault> {
+        if self.memory.cluster().await == Some(cluster) {
+            return Err(Fault::Tampered(
+                "the source has lost pyql's own tables: it was emptied, restored or released"
+                    .to_owned(),
+            ));
+        }
         let mut connection = self
             .database
             .source()

@@ -2,6 +2,7 @@
 //!
 //! Owners and privileges stay in the data cluster, since the server has other roles.
 
+pub(super) mod creation;
 mod table;
 
 use pyql_catalog::change::{Remark, SchemaChange};

@@ -73,7 +73,7 @@ pub(super) fn translate(step: SchemaStep<'_>, out: &mut Alteration) -> Translati
     Ok(())
 }
 
-fn create(table: &Table, step: SchemaStep<'_>, context: &Context, out: &mut Alteration) {
+pub(super) fn create(table: &Table, step: SchemaStep<'_>, context: &Context, out: &mut Alteration) {
     let name = table.qualified();
     let columns = table.visible().map(|(_, column)| {
         let mut text = definition(column, table, context);
@@ -170,7 +170,7 @@ fn add_constraint(table: &Table, id: ObjectId, name: &str, context: &Context) ->
     )
 }
 
-fn add_index(table: &Table, index: &Index, context: &Context) -> String {
+pub(super) fn add_index(table: &Table, index: &Index, context: &Context) -> String {
     if index.constraint {
         return add_constraint(table, index.id, &index.name, context);
     }
