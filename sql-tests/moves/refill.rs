@@ -1,0 +1,129 @@
+//! A source loses its tables, and gets them back from its data cluster.
+
+use super::{Kind, Move, STATE, failure, refused};
+use crate::harness::query::{answer, becomes, run};
+use crate::harness::tests;
+use crate::harness::wait::eventually;
+
+const COMMON: &str = "
+    CREATE TABLE notes (item int, body varchar(20) DEFAULT 'none', FOREIGN KEY (item) REFERENCES items (id));
+    CREATE INDEX of_item ON notes (item); CREATE VIEW named AS SELECT name FROM items;
+    INSERT INTO items (name, mood) VALUES ('a', 'ok'), ('b', 'sad'); INSERT INTO notes (item) VALUES (1), (1)";
+
+const REPAIR: &str = "CALL pyql.repair_source()";
+const COUNTS: &str = "SELECT count(*), (SELECT count(*) FROM notes) FROM named";
+
+fn items(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Postgres => "CREATE TYPE mood AS ENUM ('ok', 'sad'); CREATE SCHEMA logs;
+            CREATE TABLE items (id serial PRIMARY KEY, name text UNIQUE CHECK (name <> ''), mood mood);
+            CREATE FUNCTION same() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+            CREATE TRIGGER same BEFORE INSERT ON items FOR EACH ROW EXECUTE FUNCTION same();
+            ALTER TABLE items ENABLE ROW LEVEL SECURITY; CREATE POLICY first ON items USING (id = 1);
+            CREATE TABLE logs.days (day int PRIMARY KEY) PARTITION BY RANGE (day);
+            CREATE TABLE logs.early PARTITION OF logs.days FOR VALUES FROM (0) TO (9); INSERT INTO logs.days VALUES (1);",
+        Kind::Mysql => "CREATE TABLE items (id int AUTO_INCREMENT PRIMARY KEY, name varchar(9) UNIQUE, mood enum('ok', 'sad'), n tinyint unsigned);
+            CREATE TRIGGER same BEFORE INSERT ON items FOR EACH ROW SET NEW.n = 1;",
+        Kind::File => "CREATE TABLE items (id INTEGER PRIMARY KEY AUTOINCREMENT, name text UNIQUE CHECK (name <> ''), mood text);",
+    }
+}
+
+/// Empties the source. A server's agent keeps running.
+async fn empty(moved: &mut Move, flags: &[&str]) {
+    match moved.kind {
+        Kind::Postgres => {
+            let server = moved.bed.database("postgres").await;
+            run(&server, "DROP DATABASE shop WITH (FORCE)").await;
+            run(&server, "CREATE DATABASE shop OWNER app").await;
+        }
+        Kind::Mysql => drop(
+            moved
+                .bed
+                .mysql()
+                .run("mysql", "DROP DATABASE shop; CREATE DATABASE shop"),
+        ),
+        Kind::File => {
+            moved.agent = None;
+            for file in ["shop.db", "shop.db-wal", "shop.db-shm"] {
+                let _ = std::fs::remove_file(moved.bed.directory.path().join(file));
+            }
+            moved.join(flags).await;
+        }
+    }
+}
+
+async fn refill(kind: Kind) {
+    let mut moved = Move::new(kind, "shop", &format!("{}{COMMON}", items(kind))).await;
+    let before = moved.dump().await;
+    let automatic = ["--action=init", "--set-aside", "--refill"];
+    let manual = &automatic[..2];
+    moved.join(manual).await;
+    let client = moved.client().await;
+    let memory = moved.bed.directory.path().join("shop/replica/source");
+    eventually("the agent has stored the definitions", async || {
+        std::fs::read(&memory).is_ok_and(|it| {
+            kind == Kind::Postgres || String::from_utf8_lossy(&it).contains("of_item")
+        })
+    })
+    .await;
+
+    empty(&mut moved, manual).await;
+    moved.join(manual).await;
+    run(&client, "INSERT INTO items (name) VALUES ('c')").await;
+    becomes(&client, STATE, "quarantined").await;
+    // The driver looks at the source between two orders.
+    run(&client, "CALL pyql.catch_up()").await;
+    run(&client, "CALL pyql.catch_up()").await;
+    assert_eq!(
+        moved.dump().await.matches("CREATE TABLE").count(),
+        1,
+        "only the endpoint id"
+    );
+
+    // A restore has brought the first rows, so neither the flag nor the command may go on.
+    let mut direct = moved.direct().await;
+    direct
+        .run("CREATE TABLE notes (item int, body varchar(20)); INSERT INTO notes VALUES (7, '')")
+        .await;
+    moved.join(&automatic).await;
+    run(&client, "CALL pyql.catch_up()").await;
+    refused(failure(&client, REPAIR).await, "table notes has rows");
+    moved.join(manual).await;
+    assert_eq!(direct.run("SELECT item FROM notes").await, "7");
+    direct.run("DROP TABLE notes").await;
+    run(&client, REPAIR).await;
+    becomes(&client, STATE, "in_sync").await;
+    assert_eq!(direct.run(COUNTS).await, "3 2");
+    refused(direct.answer("DELETE FROM notes").await, "is a replica");
+
+    direct.run("DROP TABLE notes").await;
+    becomes(&client, STATE, "quarantined").await;
+    run(&client, REPAIR).await;
+    becomes(&client, STATE, "in_sync").await;
+    assert_eq!(direct.run(COUNTS).await, "3 2");
+
+    drop(direct);
+    moved.join(&automatic).await;
+    empty(&mut moved, &automatic).await;
+    run(&client, "INSERT INTO items (name) VALUES ('d')").await;
+    let mut direct = moved.direct().await;
+    eventually("the flag refills the source", async || {
+        let counts = direct.answer(COUNTS).await;
+        let state = answer(&client, "SELECT state, reason FROM pyql.replicas").await;
+        (counts.as_deref() == Ok("4 2"))
+            .then_some(())
+            .ok_or(format!("{counts:?} {state}"))
+    })
+    .await;
+    becomes(&client, STATE, "in_sync").await;
+    moved.remove().await;
+    direct.run("INSERT INTO items (name) VALUES ('e')").await;
+    assert_eq!(moved.dump().await, before);
+}
+
+tests! {
+    #![ignore = "run by ./test"]
+    emptied_postgresql_is_refilled_only_with_consent: refill(Kind::Postgres).await,
+    emptied_mysql_is_refilled_only_with_consent: refill(Kind::Mysql).await,
+    emptied_sqlite_is_refilled_only_with_consent: refill(Kind::File).await,
+}
