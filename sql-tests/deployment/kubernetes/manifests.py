@@ -57,6 +57,7 @@ def generated(program, directory):
     seed = functools.partial(run, "pyql-rest/generate-pyql-rest.py", **SEED)
     for wrong in [{"tag": "../a"}, {"tag": "a" * 30}]:
         assert fails(ValueError, seed, **wrong) and not os.listdir(directory), wrong
+    assert "a,b" in [it.get("data", {}).get("DB_NAMES") for it in seed(databases="a,b")]
     applied, written = seed(), load(directory)
     secret = next(it for it in applied if it["metadata"]["name"] == "pyql-rest-seed-db-secrets-cluster-data1-sitea")
     assert base64.b64decode(secret["data"]["DB_PASSWORD"]).decode() == SEED["dbpassword"]

@@ -125,7 +125,7 @@ fn fenced_names(kind: ReplicaKind, schema: &Schema) -> Vec<ObjectName> {
 
 /// Returns the reason why a repair must not fence and overwrite the schema's tables, if there is one.
 ///
-/// The owner gets a lost table back by creating it again, empty. So a repair accepts an empty table
+/// A lost table is created again, empty, by the owner or a refill. So a repair accepts an empty table
 /// without a fence, but only under a name that pyql already had in this database.
 pub(crate) async fn repair_obstacle(
     connection: &mut dyn Connection,
@@ -143,9 +143,7 @@ pub(crate) async fn repair_obstacle(
             return Ok(Some(Conflict::Taken(name).to_string()));
         }
         if !is_empty(connection, table).await? {
-            return Ok(Some(format!(
-                "{conflict}, and create an empty table in its place for the repair to fill"
-            )));
+            return Ok(Some(format!("{conflict}, and repeat the repair")));
         }
     }
     Ok(None)
