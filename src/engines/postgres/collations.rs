@@ -31,6 +31,8 @@ pub(super) const DROP_COPIES: &str = "DO $$ DECLARE name text; BEGIN FOR name IN
 pub(crate) fn name(collation: Collation, schema: &Schema, is_source: bool) -> Option<String> {
     match collation.built_in_name() {
         Some(name) => Some(format!("pg_catalog.{}", quote(name))),
+        // Only one of several sources has the collation.
+        None if is_source && schema.sources().any(|it| it.share.adopted.is_some()) => None,
         None if is_source => schema
             .user_collation(collation)
             .map(|it| it.namespace.qualify(&it.name)),

@@ -104,11 +104,16 @@ impl Session {
         let sql = "SELECT FROM pyql.source_rows WHERE table_id = $1 AND row_key = ANY ($2) LIMIT 1";
         let mut all = Cow::Borrowed(call.pending);
         for (at, pending) in call.pending.iter().enumerate() {
+            let stored = self
+                .reader
+                .layouts
+                .get(&pending.table)
+                .map_or(0, |it| it.columns.len());
             let has_hidden_keys = self.reader.is_source
                 && call
                     .schema
                     .table(pending.table)
-                    .is_some_and(|it| is_keyless(it))
+                    .is_some_and(|it| is_keyless(it) && stored < it.columns.len())
                 && pending
                     .keys
                     .iter()

@@ -406,6 +406,16 @@ pub trait Capture: Send {
 impl SchemaStep<'_> {
     /// Whether a database without schemas and roles needs no statement for the change.
     pub fn stays_in_cluster(&self) -> bool {
+        // Only the copies of a materialized view's rows are stored.
+        let is_view = |id| {
+            [self.first, self.last]
+                .iter()
+                .any(|it| it.views.contains_key(&id))
+        };
+        if self.before.is_of_own_definition(self.change) || self.change.table().is_some_and(is_view)
+        {
+            return true;
+        }
         let is_gone = |table| self.last.table(table).is_none();
         match self.change {
             SchemaChange::DropConstraint { table, constraint } => {

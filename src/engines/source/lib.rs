@@ -7,13 +7,14 @@
 //! - `stream` cuts the change stream into pages, and [`capture`] checks that it is complete;
 //! - `switch` closes and opens the write fence, which refuses the writes of other programs;
 //! - [`refill`] creates the tables of an emptied source again;
-//! - `in_place` makes the tables a replica while the write fence is closed.
+//! - `in_place` makes the tables a replica while the write fence is closed, and `arrival` adds more.
 //!
 //! pyql's own tables are in [`state`]. An engine provides its SQL through [`engine`] and [`layout`].
 //! Several data clusters can each have a [`shard`] of one database; [`holdings`] keeps their tables apart.
 //!
 //! This crate never decides which side accepts writes, and knows nothing of nodes or the log.
 
+mod arrival;
 pub mod capture;
 pub mod compare;
 pub mod engine;

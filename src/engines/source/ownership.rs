@@ -21,10 +21,11 @@ pub(crate) fn kind(connection: &dyn Connection) -> ReplicaKind {
 /// Returns an object of the database's owner that schema changes would clash with, alter or break.
 pub(crate) async fn affected_object(
     connection: &mut dyn Connection,
+    database: uuid::Uuid,
     schema: &Schema,
     changes: &[SchemaChange],
 ) -> Result<Option<ObjectName>> {
-    let footprint = Footprint::of(kind(connection), schema, changes)?;
+    let footprint = Footprint::in_source(kind(connection), Some(database), schema, changes)?;
     let inventory = connection.inventory(&footprint.names()).await?;
     if let Err(Conflict::Taken(name) | Conflict::Replaced(name)) =
         inventory.check_changes(&footprint)
@@ -161,8 +162,11 @@ pub(crate) async fn is_empty(connection: &mut dyn Connection, table: &Table) -> 
     )
 }
 
-/// The schema that the source has applied. It is empty unless the source is a replica.
+/// What the source has adopted of the schema that it has applied. It is empty unless the source is a replica.
 pub(crate) async fn stored_schema(connection: &mut dyn Connection) -> Result<Schema> {
+    if let Some((database, schema)) = state::shared_schema(connection).await? {
+        return Ok(schema.adopted_by(database));
+    }
     let stored = state::get::<Schema>(connection, entry::SCHEMA).await?;
     Ok(stored.unwrap_or_default().1)
 }

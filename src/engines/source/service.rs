@@ -109,7 +109,11 @@ impl SourceService {
 
     /// The source's tables as a replica.
     pub fn replica(&self) -> Arc<dyn Server> {
-        Arc::new(InPlace::new(self.engine.clone(), self.may_repair.clone()))
+        Arc::new(InPlace::new(
+            self.engine.clone(),
+            self.database,
+            self.may_repair.clone(),
+        ))
     }
 
     /// Carries out a request from the leader of the data cluster `cluster`.
@@ -173,7 +177,9 @@ impl SourceService {
             SourceRequest::CheckRepair(schema) => {
                 let mut connection = self.connection().await?;
                 expect_claim(&mut *connection, cluster).await?;
-                let obstacle = ownership::repair_obstacle(&mut *connection, &schema).await?;
+                let obstacle =
+                    ownership::repair_obstacle(&mut *connection, &schema.adopted_by(self.database))
+                        .await?;
                 obstacle.map_or(Ok(SourceAnswer::Done), |it| Err(SourceError::Refused(it)))
             }
             request => {
@@ -248,17 +254,12 @@ impl SourceService {
                 SourceAnswer::Examined(Box::new(examined.definitions))
             }
             SourceRequest::Claim { write_to } => {
-                let _alone = self.switching.lock().await;
-                if claim_of(connection).await?.is_none() {
-                    connection.enter().await?;
-                    let claim = Claim {
-                        cluster,
-                        is_ended: false,
-                    };
-                    state::create(connection, claim, self.database, &write_to).await?;
-                }
-                self.is_claimed.store(true, Ordering::Relaxed);
-                expect_claim(connection, cluster).await?;
+                self.take_claim(connection, cluster, &write_to).await?;
+                SourceAnswer::Done
+            }
+            SourceRequest::Enlist { write_to } => {
+                self.take_claim(connection, cluster, &write_to).await?;
+                self.switch(connection).enlist().await?;
                 SourceAnswer::Done
             }
             SourceRequest::AllowRepair => {
@@ -281,7 +282,7 @@ impl SourceService {
                 changes,
                 has_written,
             } => {
-                in_place::accept(connection, &schema, &changes, has_written).await?;
+                in_place::accept(connection, self.database, &schema, &changes, has_written).await?;
                 SourceAnswer::Done
             }
             SourceRequest::Switch(number, step) => {
@@ -289,6 +290,10 @@ impl SourceService {
                 expect_claim(connection, cluster).await?;
                 if matches!(step, SwitchStep::OpenFence | SwitchStep::Adopt { .. }) {
                     self.may_repair.store(false, Ordering::Relaxed);
+                }
+                if matches!(step, SwitchStep::UnfenceArriving(_)) {
+                    // The snapshot of an interrupted import would keep its locks on the tables.
+                    *self.snapshot.lock().await = None;
                 }
                 let ends_stream = matches!(step, SwitchStep::StopCapture);
                 let answer = self.switch(connection).step(number, step).await?;
@@ -303,6 +308,25 @@ impl SourceService {
                 ));
             }
         })
+    }
+
+    async fn take_claim(
+        &self,
+        connection: &mut dyn Connection,
+        cluster: ClusterId,
+        write_to: &str,
+    ) -> Result<(), SourceError> {
+        let _alone = self.switching.lock().await;
+        if claim_of(connection).await?.is_none() {
+            connection.enter().await?;
+            let claim = Claim {
+                cluster,
+                is_ended: false,
+            };
+            state::create(connection, claim, self.database, write_to).await?;
+        }
+        self.is_claimed.store(true, Ordering::Relaxed);
+        expect_claim(connection, cluster).await
     }
 
     fn switch<'a>(&'a self, connection: &'a mut dyn Connection) -> Switch<'a> {

@@ -9,10 +9,13 @@
 //! | `heartbeat` | a counter that passes through the change stream, see [`crate::capture`] |
 //! | `source_outcomes` | the outcomes of recent log entries |
 //! | `source_rows` | the rows of tables without a key, with the keys that the data cluster gives them |
+//! | `managed_rows` | the rows of the tables that the source has not adopted, by their keys |
+//! | `managed_entries` | the keys of these rows, by the hashes of their indexed values |
 
 use std::sync::Arc;
 
 use pyql_catalog::EngineKind;
+use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
 use pyql_engine::position::{pack, unpack};
@@ -34,6 +37,13 @@ pub(crate) mod entry {
     /// Exists while the tables are a replica. Its number is the applied index.
     pub(crate) const POSITION: &str = "position";
     pub(crate) const SCHEMA: &str = "schema";
+    /// Replaces [`SCHEMA`] while the source has not adopted all objects, and also has the source's
+    /// uuid. An agent of version 0.4.0 then finds no replica.
+    pub(crate) const SHARED_SCHEMA: &str = "shared schema";
+    /// The readable tables that pyql has created for the managed tables.
+    pub(crate) const READABLE: &str = "readable tables";
+    /// Exists from the adoption of more tables until their triggers are set aside.
+    pub(crate) const ARRIVED: &str = "arrived";
     pub(crate) const SHAPES: &str = "shapes";
     /// Exists from a suspension until the log has accepted the changes of other programs. It has
     /// the tables whose shapes are not checked meanwhile.
@@ -52,6 +62,12 @@ pub(crate) const IDENTITY_COLUMNS: &str = "id integer PRIMARY KEY, uuid varchar(
 
 /// The table that only a source with a change stream gets.
 pub const HEARTBEAT: &str = "heartbeat";
+
+/// The tables that only a source with managed tables gets.
+pub(crate) const MANAGED: [&str; 2] = ["managed_rows", "managed_entries"];
+
+/// The name of a readable table while MySQL builds it.
+pub(crate) const SPARE: &str = "managed_spare";
 
 /// The tables, in the order in which they can be dropped.
 const TABLES: [&str; 5] = ["source_rows", "source_outcomes", "edits", "guard", "source"];
@@ -139,7 +155,7 @@ pub(crate) async fn create(
 
 /// Drops pyql's own tables, except for the one with the database's identity.
 pub async fn drop_all(connection: &mut dyn Queries) -> Result<()> {
-    for name in [HEARTBEAT].into_iter().chain(TABLES) {
+    for name in [HEARTBEAT, SPARE].into_iter().chain(MANAGED).chain(TABLES) {
         let sql = format!("DROP TABLE IF EXISTS {}", connection.syntax().own(name));
         connection.run(&sql).await?;
     }
@@ -172,6 +188,41 @@ pub(crate) async fn claim_of(connection: &mut dyn Connection) -> Result<Option<C
         return Ok(None);
     }
     Ok(get(connection, entry::CLAIM).await?.map(|(_, claim)| claim))
+}
+
+/// Reads the entry [`entry::SHARED_SCHEMA`].
+pub(crate) async fn shared_schema(
+    connection: &mut dyn Queries,
+) -> Result<Option<(uuid::Uuid, Arc<Schema>)>> {
+    Ok(get(connection, entry::SHARED_SCHEMA).await?.map(|it| it.1))
+}
+
+/// Reads the whole schema that the source has applied; `None` unless it is a replica.
+pub(crate) async fn schema(connection: &mut dyn Queries) -> Result<Option<Arc<Schema>>> {
+    match get(connection, entry::SCHEMA).await? {
+        Some((_, schema)) => Ok(Some(schema)),
+        None => Ok(shared_schema(connection).await?.map(|it| it.1)),
+    }
+}
+
+/// The statements that store the schema of the source with this uuid.
+pub(crate) fn schema_statements(
+    syntax: &Syntax,
+    database: uuid::Uuid,
+    schema: &Schema,
+) -> Result<String> {
+    let (put, unused) = if schema.is_shared() {
+        (
+            put_statements(syntax, entry::SHARED_SCHEMA, 0, &(database, schema))?,
+            entry::SCHEMA,
+        )
+    } else {
+        (
+            put_statements(syntax, entry::SCHEMA, 0, schema)?,
+            entry::SHARED_SCHEMA,
+        )
+    };
+    Ok(format!("{put}; {}", removal(syntax, unused)))
 }
 
 /// Reads an entry with its number.

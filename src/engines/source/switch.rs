@@ -89,6 +89,8 @@ impl Switch<'_> {
                 let statements = self.connection.missing_triggers(&schema).await?;
                 run_each(self.connection, &statements, self.runtime).await?;
             }
+            SwitchStep::FenceArriving(schema) => self.fence_arriving(&schema).await?,
+            SwitchStep::UnfenceArriving(schema) => self.unfence_arriving(&schema).await?,
             SwitchStep::CloseFence => self.close(number).await?,
             SwitchStep::SetAside(schema) => {
                 let statements = self.connection.set_aside(&schema).await?;
@@ -165,7 +167,7 @@ impl Switch<'_> {
         done
     }
 
-    async fn close(&mut self, number: u64) -> Result<(), SourceError> {
+    pub(crate) async fn close(&mut self, number: u64) -> Result<(), SourceError> {
         let syntax = self.connection.syntax();
         let (wait, fence) = (syntax.wait_for_writers, syntax.own("guard"));
         let close = format!(
@@ -190,7 +192,7 @@ impl Switch<'_> {
 
     /// Waits for the transactions that are prepared now. Those that are older than the write fence's
     /// triggers hold none of its locks, and could commit after the cutover.
-    async fn await_prepared(&mut self) -> Result<(), SourceError> {
+    pub(crate) async fn await_prepared(&mut self) -> Result<(), SourceError> {
         let began = self.runtime.now();
         let mut waiting = self.connection.prepared_transactions().await?;
         while !waiting.is_empty() {
@@ -236,6 +238,8 @@ impl Switch<'_> {
             entry::POSITION,
             entry::SCHEMA,
             entry::SHAPES,
+            entry::SHARED_SCHEMA,
+            entry::ARRIVED,
             entry::JOURNAL,
             entry::ALTERED,
             entry::SEQUENCES,
@@ -382,7 +386,9 @@ impl Switch<'_> {
         // From here on no delivery or step of the data cluster succeeds, so the rows are final.
         let end = state::removal(self.connection.syntax(), entry::POSITION);
         self.transaction(i64::MAX as u64, &end).await?;
-        if let Some((_, schema)) = state::get::<Schema>(self.connection, entry::SCHEMA).await? {
+        self.undo_join().await?;
+        if state::schema(self.connection).await?.is_some() {
+            let schema = ownership::stored_schema(self.connection).await?;
             let known =
                 Counter::of(&schema).filter_map(|(id, counter)| Some((counter, *values.get(&id)?)));
             self.set_counters(&Vec::from_iter(known)).await?;

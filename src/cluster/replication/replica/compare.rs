@@ -128,7 +128,9 @@ impl ChunkComparer<'_> {
                 return ChunkVerdict::Unknown;
             }
             peers.retain(|it| {
-                !self.replicas.is_source(it.handle.id) || self.is_hashed_in_place(&chunk)
+                !self.replicas.is_source(it.handle.id)
+                    || self.is_managed(it.handle.id, &chunk)
+                    || self.is_hashed_in_place(&chunk)
             });
             if peers.len() < 2 {
                 return ChunkVerdict::Seen {
@@ -168,6 +170,17 @@ impl ChunkComparer<'_> {
             }
         }
         ChunkVerdict::Unknown
+    }
+
+    /// Whether the chunk is of a table that a source has not adopted.
+    fn is_managed(self, source: pyql_types::id::ReplicaId, chunk: &ChunkComparison<'_>) -> bool {
+        let (HashSubject::Table(table), Some(cluster)) =
+            (chunk.subject, self.replicas.definition())
+        else {
+            return false;
+        };
+        let replica = cluster.replicas.get(&source);
+        replica.is_some_and(|it| cluster.schema.is_managed_in(it.endpoint, table))
     }
 
     /// Whether a source takes part in a comparison. Its indexes have the order of the data cluster

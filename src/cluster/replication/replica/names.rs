@@ -36,18 +36,20 @@ impl NameCheck<'_> {
         };
         let mut checks = Vec::new();
         for replica in definition.in_sync().filter(|it| it.location.is_remote()) {
-            let kind = if stored.is_source(replica.endpoint) {
+            let source = Some(replica.endpoint).filter(|it| stored.is_source(*it));
+            let kind = if source.is_some() {
                 ReplicaKind::Source(replica.location.engine())
             } else {
                 ReplicaKind::Mirror(replica.location.engine())
             };
             // Invalid changes get their proper error when the transaction applies them.
-            let Ok(mut footprint) = Footprint::of(kind, stored, earlier) else {
+            let Ok(mut footprint) = Footprint::in_source(kind, source, stored, earlier) else {
                 continue;
             };
             footprint.needed.clear();
+            footprint.managed.clear();
             if changes.iter().all(|it| footprint.add(it, stored).is_ok())
-                && !footprint.needed.is_empty()
+                && !(footprint.needed.is_empty() && footprint.managed.is_empty())
             {
                 checks.push(self.check_names_in(replica, footprint));
             }
@@ -59,7 +61,9 @@ impl NameCheck<'_> {
         let Some(handle) = self.replicas.handle(replica.id) else {
             return Ok(());
         };
-        let lookup = handle.endpoint.inventory(footprint.needed.clone());
+        let lookup = handle
+            .endpoint
+            .inventory([&footprint.needed[..], &footprint.managed].concat());
         let Ok(Some(inventory)) = self
             .replicas
             .runtime
@@ -73,7 +77,11 @@ impl NameCheck<'_> {
             ReplicaKind::Mirror(_) => format!("the database of replica {}", replica.id),
             ReplicaKind::Source(_) => "the source".to_owned(),
         };
-        let taken = inventory.taken(&footprint).next();
+        let managed = footprint
+            .managed
+            .iter()
+            .filter(|it| inventory.check_table(it).is_err());
+        let taken = inventory.taken(&footprint).chain(managed).next();
         taken.map_or(Ok(()), |name| Err(name_is_taken(name, &place)))
     }
 }

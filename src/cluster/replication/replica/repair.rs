@@ -43,6 +43,9 @@ const ROW_CHECK_MAX: Duration = Duration::from_secs(3600);
 /// rows, at most this many times.
 const DOUBLINGS_MAX: u32 = 7;
 
+/// The number of failures after which the managed tables of a source are left to its owner, too.
+const MANAGED_COPIES_MAX: u32 = 6;
+
 /// What the owner of a source can do if only a copy could repair it.
 const ADVICE: &str = "The source stays as it is until CALL pyql.repair_source() overwrites the rows that differ, \
     or CALL pyql.cutback(discard => true) imports its rows again. A row that it refuses must first be changed in the data cluster";
@@ -124,7 +127,14 @@ impl Repair<'_> {
             return Ok(true);
         }
         handle.update(|status| status.position = None);
-        let position = if replicas.is_protected(handle) {
+        let position = if self.copies_managed() && handle.status().failed_copies > 0 {
+            if let Err(fault) = self.sender.known_position().await
+                && fault.is_absence()
+            {
+                return Err(fault);
+            }
+            self.copy().await?
+        } else if replicas.is_protected(handle) {
             self.position_to_replay().await?
         } else {
             self.position_after_any_copy().await?
@@ -450,11 +460,34 @@ impl Repair<'_> {
         Ok(position)
     }
 
-    /// Leaves a protected source alone until its owner decides which side is right.
+    /// Whether the replica is a source whose managed tables can be copied without its owner. Its agent
+    /// only commits such a copy if the adopted tables have the same rows as the copy.
+    fn copies_managed(self) -> bool {
+        let definition = self.replicas.definition();
+        self.replicas.is_protected(self.handle)
+            && definition.is_some_and(|it| it.schema.is_shared())
+    }
+
+    /// Leaves a protected source alone until its owner decides which side is right, unless a copy of
+    /// its managed tables has yet to be tried.
     pub(super) async fn await_owner(self, reason: &str) {
         let handle = self.handle;
+        let status = handle.status();
+        if self.copies_managed()
+            && status.copying_after.is_none()
+            && status.failed_copies < MANAGED_COPIES_MAX
+        {
+            handle.update(|status| status.failed_copies += 1);
+            let reason = Some(reason.to_owned());
+            self.replicas
+                .in_sync_set()
+                .log_state(handle.id, ReplicaState::OutOfSync, None, false, reason)
+                .await;
+            return;
+        }
         tracing::error!(database = self.replicas.log.database(), replica = %handle.id, "the source is out of sync: {reason}. {ADVICE}");
         handle.update(|status| {
+            status.failed_copies = 0;
             (status.position, status.progress, status.copying_after) = (None, None, None)
         });
         let reason = Some(format!("{reason}. {ADVICE}"));

@@ -307,6 +307,10 @@ pub struct Footprint {
     pub dropped: Vec<ObjectName>,
     /// The names that are given up, by a drop or a rename.
     pub freed: Vec<ObjectName>,
+    /// The new names of a source's managed tables.
+    pub managed: Vec<ObjectName>,
+    /// The uuid of the source, if only the objects that it has adopted count.
+    source: Option<uuid::Uuid>,
     /// The names that the changes so far have given to objects.
     assigned: BTreeSet<ObjectName>,
     /// The schema after the changes so far.
@@ -320,8 +324,20 @@ impl Footprint {
         before: &Schema,
         changes: impl IntoIterator<Item = &'a SchemaChange>,
     ) -> Result<Footprint, StorageError> {
+        Footprint::in_source(kind, None, before, changes)
+    }
+
+    /// Like [`Footprint::of`], for a source that may not have adopted all objects.
+    pub fn in_source<'a>(
+        kind: ReplicaKind,
+        source: Option<uuid::Uuid>,
+        before: &Schema,
+        changes: impl IntoIterator<Item = &'a SchemaChange>,
+    ) -> Result<Footprint, StorageError> {
         let mut footprint = Footprint {
             kind,
+            source,
+            managed: Vec::new(),
             needed: Vec::new(),
             used: BTreeSet::new(),
             tables: BTreeSet::new(),
@@ -341,6 +357,12 @@ impl Footprint {
         let Some(subject) = Subject::of(change) else {
             return self.schema.apply_one(change).map_err(StorageError::of);
         };
+        if self
+            .source
+            .is_some_and(|it| !self.schema.concerns(it, change))
+        {
+            return self.add_managed(change);
+        }
         if let Subject::Table(id) = subject {
             self.tables.extend(self.kind.fenced_name(before, id));
         }
@@ -357,6 +379,19 @@ impl Footprint {
             if self.assigned.insert(name.clone()) && !self.reuses(&name) {
                 self.needed.push(name);
             }
+        }
+        Ok(())
+    }
+
+    fn add_managed(&mut self, change: &SchemaChange) -> Result<(), StorageError> {
+        let (ReplicaKind::Source(engine) | ReplicaKind::Mirror(engine)) = self.kind;
+        let name =
+            |schema: &Schema| ReplicaKind::Mirror(engine).fenced_name(schema, change.table()?);
+        let old = name(&self.schema);
+        self.schema.apply_one(change).map_err(StorageError::of)?;
+        let source = self.source.and_then(|it| self.schema.source_in(it));
+        if !source.is_some_and(|it| it.share.is_defining) && name(&self.schema) != old {
+            self.managed.extend(name(&self.schema));
         }
         Ok(())
     }

@@ -73,6 +73,12 @@ pub enum SourceRequest {
     /// Creates the tables that the source has lost. Answered by [`SourceAnswer::Refilling`], or by
     /// [`SourceAnswer::Done`] if nothing was changed.
     Refill(Refill),
+    /// Like [`SourceRequest::Claim`], for a source that gets the data cluster's tables before it brings
+    /// its own. Its write fence is closed, and has no tables yet. A mirror is emptied first.
+    Enlist {
+        /// The address that the write fence names when it refuses a write.
+        write_to: String,
+    },
 }
 
 /// A step that moves the right to write between the source and the data cluster, or prepares that.
@@ -126,6 +132,10 @@ pub enum SwitchStep {
     },
     /// Lets the replica go on with the rows that it has now.
     Resume,
+    /// Puts the tables that the source is bringing behind its closed write fence.
+    FenceArriving(Arc<Schema>),
+    /// Undoes [`SwitchStep::FenceArriving`].
+    UnfenceArriving(Arc<Schema>),
 }
 
 /// A source whose replica is stopped by [`SwitchStep::Suspend`].
@@ -416,6 +426,7 @@ impl SourceRequest {
             self,
             SourceRequest::Examine(_)
                 | SourceRequest::Refill(_)
+                | SourceRequest::Enlist { .. }
                 | SourceRequest::Snapshot(
                     _,
                     SnapshotStep::Summarize(_) | SnapshotStep::List(..) | SnapshotStep::View(_)

@@ -27,7 +27,7 @@ impl<'a> Translator<'a> {
         };
         let (mut own, mut sent, mut lists) = (Vec::new(), Vec::new(), Vec::new());
         for (at, column) in table.columns.iter().enumerate() {
-            if column.hidden && self.server.is_source {
+            if column.hidden && self.server.is_source && self.layout_of(table, column).is_err() {
                 continue;
             }
             let stored = self.layout_of(table, column)?;

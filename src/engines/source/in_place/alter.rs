@@ -29,19 +29,26 @@ use crate::suspend::altered_tables;
 /// Fails with [`SourceError::Refused`] unless the source can make the changes of a statement.
 pub(crate) async fn accept(
     connection: &mut dyn Connection,
+    database: uuid::Uuid,
     schema: &Arc<Schema>,
     changes: &[SchemaChange],
     has_written: bool,
 ) -> std::result::Result<(), SourceError> {
     let last = &Arc::new(schema.apply(changes).map_err(failed)?);
-    if let Some(name) = ownership::affected_object(connection, schema, changes).await? {
+    if let Some(name) = ownership::affected_object(connection, database, schema, changes).await? {
         return Err(SourceError::Refused(format!(
             "a change that affects {name}, which pyql did not import or create,"
         )));
     }
     let mut before = schema.clone();
+    let mut has_managed = false;
     for change in changes {
         let after = Arc::new(before.apply(std::slice::from_ref(change)).map_err(failed)?);
+        if !before.concerns(database, change) {
+            has_managed |= change.table().is_some();
+            before = after;
+            continue;
+        }
         if let SchemaChange::SetType { table, .. } = change
             && is_keyless(table_of(&before, *table)?)
             && !change.only_widens(&before)
@@ -61,10 +68,19 @@ pub(crate) async fn accept(
             .alteration(step)
             .await?
             .map_err(SourceError::Refused)?;
-        if has_written && !alteration.now.is_empty() && !connection.syntax().has_transactional_ddl {
-            return Err(SourceError::Refused(
-                "a schema change after writes of the same transaction".to_owned(),
-            ));
+        // The statement would commit what the transaction has done so far.
+        if (has_written || has_managed)
+            && !alteration.now.is_empty()
+            && !connection.syntax().has_transactional_ddl
+        {
+            let earlier = if has_written {
+                "writes"
+            } else {
+                "changes to other databases' tables"
+            };
+            return Err(SourceError::Refused(format!(
+                "a schema change after {earlier} of the same transaction"
+            )));
         }
         before = after;
     }
@@ -128,8 +144,9 @@ impl SchemaEntry {
         // After an interruption some names are pyql's already, so each change is checked by itself.
         if interrupted.is_none() {
             let connection = &mut *tables.connection;
-            let footprint = Footprint::of(
+            let footprint = Footprint::in_source(
                 ownership::kind(connection),
+                Some(tables.database),
                 before,
                 steps.iter().flat_map(|it| it.changes),
             )?;
@@ -152,6 +169,12 @@ impl SchemaEntry {
     /// Whether the entry has created the table, which may not have its write fence yet.
     pub(super) fn has_created(&self, table: TableId) -> bool {
         self.created.contains(&table)
+    }
+
+    /// Passes over a change that does not concern the adopted objects.
+    pub(super) fn skip(&mut self) {
+        self.lasts.pop_front();
+        self.done += 1;
     }
 
     pub(super) async fn change(
@@ -191,6 +214,7 @@ impl SchemaEntry {
         if !syntax.has_transactional_ddl
             && let SchemaChange::CreateTable(table) = change
             && self.interrupted.is_none_or(|it| it.change <= self.done)
+            && !last.views.contains_key(&table.id)
         {
             // At the end of the entry, this would commit its rows.
             for trigger in tables

@@ -7,13 +7,17 @@
 //! The source has no side tables, so only the leader checks unique indexes over expressions. Tables
 //! without a key need copies of their rows, see `keyless`.
 //!
+//! The tables that the source has not brought are in `managed`.
+//!
 //! Queries are pushed down by the code that the engine has for its mirrors.
 
 mod alter;
 mod batch;
+mod managed;
 mod reader;
 mod referenced;
 mod repair;
+mod replace;
 mod rows;
 mod sequences;
 mod tables;
@@ -33,6 +37,7 @@ use pyql_macros::boxed_async;
 use pyql_types::id::Index;
 
 pub(crate) use self::alter::accept;
+pub(crate) use self::managed::ReadableTables;
 pub(crate) use self::sequences::FreeSequences;
 use self::tables::{LayoutCache, shapes};
 use crate::engine::{Connection, Engine};
@@ -40,15 +45,21 @@ use crate::state::{self, entry};
 
 pub(crate) struct InPlace {
     engine: Arc<dyn Engine>,
+    database: uuid::Uuid,
     layouts: Arc<LayoutCache>,
     /// Whether the owner has asked that the rows which differ are overwritten.
     may_repair: Arc<AtomicBool>,
 }
 
 impl InPlace {
-    pub(crate) fn new(engine: Arc<dyn Engine>, may_repair: Arc<AtomicBool>) -> InPlace {
+    pub(crate) fn new(
+        engine: Arc<dyn Engine>,
+        database: uuid::Uuid,
+        may_repair: Arc<AtomicBool>,
+    ) -> InPlace {
         InPlace {
             engine,
+            database,
             layouts: Arc::default(),
             may_repair,
         }
@@ -74,6 +85,7 @@ impl Server for InPlace {
         connection.become_reader().await?;
         Ok(Box::new(reader::Reader::new(
             connection,
+            self.database,
             self.layouts.clone(),
         )))
     }
@@ -86,6 +98,7 @@ impl Server for InPlace {
         let connection = self.engine.connect(runtime).await?;
         Ok(Box::new(writer::Writer::new(
             connection,
+            self.database,
             self.may_repair.clone(),
             runtime,
         )))

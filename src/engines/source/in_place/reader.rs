@@ -29,17 +29,15 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(connection: Box<dyn Connection>, cache: Arc<LayoutCache>) -> Reader {
+    pub(super) fn new(
+        connection: Box<dyn Connection>,
+        database: uuid::Uuid,
+        cache: Arc<LayoutCache>,
+    ) -> Reader {
         Reader {
-            tables: Tables::new(connection, Some(cache)),
+            tables: Tables::new(connection, database, Some(cache)),
             is_searching: false,
         }
-    }
-
-    async fn entry<T: serde::de::DeserializeOwned>(&mut self, name: &str) -> Result<T> {
-        let found = state::get(&mut *self.tables.connection, name).await?;
-        let (_, content) = found.ok_or_else(|| StorageError::failed("the source is no replica"))?;
-        Ok(content)
     }
 
     /// Reads the position. Fails unless the write fence has refused all writes of other programs.
@@ -95,7 +93,8 @@ impl QueryConnection for Reader {
     }
 
     async fn load_schema(&mut self) -> Result<Arc<Schema>> {
-        let schema: Arc<Schema> = self.entry(entry::SCHEMA).await?;
+        let schema = state::schema(&mut *self.tables.connection).await?;
+        let schema = schema.ok_or_else(|| StorageError::failed("the source is no replica"))?;
         self.tables.use_schema(&schema);
         let mut layouts = Layouts::new();
         for table in schema.tables.values() {
@@ -228,6 +227,7 @@ impl QueryConnection for Reader {
     async fn count(&mut self, table: &Arc<Table>) -> Result<u64> {
         let from = match self.tables.layout(table).await? {
             Some(layout) => layout.name.clone(),
+            None if self.tables.is_managed(table.id) => self.tables.store.rows_of(table.id),
             None => format!(
                 "{} WHERE table_id = {}",
                 self.tables.connection.syntax().own("source_rows"),

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use pyql_catalog::schema::Table;
 use pyql_db_server::connection::Result;
+use pyql_engine::StorageError;
 use pyql_engine::hash::key_of;
 use pyql_engine::source::message::KeylessChange;
 use pyql_engine::transfer::CopyReader;
@@ -18,11 +19,12 @@ use crate::layout::{Layout, is_keyless};
 use crate::ownership;
 
 /// Repairs a table in the open transaction, and returns its number of rows. It needs memory for a
-/// hash of each row, and for the rows that differ.
+/// hash of each row, and for the rows that differ. Without `may_overwrite`, it fails if any do.
 pub(super) async fn table(
     tables: &mut Tables,
     table: &Table,
     copy: &mut dyn CopyReader,
+    may_overwrite: bool,
 ) -> Result<u64> {
     let width = table.visible().count();
     let has_copies = is_keyless(table);
@@ -51,6 +53,12 @@ pub(super) async fn table(
         return Ok(count);
     };
     let surplus = surplus(tables, &layout, &mut wanted).await?;
+    if !(may_overwrite || surplus.is_empty() && wanted.is_empty()) {
+        return Err(StorageError::tampered(format!(
+            "its own table {} differs from that of the other replicas",
+            table.flat_name()
+        )));
+    }
     let mut missing = Vec::new();
     while !wanted.is_empty()
         && let rows = copy.rows(table, after.take())?

@@ -9,11 +9,13 @@ use pyql_db_server::connection::Result;
 use pyql_types::encode::encode_key;
 use pyql_types::fetch::Condition;
 use pyql_types::id::{SchemaVersion, TableId};
-use pyql_types::{Row, Value};
+use pyql_types::{Row, Type, Value};
 
+use super::managed::Store;
 use crate::engine::Connection;
 use crate::keyless;
 use crate::layout::{Layout, Layouts, is_keyless, layout_of, stores_rows};
+use crate::state;
 
 /// The number of searches in one query.
 const SEARCHES_MAX: usize = 200;
@@ -35,12 +37,19 @@ pub(super) fn shapes(schema: &Schema, layouts: &Layouts) -> Result<BTreeMap<Tabl
 /// A connection with the schema whose rows it reads.
 pub(super) struct Tables {
     pub(super) connection: Box<dyn Connection>,
+    /// The uuid of the source.
+    pub(super) database: uuid::Uuid,
     pub(super) schema: Arc<Schema>,
+    /// The part of the schema that the source has adopted.
+    pub(super) adopted: Arc<Schema>,
+    pub(super) store: Store,
     layouts: Option<Arc<Layouts>>,
     /// `None` for the writer, whose schemas may not be committed.
     cache: Option<Arc<LayoutCache>>,
     /// Whether the open query reads the copies of rows without a key.
     reads_copies: bool,
+    /// The number of columns of the managed table that the open query reads.
+    reads_managed: Option<usize>,
 }
 
 /// The rows that have one of some lists of values at `positions`, and NULL at `nulls`.
@@ -54,9 +63,17 @@ pub(super) struct Search<'a> {
 }
 
 impl Tables {
-    pub(super) fn new(connection: Box<dyn Connection>, cache: Option<Arc<LayoutCache>>) -> Tables {
+    pub(super) fn new(
+        connection: Box<dyn Connection>,
+        database: uuid::Uuid,
+        cache: Option<Arc<LayoutCache>>,
+    ) -> Tables {
         Tables {
+            store: Store::new(connection.syntax()),
             connection,
+            database,
+            adopted: Arc::default(),
+            reads_managed: None,
             schema: Arc::default(),
             layouts: None,
             cache,
@@ -66,11 +83,27 @@ impl Tables {
 
     pub(super) fn use_schema(&mut self, schema: &Arc<Schema>) {
         (self.schema, self.layouts) = (schema.clone(), None);
+        self.adopted = if schema.is_shared() {
+            Arc::new(schema.adopted_by(self.database))
+        } else {
+            schema.clone()
+        };
+    }
+
+    pub(super) fn is_managed(&self, table: TableId) -> bool {
+        self.schema.is_managed_in(self.database, table)
+    }
+
+    async fn open_managed(&mut self, table: &Table, sql: String) -> Result<()> {
+        self.reads_managed = Some(table.columns.len());
+        self.connection
+            .open(&sql, &state::columns([Type::Bytea]))
+            .await
     }
 
     /// The layout of a table; `None` if the source has no such table by design.
     pub(super) async fn layout(&mut self, table: &Table) -> Result<Option<Arc<Layout>>> {
-        if !stores_rows(&self.schema, table.id) {
+        if !stores_rows(&self.schema, table.id) || self.is_managed(table.id) {
             return Ok(None);
         }
         let version = self.schema.version;
@@ -83,7 +116,7 @@ impl Tables {
         };
         let layouts = match self.layouts.clone().or_else(|| Some(cached()?.1)) {
             Some(layouts) => layouts,
-            None => Arc::new(self.connection.layouts(&self.schema).await?),
+            None => Arc::new(self.connection.layouts(&self.adopted).await?),
         };
         let layout = layout_of(&layouts, table)?.clone();
         if let (Some(cache), None) = (&self.cache, &self.layouts) {
@@ -99,6 +132,10 @@ impl Tables {
         table: &Table,
         conditions: &[Condition],
     ) -> Result<()> {
+        if self.is_managed(table.id) {
+            let sql = self.store.filtered(table, conditions);
+            return self.open_managed(table, sql).await;
+        }
         let Some(layout) = self.keyed_layout(table).await? else {
             return keyless::open(&mut *self.connection, table.id, "").await;
         };
@@ -122,6 +159,10 @@ impl Tables {
         after: Option<&Row>,
         limit: u64,
     ) -> Result<()> {
+        if self.is_managed(table.id) {
+            let sql = self.store.ordered(table.id.0.into(), after, limit);
+            return self.open_managed(table, sql).await;
+        }
         let Some(layout) = self.keyed_layout(table).await? else {
             let filter = after.map_or_else(String::new, |it| {
                 format!("AND row_key > {}", keyless::split(it).0)
@@ -149,13 +190,15 @@ impl Tables {
     /// The layout of a table whose rows can be read from the table itself.
     pub(super) async fn keyed_layout(&mut self, table: &Table) -> Result<Option<Arc<Layout>>> {
         let layout = self.layout(table).await?.filter(|_| !is_keyless(table));
-        self.reads_copies = layout.is_none();
+        (self.reads_copies, self.reads_managed) = (layout.is_none(), None);
         Ok(layout)
     }
 
     /// Returns the next rows of the open query; there are none at its end.
     pub(super) async fn next(&mut self) -> Result<Vec<Row>> {
-        if self.reads_copies {
+        if let Some(width) = self.reads_managed {
+            Store::decoded(&self.connection.next().await?, width)
+        } else if self.reads_copies {
             keyless::next(&mut *self.connection).await
         } else {
             self.connection.next().await
@@ -173,7 +216,8 @@ impl Tables {
     }
 
     pub(super) async fn search(&mut self, table: &Table, search: Search<'_>) -> Result<Vec<Row>> {
-        if is_keyless(table) && search.positions == table.key_positions() {
+        let is_managed = self.is_managed(table.id);
+        if !is_managed && is_keyless(table) && search.positions == table.key_positions() {
             return keyless::with_keys(&mut *self.connection, table.id, search.values).await;
         }
         let wanted: HashSet<_> = search.values.iter().map(|it| encode_key(it)).collect();
@@ -182,6 +226,19 @@ impl Tables {
             let own = Row::from_iter(search.positions.iter().map(|it| row[*it].clone()));
             wanted.contains(&encode_key(&own)) && search.nulls.iter().all(|it| row[*it].is_null())
         };
+        let positions = [search.positions, search.nulls].concat();
+        if is_managed
+            && let Some(queries) =
+                self.store
+                    .searches(table, &positions, search.values, search.limit)
+        {
+            let mut rows = Vec::new();
+            for sql in queries {
+                rows.extend(Store::fetch(&mut *self.connection, table, &sql).await?);
+            }
+            rows.retain(is_wanted);
+            return Ok(rows);
+        }
         let layout = self.layout(table).await?;
         let queries = layout.as_ref().and_then(|it| self.queries(it, search));
         let Some((layout, queries)) = layout.zip(queries) else {

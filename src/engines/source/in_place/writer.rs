@@ -22,9 +22,11 @@ use pyql_types::{Row, Type, Value};
 
 use super::alter::{Journal, SchemaEntry};
 use super::batch::{Batch, OwnTables};
+use super::managed::{ManagedChange, ReadableTables};
 use super::sequences::FreeSequences;
 use super::tables::{Search, Tables, shapes};
 use super::{referenced, repair, rows};
+use crate::arrival;
 use crate::engine::{Connection, ForeignKey};
 use crate::holdings;
 use crate::keyless;
@@ -33,6 +35,7 @@ use crate::ownership;
 use crate::state::{self, claim_of, entry};
 use crate::statement::{Action, Statement};
 use crate::suspend::unaltered;
+use crate::switch::run_each;
 
 /// The least time between two checks of the source's definitions, and the factor by which the time
 /// is longer than the last check.
@@ -40,7 +43,10 @@ const SHAPE_PERIOD: Duration = Duration::from_secs(1);
 const SHAPE_PAUSE_FACTOR: u32 = 50;
 
 pub(super) struct Writer {
-    tables: Tables,
+    pub(super) tables: Tables,
+    pub(super) readable: ReadableTables,
+    /// Whether [`Writer::finish_changes`] may have something to do.
+    is_unfinished: bool,
     runtime: Runtime,
     may_repair: Arc<AtomicBool>,
     altering: SchemaEntry,
@@ -58,12 +64,15 @@ pub(super) struct Writer {
 impl Writer {
     pub(super) fn new(
         connection: Box<dyn Connection>,
+        database: uuid::Uuid,
         may_repair: Arc<AtomicBool>,
         runtime: &Runtime,
     ) -> Writer {
         Writer {
             own: OwnTables::new(connection.syntax()),
-            tables: Tables::new(connection, None),
+            tables: Tables::new(connection, database, None),
+            readable: ReadableTables::default(),
+            is_unfinished: true,
             runtime: runtime.clone(),
             may_repair,
             altering: SchemaEntry::default(),
@@ -75,7 +84,7 @@ impl Writer {
         }
     }
 
-    fn connection(&mut self) -> &mut dyn Connection {
+    pub(super) fn connection(&mut self) -> &mut dyn Connection {
         &mut *self.tables.connection
     }
 
@@ -89,7 +98,7 @@ impl Writer {
         {
             return Ok(());
         }
-        let schema = unaltered(&mut *self.tables.connection, &self.tables.schema).await?;
+        let schema = unaltered(&mut *self.tables.connection, &self.tables.adopted).await?;
         let is_fenced = self
             .connection()
             .missing_triggers(&schema)
@@ -116,17 +125,24 @@ impl Writer {
             return Err(StorageError::tampered("a table has lost its guard"));
         }
         self.outside_keys = referenced::outside_keys(self.connection(), &schema).await?;
+        self.readable
+            .check(&mut *self.tables.connection, &self.tables.store)
+            .await?;
+        self.is_unfinished |= self.readable.is_due();
         let now = self.runtime.now();
         self.shapes_due = now + SHAPE_PERIOD.max(now.since(began) * SHAPE_PAUSE_FACTOR);
         Ok(())
     }
 
-    async fn flush(&mut self) -> Result<()> {
+    pub(super) async fn flush(&mut self) -> Result<()> {
         self.batch.flush(&mut *self.tables.connection).await
     }
 
     /// The statement for a search; `None` if the search needs several, or a scan.
     async fn searching(&mut self, table: &Table, search: Search<'_>) -> Result<Option<Statement>> {
+        if self.tables.is_managed(table.id) {
+            return Ok(None);
+        }
         let action = |positions: &[usize]| Action::Search {
             positions: positions.to_vec(),
             nulls: search.nulls.to_vec(),
@@ -201,6 +217,65 @@ impl Writer {
             .await
     }
 
+    async fn write_managed(&mut self, changes: &TableChanges, old: Vec<Row>) -> Result<()> {
+        let (table, store) = (&changes.table, &self.tables.store);
+        let connection = &mut *self.tables.connection;
+        if changes.emptied {
+            self.batch.flush(connection).await?;
+            store.clear(connection, table.id).await?;
+        }
+        self.readable
+            .prepare(connection, table, changes.emptied)
+            .await?;
+        let new = Vec::from_iter(changes.new_rows().cloned());
+        for (action, rows) in [(Action::Delete, old), (Action::Insert, new)] {
+            let shown = self.readable.shown(connection.syntax(), table.id, &rows);
+            for (target, rows) in store.stored(table, &rows).into_iter().chain(shown) {
+                self.batch
+                    .queue(connection, &target, action.clone(), &rows)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Does what the transaction of a schema change or a copy could not. This precedes the next write.
+    pub(super) async fn finish_changes(&mut self) -> Result<()> {
+        if !self.is_unfinished {
+            return Ok(());
+        }
+        let connection = &mut *self.tables.connection;
+        let syntax = connection.syntax();
+        if state::get::<()>(connection, entry::ARRIVED)
+            .await?
+            .is_some()
+        {
+            let statements = connection.set_aside(&self.tables.adopted).await?;
+            run_each(connection, &statements, &self.runtime).await?;
+            connection
+                .run(&state::removal(syntax, entry::ARRIVED))
+                .await?;
+        }
+        if self.readable.is_due() {
+            if syntax.has_transactional_ddl {
+                connection.run(syntax.begin_write).await?;
+            }
+            let mut readable = self.readable.clone();
+            let done = readable.refresh(connection, &self.tables.store).await;
+            if syntax.has_transactional_ddl {
+                connection
+                    .run(if done.is_ok() { "COMMIT" } else { "ROLLBACK" })
+                    .await?;
+            }
+            if done.is_ok() || !syntax.has_transactional_ddl {
+                self.readable = readable;
+            }
+            done?;
+        }
+        self.is_unfinished = false;
+        Ok(())
+    }
+
     /// Queues the changes of a table, unless they must be written `at_once` or need answers in between.
     async fn write_table(&mut self, changes: &TableChanges, at_once: bool) -> Result<()> {
         let table = &changes.table;
@@ -211,6 +286,9 @@ impl Writer {
         }
         self.batch.confirm(&mut *self.tables.connection).await?;
         let old = self.old_rows(changes).await?;
+        if self.tables.is_managed(table.id) {
+            return self.write_managed(changes, old).await;
+        }
         if is_keyless(table) {
             self.write_copies(changes, &old).await?;
         }
@@ -258,20 +336,40 @@ impl Writer {
     }
 
     /// The statements that store a schema, with the shapes that the tables have now.
-    async fn storing(&mut self, schema: &Schema) -> Result<String> {
-        holdings::follow(self.connection(), schema).await?;
+    pub(super) async fn storing(&mut self, schema: &Schema) -> Result<String> {
+        let database = self.tables.database;
+        holdings::follow(self.connection(), &arrival::held(schema, database)).await?;
         let syntax = self.connection().syntax();
-        let checked = unaltered(self.connection(), schema).await?;
+        let checked = unaltered(self.connection(), &schema.adopted_by(database)).await?;
         let shapes = shapes(&checked, &self.connection().layouts(&checked).await?)?;
         self.tables.use_schema(&Arc::new(schema.clone()));
         let shapes = state::put_statements(syntax, entry::SHAPES, 0, &shapes)?;
         Ok(format!(
             "{}; {shapes}",
-            state::put_statements(syntax, entry::SCHEMA, 0, schema)?
+            state::schema_statements(syntax, database, schema)?
         ))
     }
 
-    async fn queue_outcomes(&mut self, outcomes: Outcomes) -> Result<()> {
+    /// Makes the readable tables follow the schema, as far as the open transaction can.
+    pub(super) async fn update_readable(&mut self) -> Result<()> {
+        let Tables {
+            connection,
+            schema,
+            database,
+            store,
+            ..
+        } = &mut self.tables;
+        let syntax = connection.syntax();
+        self.readable.want(syntax.engine, schema, *database);
+        self.is_unfinished = true;
+        match (self.readable.is_due(), syntax.has_transactional_ddl) {
+            (false, _) => Ok(()),
+            (true, true) => self.readable.refresh(&mut **connection, store).await,
+            (true, false) => self.readable.remember(&mut **connection).await,
+        }
+    }
+
+    pub(super) async fn queue_outcomes(&mut self, outcomes: Outcomes) -> Result<()> {
         let row = |(index, bytes): (Index, Vec<u8>)| {
             vec![Value::Int(index.0 as i64), Value::Bytes(bytes.into())]
         };
@@ -295,14 +393,18 @@ impl WriteConnection for Writer {
         // SQLite fails if no transaction is open. Any other failure shows again below.
         let _ = connection.run("ROLLBACK").await;
         let position = state::get::<LogPosition>(connection, entry::POSITION).await?;
-        let schema = state::get::<Arc<Schema>>(connection, entry::SCHEMA).await?;
-        let Some(((_, position), (_, schema))) = position.zip(schema) else {
+        let schema = state::schema(connection).await?;
+        let Some(((_, position), schema)) = position.zip(schema) else {
             return Ok(None);
         };
         connection.become_writer(&schema).await?;
         if !self.sequences.has_moved {
             self.sequences = FreeSequences::load(self.connection()).await?;
         }
+        self.readable = ReadableTables::load(self.connection()).await?;
+        let engine = self.connection().syntax().engine;
+        self.readable.want(engine, &schema, self.tables.database);
+        self.is_unfinished = true;
         self.tables.use_schema(&schema);
         Ok(Some((position, schema)))
     }
@@ -315,6 +417,7 @@ impl WriteConnection for Writer {
     async fn check(&mut self, _: Index) -> Result<LogPosition> {
         state::expect_fenced(self.connection()).await?;
         self.check_shapes().await?;
+        self.finish_changes().await?;
         let found = state::get(self.connection(), entry::POSITION).await?;
         Ok(found
             .ok_or_else(|| StorageError::Unreadable("the position is missing".to_owned()))?
@@ -373,6 +476,7 @@ impl WriteConnection for Writer {
     async fn begin(&mut self, applied: Index) -> Result<()> {
         (self.altering, self.can_roll_back) = (SchemaEntry::default(), true);
         self.check_shapes().await?;
+        self.finish_changes().await?;
         self.batch = Batch::begin(self.connection().syntax(), applied);
         Ok(())
     }
@@ -453,6 +557,22 @@ impl WriteConnection for Writer {
     async fn change(&mut self, change: &SchemaChange, schemas: Schemas<'_>) -> Result<()> {
         self.flush().await?;
         self.batch.forget_old();
+        let database = self.tables.database;
+        if !schemas.before.concerns(database, change)
+            || schemas.after.is_shared() && !schemas.before.is_shared()
+        {
+            let mut managed = ManagedChange {
+                connection: &mut *self.tables.connection,
+                store: &self.tables.store,
+                database,
+            };
+            if managed.make(change, schemas).await? {
+                self.readable.outdate(change.table());
+            }
+            self.altering.skip();
+            self.tables.use_schema(schemas.after);
+            return Ok(());
+        }
         let changed = self
             .altering
             .change(&mut self.tables, change, schemas)
@@ -475,6 +595,7 @@ impl WriteConnection for Writer {
             self.sequences.forget_dropped(schema);
             let sql = self.storing(schema).await?;
             self.connection().run(&sql).await?;
+            self.update_readable().await?;
         }
         let position = vec![
             Value::text(entry::POSITION),
@@ -502,10 +623,14 @@ impl WriteConnection for Writer {
             .send(self.connection(), last)
             .await?;
         self.sequences.has_moved = false;
-        match commit.schema {
-            Some(schema) => self.connection().become_writer(schema).await,
-            None => Ok(()),
+        if let Some(schema) = commit.schema {
+            self.connection().become_writer(schema).await?;
+            // The entry is committed. The next call tries again, and reports the failure.
+            if let Err(error) = self.finish_changes().await {
+                tracing::debug!(%error, "a schema change is not finished");
+            }
         }
+        Ok(())
     }
 
     async fn replace(
@@ -514,53 +639,8 @@ impl WriteConnection for Writer {
         copy: &mut dyn CopyReader,
         on_progress: &(dyn Fn(u64) + Sync),
     ) -> Result<()> {
-        if !self.may_repair.swap(false, Ordering::Relaxed) {
-            return Err(StorageError::tampered(
-                "a source is only repaired if its owner says so",
-            ));
-        }
-        let schema = copy.schema().clone();
-        let connection = self.connection();
-        let syntax = connection.syntax();
-        let begin = syntax.begin_write;
-        close_fence(connection, &schema).await?;
-        connection.become_writer(&schema).await?;
-        connection
-            .run(&format!(
-                "{begin}; DELETE FROM {}",
-                syntax.own("source_outcomes")
-            ))
-            .await?;
-        let mut statements = vec![self.storing(&schema).await?];
-        let mut rows = 0;
-        for table in schema
-            .tables
-            .values()
-            .filter(|it| !schema.is_progress_table(it.id.0))
-        {
-            rows += repair::table(&mut self.tables, table, copy).await?;
-            on_progress(rows);
-        }
-        let mut after = Index(0);
-        while let outcomes = copy.outcomes(after)?
-            && let Some((last, _)) = outcomes.last()
-        {
-            after = *last;
-            self.queue_outcomes(outcomes).await?;
-            self.flush().await?;
-        }
-        statements.push(state::put_statements(
-            syntax,
-            entry::POSITION,
-            copy.log_position().applied.0,
-            &copy.log_position(),
-        )?);
-        statements.push(state::removal(syntax, entry::JOURNAL));
-        statements.push(format!("DELETE FROM {}; COMMIT", syntax.own("edits")));
-        self.connection()
-            .run(&statements.join("; "))
-            .await
-            .map(drop)
+        let may_overwrite = self.may_repair.swap(false, Ordering::Relaxed);
+        self.take_copy(copy, may_overwrite, on_progress).await
     }
 
     async fn release(&mut self, _: &Arc<Schema>, _: &SequenceValues) -> Result<()> {
@@ -570,26 +650,4 @@ impl WriteConnection for Writer {
     async fn lock_holders(&mut self) -> Result<Vec<String>> {
         Ok(Vec::new())
     }
-}
-
-/// Restores the write fence for a repair. Fails before any change if a table is not pyql's.
-async fn close_fence(connection: &mut dyn Connection, schema: &Schema) -> Result<()> {
-    if let Some(obstacle) = ownership::repair_obstacle(connection, schema).await? {
-        return Err(StorageError::tampered(obstacle));
-    }
-    let syntax = connection.syntax();
-    let (begin, fence) = (syntax.begin_write, syntax.own("guard"));
-    for statement in connection.missing_triggers(schema).await? {
-        connection.run(&statement).await?;
-    }
-    connection
-        .run(&format!(
-            "{begin}; {}UPDATE {fence} SET is_closed = true, refuses = true; COMMIT",
-            syntax.wait_for_writers
-        ))
-        .await?;
-    for statement in connection.set_aside(schema).await? {
-        connection.run(&statement).await?;
-    }
-    Ok(())
 }

@@ -1,14 +1,20 @@
 //! The calls that an agent answers for a database that is a source.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use pyql_base::error::Error;
 use pyql_catalog::SequenceValues;
-use pyql_endpoint::{Fault, ReplicaPosition};
+use pyql_catalog::schema::Schema;
+use pyql_endpoint::{CopyFile, CopySource, Fault, ReplicaPosition};
 use pyql_engine::StorageError;
+use pyql_engine::copy::copy_path;
+use pyql_engine::position::LogPosition;
 use pyql_engine::source::message::{Refill, SourceAnswer, SourceError, SourceRequest, SwitchStep};
+use pyql_engine::transfer::CopyWriter;
 use pyql_source::shard::Shard;
 use pyql_source::{holdings, refill};
+use pyql_sqlite::transfer::CopyBuilder;
 use pyql_types::id::ClusterId;
 
 use super::AgentReplica;
@@ -32,6 +38,16 @@ impl AgentReplica {
     ) -> Result<SourceAnswer, SourceError> {
         if let SourceRequest::Refill(request) = &request {
             return self.refill(cluster, request).await;
+        }
+        if matches!(request, SourceRequest::Enlist { .. }) {
+            self.expect_leader();
+            self.close().await;
+            // No late call may open the database as a mirror again.
+            let mut open = self.open.lock().await;
+            *open = None;
+            let ended = self.end_mirror(cluster).await;
+            ended.map_err(|fault| SourceError::Failed(fault.to_string()))?;
+            return self.source.answer(cluster, request).await;
         }
         if matches!(request, SourceRequest::Claim { .. }) {
             self.expect_leader();
@@ -81,6 +97,39 @@ impl AgentReplica {
             }
             drop(permit);
         });
+    }
+
+    /// Drops the tables that the database has as a mirror of the data cluster, and ends that mirror.
+    async fn end_mirror(&self, cluster: ClusterId) -> Result<(), Fault> {
+        let described = self.database.describe(&self.runtime).await;
+        if described.map_err(unreachable)?.0 != Some(cluster) || self.is_source().await? {
+            return Ok(());
+        }
+        let copies = super::copies(&self.directory);
+        let file = CopyFile::owned(copy_path(&copies, self.runtime.random_u64()));
+        let (position, schema) = (LogPosition::default(), Arc::new(Schema::empty()));
+        CopyBuilder::create(file.path(), &position, &schema)
+            .and_then(CopyWriter::finish)
+            .map_err(unreachable)?;
+        let empty = CopySource {
+            index: position.applied,
+            checksum: position.checksum,
+            schema,
+            file,
+            term: None,
+        };
+        let mirror = self
+            .database
+            .open(cluster, copies, &self.runtime)
+            .await?
+            .replica;
+        let emptied = mirror.copy_in(empty, Arc::default()).await;
+        let is_released = emptied.is_ok() && mirror.release(SequenceValues::default()).await;
+        mirror.close().await;
+        emptied?;
+        let failed =
+            || Fault::Failed("the mirror was not ended; the agent's log says why".to_owned());
+        is_released.then_some(()).ok_or_else(failed)
     }
 
     /// Gives the database back if it is a source, of this data cluster or with `None` of any. Returns

@@ -1,0 +1,248 @@
+//! Defines the [readable table](super::readable) of a managed table, so that it never refuses a row.
+//!
+//! PostgreSQL has the types of a mirror, which are exact. MySQL and SQLite show NULL for a value that
+//! their type cannot hold, such as NaN.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use pyql_catalog::EngineKind;
+use pyql_catalog::schema::{Column, Namespace, Schema, Table};
+use pyql_engine::hash::key_of;
+use pyql_engine::ownership::ObjectName;
+use pyql_types::encode::encoded_row_hash;
+use pyql_types::name::{joined, quote};
+use pyql_types::settings::Io;
+use pyql_types::{Row, Type, Value, text};
+use serde::{Deserialize, Serialize};
+
+use super::store::{MYSQL_KEY, stored_key};
+use crate::layout::{StoredColumn, Syntax};
+use crate::statement::Target;
+
+/// The number of long columns that surely fit into a row of InnoDB. MySQL shows no more columns.
+const MYSQL_COLUMNS_MAX: usize = 128;
+
+/// The numbers of indexes, and of their columns, that all engines accept.
+const INDEXES_MAX: usize = 60;
+const INDEX_COLUMNS_MAX: usize = 8;
+
+/// The column by which MySQL finds a row, since its types take some different keys as equal.
+const MYSQL_ROW: &str = "_pyql_key";
+
+/// What is remembered of a readable table.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Definition {
+    pub(super) name: ObjectName,
+    /// The name in SQL.
+    pub(super) table: String,
+    pub(super) columns: Vec<String>,
+    pub(super) key: String,
+}
+
+pub(super) struct Readable {
+    pub(super) definition: Definition,
+    /// The columns of each index, by its name.
+    pub(super) indexes: BTreeMap<String, String>,
+    pub(super) target: Target,
+    pub(super) table: Arc<Table>,
+    /// The table with the names that it has in the database.
+    pub(super) named: Table,
+}
+
+impl Readable {
+    pub(super) fn of(engine: EngineKind, table: &Arc<Table>, schema: &Schema) -> Readable {
+        let (named, mut key) = (with_names(engine, table), table.key_positions());
+        let (mut columns, mut stored) = (Vec::new(), Vec::new());
+        for (at, column) in named.columns.iter().enumerate() {
+            let (declared, ty) = match engine {
+                EngineKind::Postgres => (
+                    postgres_type(&column.ty, schema.native.is_on()),
+                    column.ty.clone(),
+                ),
+                EngineKind::Mysql => mysql_type(&column.ty),
+                EngineKind::Sqlite => sqlite_type(&column.ty, key.contains(&at)),
+            };
+            columns.push(format!("{} {declared}", quote(&column.name)));
+            stored.push(StoredColumn::plain(&column.name, ty));
+        }
+        let name = match engine {
+            EngineKind::Postgres => named.qualified(),
+            EngineKind::Mysql | EngineKind::Sqlite => quote(&named.name),
+        };
+        let indexes = indexes(engine, &named, &stored);
+        if engine == EngineKind::Mysql {
+            key = vec![stored.len()];
+            // The default lets the owner insert rows after a release.
+            columns.push(format!(
+                "{MYSQL_ROW} {MYSQL_KEY} DEFAULT (uuid()) INVISIBLE"
+            ));
+            stored.push(StoredColumn::plain(MYSQL_ROW, Type::Bytea));
+        }
+        Readable {
+            definition: Definition {
+                name: ObjectName::relation(named.namespace, &named.name),
+                table: name.clone(),
+                columns,
+                key: joined(key.iter().map(|it| stored[*it].name.clone())),
+            },
+            indexes,
+            target: Target {
+                name,
+                columns: stored.into(),
+                key,
+                is_fenced: true,
+            },
+            table: table.clone(),
+            named,
+        }
+    }
+
+    /// Converts rows of the data cluster.
+    pub(super) fn rows(&self, syntax: &Syntax, rows: &[Row]) -> Vec<Row> {
+        if syntax.engine == EngineKind::Postgres {
+            return rows.to_vec();
+        }
+        let shown = |((column, stored), value): ((&Column, &StoredColumn), &Value)| match value {
+            Value::Null | Value::Int(_) | Value::Bytes(_) | Value::Text(_)
+                if stored.ty == column.ty =>
+            {
+                value.clone()
+            }
+            Value::Null => Value::Null,
+            _ if stored.ty == Type::Text => {
+                Value::text(text::to_text(value, &column.ty, Io::stored()))
+            }
+            _ => (syntax.literal)(stored, value).map_or(Value::Null, |_| value.clone()),
+        };
+        let convert = |row: &Row| {
+            let values = self
+                .named
+                .columns
+                .iter()
+                .zip(self.target.columns.iter())
+                .zip(row)
+                .map(shown);
+            let key =
+                (syntax.engine == EngineKind::Mysql).then(|| stored_key(&key_of(&self.table, row)));
+            Row::from_iter(values.chain(key))
+        };
+        rows.iter().map(convert).collect()
+    }
+}
+
+fn with_names(engine: EngineKind, table: &Table) -> Table {
+    let mut named = table.clone();
+    if engine == EngineKind::Postgres {
+        return named;
+    }
+    let is_valid = |name: &str| {
+        // MySQL writes five bytes of a file's name for such a character.
+        let bytes = name.chars().map(|it| {
+            if it.is_ascii_alphanumeric() || it == '_' {
+                1
+            } else {
+                5
+            }
+        });
+        engine == EngineKind::Sqlite
+            || bytes.sum::<usize>() <= 240
+                && name.chars().count() <= 64
+                && name.chars().all(|it| it.len_utf8() < 4)
+                && !name.starts_with('#')
+                && !name.ends_with(char::is_whitespace)
+    };
+    (named.namespace, named.name) = (Namespace::Public, table.storage_name().into_owned());
+    if !is_valid(&named.name) {
+        named.name = format!("_pyql_table_{}", table.id);
+    }
+    let reserved = [
+        MYSQL_ROW,
+        "db_row_id",
+        "db_trx_id",
+        "db_roll_ptr",
+        "fts_doc_id",
+    ];
+    let mut taken = BTreeSet::from(reserved.map(str::to_owned));
+    for column in &mut named.columns {
+        if !is_valid(&column.name) || !taken.insert(column.name.to_lowercase()) {
+            column.name = format!("_pyql_column_{}", column.id.0);
+        }
+    }
+    if engine == EngineKind::Mysql {
+        named.columns.truncate(MYSQL_COLUMNS_MAX);
+    }
+    named
+}
+
+fn indexes(engine: EngineKind, table: &Table, stored: &[StoredColumn]) -> BTreeMap<String, String> {
+    let is_mysql = engine == EngineKind::Mysql;
+    let whole = table.built_indexes().filter(|it| it.predicate.is_none());
+    let lists = table.primary_key().filter(|_| is_mysql).into_iter();
+    let mut indexes = BTreeMap::new();
+    for ids in lists
+        .chain(whole.filter_map(|it| it.plain_columns()))
+        .take(INDEXES_MAX)
+    {
+        let mut seen = BTreeSet::new();
+        let positions = ids
+            .iter()
+            .map_while(|id| table.position(*id))
+            .filter(|it| seen.insert(*it));
+        let parts = joined(
+            positions
+                .take(INDEX_COLUMNS_MAX)
+                .map(|at| match stored[at].ty {
+                    Type::Text | Type::Bytea if is_mysql => format!("{}(90)", stored[at].name),
+                    _ => stored[at].name.clone(),
+                }),
+        );
+        if !parts.is_empty() {
+            let hash = encoded_row_hash(format!("{} {} {parts}", table.id, table.name).as_bytes()).0
+                as u64;
+            indexes.insert(format!("pyql_index_{hash:016x}"), parts);
+        }
+    }
+    indexes
+}
+
+fn postgres_type(ty: &Type, is_native: bool) -> String {
+    match (ty, ty.element()) {
+        (Type::Array(_), Type::Defined(_)) => "text[] COLLATE \"C\"".to_owned(),
+        (_, Type::Defined(_)) => "text COLLATE \"C\"".to_owned(),
+        // Versions before 15 refuse some scales.
+        (_, Type::Numeric(_)) => ty.without_modifier().to_string(),
+        (_, element) if element.is_string() && !is_native => format!("{ty} COLLATE \"C\""),
+        _ => ty.to_string(),
+    }
+}
+
+/// The declared type of a column, and the type of the values that are written to it.
+fn mysql_type(ty: &Type) -> (String, Type) {
+    let declared = match *ty {
+        Type::Bool => "boolean",
+        Type::Int2 | Type::Int4 => "int",
+        Type::Int8 => "bigint",
+        Type::Float4 | Type::Float8 => "double",
+        Type::Numeric(Some((precision @ ..=65, scale @ 0..=30))) if scale <= precision as i16 => {
+            return (format!("decimal({precision}, {scale})"), ty.clone());
+        }
+        Type::Date => "date",
+        Type::Timestamp(_) | Type::Timestamptz(_) => "datetime(6)",
+        Type::Bytea => "longblob",
+        _ => return ("longtext COLLATE utf8mb4_bin".to_owned(), Type::Text),
+    };
+    (declared.to_owned(), ty.clone())
+}
+
+/// Like [`mysql_type`]. The values of a key stay exact.
+fn sqlite_type(ty: &Type, is_in_key: bool) -> (String, Type) {
+    let (declared, written) = match ty {
+        Type::Bool => ("BOOLEAN", ty.clone()),
+        Type::Int2 | Type::Int4 | Type::Int8 => ("INTEGER", ty.clone()),
+        Type::Bytea => ("BLOB", ty.clone()),
+        Type::Float4 | Type::Float8 if !is_in_key => ("REAL", ty.clone()),
+        _ => ("TEXT", Type::Text),
+    };
+    (declared.to_owned(), written)
+}

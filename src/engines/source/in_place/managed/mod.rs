@@ -1,0 +1,161 @@
+//! The [managed](pyql_catalog::adoption) tables of a source: those that it has not brought.
+//!
+//! The limits of a source must not concern these tables. So their rows are kept encoded in a [`store`],
+//! which holds every value and needs no DDL. They change in the transaction of the adopted tables,
+//! and so have the same position. From the store, each table gets a [`readable`] table of its name.
+
+mod definition;
+mod readable;
+mod store;
+
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_db_server::connection::{Result, Schemas, failed};
+use pyql_db_server::pages::Pages;
+use pyql_engine::StorageError;
+use pyql_engine::expression::TypeConversion;
+use pyql_engine::source::message::KeylessChange;
+use pyql_types::{Row, Value};
+use uuid::Uuid;
+
+pub(crate) use self::readable::ReadableTables;
+pub(super) use self::store::Store;
+use crate::engine::Connection;
+use crate::keyless;
+use crate::layout::{is_keyless, layout_of, stores_rows};
+use crate::state::{self, entry};
+
+/// Follows a schema change that is not one of adopted objects.
+pub(super) struct ManagedChange<'a> {
+    pub(super) connection: &'a mut dyn Connection,
+    pub(super) store: &'a Store,
+    pub(super) database: Uuid,
+}
+
+impl ManagedChange<'_> {
+    /// Returns whether the rows of the change's table were written again.
+    pub(super) async fn make(
+        &mut self,
+        change: &SchemaChange,
+        schemas: Schemas<'_>,
+    ) -> Result<bool> {
+        let Schemas { before, after, .. } = schemas;
+        if let SchemaChange::Source(_) = change {
+            self.change_owners(before, after).await?;
+        }
+        let id = change
+            .table()
+            .filter(|id| before.is_managed_in(self.database, *id));
+        let Some(old) = id.and_then(|id| before.table(id)) else {
+            return Ok(false);
+        };
+        let Some(new) = after.table(old.id) else {
+            return self
+                .store
+                .clear(self.connection, old.id)
+                .await
+                .map(|()| true);
+        };
+        let mut converted = None;
+        let mut added = Value::Null;
+        match change {
+            SchemaChange::SetType {
+                column, ty, using, ..
+            } if !change.only_widens(before) => {
+                let conversion = TypeConversion::parse(using, old, before, ty).map_err(failed)?;
+                converted = Some((*column, conversion));
+            }
+            SchemaChange::AddColumn { fill, .. } => added = fill.clone(),
+            SchemaChange::DropColumn { .. }
+            | SchemaChange::AddPrimaryKey { .. }
+            | SchemaChange::DropPrimaryKey { .. } => {}
+            _ => {
+                return self
+                    .store
+                    .reindex(self.connection, old, new)
+                    .await
+                    .map(|()| false);
+            }
+        }
+        let positions = Vec::from_iter(new.columns.iter().map(|it| old.position(it.id)));
+        let mut number = 0;
+        let mut convert = |row: &Row| -> Result<Row> {
+            // All replicas number the rows in the order of the old key.
+            number += 1;
+            let mut values = Row::new();
+            for (column, position) in new.columns.iter().zip(&positions) {
+                values.push(match (&converted, position) {
+                    (Some((id, conversion)), _) if *id == column.id => {
+                        conversion.of(row).map_err(failed)?
+                    }
+                    (_, Some(at)) => row[*at].clone(),
+                    _ if column.hidden => Value::Int(number),
+                    _ => added.clone(),
+                });
+            }
+            Ok(values)
+        };
+        self.store
+            .rewrite(self.connection, old, new, &mut convert)
+            .await?;
+        Ok(true)
+    }
+
+    async fn change_owners(&mut self, before: &Schema, after: &Schema) -> Result<()> {
+        let syntax = self.connection.syntax();
+        if after.is_shared() && !before.is_shared() {
+            // This change is alone in its entry, so it does no harm that MySQL commits here.
+            self.store.create(self.connection).await?;
+            if !syntax.has_transactional_ddl {
+                self.connection.run(syntax.begin_write).await?;
+            }
+        }
+        let Some(source) = before.source_in(self.database) else {
+            return Ok(());
+        };
+        let own = Some(self.database);
+        let arrived =
+            after.with_relations(&|oid| source.share.is_arriving(oid) && after.adopter(oid) == own);
+        if arrived.tables.is_empty() {
+            return Ok(());
+        }
+        if !self.connection.missing_triggers(&arrived).await?.is_empty() {
+            return Err(StorageError::tampered(
+                "a table has lost its write fence during its import",
+            ));
+        }
+        let layouts = self.connection.layouts(&arrived).await?;
+        for table in Vec::from_iter(arrived.tables.values()) {
+            if stores_rows(&arrived, table.id) {
+                self.adopt(table, &layout_of(&layouts, table)?.name).await?;
+            }
+        }
+        let due = state::put_statements(syntax, entry::ARRIVED, 0, &())?;
+        self.connection.run(&due).await.map(drop)
+    }
+
+    /// Replaces the stored rows of a table by the user's table from which they were imported.
+    async fn adopt(&mut self, table: &Table, name: &str) -> Result<()> {
+        let count = |rows: &str| format!("SELECT count(*) FROM {rows}");
+        let (found, stored) = (count(name), count(&self.store.rows_of(table.id)));
+        // MySQL's write fence cannot stop TRUNCATE.
+        if state::number(self.connection, &found).await?
+            != state::number(self.connection, &stored).await?
+        {
+            return Err(StorageError::tampered(format!(
+                "table {name} was changed during its import"
+            )));
+        }
+        let mut pages = Pages::after(None);
+        while is_keyless(table)
+            && let Some(rows) = self.store.page(self.connection, table, &mut pages).await?
+        {
+            let puts = Vec::from_iter(
+                rows.into_iter()
+                    .map(|row| KeylessChange::Put(table.id, row)),
+            );
+            keyless::change(self.connection, &puts).await?;
+        }
+        self.store.clear(self.connection, table.id).await
+    }
+}

@@ -1,0 +1,171 @@
+//! Repairs a source from a copy of another replica, in one transaction.
+//!
+//! Managed tables are replaced. Adopted tables are only overwritten if their owner has asked for that.
+//! Otherwise they must have the rows of the copy already, because a replica has only one position.
+
+use std::collections::BTreeMap;
+
+use pyql_catalog::schema::{Schema, Table};
+use pyql_db_server::connection::Result;
+use pyql_engine::StorageError;
+use pyql_engine::hash::key_of;
+use pyql_engine::transfer::CopyReader;
+use pyql_types::id::{Index, TableId};
+
+use super::managed::ReadableTables;
+use super::repair;
+use super::writer::Writer;
+use crate::engine::Connection;
+use crate::ownership;
+use crate::state::{self, entry};
+
+impl Writer {
+    pub(super) async fn take_copy(
+        &mut self,
+        copy: &mut dyn CopyReader,
+        may_overwrite: bool,
+        on_progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<()> {
+        let (schema, position) = (copy.schema().clone(), copy.log_position());
+        let syntax = self.connection().syntax();
+        self.begin_copy(&schema, may_overwrite).await?;
+        let mut statements = vec![self.storing(&schema).await?];
+        let mut tables = Vec::from_iter(
+            schema
+                .tables
+                .values()
+                .filter(|it| !schema.is_progress_table(it.id.0)),
+        );
+        tables.sort_by_key(|it| self.tables.is_managed(it.id));
+        let mut rows = 0;
+        for table in tables {
+            let before = rows;
+            rows += if self.tables.is_managed(table.id) {
+                self.copy_managed(table, copy, &|done| on_progress(before + done))
+                    .await?
+            } else {
+                repair::table(&mut self.tables, table, copy, may_overwrite).await?
+            };
+            on_progress(rows);
+        }
+        let mut after = Index(0);
+        while let outcomes = copy.outcomes(after)?
+            && let Some((last, _)) = outcomes.last()
+        {
+            after = *last;
+            self.queue_outcomes(outcomes).await?;
+            self.flush().await?;
+        }
+        self.update_readable().await?;
+        statements.extend([
+            state::put_statements(syntax, entry::POSITION, position.applied.0, &position)?,
+            state::put_statements(syntax, entry::ARRIVED, 0, &())?,
+            state::removal(syntax, entry::JOURNAL),
+            "COMMIT".to_owned(),
+        ]);
+        self.connection().run(&statements.join("; ")).await?;
+        self.finish_changes().await
+    }
+
+    /// Begins the transaction, and deletes what the copy replaces.
+    async fn begin_copy(&mut self, schema: &Schema, may_overwrite: bool) -> Result<()> {
+        let (connection, database) = (&mut *self.tables.connection, self.tables.database);
+        let (syntax, adopted) = (connection.syntax(), schema.adopted_by(database));
+        if may_overwrite {
+            close_fence(connection, &adopted).await?;
+        } else if schema.is_shared() && schema.is_source(database) {
+            expect_unaltered(connection, &adopted).await?;
+        } else {
+            return Err(StorageError::tampered(
+                "a source is only repaired if its owner says so",
+            ));
+        }
+        connection.become_writer(schema).await?;
+        let has_store = schema.is_shared() || state::shared_schema(connection).await?.is_some();
+        if has_store {
+            self.tables.store.create(connection).await?;
+        }
+        self.readable = ReadableTables::load(connection).await?;
+        self.readable.outdate(None);
+        // The marks go before the rows are read, so that later edits keep theirs.
+        let deletions =
+            ["source_outcomes", "edits"].map(|it| format!("DELETE FROM {}", syntax.own(it)));
+        connection
+            .run(&format!("{}; {}", syntax.begin_write, deletions.join("; ")))
+            .await?;
+        state::expect_fenced(connection).await?;
+        if has_store {
+            self.tables.store.delete(connection, "1 = 1").await?;
+        }
+        Ok(())
+    }
+
+    async fn copy_managed(
+        &mut self,
+        table: &Table,
+        copy: &mut dyn CopyReader,
+        on_progress: &(dyn Fn(u64) + Sync),
+    ) -> Result<u64> {
+        let (mut after, mut count) = (None, 0);
+        while let rows = copy.rows(table, after.take())?
+            && let Some(last) = rows.last()
+        {
+            after = Some(key_of(table, last));
+            count += rows.len() as u64;
+            self.tables
+                .store
+                .insert(&mut *self.tables.connection, table, &rows)
+                .await?;
+            on_progress(count);
+        }
+        Ok(count)
+    }
+}
+
+/// Fails unless the adopted tables have the definitions of a copy, and their write fence.
+async fn expect_unaltered(connection: &mut dyn Connection, adopted: &Schema) -> Result<()> {
+    let stored = ownership::stored_schema(connection).await?;
+    let shapes = state::get::<BTreeMap<TableId, u64>>(connection, entry::SHAPES).await?;
+    let (shapes, layouts) = (
+        shapes.unwrap_or_default().1,
+        connection.layouts(&stored).await?,
+    );
+    for table in stored.tables.values() {
+        if adopted.table(table.id) != Some(table)
+            || shapes.get(&table.id) != layouts.get(&table.id).map(|it| &it.shape)
+        {
+            return Err(StorageError::tampered(format!(
+                "the definition of its own table {} differs",
+                table.flat_name()
+            )));
+        }
+    }
+    if !connection.missing_triggers(adopted).await?.is_empty() {
+        return Err(StorageError::tampered(
+            "one of its own tables has lost its write fence",
+        ));
+    }
+    Ok(())
+}
+
+/// Restores the write fence for a repair. Fails before any change if a table is not pyql's.
+async fn close_fence(connection: &mut dyn Connection, schema: &Schema) -> Result<()> {
+    if let Some(obstacle) = ownership::repair_obstacle(connection, schema).await? {
+        return Err(StorageError::tampered(obstacle));
+    }
+    let syntax = connection.syntax();
+    let (begin, fence) = (syntax.begin_write, syntax.own("guard"));
+    for statement in connection.missing_triggers(schema).await? {
+        connection.run(&statement).await?;
+    }
+    connection
+        .run(&format!(
+            "{begin}; {}UPDATE {fence} SET is_closed = true, refuses = true; COMMIT",
+            syntax.wait_for_writers
+        ))
+        .await?;
+    for statement in connection.set_aside(schema).await? {
+        connection.run(&statement).await?;
+    }
+    Ok(())
+}
