@@ -226,7 +226,7 @@ async fn file(testbed: &Testbed, client: &Client) -> Vec<String> {
     let (imports, call) = (file.call(""), file.call(", tables => '{}'"));
     let replaces = file.call(", tables => '{}', replace => true");
     let expected = [
-        (imports.as_str(), "55000"),
+        (imports.as_str(), "42P07"),
         (call.as_str(), "42P07"),
         (replaces.as_str(), ""),
         ("SELECT count(*) FROM items", "300"),

@@ -1,5 +1,6 @@
 //! Adds databases of other processes to data clusters, and removes them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,8 +62,8 @@ const LIST_MAX: Duration = Duration::from_secs(10);
 pub struct JoinManager {
     group: Arc<GroupHandle>,
     open: Arc<OpenCluster>,
-    /// The replicas at the time when the source last stored its list of them.
-    listed: Mutex<Vec<ReplicaId>>,
+    /// The replicas at the time when each source last stored its list of them.
+    listed: Mutex<BTreeMap<uuid::Uuid, Vec<ReplicaId>>>,
 }
 
 impl JoinManager {
@@ -100,6 +101,13 @@ impl JoinManager {
         applicant: &Applicant,
         found: &DatabaseDescription,
     ) -> Result<()> {
+        if cluster.schema.is_shared() && found.machine.version.format < Format::V0_5 {
+            let message = "the data cluster has tables from several databases: the agent must be upgraded first";
+            return Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                message,
+            ));
+        }
         let mut agent = applicant.agent();
         agent.engine = found.engine;
         let is_imported = cluster.schema.is_source(found.database);
@@ -124,19 +132,31 @@ impl JoinManager {
         Ok(())
     }
 
-    /// Updates the source's list of the other replicas, from which a release without the nodes
+    /// Updates each source's list of the other replicas, from which a release without the nodes
     /// learns who may have later writes. After a failure, the next call tries again.
     pub async fn list_replicas_in_source(&self) -> Result<()> {
         let mut listed = self.listed.lock().await;
         let cluster = self.open.get()?.definition()?;
         let ids = Vec::from_iter(cluster.replicas.keys().copied());
-        let Some(source) = cluster.schema.source.as_ref().filter(|_| *listed != ids) else {
-            return Ok(());
-        };
+        listed.retain(|source, _| cluster.schema.is_source(*source));
+        for source in Vec::from_iter(cluster.schema.sources().map(|it| it.database)) {
+            let is_away =
+                cluster.schema.is_shared() && cluster.in_sync().all(|it| it.endpoint != source);
+            if !is_away
+                && listed.get(&source) != Some(&ids)
+                && self.list_replicas_in(&cluster, source).await?
+            {
+                listed.insert(source, ids.clone());
+            }
+        }
+        Ok(())
+    }
+
+    async fn list_replicas_in(&self, cluster: &ClusterState, source: uuid::Uuid) -> Result<bool> {
         let mut others = Vec::new();
         for replica in cluster.replicas.values() {
             let name = match &replica.location {
-                _ if replica.endpoint == source.database => continue,
+                _ if replica.endpoint == source => continue,
                 ReplicaLocation::Embedded(node) => format!("the embedded replica on node {node}"),
                 ReplicaLocation::Remote(agent) => {
                     format!("the {} mirror {}", agent.engine.name(), replica.endpoint)
@@ -144,7 +164,7 @@ impl JoinManager {
             };
             others.push((replica.endpoint, name));
         }
-        let remote = self.connect_to_replica(&cluster, source.database)?;
+        let remote = self.connect_to_replica(cluster, source)?;
         let stored = self.group.runtime.timeout(LIST_MAX, async {
             let Ok(found) = remote.describe().await else {
                 return false;
@@ -152,10 +172,7 @@ impl JoinManager {
             // An older agent cannot store the list. It joins again when it is upgraded.
             found.machine.version.format < Format::V0_5 || remote.list_replicas(others).await
         });
-        if matches!(stored.await, Ok(true)) {
-            *listed = ids;
-        }
-        Ok(())
+        Ok(matches!(stored.await, Ok(true)))
     }
 
     /// Where clients write, for the error with which a database refuses other programs.
@@ -438,6 +455,27 @@ pub fn has_table(cluster: &ClusterState, name: &str, engine: EngineKind) -> bool
         EngineKind::Sqlite => table.flat_name().eq_ignore_ascii_case(name),
         _ => table.flat_name() == name,
     })
+}
+
+/// The tables that a database asks to import, among those that are `chosen` or else among all. A source
+/// only brings more tables by name, so that a restart of its agent fences nothing new.
+pub fn new_tables(
+    cluster: &ClusterState,
+    found: &DatabaseDescription,
+    chosen: &[String],
+) -> Vec<String> {
+    let source = cluster.schema.source_in(found.database);
+    let wanted = if chosen.is_empty() && source.is_none() {
+        &found.tables
+    } else {
+        chosen
+    };
+    // A table of an earlier list may have been renamed or dropped through pyql.
+    let is_listed = |name: &String| source.is_some_and(|it| it.chosen.contains(name));
+    let new = wanted
+        .iter()
+        .filter(|it| !has_table(cluster, it, found.engine) && !is_listed(it));
+    new.cloned().collect()
 }
 
 /// Refuses a database with tables that would have to be moved out of the way.

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use pyql_catalog::source::Phase;
 use pyql_catalog::{ClusterState, Replica, ReplicaState};
 use pyql_replication::replica::lease::LEASE;
 use pyql_system_views::ReplicaView;
@@ -40,22 +41,57 @@ impl ClusterManager {
         replicas.chain(interrupted).collect()
     }
 
-    /// Returns the state of the source, if there is one.
+    /// Returns the state of the first source, if there is one.
     pub fn source_view(&self) -> Option<SourceView> {
+        self.view_of_source(
+            self.cluster
+                .definition()
+                .ok()?
+                .schema
+                .source
+                .as_ref()?
+                .database,
+        )
+    }
+
+    fn view_of_source(&self, database: uuid::Uuid) -> Option<SourceView> {
         let definition = self.cluster.definition().ok()?;
-        let source = definition.schema.source.as_ref()?;
-        let status = self.source.status.lock().clone();
+        let source = definition.schema.source_in(database)?;
+        let status = self.status_of_source(&definition, database);
         let logged = known_replica(&definition, source.database).and_then(|it| it.reason.clone());
-        let private = || self.cluster.replicas.source()?.status().private_reason;
+        let private = || {
+            self.cluster
+                .replicas
+                .source_in(database)?
+                .status()
+                .private_reason
+        };
         let out_of_sync = logged.map(|it| private().unwrap_or(it));
         let verified = source.verification.as_ref();
         Some(SourceView {
-            phase: source.phase.name().to_owned(),
+            phase: source
+                .share
+                .arrival
+                .as_ref()
+                .map_or(source.phase, |_| Phase::Importing)
+                .name()
+                .to_owned(),
             location: source.location.clone(),
             verified: verified.map(|it| (it.time, it.unequal().count() as u64)),
             error: status.error.clone().or(out_of_sync),
             ..status
         })
+    }
+
+    /// What the task that works with the sources has last reported on one of them.
+    pub fn status_of_source(&self, cluster: &ClusterState, database: uuid::Uuid) -> SourceView {
+        let first = cluster.schema.source.as_ref().map(|it| it.database);
+        let subject = self.source.subject.lock().or(first);
+        if subject == Some(database) {
+            self.source.status.lock().clone()
+        } else {
+            SourceView::default()
+        }
     }
 
     fn replica_view(
@@ -83,7 +119,7 @@ impl ClusterManager {
         let is_source = definition.schema.is_source(replica.endpoint);
         ReplicaView {
             source: is_source
-                .then(|| self.source_view())
+                .then(|| self.view_of_source(replica.endpoint))
                 .flatten()
                 .map(Box::new),
             weight: Some(replica.weight),

@@ -16,7 +16,8 @@ const ORDERS_MAX: usize = 16;
 
 /// A command for the task that moves a database into pyql or out of it.
 pub enum Order {
-    /// Makes a database the source, and starts its import.
+    /// Makes a database a source, and starts its import. If the data cluster has other tables, the
+    /// answer waits for the end of the import.
     Attach(Box<Attachment>),
     /// Fences the source against writes, catches up with it, and lets pyql accept writes.
     Cutover(CutoverOptions),
@@ -27,8 +28,8 @@ pub enum Order {
     },
     /// Compares all rows of the source with the rows of the data cluster.
     Verify,
-    /// Stores the result of a verification.
-    Record(Verification),
+    /// Stores the result of the verification of the source with this uuid.
+    Record(uuid::Uuid, Verification),
     /// Waits until the data cluster has all that the source has committed, and its counters.
     CatchUp,
     /// Imports these tables again; all if there are none.
@@ -37,8 +38,9 @@ pub enum Order {
     Repair,
     /// Begins or ends native mode. The data cluster need not have a source.
     SetNativeMode(bool),
-    /// Gives the source back, and keeps the data cluster's tables if their import is complete.
-    Detach,
+    /// Gives the source back, and keeps the data cluster's tables if their import is complete. The uuid
+    /// names one of several sources.
+    Detach(Option<uuid::Uuid>),
     /// Drops the hidden tables that version 0.3.0 left behind when its import of the database with
     /// this uuid was interrupted. A data directory of 0.4.0 can still hold them.
     DropUnfinishedImport(uuid::Uuid),
@@ -79,6 +81,8 @@ pub struct SourceLink {
     pub interruption: Notify,
     /// What the task has last reported. The fields that come from the log are not set.
     pub status: Mutex<SourceView>,
+    /// The source that the status describes; `None` for the first.
+    pub subject: Mutex<Option<uuid::Uuid>>,
 }
 
 impl Default for SourceLink {
@@ -89,11 +93,19 @@ impl Default for SourceLink {
             unclaimed: Mutex::new(Some(unclaimed)),
             interruption: Notify::new(),
             status: Mutex::default(),
+            subject: Mutex::default(),
         }
     }
 }
 
 impl SourceLink {
+    /// Makes the status that of another source.
+    pub fn report_on(&self, source: uuid::Uuid) {
+        if self.subject.lock().replace(source) != Some(source) {
+            *self.status.lock() = SourceView::default();
+        }
+    }
+
     /// Returns the orders to the first caller.
     pub fn take_orders(&self) -> Option<mpsc::Receiver<(Order, Reply)>> {
         self.unclaimed.lock().take()
@@ -102,7 +114,7 @@ impl SourceLink {
     /// Waits until an order is carried out, and returns its notices. If the future is dropped before
     /// that begins, it has no effect. Fails with 57P03 if too many wait, or the term ends.
     pub async fn order(&self, order: Order) -> Result<Vec<String>> {
-        let interrupts = matches!(order, Order::Detach);
+        let interrupts = matches!(order, Order::Detach(_));
         let (reply, answer) = oneshot::channel();
         let sent = self.orders.try_send((order, reply));
         sent.map_err(|_| Error::unavailable("the source accepts no more commands now"))?;

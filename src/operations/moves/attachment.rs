@@ -12,7 +12,7 @@ use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{Carried, Phase, Source};
 use pyql_endpoint::message::room_needed;
 use pyql_engine::source::message::{SourceError, SourceRequest};
-use pyql_introspection::definitions::Definitions;
+use pyql_introspection::definitions::{Definitions, Report};
 use pyql_manager::joining::known_replica;
 use pyql_manager::source::Attachment;
 
@@ -21,7 +21,7 @@ use crate::cutover::check_report;
 use crate::failure::{Failure, Result, refuse_any};
 use crate::migration::Migration;
 use crate::work::{Statements, Work};
-use crate::{carry, counters, define, losses};
+use crate::{arrival, carry, counters, define, losses};
 
 /// The timeout for taking the last changes of a source that is removed.
 const LAST_CHANGES_MAX: Duration = Duration::from_secs(10);
@@ -30,9 +30,35 @@ const LAST_CHANGES_MAX: Duration = Duration::from_secs(10);
 const RELEASE_MAX: Duration = Duration::from_secs(60);
 const RELEASE_POLL: Duration = Duration::from_millis(50);
 
+/// Fails with 0A000 if a report rules out the import.
+pub(crate) fn check_refusals(report: &Report) -> Result<()> {
+    refuse_any("the database cannot be imported", report.refusals.iter())
+        .map_err(|it| Error::new(SqlState::FEATURE_NOT_SUPPORTED, it.reason()).into())
+}
+
 impl Migration {
-    /// Changes nothing in the database. Fails if the steps that were asked for would.
-    pub(crate) async fn attach(&mut self, attachment: Attachment) -> Result<()> {
+    /// Begins an import. Fails if the steps that were asked for would. Returns
+    /// whether the caller has to wait for tables that are added to others.
+    pub(crate) async fn attach(&mut self, attachment: Attachment) -> Result<bool> {
+        let schema = self.site.schema()?;
+        if schema.source.is_some()
+            || !schema.tables.is_empty()
+            || attachment.found.cluster.is_some()
+            || known_replica(&*self.site.cluster.definition()?, attachment.found.database).is_some()
+        {
+            if schema
+                .source
+                .as_ref()
+                .is_some_and(|it| it.share.is_whole() && it.phase == Phase::Serving)
+            {
+                self.settle().await?;
+            }
+            return Box::pin(self.admit_tables(&attachment)).await;
+        }
+        self.attach_first(attachment).await.map(|()| false)
+    }
+
+    async fn attach_first(&mut self, attachment: Attachment) -> Result<()> {
         let Attachment {
             applicant,
             admin,
@@ -41,13 +67,6 @@ impl Migration {
             chosen,
             automatic,
         } = attachment;
-        let schema = self.site.schema()?;
-        if schema.is_source(found.database) {
-            return Ok(());
-        }
-        if schema.source.is_some() || !schema.tables.is_empty() {
-            return Err(Failure::refused("the data cluster has tables already"));
-        }
         let agent = Agent(Arc::new(self.manager.joins.connect(&applicant, &found)?));
         let definitions = agent
             .examine(self.site.scope(&chosen, Arc::new(Schema::empty()))?)
@@ -56,8 +75,7 @@ impl Migration {
         if !imports_empty && definitions.tables.is_empty() && report.refusals.is_empty() {
             return Ok(());
         }
-        refuse_any("the database cannot be imported", report.refusals.iter())
-            .map_err(|it| Error::new(SqlState::FEATURE_NOT_SUPPORTED, it.reason()))?;
+        check_refusals(report)?;
         match automatic {
             Some(options) => check_report(report, options)?,
             None => refuse_any(
@@ -95,7 +113,7 @@ impl Migration {
     }
 
     /// Fails with 54000 if the leader's disk cannot take the tables.
-    fn check_room(&self, definitions: &Definitions) -> Result<()> {
+    pub(crate) fn check_room(&self, definitions: &Definitions) -> Result<()> {
         let needed = room_needed(definitions.tables.iter().map(|it| &it.bytes));
         match self.site.cluster.log.node.disk_bytes() {
             Some([free, _]) if free < needed => {
@@ -122,6 +140,7 @@ impl Migration {
     fn reset(&mut self) {
         *self = Migration::new(self.site.clone(), self.manager.clone());
         *self.manager.source.status.lock() = Default::default();
+        *self.manager.source.subject.lock() = None;
     }
 
     /// Removes the source. Returns notices.
@@ -140,7 +159,14 @@ impl Migration {
             if !has_counters {
                 notices.push("the data cluster may lack the source's last changes".to_owned());
             }
-        } else if source.phase == Phase::Serving && !self.await_sync().await? {
+        } else if source.phase == Phase::Serving
+            && !source
+                .share
+                .arrival
+                .as_ref()
+                .is_some_and(|it| it.is_joining)
+            && !self.await_sync().await?
+        {
             if self.replica_state(&source)? == Some(ReplicaState::CatchingUp) {
                 return Err(SourceError::Busy(
                     "the source is still catching up, and would lack writes".to_owned(),
@@ -205,9 +231,9 @@ impl Migration {
             counters::raise_past_rows(&mut work).await?;
         }
         work.drop_progress_table().await?;
-        work.statements
-            .change(vec![SchemaChange::Source(None)])
-            .await?;
+        arrival::drop_hidden(&mut work).await?;
+        let removal = work.schema().source_change(work.source.database, None);
+        work.statements.change(vec![removal]).await?;
         work.statements.commit().await?;
         self.reset();
         Ok(())

@@ -14,7 +14,12 @@ use crate::work::Work;
 /// Gives the data cluster's sequences the positions that the source has now.
 pub(crate) async fn take_from_source(work: &mut Work, agent: &Agent) -> Result<()> {
     let schema = work.schema();
-    let (ids, counters): (Vec<_>, Vec<_>) = Counter::of(&schema).unzip();
+    take_for(work, agent, &schema).await
+}
+
+/// Like [`take_from_source`], for the sequences in a part of the schema.
+pub(crate) async fn take_for(work: &mut Work, agent: &Agent, schema: &Schema) -> Result<()> {
+    let (ids, counters): (Vec<_>, Vec<_>) = Counter::of(schema).unzip();
     for (id, value) in ids.into_iter().zip(agent.counters(counters).await?) {
         if let Some((value, sequence)) = value.zip(schema.sequences.get(&id)) {
             set(
@@ -27,7 +32,7 @@ pub(crate) async fn take_from_source(work: &mut Work, agent: &Agent) -> Result<(
             );
         }
     }
-    continue_hidden_keys(work);
+    continue_hidden_keys_of(work, schema);
     Ok(())
 }
 
@@ -70,7 +75,10 @@ pub(crate) async fn advance_to_source(
 
 /// Makes the hidden keys of new rows follow those that the imported ones have got.
 pub(crate) fn continue_hidden_keys(work: &mut Work) {
-    let schema = work.schema();
+    continue_hidden_keys_of(work, &work.schema());
+}
+
+fn continue_hidden_keys_of(work: &Work, schema: &Schema) {
     for sequence in schema.sequences.values().filter(|it| it.hidden) {
         let last_value = work
             .progress

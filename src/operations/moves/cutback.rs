@@ -17,6 +17,7 @@ use crate::{counters, define};
 impl Migration {
     /// With `discards`, the source need not be in sync, and all its rows are imported again.
     pub(crate) async fn cut_back(&mut self, discards: bool) -> Result<Vec<String>> {
+        self.site.expect_whole("a cutback").await?;
         if !discards {
             self.await_sync().await?;
         }

@@ -210,6 +210,20 @@ pub(crate) async fn create(
     Ok(work)
 }
 
+/// Fails if the data cluster has refused one of the tables.
+pub(crate) fn expect_tables(work: &Work, definitions: &Definitions, report: &Report) -> Result<()> {
+    let mut tables = definitions.tables.iter();
+    let Some(lost) = tables.find(|it| !work.source.imported.contains_key(&it.object)) else {
+        return Ok(());
+    };
+    let mut lines = report.notes.iter().chain(&report.set_aside);
+    Err(Failure::refused(
+        lines
+            .find(|it| it.starts_with(&lost.object))
+            .unwrap_or(&lost.object),
+    ))
+}
+
 async fn create_one(work: &mut Work, definition: &Definition, report: &mut Report) -> Result<()> {
     match (
         work.statements.define(&definition.create).await,

@@ -53,6 +53,7 @@ impl Migration {
     pub(crate) async fn accept_direct_changes(&mut self, named: Option<&[String]>) -> Result<()> {
         let cluster = self.site.cluster.clone();
         cluster.log.node.catalog().require_format(Format::V0_5)?;
+        self.site.expect_whole("accepting direct changes").await?;
         if !self.has_only_source_in_sync()? {
             return Err(Failure::refused(
                 "the source is not followed now, and other replicas are in sync. To take its tables, CALL pyql.cutback(discard => true)",

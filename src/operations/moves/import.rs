@@ -121,18 +121,7 @@ impl Migration {
         work = define::create(work, &definitions.before_rows, report).await?;
         work.progress.position = position;
         work.progress.unloaded = &row_tables(&work.schema()) - &loaded;
-        if let Some(lost) = definitions
-            .tables
-            .iter()
-            .find(|it| !work.source.imported.contains_key(&it.object))
-        {
-            let reason = report
-                .notes
-                .iter()
-                .chain(&report.set_aside)
-                .find(|it| it.starts_with(&lost.object));
-            return Err(Failure::refused(reason.unwrap_or(&lost.object)));
-        }
+        define::expect_tables(&work, definitions, report)?;
         if !work.progress.unloaded.is_empty()
             && work
                 .source

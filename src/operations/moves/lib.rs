@@ -10,6 +10,7 @@
 //! - `driver` takes orders and chooses the next step;
 //! - `attachment`, `cutover` and `cutback` change the phase, and `losses` checks a release;
 //! - `import` brings definitions and rows up to date as far as `admit` allows, and `verify` compares the rows;
+//! - `arrival` imports tables into a data cluster that serves others;
 //! - `migration` is what the steps share, with `lag`;
 //! - `define` creates objects, `load` copies rows through a `pipeline`, `counters` carries sequences;
 //! - `carry` brings roles, grants, settings and the rows of materialized views;
@@ -24,6 +25,7 @@
 mod admit;
 mod agent;
 mod apply;
+mod arrival;
 mod attachment;
 mod carry;
 mod counters;

@@ -80,12 +80,23 @@ impl Migration {
         }
     }
 
+    /// The same steps for one of several sources.
+    pub(crate) fn of(&self, database: uuid::Uuid) -> Migration {
+        let mut site = self.site.clone();
+        site.database = Some(database);
+        Migration::new(site, self.manager.clone())
+    }
+
     pub(crate) fn now(&self) -> Instant {
         self.site.cluster.runtime.now()
     }
 
     pub(crate) fn handle(&self) -> Result<Arc<ReplicaHandle>> {
-        let handle = self.site.cluster.replicas.source();
+        let handle = self
+            .site
+            .cluster
+            .replicas
+            .source_in(self.site.source()?.database);
         handle.ok_or_else(|| SourceError::Failed("its replica is not open".to_owned()).into())
     }
 

@@ -13,7 +13,7 @@ impl Migration {
             return Ok(None);
         }
         let request = SourceRequest::Refill(Refill {
-            schema: self.site.schema()?,
+            schema: self.site.adopted()?,
             number: self.site.source()?.number,
             write_to: self.manager.joins.write_location()?,
             is_commanded,

@@ -42,8 +42,8 @@ pub(crate) struct Comparison {
     cluster: Statements,
     tables: BTreeSet<TableId>,
     time: i64,
-    /// Whether the views are translations, and so have to be compared too.
-    has_translations: bool,
+    /// The views that are translations, and so have to be compared too.
+    translations: Vec<Arc<Table>>,
     runtime: Runtime,
 }
 
@@ -124,7 +124,7 @@ impl Migration {
                         );
                     }
                     let request = SnapshotRequest {
-                        schema: self.site.schema()?,
+                        schema: self.site.adopted()?,
                         fingerprint: None,
                         has_position: false,
                     };
@@ -140,13 +140,20 @@ impl Migration {
                 ));
             }
         };
-        let tables = &row_tables(&statements.schema) - &left_out;
+        let own = self.site.source()?;
+        let adopted = statements.schema.adopted_by(own.database);
+        let tables = &row_tables(&adopted) - &left_out;
+        let has_translations = agent.0.engine() != EngineKind::Postgres;
+        let views = adopted.view_headings().filter(|it| {
+            has_translations && own.imported.contains_key(&format!("view {}", it.name))
+        });
+        let translations = views.cloned().collect();
         Ok(Comparison {
             source,
             cluster: statements,
             tables,
             time,
-            has_translations: agent.0.engine() != EngineKind::Postgres,
+            translations,
             runtime: cluster.runtime.clone(),
         })
     }
@@ -174,8 +181,14 @@ impl Comparison {
             tables,
         };
         let mut views = ViewResults::default();
-        if self.has_translations && tables.unequal().next().is_none() {
-            views = ViewResults::of(&self.source, &mut self.cluster, &self.runtime).await;
+        if tables.unequal().next().is_none() {
+            views = ViewResults::of(
+                &self.translations,
+                &self.source,
+                &mut self.cluster,
+                &self.runtime,
+            )
+            .await;
         }
         self.source.close().await;
         Ok(Compared { tables, views })

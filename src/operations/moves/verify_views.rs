@@ -35,17 +35,18 @@ pub(crate) struct ViewResults {
 impl ViewResults {
     /// Compares the views on two snapshots whose tables are equal.
     pub(crate) async fn of(
+        views: &[Arc<Table>],
         source: &Snapshot,
         cluster: &mut Statements,
         runtime: &Runtime,
     ) -> ViewResults {
-        let (schema, began) = (cluster.schema.clone(), runtime.now());
+        let began = runtime.now();
         let mut results = ViewResults::default();
-        for heading in Vec::from_iter(schema.view_headings().cloned()) {
+        for heading in views {
             let compared = if runtime.now().since(began) > TOTAL_TIME_MAX {
                 Err(Failure::refused("the other views have taken too long"))
             } else {
-                compare(&heading, source, cluster, runtime).await
+                compare(heading, source, cluster, runtime).await
             };
             match compared {
                 Ok(view) => results.compared.push(view),

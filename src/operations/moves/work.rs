@@ -36,6 +36,8 @@ const PROGRESS_TABLE: &str = "CREATE TABLE public.pyql_source_progress (id integ
 pub(crate) struct Site {
     pub(crate) cluster: Arc<DataCluster>,
     pub(crate) group: Arc<GroupHandle>,
+    /// The source that the steps concern; `None` for the first.
+    pub(crate) database: Option<uuid::Uuid>,
     system: Arc<Schema>,
 }
 
@@ -44,6 +46,7 @@ impl Site {
         Ok(Site {
             cluster: services.manager()?.cluster.clone(),
             group: services.group.clone(),
+            database: None,
             system: services.system().schema().clone(),
         })
     }
@@ -77,10 +80,46 @@ impl Site {
     }
 
     pub(crate) fn source(&self) -> Result<Arc<Source>> {
-        self.schema()?
-            .source
-            .clone()
+        self.source_of(&*self.schema()?)
+    }
+
+    fn source_of(&self, schema: &Schema) -> Result<Arc<Source>> {
+        let found = schema
+            .sources()
+            .find(|it| self.database.is_none_or(|own| own == it.database));
+        found
+            .cloned()
             .ok_or_else(|| Failure::refused("the data cluster has no source"))
+    }
+
+    /// The part of the schema that the source has adopted.
+    pub(crate) fn adopted(&self) -> Result<Arc<Schema>> {
+        Ok(Arc::new(self.schema()?.adopted_by(self.source()?.database)))
+    }
+
+    /// Fails unless all objects come from the source. `step` names what needs that.
+    pub(crate) async fn expect_whole(&self, step: &str) -> Result<()> {
+        let (mut statements, source) = (Statements::begin(self)?, self.source()?);
+        let schema = statements.schema.clone();
+        if !schema.is_shared() {
+            return Ok(());
+        }
+        // The other objects may have been dropped since.
+        let change = schema.source_change(source.database, Some(&source));
+        if matches!(&change, SchemaChange::Source(Some(it)) if it.share.is_whole()) {
+            statements.change(vec![change]).await?;
+            return statements.commit().await;
+        }
+        let other = schema
+            .adoptable()
+            .into_iter()
+            .find(|it| schema.adopter(it.0) != Some(source.database));
+        let cause = other.map_or("another source or import exists".to_owned(), |it| {
+            format!("{} does not", it.1)
+        });
+        Err(Failure::refused(format!(
+            "{step} is only possible while all objects come from one database, and {cause}. CALL pyql.remove(endpoint) gives a source back"
+        )))
     }
 }
 
@@ -327,11 +366,7 @@ impl Work {
     /// Waits for an earlier one whose commit is still under way.
     pub(crate) async fn begin(site: &Site) -> Result<Work> {
         let mut statements = Statements::begin(site)?;
-        let logged = statements
-            .schema
-            .source
-            .clone()
-            .map_or_else(|| site.source(), Ok)?;
+        let logged = site.source_of(&statements.schema)?;
         let mut stored = None;
         if let Some(table) = progress_table(&statements.schema, &logged) {
             let mut executor = statements.executor();
@@ -409,13 +444,14 @@ impl Work {
         Ok(())
     }
 
-    async fn store_source(&mut self) -> Result<()> {
+    pub(crate) async fn store_source(&mut self) -> Result<()> {
         if !Arc::ptr_eq(&self.source, &self.logged) && self.source != self.logged {
             let [from, to] = [&self.logged, &self.source].map(|it| (it.phase, it.number));
             check_transition(from, to)?;
-            self.statements
-                .change(vec![SchemaChange::Source(Some(self.source.clone()))])
-                .await?;
+            let change = self
+                .schema()
+                .source_change(self.source.database, Some(&self.source));
+            self.statements.change(vec![change]).await?;
             self.logged = self.source.clone();
         }
         Ok(())
@@ -436,9 +472,10 @@ impl Work {
         self.statements.commit().await
     }
 
-    /// Whether clients see no tables, so that it may commit in parts.
+    /// Whether clients see none of its tables, so that it may commit in parts.
     pub(crate) fn is_hidden(&self) -> bool {
-        self.logged.hides_all()
+        let share = &self.logged.share;
+        self.logged.hides_all() || share.arrival.is_some() && !share.is_defining
     }
 
     /// Commits and begins anew if clients see no tables. Otherwise they must see all of it at once.
@@ -448,8 +485,12 @@ impl Work {
         }
         let site = self.statements.site.clone();
         let roles = self.statements.roles.clone();
+        let progress = self.progress.clone();
         self.commit().await?;
         let mut work = Work::begin(&site).await?;
+        if work.source.progress_table.is_none() {
+            work.progress = progress;
+        }
         work.statements.roles = roles;
         Ok(work)
     }

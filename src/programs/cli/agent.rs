@@ -143,8 +143,8 @@ struct Cluster {
     #[arg(long, env = "PYQL_CLUSTER_ACTION", value_enum, default_value_t = Action::Join,
         help_heading = "Replication")]
     action: Action,
-    /// The tables to import: ALL, or names separated by commas. Give it once, or once for each --db
-    /// or --cluster
+    /// The tables to import: ALL, or names separated by commas. Names are also imported without
+    /// --action init, and you can add names later. Give it once, or once for each --db or --cluster
     #[arg(
         long,
         env = "PYQL_CLUSTER_TABLES",
@@ -239,9 +239,9 @@ impl Cluster {
             Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
         })?;
         let tables = match (self.action, listed.as_str()) {
-            (Action::Join | Action::Test, _) => TablesToImport::None,
+            (Action::Join, "ALL" | "") | (Action::Test, _) => TablesToImport::None,
             (Action::Init | Action::Follow, "ALL") => TablesToImport::All,
-            (Action::Init | Action::Follow, names) => {
+            (Action::Join | Action::Init | Action::Follow, names) => {
                 TablesToImport::Some(names.split(',').map(|it| it.trim().to_owned()).collect())
             }
         };

@@ -75,8 +75,11 @@ async fn show(
             "differences": if sees_rows { &it.differences[..] } else { &[] },
         })
     };
-    let source = cluster.state.schema.source.as_ref();
-    let verified = source.and_then(|it| it.verification.as_ref());
+    let verified = cluster
+        .state
+        .schema
+        .sources()
+        .filter_map(|it| it.verification.as_ref());
     let joined = manager.replicas().into_iter().filter(|it| {
         cluster
             .state
@@ -90,7 +93,7 @@ async fn show(
     Ok(ok(&json!({
         "source": manager.source_view(),
         "databases": Vec::from_iter(joined),
-        "verification": Vec::from_iter(verified.iter().flat_map(|it| &it.tables).map(table)),
+        "verification": Vec::from_iter(verified.flat_map(|it| &it.tables).map(table)),
     })))
 }
 
@@ -113,7 +116,7 @@ async fn take_step(
         Step::Cutback { discard } => Order::Cutback { discards: discard },
         Step::Reimport { tables } => Order::Reimport(tables),
         Step::Repair {} => Order::Repair,
-        Step::Remove {} => Order::Detach,
+        Step::Remove {} => Order::Detach(None),
         Step::HandOver {
             endpoint,
             set_aside,

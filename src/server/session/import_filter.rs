@@ -22,7 +22,7 @@ impl ImportFilter {
             .source
             .as_ref()
             .is_some_and(|it| it.hides_all() || it.progress_table.is_some());
-        if schema.imports.is_empty() && !has_progress {
+        if schema.imports.is_empty() && !has_progress && schema.arriving_source().is_none() {
             return schema.clone();
         }
         let mut last = self.last.lock();
@@ -47,6 +47,7 @@ pub(crate) fn protect_types(schema: &Schema, statement: &Statement) -> Result<()
     let Statement::Schema(statement) = statement else {
         return Ok(());
     };
+    protect_arrival(schema, &statement.changes)?;
     let changes_type = statement.changes.iter().any(|change| match change {
         SchemaChange::PutTypes(types) => types.iter().any(|it| schema.types.contains_key(&it.id())),
         change => matches!(change, SchemaChange::DropType(_)),
@@ -54,6 +55,42 @@ pub(crate) fn protect_types(schema: &Schema, statement: &Statement) -> Result<()
     if changes_type && !schema.imports.is_empty() {
         let message = "cannot change a type while tables are being imported";
         let hint = "Wait for the join. If it was interrupted, pyql.remove ends it.";
+        return Err(Error::new(SqlState::OBJECT_IN_USE, message).hint(hint));
+    }
+    Ok(())
+}
+
+/// Fails with 55006 if changes could clash with the hidden objects that a source is bringing, or drop
+/// something that these need.
+fn protect_arrival(schema: &Schema, changes: &[SchemaChange]) -> Result<()> {
+    use SchemaChange as Change;
+    let Some(source) = schema.arriving_source() else {
+        return Ok(());
+    };
+    let hidden = schema.with_relations(&|oid| source.share.is_arriving(oid));
+    let needed = Vec::from_iter(hidden.tables.keys().flat_map(|it| hidden.needs_of(*it)));
+    let may_clash = changes.iter().any(|change| match change {
+        Change::PutTypes(_)
+        | Change::DropType(_)
+        | Change::PutRoutine(_)
+        | Change::DropRoutine(_)
+        | Change::Objects(_)
+        | Change::Extension { .. }
+        | Change::CreateNamespace(_)
+        | Change::DropNamespace(_) => !change.is_temporary(),
+        Change::DropTable(id) => schema.sequences_of(*id).any(|it| needed.contains(&it.id.0)),
+        Change::DropSequence(id) => needed.contains(&id.0),
+        _ => false,
+    });
+    let takes_name = schema.without_imports().apply(changes).is_ok_and(|after| {
+        let mut arriving = schema
+            .relations()
+            .filter(|it| source.share.is_arriving(it.oid));
+        arriving.any(|it| after.relation_named(*it.namespace, it.name).is_some())
+    });
+    if may_clash || takes_name {
+        let message = "the statement may clash with tables that are being imported";
+        let hint = "Try again when pyql.source shows that the import has ended.";
         return Err(Error::new(SqlState::OBJECT_IN_USE, message).hint(hint));
     }
     Ok(())

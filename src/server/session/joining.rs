@@ -12,7 +12,7 @@ use pyql_catalog::source::{CutoverOptions, Phase};
 use pyql_catalog::{ClusterState, User};
 use pyql_endpoint::message::DatabaseDescription;
 use pyql_endpoint::rows_of_another;
-use pyql_manager::joining::{Applicant, has_table, known_replica};
+use pyql_manager::joining::{Applicant, has_table, known_replica, new_tables};
 use pyql_manager::source::{Attachment, Order};
 use pyql_manager::{ClusterManager, GroupServices};
 use pyql_transaction::error::cancelled;
@@ -58,7 +58,15 @@ pub fn join<'a>(
         let _lead = services.group.pin_leadership();
         let found = examine(manager, cluster, applicant).await?;
         let is_new = known_replica(cluster, found.database).is_none();
-        if is_new && found.cluster.is_none() && imports(cluster, &found, &joining)? {
+        let mut notes = Vec::new();
+        if is_new {
+            notes = manager.prepare_mode_for(&found, joining.set_aside).await?;
+        } else {
+            // A replica goes on at its new address even if its new tables are refused.
+            joins.add_agent(cluster, applicant, &found).await?;
+            notes.extend(unchanged_list(cluster, &found, &joining));
+        }
+        if imports(cluster, &found, &joining) {
             let copies_nothing = joining.embedded == Some(false)
                 && cluster.replicas.values().all(|it| !it.location.is_remote());
             let attachment = Attachment {
@@ -72,19 +80,25 @@ pub fn join<'a>(
                     copies_nothing,
                 }),
             };
-            manager
-                .source
-                .order(Order::Attach(Box::new(attachment)))
-                .await?;
-        }
-        let mut notes = Vec::new();
-        if is_new {
-            notes = manager.prepare_mode_for(&found, joining.set_aside).await?;
+            let ordered = manager.source.order(Order::Attach(Box::new(attachment)));
+            let Some(attached) = joining.cancel.run_until_cancelled(ordered).await else {
+                if is_new {
+                    // This fails if the database has not become a source.
+                    let _ = manager
+                        .source
+                        .order(Order::Detach(Some(found.database)))
+                        .await;
+                }
+                return Err(cancelled());
+            };
+            attached?;
         }
         let cluster = manager.cluster.definition()?;
-        joins.add_agent(&cluster, applicant, &found).await?;
+        if is_new {
+            joins.add_agent(&cluster, applicant, &found).await?;
+        }
         if cluster.schema.is_source(found.database) {
-            notes = await_import(manager, &joining.cancel, is_new).await?;
+            notes.extend(await_import(manager, found.database, &joining.cancel, is_new).await?);
         }
         if let Some(embedded) = joining.embedded {
             manager
@@ -125,33 +139,56 @@ async fn examine(
     manager.joins.examine(cluster, applicant).await
 }
 
-/// Whether a database is to become the source. Fails with 55000 if it has tables to import, and the
-/// data cluster has others.
-fn imports(
+/// Whether a database may have tables to import.
+fn imports(cluster: &ClusterState, found: &DatabaseDescription, joining: &JoinOptions) -> bool {
+    if joining.tables.as_ref().is_some_and(Vec::is_empty) {
+        return false;
+    }
+    let schema = &cluster.schema;
+    schema.tables.is_empty() && schema.source.is_none()
+        || schema
+            .arriving_source()
+            .is_some_and(|it| it.database == found.database)
+        || !new_tables(
+            cluster,
+            found,
+            joining.tables.as_deref().unwrap_or_default(),
+        )
+        .is_empty()
+}
+
+/// Says so if a source has asked for fewer tables than it has brought, or for all.
+fn unchanged_list(
     cluster: &ClusterState,
     found: &DatabaseDescription,
     joining: &JoinOptions,
-) -> Result<bool> {
-    if joining.tables.as_ref().is_some_and(Vec::is_empty) {
-        return Ok(false);
-    }
-    if cluster.schema.tables.is_empty() && cluster.schema.source.is_none() {
-        return Ok(true);
-    }
-    let wanted = joining.tables.as_ref().unwrap_or(&found.tables);
-    let Some(new) = wanted
-        .iter()
-        .find(|name| !has_table(cluster, name, found.engine))
-    else {
-        return Ok(false);
+) -> Option<String> {
+    let source = cluster
+        .schema
+        .source_in(found.database)
+        .filter(|it| !it.chosen.is_empty())?;
+    let is_imported = |name: &String| has_table(cluster, name, found.engine);
+    let Some(wanted) = &joining.tables else {
+        let is_view = |name: &String| {
+            cluster
+                .schema
+                .view_headings()
+                .any(|it| it.flat_name() == name.as_str())
+        };
+        let name = found
+            .tables
+            .iter()
+            .find(|it| !is_imported(it) && !is_view(it))?;
+        return Some(format!(
+            "table {name} is not imported: a source only brings more tables if --tables names them"
+        ));
     };
-    let message = format!(
-        "table {new} cannot be imported, since the data cluster has tables already: import it into a new one, \
-         or join without tables (--action join, or tables => '{{}}')"
-    );
-    Err(Error::new(
-        SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-        message,
+    let name = source
+        .chosen
+        .iter()
+        .find(|it| !wanted.is_empty() && !wanted.contains(it) && is_imported(it))?;
+    Some(format!(
+        "table {name} stays in the data cluster although --tables lacks it: only CALL pyql.remove(endpoint) gives tables back"
     ))
 }
 
@@ -159,11 +196,13 @@ fn imports(
 /// and the source `is_new`, it is given back.
 async fn await_import(
     manager: &ClusterManager,
+    database: uuid::Uuid,
     cancel: &CancellationToken,
     is_new: bool,
 ) -> Result<Vec<String>> {
     loop {
-        let source = manager.cluster.definition()?.schema.source.clone();
+        let cluster = manager.cluster.definition()?;
+        let source = cluster.schema.source_in(database);
         let removed = || {
             Error::new(
                 SqlState::QUERY_CANCELED,
@@ -171,10 +210,10 @@ async fn await_import(
             )
         };
         let source = source.ok_or_else(removed)?;
-        let status = manager.source.status.lock().clone();
+        let status = manager.status_of_source(&cluster, database);
         let error = status.error.filter(|_| status.is_stopped);
         if is_new && source.hides_all() && (error.is_some() || cancel.is_cancelled()) {
-            manager.source.order(Order::Detach).await?;
+            manager.source.order(Order::Detach(Some(database))).await?;
             let failed = |reason| {
                 Error::new(
                     SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -207,13 +246,8 @@ pub fn remove<'a>(
 ) -> BoxFuture<'a, Result<Vec<String>>> {
     Box::pin(async move {
         let manager = services.manager()?;
-        if cluster
-            .schema
-            .source
-            .as_ref()
-            .is_some_and(|it| it.database == database)
-        {
-            return manager.source.order(Order::Detach).await;
+        if cluster.schema.source_in(database).is_some() {
+            return manager.source.order(Order::Detach(Some(database))).await;
         }
         if cluster.schema.imports.contains_key(&database) {
             let order = Order::DropUnfinishedImport(database);

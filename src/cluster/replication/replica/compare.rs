@@ -127,10 +127,10 @@ impl ChunkComparer<'_> {
             if peers.len() < 2 {
                 return ChunkVerdict::Unknown;
             }
-            peers.retain(|it| {
-                !self.replicas.is_source(it.handle.id)
-                    || self.is_managed(it.handle.id, &chunk)
-                    || self.is_hashed_in_place(&chunk)
+            peers.retain_mut(|it| {
+                // A source only wins ties for the tables that it has adopted.
+                it.reporter.is_source &= !self.is_managed(it.handle.id, &chunk);
+                !it.reporter.is_source || self.is_hashed_in_place(&chunk)
             });
             if peers.len() < 2 {
                 return ChunkVerdict::Seen {

@@ -128,12 +128,7 @@ impl Repair<'_> {
         }
         handle.update(|status| status.position = None);
         let position = if self.copies_managed() && handle.status().failed_copies > 0 {
-            if let Err(fault) = self.sender.known_position().await
-                && fault.is_absence()
-            {
-                return Err(fault);
-            }
-            self.copy().await?
+            self.copy_managed().await?
         } else if replicas.is_protected(handle) {
             self.position_to_replay().await?
         } else {
@@ -466,6 +461,19 @@ impl Repair<'_> {
         let definition = self.replicas.definition();
         self.replicas.is_protected(self.handle)
             && definition.is_some_and(|it| it.schema.is_shared())
+    }
+
+    async fn copy_managed(self) -> Result<ReplicaPosition, Fault> {
+        match self.handle.endpoint.position().await {
+            Err(fault) if fault.is_absence() => Err(fault),
+            // The database is no source any more, and would take the copy as a mirror.
+            Ok(position) if position.applied == Index(0) => {
+                self.handle
+                    .update(|status| status.failed_copies = MANAGED_COPIES_MAX);
+                self.position_to_replay().await
+            }
+            _ => self.copy().await,
+        }
     }
 
     /// Leaves a protected source alone until its owner decides which side is right, unless a copy of

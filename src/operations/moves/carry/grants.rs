@@ -102,7 +102,7 @@ fn unprotected_tables(definitions: &Definitions, work: &Work) -> Vec<u32> {
 }
 
 /// The oid of an object; `None` if it was not imported, which the report says already.
-fn find(work: &Work, target: &Target) -> Option<u32> {
+pub(super) fn find(work: &Work, target: &Target) -> Option<u32> {
     let schema = work.schema();
     let oid = match target {
         Target::Future(..) => return None,

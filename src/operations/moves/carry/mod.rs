@@ -15,7 +15,8 @@ use std::sync::Arc;
 use pyql_base::error::{Error, Result as ErrorResult};
 use pyql_catalog::group::Format;
 use pyql_catalog::{Catalog, Cluster, User, UserKind};
-use pyql_introspection::definitions::{Definitions, Report};
+use pyql_introspection::access::Target;
+use pyql_introspection::definitions::{Definitions, Importance, Report};
 use pyql_manager::admin::CatalogAdmin;
 use pyql_source::import::catalog_of_roles;
 use pyql_types::id::UserId;
@@ -78,6 +79,43 @@ pub(crate) async fn complete(
     if can_remember(site) && work.source.carried != carried {
         work.source_mut().carried = carried;
     }
+    Ok(work)
+}
+
+/// Leaves out what would change the objects and settings of a data cluster that serves other tables.
+pub(crate) fn keep_new(work: &Work, definitions: &mut Definitions, report: &mut Report) {
+    if let Some(access) = &mut definitions.access {
+        access.objects.retain(|it| {
+            !matches!(it.target, Target::Future(..)) && grants::find(work, &it.target).is_none()
+        });
+    }
+    for setting in std::mem::take(&mut definitions.settings) {
+        if work.source.carried.settings.is_empty() {
+            report.leave_out(
+                &setting.object(),
+                Importance::Usable,
+                "the data cluster keeps its own settings",
+                "",
+            );
+        }
+    }
+}
+
+/// Like [`complete`], after [`keep_new`]. What earlier imports have carried stays.
+pub(crate) async fn complete_more(
+    mut work: Work,
+    both: (&Site, &Agent),
+    definitions: &Definitions,
+    report: &mut Report,
+) -> Result<Work> {
+    let carried = &mut work.source_mut().carried;
+    let earlier = carried.clone();
+    (carried.privileges, carried.settings) = Default::default();
+    work = complete(work, both, definitions, report).await?;
+    let carried = &mut work.source_mut().carried;
+    carried.privileges.extend(earlier.privileges);
+    carried.views.extend(earlier.views);
+    carried.settings = earlier.settings;
     Ok(work)
 }
 

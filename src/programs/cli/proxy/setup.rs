@@ -204,7 +204,7 @@ impl Setup<'_> {
         match known_replica(&state, endpoint).filter(|_| serves) {
             Some(replica) => manager.joins.set_weight(&state, replica.id, 1).await,
             None => {
-                manager.source.order(Order::Detach).await?;
+                manager.source.order(Order::Detach(Some(endpoint))).await?;
                 let error = refused(format!("{} was not taken over", self.source.name));
                 Err(error
                     .detail(notes.join("\n"))

@@ -39,6 +39,7 @@ impl WriteExecutor<'_> {
         if !statement.is_temporary() {
             self.lock_schema().await?;
         }
+        Box::pin(self.keep_sources_closed(statement)).await?;
         Box::pin(self.check_external_replicas(statement)).await?;
         let tables = tables_to_lock(statement, &self.schema);
         let mut passed = PassedChecks::default();

@@ -1,16 +1,21 @@
 //! What a [source](pyql_catalog::source) needs of an evaluation: its rows are written without
 //! triggers, defaults or constraints, and it must be able to follow each schema change.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::EngineKind;
+use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Table;
+use pyql_catalog::source::Source;
 use pyql_endpoint::QueryRows;
 use pyql_engine::source::message::{SourceError, SourceRequest};
 use pyql_expression::query::Query;
 use pyql_plan::constraints::Rules;
 use pyql_plan::constraints::lookup::{lookup, lookup_any};
 use pyql_plan::statement::SchemaStatement;
+use pyql_replication::replica::ReplicaHandle;
 use pyql_transaction::error::StatementError;
 use pyql_types::id::TableId;
 use pyql_types::lock::LockKey;
@@ -19,6 +24,23 @@ use pyql_types::{Array, Row, Type, Value};
 use super::executor::{Interrupted, WriteExecutor};
 use super::queries::all_rows;
 use crate::read;
+
+/// The oid of a partition or sequence, and that of the table to which a change ties it.
+fn tie_of(change: &SchemaChange) -> Option<(u32, u32)> {
+    match change {
+        SchemaChange::PutPartitioning {
+            table,
+            partitioning,
+        } => Some((table.0, partitioning.parent.as_ref()?.0.0)),
+        SchemaChange::CreateSequence(it) | SchemaChange::AlterSequence(it) => {
+            Some((it.id.0, it.owner?.0.0))
+        }
+        SchemaChange::DropPrimaryKey {
+            table, sequence, ..
+        } => Some((sequence.id.0, table.0)),
+        _ => None,
+    }
+}
 
 impl WriteExecutor<'_> {
     /// Fails if an external replica could not make a user's schema change, or must not make it.
@@ -29,7 +51,12 @@ impl WriteExecutor<'_> {
         if self.transaction.user().is_none() || statement.is_temporary() {
             return Ok(());
         }
-        let followed = self.check_source_follows(statement).await;
+        let mut followed = Ok(());
+        for source in self.sources_concerned(statement) {
+            if followed.is_ok() {
+                followed = self.check_source_follows(statement, &source).await;
+            }
+        }
         // The source refuses a taken name too, but the check below has the better error for it.
         if followed
             .as_ref()
@@ -47,13 +74,98 @@ impl WriteExecutor<'_> {
         names.await.and(followed)
     }
 
-    /// Fails with 0A000 if the source could not make a user's schema change in its own tables, with
-    /// 57P03 if it cannot be asked, and with 42501 if the user does not administer the data cluster.
-    async fn check_source_follows(&mut self, statement: &SchemaStatement) -> Result<()> {
-        let transaction = &*self.transaction;
-        let Some(source) = transaction.cluster.replicas.source() else {
+    /// The sources that have to make a part of a statement in place.
+    fn sources_concerned(&self, statement: &SchemaStatement) -> Vec<Arc<ReplicaHandle>> {
+        let (schema, replicas) = (&self.schema, &self.transaction.cluster.replicas);
+        let concerned = schema.sources().filter_map(|source| {
+            let handle = replicas.source_in(source.database)?;
+            let has_only_tables =
+                handle.endpoint.engine() != EngineKind::Postgres && !schema.is_closed();
+            let stays = |it: &SchemaChange| {
+                matches!(it, SchemaChange::Privileges(_)) || schema.is_of_own_definition(it)
+            };
+            let mut changes = statement
+                .changes
+                .iter()
+                .filter(|it| !(has_only_tables && stays(it)));
+            changes
+                .any(|it| schema.concerns(source.database, it))
+                .then_some(handle)
+        });
+        concerned.collect()
+    }
+
+    /// Keeps the objects of each source closed: it adopts the new partitions and sequences of its tables.
+    /// Fails with 0A000 if one of its tables would need an object that its database lacks.
+    pub(super) async fn keep_sources_closed(
+        &mut self,
+        statement: &SchemaStatement,
+    ) -> Result<(), StatementError> {
+        let (before, changes) = (self.schema.clone(), &statement.changes);
+        if !before.is_shared() || self.transaction.user().is_none() || statement.is_temporary() {
+            return Ok(());
+        }
+        let after = before.apply(changes)?;
+        let mut ties = Vec::from_iter(changes.iter().filter_map(tie_of));
+        let is_new = |oid: u32| oid >= before.next_object && before.adopter(oid).is_none();
+        let heir = ties
+            .iter()
+            .filter(|it| is_new(it.0))
+            .find_map(|it| before.source_in(before.adopter(it.1)?));
+        if let Some(source) = heir {
+            let mut source = Source::clone(source);
+            source.share.adopt((before.next_object, after.next_object));
+            self.take_change(&before.source_change(source.database, Some(&source)), &[])
+                .await?;
+        }
+        let owners = &self.schema;
+        let subjects = BTreeSet::from_iter(changes.iter().filter_map(|it| before.subject_of(it)));
+        for oid in subjects
+            .into_iter()
+            .filter(|it| owners.adopter(*it).is_some())
+        {
+            let mut needs = after.needs_of(TableId(oid));
+            // Sources can have namespaces, extensions and functions in common.
+            for id in before
+                .tables
+                .keys()
+                .filter(|it| owners.adopter(it.0) == owners.adopter(oid))
+            {
+                needs = &needs - &before.needs_of(*id);
+            }
+            ties.extend(
+                needs
+                    .difference(&before.needs_of(TableId(oid)))
+                    .map(|it| (oid, *it)),
+            );
+        }
+        let Some((one, other)) = ties
+            .into_iter()
+            .find(|it| owners.adopter(it.0) != owners.adopter(it.1))
+        else {
             return Ok(());
         };
+        let names = BTreeMap::from_iter(after.adoptable());
+        let [one, other] =
+            [one, other].map(|it| names.get(&it).map_or("an object", String::as_str));
+        let message = format!(
+            "{one} cannot depend on {other}, since the two do not come from the same database"
+        );
+        let hint =
+            "A source keeps its tables in place, so they can only use objects of that source.";
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+            .hint(hint)
+            .into())
+    }
+
+    /// Fails with 0A000 if the source could not make a user's schema change in its own tables, with
+    /// 57P03 if it cannot be asked, and with 42501 if the user does not administer the data cluster.
+    async fn check_source_follows(
+        &mut self,
+        statement: &SchemaStatement,
+        source: &ReplicaHandle,
+    ) -> Result<()> {
+        let transaction = &*self.transaction;
         // The source runs what a definition calls with the privileges of its agent's user.
         let (catalog, entry) = (
             transaction.cluster.log.node.catalog(),

@@ -1,6 +1,9 @@
 //! The task of a term that works with the source: it takes orders, and between them does the next step
 //! of the phase that the log has.
 
+mod sources;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,13 +12,12 @@ use pyql_base::error::{Error, SqlState};
 use pyql_base::runtime::Instant;
 use pyql_catalog::group::Format;
 use pyql_catalog::source::{CutoverOptions, Phase, Source};
-use pyql_catalog::{EngineKind, ReplicaState, SequenceValue};
-use pyql_engine::source::message::{Counter, SourceError, SwitchStep};
+use pyql_catalog::{ReplicaState, SequenceValue};
+use pyql_engine::source::message::{Counter, SourceError};
 use pyql_manager::source::{Order, Reply};
 use pyql_manager::{GroupHandle, GroupServices};
 use tokio::sync::mpsc;
 
-use crate::counters;
 use crate::define::row_tables;
 use crate::failure::{Failure, Result};
 use crate::import::is_fenced;
@@ -57,7 +59,7 @@ pub(crate) fn start(services: &GroupServices) {
             failures: 0,
             awaiting: Vec::new(),
             verifying: Arc::default(),
-            told_counters: Vec::new(),
+            told_counters: BTreeMap::new(),
             acceptance: None,
             was_stalled: false,
             examined: None,
@@ -77,7 +79,7 @@ struct Driver {
     awaiting: Vec<Reply>,
     /// Shared with a verification that runs.
     verifying: Arc<()>,
-    told_counters: Vec<(Counter, SequenceValue)>,
+    told_counters: BTreeMap<uuid::Uuid, Vec<(Counter, SequenceValue)>>,
     /// How the last attempt to accept direct changes of the source has ended; `None` before the first.
     acceptance: Option<Result<()>>,
     /// Whether the only replica has failed at the last look.
@@ -162,6 +164,9 @@ impl Driver {
     }
 
     async fn step(&mut self, source: &Source) -> Result<Option<Duration>> {
+        if !source.share.is_whole() {
+            return Box::pin(self.step_shared()).await.map(Some);
+        }
         let migration = &mut self.migration;
         let state = migration.replica_state(source)?;
         match (source.phase, state, source.automatic) {
@@ -223,34 +228,9 @@ impl Driver {
         Ok(())
     }
 
-    /// Keeps the sequences of a PostgreSQL source near those of the data cluster, in case that is lost.
-    /// The other engines raise their counters with the rows. Also reports partitions of other programs.
     async fn serve(&mut self, source: &Source) -> Result<()> {
-        let migration = &mut self.migration;
-        migration.settle().await?;
-        let counters = counters::for_source(&migration.site.cluster, &*migration.site.schema()?);
-        let is_in_sync = migration.replica_state(source)? == Some(ReplicaState::InSync);
-        if is_in_sync {
-            migration.manager.joins.list_replicas_in_source().await?;
-        } else {
-            self.told_counters.clear();
-            Box::pin(migration.refill_if_allowed()).await?;
-        }
-        if is_in_sync
-            && migration.handle()?.endpoint.engine() == EngineKind::Postgres
-            && counters != self.told_counters
-        {
-            migration
-                .agent()?
-                .switch(source.number, SwitchStep::SetCounters(counters.clone()))
-                .await?;
-            self.told_counters = counters;
-        }
-        // The replica's own tables are intact, so it stays in sync.
-        let mut changed = None;
-        if is_in_sync && !migration.site.schema()?.partitioning.is_empty() {
-            changed = migration.agent()?.check_partitions().await.err();
-        }
+        self.migration.settle().await?;
+        let changed = self.tend(source).await?;
         let refusal = self.acceptance.clone().and_then(Result::err);
         self.show_error(refusal.or(changed).as_ref());
         Ok(())
@@ -415,13 +395,12 @@ impl Driver {
     async fn take(&mut self, order: Order, reply: Reply) {
         self.awaiting.retain(|it| !it.is_closed());
         let done = match order {
-            Order::Attach(attachment) => self
-                .migration
-                .attach(*attachment)
-                .await
-                .map(|()| Vec::new()),
+            Order::Attach(attachment) => match self.migration.attach(*attachment).await {
+                Ok(true) => return self.awaiting.push(reply),
+                attached => attached.map(|_| Vec::new()),
+            },
             Order::DropUnfinishedImport(database) => self.drop_unfinished_import(database).await,
-            Order::Detach => self.migration.detach().await,
+            Order::Detach(database) => self.remove_source(database).await,
             Order::Release {
                 database,
                 sets_aside,
@@ -433,10 +412,10 @@ impl Driver {
             Order::SetNativeMode(is_on) => self.migration.set_native_mode(is_on).await,
             Order::Repair => {
                 self.told_counters.clear();
-                self.migration.repair_source().await
+                self.repair_sources().await
             }
-            Order::Record(verification) => {
-                let site = &self.migration.site;
+            Order::Record(database, verification) => {
+                let site = self.migration.of(database).site;
                 site.update(|it| it.verification = Some(verification))
                     .await
                     .and(Ok(Vec::new()))
@@ -471,10 +450,7 @@ impl Driver {
                         .await
                 }
             },
-            Order::Verify => match self.verify(reply).await {
-                Ok(()) => return,
-                Err((reply, failure)) => return drop(reply.send(Err(failure.into_error()))),
-            },
+            Order::Verify => return self.verify(reply).await,
         };
         self.migration.show_activity(None);
         let _ = reply.send(done.map_err(Failure::into_error));
@@ -574,46 +550,6 @@ impl Driver {
                 .insert(*table.ok_or_else(unknown)?);
         }
         self.migration.known = None;
-        Ok(())
-    }
-
-    /// Opens the snapshots, and compares them in a task of its own.
-    async fn verify(&mut self, reply: Reply) -> std::result::Result<(), (Reply, Failure)> {
-        let opened = match self.migration.site.source().map(|it| it.phase) {
-            _ if Arc::strong_count(&self.verifying) > 1 => {
-                Err(Error::new(SqlState::OBJECT_IN_USE, "a verification is running").into())
-            }
-            Ok(Phase::Serving) => self.migration.open_comparison().await,
-            _ => {
-                self.while_following(|it| Box::pin(it.open_comparison()))
-                    .await
-            }
-        };
-        let comparison = match opened {
-            Ok(comparison) => comparison,
-            Err(failure) => return Err((reply, failure)),
-        };
-        let (manager, running, mut reply) = (
-            self.migration.manager.clone(),
-            self.verifying.clone(),
-            reply,
-        );
-        self.group.spawn("verify the source", async move {
-            let compared = tokio::select! {
-                biased;
-                () = reply.closed() => return,
-                compared = Box::pin(comparison.run()) => compared,
-            };
-            let recorded = match compared {
-                Ok(compared) => {
-                    let recorded = manager.source.order(Order::Record(compared.record())).await;
-                    recorded.and(compared.verdict(false).map_err(Failure::into_error))
-                }
-                Err(failure) => Err(failure.into_error()),
-            };
-            drop(running);
-            let _ = reply.send(recorded);
-        });
         Ok(())
     }
 }

@@ -1,0 +1,270 @@
+//! Checks that a database can bring tables, and logs their arrival. A refusal changes nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pyql_base::error::{Error, SqlState};
+use pyql_catalog::adoption::{Arrival, SOURCES_MAX, Share};
+use pyql_catalog::group::Format;
+use pyql_catalog::source::{Carried, Phase, Source};
+use pyql_catalog::{ClusterState, Replica};
+use pyql_engine::source::message::SourceRequest;
+use pyql_introspection::definitions::Definitions;
+use pyql_manager::joining::{has_table, known_replica, new_tables};
+use pyql_manager::source::Attachment;
+
+use super::definitions::keep_new;
+use crate::agent::Agent;
+use crate::attachment::check_refusals;
+use crate::cutover::check_report;
+use crate::failure::{Failure, Result};
+use crate::migration::Migration;
+use crate::work::Statements;
+
+/// The timeout for the last delivery to a mirror that is removed, and the interval of looks.
+const REMOVAL_MAX: Duration = Duration::from_secs(60);
+const REMOVAL_POLL: Duration = Duration::from_millis(20);
+
+impl Migration {
+    /// Begins to import the tables of a database that the data cluster lacks. Returns whether there are any.
+    pub(crate) async fn admit_tables(&mut self, attachment: &Attachment) -> Result<bool> {
+        let (cluster, found) = (self.site.cluster.definition()?, &attachment.found);
+        let (schema, database) = (&cluster.schema, found.database);
+        let mut tables = new_tables(&cluster, found, &attachment.chosen);
+        let known = schema.source_in(database);
+        if let Some(arrival) = known.and_then(|it| it.share.arrival.as_ref())
+            && tables.iter().all(|it| arrival.tables.contains(it))
+        {
+            return Ok(true);
+        }
+        if tables.is_empty() {
+            return Ok(false);
+        }
+        if let Some(busy) = schema
+            .sources()
+            .find(|it| it.share.arrival.is_some() || it.automatic.is_some())
+        {
+            let message = format!(
+                "the data cluster is importing tables of {}: try again afterwards",
+                busy.location
+            );
+            return Err(Error::unavailable(message).into());
+        }
+        let agent = Agent(Arc::new(
+            self.manager.joins.connect(&attachment.applicant, found)?,
+        ));
+        if let Some(source) = known.filter(|it| it.phase != Phase::Serving) {
+            return self.follow_more(&agent, source, &tables).await;
+        }
+        let mut definitions = self.examine_new(&agent, database, &tables).await?;
+        if attachment.chosen.is_empty() {
+            drop_views(&mut tables, &mut definitions.report.refusals);
+            if tables.is_empty() {
+                return Ok(false);
+            }
+        }
+        check_cluster(&cluster, attachment, &tables[0], &definitions)?;
+        self.site
+            .cluster
+            .log
+            .node
+            .catalog()
+            .require_format(Format::V0_5)?;
+        self.expect_current_replicas(&cluster).await?;
+        let options = attachment.automatic.unwrap_or_default();
+        check_refusals(&definitions.forecast())?;
+        check_report(&definitions.forecast(), options)?;
+        keep_new(&Statements::begin(&self.site)?, database, &mut definitions)?;
+        self.check_room(&definitions)?;
+        let arrival = Arrival {
+            tables,
+            sets_aside: options.sets_aside,
+            is_joining: known_replica(&cluster, database).is_none(),
+            ..Arrival::default()
+        };
+        self.manager.source.report_on(database);
+        if known.is_some() {
+            self.of(database)
+                .site
+                .update(|it| it.share.arrival = Some(arrival))
+                .await?;
+        } else {
+            self.enlist(&agent, attachment, arrival).await?;
+        }
+        Ok(true)
+    }
+
+    /// Adds tables to the list of a source that accepts the writes. Its next import takes them.
+    async fn follow_more(
+        &mut self,
+        agent: &Agent,
+        source: &Source,
+        tables: &[String],
+    ) -> Result<bool> {
+        if source.chosen.is_empty() {
+            return Ok(false);
+        }
+        let chosen = [&source.chosen[..], tables].concat();
+        let definitions = agent
+            .examine(self.site.scope(&chosen, self.site.schema()?)?)
+            .await?;
+        check_refusals(&definitions.report)?;
+        self.site.update(|it| it.chosen = chosen).await?;
+        self.known = None;
+        Ok(source.phase != Phase::Standby)
+    }
+
+    /// Fails if an agent has version 0.4.0, which would take all tables for those of the first source.
+    /// A mirror that is away is checked when it joins again.
+    async fn expect_current_replicas(&self, cluster: &ClusterState) -> Result<()> {
+        for replica in cluster.replicas.values() {
+            let is_whole =
+                cluster.schema.is_source(replica.endpoint) && !cluster.schema.is_shared();
+            if !replica.location.is_remote() || replica.state.needs_repair() && !is_whole {
+                continue;
+            }
+            let (agent, id) = (
+                self.manager
+                    .joins
+                    .connect_to_replica(cluster, replica.endpoint)?,
+                replica.id,
+            );
+            let silent = |_| {
+                Error::unavailable(format!(
+                    "the agent of replica {id} does not answer: start it"
+                ))
+            };
+            if agent
+                .describe()
+                .await
+                .map_err(silent)?
+                .machine
+                .version
+                .format
+                < Format::V0_5
+            {
+                return Err(Failure::refused(format!(
+                    "the agent of replica {id} must be upgraded first"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes a database a source without tables. If that is interrupted, its next join begins again.
+    async fn enlist(&self, agent: &Agent, attachment: &Attachment, arrival: Arrival) -> Result<()> {
+        let (joins, cluster) = (&self.manager.joins, &self.site.cluster);
+        let Attachment {
+            applicant, found, ..
+        } = attachment;
+        let mirror = known_replica(&*cluster.definition()?, found.database).cloned();
+        if let Some(mirror) = &mirror {
+            self.remove_mirror(mirror).await?;
+        }
+        let write_to = joins.write_location()?;
+        agent.tell(SourceRequest::Enlist { write_to }).await?;
+        let source = Source {
+            database: found.database,
+            phase: Phase::Serving,
+            number: 0,
+            location: found.location.clone(),
+            has_stream: false,
+            chosen: Vec::new(),
+            automatic: None,
+            imported: BTreeMap::new(),
+            progress_table: None,
+            verification: None,
+            carried: Carried {
+                admin: attachment.admin,
+                ..Carried::default()
+            },
+            share: Share {
+                adopted: Some(Vec::new()),
+                arrival: Some(arrival),
+                ..Share::default()
+            },
+        };
+        let mut statements = Statements::begin(&self.site)?;
+        let change = statements
+            .schema
+            .source_change(found.database, Some(&source));
+        statements.change(vec![change]).await?;
+        statements.commit().await?;
+        joins
+            .add_agent(&*cluster.definition()?, applicant, found)
+            .await?;
+        let definition = cluster.definition()?;
+        if let Some((old, new)) = mirror.zip(known_replica(&definition, found.database)) {
+            joins
+                .set_weight(&definition, new.id, old.weight.into())
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn remove_mirror(&self, mirror: &Replica) -> Result<()> {
+        let cluster = &self.site.cluster;
+        self.manager.joins.remove_keeping_tables(mirror.id).await?;
+        let removed = cluster.runtime.timeout(REMOVAL_MAX, async {
+            while cluster.replicas.handle(mirror.id).is_some() {
+                cluster.runtime.sleep(REMOVAL_POLL).await;
+            }
+        });
+        Ok(removed
+            .await
+            .map_err(|_| Error::unavailable("the mirror is still being copied"))?)
+    }
+}
+
+/// Removes the names that are not those of tables. The description of a database also lists its views.
+fn drop_views(tables: &mut Vec<String>, refusals: &mut Vec<String>) {
+    tables.retain(|name| {
+        let none = format!("table {name}: the database has none");
+        let at = refusals.iter().position(|it| it.starts_with(&none));
+        at.map(|at| refusals.remove(at)).is_none()
+    });
+}
+
+/// Fails if the state of the data cluster rules out that a database brings tables.
+fn check_cluster(
+    cluster: &ClusterState,
+    attachment: &Attachment,
+    table: &str,
+    definitions: &Definitions,
+) -> Result<()> {
+    let (schema, found) = (&cluster.schema, &attachment.found);
+    let is_new = !schema.is_source(found.database);
+    let has_collations = schema.objects.values().any(|it| it.collation().is_some())
+        || definitions
+            .all()
+            .any(|it| it.object.starts_with("collation "));
+    let reason = if schema.is_closed() {
+        "the data cluster's source accepts the writes. CALL pyql.cutover() first, or join without tables (--action join)"
+    } else if is_new && attachment.automatic.is_none() {
+        "a database is only followed by a new data cluster. Use --action init, or follow it in another data cluster"
+    } else if found.machine.version.format < Format::V0_5 {
+        "the database's agent must be upgraded first"
+    } else if is_new && schema.sources().count() >= SOURCES_MAX {
+        "the data cluster has the maximum number of sources. Remove one"
+    } else if is_new && cluster.in_sync().all(|it| it.endpoint == found.database) {
+        "the mirror has to be copied again for that, and is the only replica in sync. Add another replica first"
+    } else if is_new && schema.native.is_on() && has_collations {
+        "in native mode, all sources would need the collations of CREATE COLLATION. CALL pyql.set_native_mode(false) first"
+    } else if let Some(name) = found
+        .tables
+        .iter()
+        .find(|it| is_new && has_table(cluster, it, found.engine))
+    {
+        let message = format!(
+            "table {table} cannot be imported, since the database and the data cluster both have a table {name}: rename one of the two, \
+             or first join with --action join --replace, which moves the database's table aside"
+        );
+        return Err(Error::new(SqlState::DUPLICATE_TABLE, message).into());
+    } else {
+        return Ok(());
+    };
+    Err(Failure::refused(format!(
+        "table {table} cannot be imported: {reason}"
+    )))
+}
