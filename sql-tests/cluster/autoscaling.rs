@@ -8,13 +8,13 @@ use super::changes::shows;
 use super::labelled::{Nodes, Writers};
 use super::values;
 use crate::harness::group::PASSWORD;
+use crate::harness::sandbox::Sandbox;
+use crate::harness::wait::eventually;
 
 const CHANGES: &str =
     "SELECT action, read_replicas FROM pyql.scaling WHERE action <> 'hold' ORDER BY decided";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by ./test"]
-async fn read_replicas_follow_the_load_across_a_failover() {
+pub(crate) async fn replicas_follow_the_load() {
     let flags = "--scale-out-after=1s --scale-in-after=3s --max-voters=3";
     let mut nodes = Nodes::start_with(3, &[], flags).await;
     let printed = nodes.run(2, "databases set-default-voters 1");
@@ -102,5 +102,36 @@ async fn check_refusals(nodes: &Nodes) {
     ] {
         let found = values(client, &format!("CALL pyql.{call}")).await;
         assert!(found.contains(state), "{call}: {found}");
+    }
+}
+
+/// The two nodes that are lost both vote for the database, and one of them leads it.
+pub(crate) async fn six_nodes_lose_two() {
+    let mut nodes = Nodes::start(6, &[]).await;
+    nodes.admin("CALL pyql.set_default_voters(5)").await;
+    nodes.admin("CREATE DATABASE a").await;
+    let create = "CREATE TABLE t AS SELECT 1 AS n";
+    assert_eq!(values(&nodes.client(1, "a").await, create).await, "");
+    let voters = "FROM pyql.members WHERE cluster = 'a' AND state IN ('leader', 'follower')";
+    shows(&nodes.all[0], &format!("SELECT count(*) {voters}"), "5").await;
+    let in_sync = "SELECT in_sync FROM pyql.clusters WHERE name = 'a'";
+    shows(&nodes.all[0], in_sync, "5").await;
+    let lost = format!("SELECT node {voters} ORDER BY state DESC, node LIMIT 2");
+    for id in values(&nodes.client(1, "pyql").await, &lost)
+        .await
+        .split(' ')
+    {
+        nodes.all[id.parse::<usize>().expect("an id") - 1].kill();
+    }
+    nodes.all.retain_mut(Sandbox::lives);
+    assert_eq!(nodes.all.len(), 4);
+    for node in &nodes.all {
+        eventually("the node serves writes", async || {
+            let login = node.client_as("admin", PASSWORD, "a").await;
+            let client = login.map_err(|it| format!("{it:?}"))?;
+            let found = values(&client, "UPDATE t SET n = 2 RETURNING n").await;
+            (found == "2").then_some(()).ok_or(found)
+        })
+        .await;
     }
 }

@@ -282,9 +282,7 @@ async fn a_member_is_lost_and_another_is_added(shop: &mut Shop) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by ./test"]
-async fn members_balance_reads_by_load_and_weight() {
+pub(crate) async fn members_balance_reads() {
     let shop = Shop::start().await;
     load_and_weights_decide(&shop, &shop.group.nodes[0]).await;
     load_and_weights_decide(&shop, &shop.group.nodes[1]).await;

@@ -3,8 +3,8 @@
 pub(crate) mod activity;
 mod administration;
 pub(crate) mod answers;
-mod autoscaling;
-mod balancing;
+pub(crate) mod autoscaling;
+pub(crate) mod balancing;
 pub(crate) mod changes;
 mod crashes;
 mod damaged_logs;

@@ -20,7 +20,7 @@ mod network;
 mod pooled;
 mod procedures;
 pub(crate) mod pushdown;
-mod read_balancing;
+pub(crate) mod read_balancing;
 mod rejoin;
 mod top_n;
 mod tpch;
@@ -55,7 +55,6 @@ tests! {
     postgresql_network_faults_lose_no_write:
         network::networks_lose_nothing(Engine::Postgres).await,
     several_nodes_share_one_external_replica: external_only::alone_behind_nodes(seed()).await,
-    reads_spread_over_external_replicas: read_balancing::reads_spread().await,
     followers_read_external_replicas: read_balancing::followers_read_joined_databases().await,
     interference_in_an_external_replica_is_repaired: faults::interference_is_repaired().await,
     concurrent_clients_work_on_mixed_engines: mixed::clients_of_mixed(seed()).await,

@@ -25,7 +25,7 @@ mod refill;
 mod refusals;
 mod rest_contract;
 mod round_trip;
-mod shards;
+pub(crate) mod shards;
 mod undisturbed;
 mod upgrade;
 mod writes;

@@ -65,7 +65,7 @@ impl Move {
     }
 }
 
-async fn two_data_clusters(kind: Kind) {
+pub(crate) async fn two_data_clusters(kind: Kind) {
     let moved = Move::new(kind, "shop", TABLES).await;
     let (before, mut direct) = (moved.dump().await, moved.direct().await);
     let _agents = [moved.shard("orders").await, moved.shard("events").await];
@@ -167,7 +167,7 @@ async fn swapped_tables(kind: Kind) {
 }
 
 /// One agent serves two shards of a file, and another file.
-async fn one_agent() {
+pub(crate) async fn one_agent() {
     let mut moved = Move::new(
         Kind::File,
         "other",
@@ -352,13 +352,11 @@ async fn join_survives_all_kills(kind: Kind) {
 
 tests! {
     #![ignore = "run by ./test"]
-    postgresql_gives_tables_to_two_data_clusters: two_data_clusters(Kind::Postgres).await,
     mysql_gives_tables_to_two_data_clusters: two_data_clusters(Kind::Mysql).await,
     sqlite_gives_tables_to_two_data_clusters: two_data_clusters(Kind::File).await,
     shard_on_postgresql_leaves_other_shards_alone: swapped_tables(Kind::Postgres).await,
     shard_on_mysql_leaves_other_shards_alone: swapped_tables(Kind::Mysql).await,
     shard_in_sqlite_leaves_other_shards_alone: swapped_tables(Kind::File).await,
-    one_agent_serves_several_databases: one_agent().await,
     // The numbers of victims and steps have no common factor, so the seeds reach every pair.
     second_shard_joins_despite_a_kill:
         join_survives(Kind::Postgres, VICTIMS[seed() as usize % VICTIMS.len()], seed() as usize % STEPS.len()).await,

@@ -10,11 +10,12 @@ mod journey;
 use std::path::Path;
 
 use crate::cluster::storage::heal;
-use crate::cluster::{self, changes, upgrades};
+use crate::cluster::{self, autoscaling, balancing, changes, upgrades};
 use crate::deployment::kubernetes;
-use crate::engines::mixed;
+use crate::engines::{mixed, read_balancing};
 use crate::harness::sandbox::Sandbox;
 use crate::harness::{directory, tests};
+use crate::moves::{Kind, shards};
 use crate::rest;
 
 tests! {
@@ -28,6 +29,12 @@ tests! {
     nodes_accept_original_environment_variables: changes::original_variables().await,
     nodes_are_removed_under_load: changes::removal_under_load().await,
     feature_waits_for_the_last_node_of_a_rolling_upgrade: upgrades::rolling_upgrade().await,
+    six_nodes_survive_the_loss_of_two: autoscaling::six_nodes_lose_two().await,
+    members_balance_reads_by_load_and_weight: balancing::members_balance_reads().await,
+    reads_spread_over_external_replicas: read_balancing::reads_spread().await,
+    read_replicas_follow_the_load_across_a_failover: autoscaling::replicas_follow_the_load().await,
+    postgresql_gives_tables_to_two_data_clusters: shards::two_data_clusters(Kind::Postgres).await,
+    one_agent_serves_several_databases: shards::one_agent().await,
     damage_is_repaired: heal::damage_is_repaired(directory().path()).await,
     replicas_on_mixed_engines_agree: mixed::replicas_agree().await,
     manifests_match_the_schemas: kubernetes::run("manifests.py"),
