@@ -397,6 +397,7 @@ impl Replicas {
         let handles = self.handles.load();
         let mut reporters = Vec::with_capacity(handles.len());
         let mut hold: Option<Index> = None;
+        let deciding = self.deciding_source.current(&definition.schema);
         for (id, replica) in &definition.replicas {
             let Some(handle) = handles.get(id) else {
                 continue;
@@ -409,7 +410,11 @@ impl Replicas {
                 .as_ref()
                 .map_or(Index(0), |position| position.applied);
             if replica.state == ReplicaState::InSync {
-                reporters.push(Reporter::of(definition, replica, applied));
+                // The undecided writes are to the tables of the source whose turn it is.
+                reporters.push(Reporter {
+                    is_source: deciding == Some(replica.endpoint),
+                    ..Reporter::of(definition, replica, applied)
+                });
             } else if status.leaving.map_or_else(
                 // The earlier leader may have been lost while it waited for the end of the lease.
                 || self.leases().may_have_earlier_lease(now),
