@@ -26,6 +26,7 @@ mod refusals;
 mod rest_contract;
 mod round_trip;
 pub(crate) mod shards;
+mod sources;
 mod undisturbed;
 mod upgrade;
 mod writes;

@@ -200,7 +200,7 @@ async fn what_the_source_would_alter_is_refused(moved: &Move) {
         "23505",
     );
     refused(
-        failure(&client, "CREATE VIEW one AS SELECT 1").await,
+        failure(&client, "ALTER TABLE parent ADD EXCLUDE (id WITH =)").await,
         "0A000",
     );
     run(

@@ -65,13 +65,62 @@ fn order(name: &str) -> String {
 /// What it then sees there: the numbers of users, of orders and of audited users.
 const COUNTS: &str = "SELECT (SELECT count(*) FROM users), (SELECT count(*) FROM totals WHERE total = 5), (SELECT count(*) FROM audit)";
 
-pub(crate) async fn round_trip(kind: Kind) -> Vec<String> {
-    let script = match kind {
+fn script(kind: Kind) -> &'static str {
+    match kind {
         Kind::Postgres => POSTGRES,
         Kind::Mysql => MYSQL,
         Kind::File => FILE,
-    };
-    let mut shop = Move::new(kind, "shop", script).await;
+    }
+}
+
+/// The shop joins a data cluster that has a table. In a server, an open writer makes the import begin again.
+pub(crate) async fn as_later_source(kind: Kind) {
+    let mut shop = Move::new(kind, "shop", script(kind)).await;
+    shop.bed
+        .create_cluster("shop", "CREATE TABLE other AS SELECT 1 AS n")
+        .await;
+    let (client, mut source) = (shop.client().await, shop.direct().await);
+    let before = shop.dump().await;
+    source.run(&format!("BEGIN; {}", order("Admin"))).await;
+    tokio::join!(shop.join(&["--action=init", "--set-aside"]), async {
+        if kind != Kind::File {
+            becomes(
+                &client,
+                "SELECT activity FROM pyql.source",
+                "closing the guard",
+            )
+            .await;
+            refused(failure(&client, "TABLE users").await, "42P01");
+            refused(failure(&client, "CREATE TABLE users ()").await, "55006");
+            run(
+                &client,
+                "ALTER TABLE other ADD m int; UPDATE other SET n = 2",
+            )
+            .await;
+            becomes(
+                &client,
+                "SELECT error ~ 'lock|stays open' FROM pyql.source",
+                "t",
+            )
+            .await;
+        }
+        source.run("COMMIT").await;
+    });
+    run(&client, &order("Cluster")).await;
+    run(&client, "CALL pyql.verify()").await;
+    assert_eq!(source.run(COUNTS).await, "2 2 2");
+    run(&client, "DROP TABLE other").await;
+    run(&client, "CALL pyql.cutback()").await;
+    source.run(&order("After")).await;
+    if kind != Kind::File {
+        assert_eq!(shop.followed(COUNTS).await, "3 3 3");
+    }
+    shop.remove().await;
+    assert_eq!(shop.dump().await, before);
+}
+
+pub(crate) async fn round_trip(kind: Kind) -> Vec<String> {
+    let mut shop = Move::new(kind, "shop", script(kind)).await;
     let mut source = shop.direct().await;
     source.run(&order("Admin")).await;
     let before = shop.dump().await;

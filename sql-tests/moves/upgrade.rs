@@ -11,6 +11,7 @@ use crate::harness::group::{PASSWORD, join_token};
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::sandbox::{Sandbox, ServerLog, has_logged};
 use crate::harness::tests;
+use crate::harness::wait::eventually;
 
 const TABLES: &str =
     "CREATE TABLE items (id int PRIMARY KEY, name varchar(20) UNIQUE, price decimal(6, 2));
@@ -214,6 +215,37 @@ async fn following(kind: Kind) {
     upgrade.give_back().await;
 }
 
+async fn second_source() {
+    let mut upgrade = Upgrade::start(Kind::File, &["--action=init"]).await;
+    upgrade
+        .moved
+        .bed
+        .create_file("more", "CREATE TABLE more (n int)");
+    let url = format!("sqlite:{}", upgrade.moved.bed.file("more").display());
+    let join = async |upgrade: &Upgrade| {
+        upgrade.in_sync().await;
+        upgrade
+            .moved
+            .bed
+            .join_at(&url, "more", "shop", &["--action=init"])
+            .await
+    };
+    upgrade.upgrade(Process::Node).await;
+    for process in [Process::Source, Process::Mirror] {
+        refused(join(&upgrade).await.map(|it| it.log.text()), "upgrade");
+        upgrade.upgrade(process).await;
+    }
+    let _more = eventually("it joins", async || join(&upgrade).await).await;
+    upgrade.work().await;
+    let previous = upgrade.previous.clone();
+    assert!(
+        upgrade
+            .start_agent(Process::Source, &previous)
+            .await
+            .is_err()
+    );
+}
+
 const NODE_FIRST: [Process; 3] = [Process::Node, Process::Source, Process::Mirror];
 const NODE_LAST: [Process; 3] = [Process::Mirror, Process::Source, Process::Node];
 
@@ -225,4 +257,5 @@ tests! {
     upgraded_agents_serve_an_older_node_nightly: serving(Kind::Postgres, NODE_LAST).await,
     postgresql_is_followed_through_an_upgrade_nightly: following(Kind::Postgres).await,
     mysql_is_followed_through_an_upgrade_nightly: following(Kind::Mysql).await,
+    second_source_waits_for_the_upgrade_nightly: second_source().await,
 }

@@ -1,0 +1,449 @@
+//! Data clusters whose tables come from several databases, and lists of tables that change.
+
+use tokio_postgres::Client;
+
+use super::direct::Direct;
+use super::round_trip::as_later_source;
+use super::{FOLLOW, Kind, Move, failure, refused};
+use crate::harness::agent::Agent;
+use crate::harness::query::{answer, becomes, check, run};
+use crate::harness::tests;
+use crate::harness::wait::eventually;
+
+const INIT: &str = "--action=init";
+const UNSYNCED: &str = "SELECT state FROM pyql.replicas WHERE state <> 'in_sync'";
+
+const EMPLOYEES: &str =
+    "CREATE TABLE employees (id int PRIMARY KEY AUTO_INCREMENT, name varchar(20) UNIQUE);
+    INSERT INTO employees (name) VALUES ('Ann'), ('Bob')";
+const STOCKS: &str = "CREATE TABLE stocks (id integer PRIMARY KEY, qty int); INSERT INTO stocks VALUES (1, 100), (2, 50);
+    CREATE TABLE ticks (n int); INSERT INTO ticks VALUES (7), (7)";
+const ORDERS: &str = "CREATE TYPE stage AS ENUM ('new', 'paid');
+    CREATE TABLE orders (id serial PRIMARY KEY, employee int, stock int, stage stage DEFAULT 'new', due date, tags text[], note text);
+    CREATE INDEX ON orders (employee); INSERT INTO orders (employee, stock, due, tags, note) VALUES (1, 2, 'infinity', '{a}', 'a'), (2, 1, NULL, NULL, 'B');
+    CREATE SCHEMA old; CREATE TABLE old.events (day int PRIMARY KEY, o int REFERENCES orders) PARTITION BY RANGE (day);
+    CREATE TABLE old.early PARTITION OF old.events FOR VALUES FROM (0) TO (10); INSERT INTO old.events VALUES (1, 1);
+    CREATE VIEW paid AS SELECT id FROM orders WHERE stage = 'paid'";
+const JOINED: &str = "SELECT e.name, s.qty FROM orders o JOIN employees e ON e.id = o.employee JOIN stocks s ON s.id = o.stock ORDER BY o.id";
+
+/// Another database that joins the data cluster of a [`Move`].
+struct Other {
+    name: &'static str,
+    url: String,
+    agent: Option<Agent>,
+}
+
+impl Other {
+    /// A SQLite file, or a PostgreSQL database with these options.
+    async fn new(moved: &Move, name: &'static str, options: Option<&str>, script: &str) -> Other {
+        let mut url = format!("sqlite:{}", moved.bed.file(name).display());
+        if let Some(options) = options {
+            run(
+                &moved.bed.database("postgres").await,
+                &format!("CREATE DATABASE {name} {options}"),
+            )
+            .await;
+            url = format!("postgres://test@127.0.0.1:{}/{name}", moved.bed.port());
+        }
+        let other = Other {
+            name,
+            url,
+            agent: None,
+        };
+        other.direct().await.run(script).await;
+        other
+    }
+
+    async fn direct(&self) -> Direct {
+        Direct::open(&self.url).await.expect("it serves")
+    }
+
+    async fn join(&mut self, moved: &Move, flags: &[&str]) -> Result<String, String> {
+        self.agent = None;
+        let agent = moved
+            .bed
+            .join_at(&self.url, self.name, moved.name, flags)
+            .await?;
+        Ok(self.agent.insert(agent).log.text())
+    }
+}
+
+async fn expect(client: &Client, answers: &[(&str, &str)]) {
+    let mut wrong = Vec::new();
+    for pair in answers {
+        // On a busy machine, a schema change can take a replica out for a moment.
+        becomes(client, UNSYNCED, "").await;
+        check(client, &[*pair], &mut wrong).await;
+    }
+    assert_eq!(wrong, [""; 0]);
+    becomes(client, UNSYNCED, "").await;
+}
+
+async fn shows(direct: &mut Direct, sql: &str, expected: &str) {
+    eventually(sql, async || {
+        let found = direct.answer(sql).await?;
+        (found == expected).then_some(()).ok_or(found)
+    })
+    .await;
+}
+
+async fn remove(client: &Client, location: &str) {
+    let endpoint = format!("SELECT endpoint FROM pyql.source WHERE location LIKE '%{location}%'");
+    run(
+        client,
+        &format!("CALL pyql.remove('{}')", answer(client, &endpoint).await),
+    )
+    .await;
+}
+
+/// What works, and what is refused, in the data cluster of three engines.
+const COMBINED: &[(&str, &str)] = &[
+    (JOINED, "Ann 50 Bob 100"),
+    ("SELECT note FROM orders ORDER BY note; SELECT 'a' < 'B'", "a B f"),
+    (
+        "INSERT INTO employees (name) VALUES ('Cy'); UPDATE stocks SET qty = qty + 1; INSERT INTO orders (employee, stock) VALUES (3, 1);
+         INSERT INTO ticks VALUES (8); DELETE FROM ticks WHERE n = 7",
+        "",
+    ),
+    ("DELETE FROM orders WHERE id = 1", "23503"),
+    ("ALTER TABLE orders ADD price numeric DEFAULT 'NaN'", ""),
+    ("ALTER TABLE employees ADD age int DEFAULT 30", ""),
+    ("CREATE TABLE old.late PARTITION OF old.events FOR VALUES FROM (10) TO (20); INSERT INTO old.events VALUES (11, 2)", ""),
+    ("CREATE TABLE notes (id int PRIMARY KEY, e int REFERENCES employees)", ""),
+    ("ALTER TABLE orders ADD FOREIGN KEY (employee) REFERENCES employees", "0A000"),
+    ("CREATE TABLE loose (day int PRIMARY KEY, o int); ALTER TABLE old.events ATTACH PARTITION loose DEFAULT", "0A000"),
+    ("CREATE SEQUENCE s; ALTER TABLE orders ALTER stock SET DEFAULT nextval('s')", "0A000"),
+    ("CALL pyql.cutback()", "55000"),
+    ("CALL pyql.verify()", ""), ("SELECT count(*) FROM pyql.verification WHERE is_equal", "6"),
+];
+
+async fn three_engines() {
+    let mut hr = Move::new(Kind::Mysql, "company", EMPLOYEES).await;
+    let mut file = Other::new(&hr, "stocks", None, STOCKS).await;
+    let mut shop = Other::new(
+        &hr,
+        "shop",
+        Some("TEMPLATE template0 LOCALE 'en_US.UTF-8'"),
+        ORDERS,
+    )
+    .await;
+    let storage = "SELECT pg_relation_filenode('orders')";
+    let before = shop.direct().await.run(storage).await;
+    hr.join(&[INIT]).await;
+    let client = hr.client().await;
+    let views = "CREATE VIEW names AS SELECT name FROM employees; CREATE MATERIALIZED VIEW staff AS SELECT count(*) FROM names; TABLE staff";
+    expect(&client, &[(views, "2")]).await;
+    refused(
+        shop.join(&hr, FOLLOW).await,
+        "only followed by a new data cluster",
+    );
+    let (one, other) = tokio::join!(file.join(&hr, &[INIT]), shop.join(&hr, &[INIT]));
+    one.and(other).expect("they can join");
+    expect(&client, COMBINED).await;
+    for mut direct in [hr.direct().await, file.direct().await, shop.direct().await] {
+        shows(&mut direct, JOINED, "Ann 51 Bob 101 Cy 101").await;
+        shows(
+            &mut direct,
+            "SELECT n, age FROM ticks, employees WHERE id = 1",
+            "8 30",
+        )
+        .await;
+        for table in ["employees", "stocks", "orders"] {
+            refused(
+                direct.answer(&format!("DELETE FROM {table}")).await,
+                "is a replica",
+            );
+        }
+    }
+    assert_eq!(shop.direct().await.run(storage).await, before);
+    shows(
+        &mut shop.direct().await,
+        "SELECT count(*) FROM old.events",
+        "2",
+    )
+    .await;
+
+    source_is_away_and_leaves(&mut hr, &shop).await;
+}
+
+async fn source_is_away_and_leaves(hr: &mut Move, shop: &Other) {
+    let client = hr.client().await;
+    hr.agent = None;
+    run(&client, "UPDATE stocks SET qty = 1").await;
+    becomes(&client, UNSYNCED, "out_of_sync").await;
+    refused(
+        failure(&client, "ALTER TABLE employees DROP age").await,
+        "57P03",
+    );
+    run(
+        &client,
+        "ALTER TABLE stocks ADD lot int DEFAULT 5; DROP TABLE notes",
+    )
+    .await;
+    hr.join(&[INIT]).await;
+    shows(&mut hr.direct().await, "SELECT sum(lot) FROM stocks", "10").await;
+
+    let store = hr
+        .bed
+        .directory
+        .path()
+        .join("backups")
+        .display()
+        .to_string();
+    hr.command("backup", &["--cluster=company", "--to", &store])
+        .expect("it is backed up");
+    hr.command("restore", &["--cluster=copy", "--from", &store])
+        .expect("it is restored");
+    assert_eq!(
+        answer(&hr.bed.client("copy").await, JOINED).await,
+        "Ann 1 Bob 1 Cy 1"
+    );
+
+    refused(hr.step(&["remove"]), "several sources");
+    remove(&client, "MySQL").await;
+    hr.direct()
+        .await
+        .run("DELETE FROM employees; INSERT INTO stocks (id) VALUES (9)")
+        .await;
+    assert_eq!(
+        hr.direct().await.run("SHOW TABLES LIKE '\\_pyql%'").await,
+        ""
+    );
+    expect(
+        &client,
+        &[(
+            "ALTER TABLE employees DROP age; UPDATE employees SET name = 'Di' WHERE id = 3",
+            "",
+        )],
+    )
+    .await;
+    shows(&mut shop.direct().await, JOINED, "Ann 1 Bob 1 Di 1").await;
+}
+
+const OWN: &str = "CREATE TABLE a (id int PRIMARY KEY, n int); INSERT INTO a VALUES (1, 1);
+    CREATE TABLE b (id int PRIMARY KEY); INSERT INTO b VALUES (2);
+    CREATE TABLE c (b int, FOREIGN KEY (b) REFERENCES b (id)); INSERT INTO c VALUES (2), (2);
+    CREATE TABLE private (n int)";
+
+/// A table with values that MySQL and SQLite have no type for.
+const MANAGED: &str = "CREATE TABLE m (k text PRIMARY KEY, n int UNIQUE, x float8, t timestamp, list int[]);
+    INSERT INTO m VALUES ('k', 1, 'NaN', '-infinity', '{1}'), ('k ', 2, 0.5, '2020-01-01', NULL), ('K', 3, NULL, NULL, NULL)";
+
+/// These run while the source is the only replica, so that its managed tables give the answers.
+const ALONE: &[(&str, &str)] = &[
+    (
+        "SELECT x, t, list FROM m WHERE k = 'k'",
+        "NaN -infinity {1}",
+    ),
+    ("INSERT INTO m VALUES ('z', 2)", "23505"),
+    (
+        "SELECT n FROM m WHERE k > 'K' AND k <= 'k ' ORDER BY n",
+        "1 2",
+    ),
+    ("DELETE FROM m WHERE k = 'k '", ""),
+    (
+        "ALTER TABLE m DROP CONSTRAINT m_pkey, DROP list, ALTER n TYPE numeric USING n * 2",
+        "",
+    ),
+    (
+        "UPDATE m SET k = 'q' WHERE n = 6.0; SELECT k FROM m ORDER BY n",
+        "k q",
+    ),
+    (
+        "ALTER TABLE m ADD PRIMARY KEY (n); ALTER TABLE m RENAME TO renamed; INSERT INTO renamed VALUES ('r', 9)",
+        "",
+    ),
+    ("SELECT k FROM renamed, c WHERE n = b", "k k"),
+];
+
+/// A mirror brings tables later, and then more. Its managed tables are repaired, its own are not.
+async fn later_tables(kind: Kind) {
+    let mut moved = Move::new(kind, "shop", OWN).await;
+    moved.bed.create_cluster("shop", MANAGED).await;
+    let client = moved.client().await;
+    moved.join(&[]).await;
+    becomes(&client, UNSYNCED, "").await;
+    moved.join(&["--tables=a"]).await;
+    refused(
+        moved.try_join(&["--tables=a,b"]).await,
+        "only one of its two tables",
+    );
+    refused(
+        moved.try_join(&["--tables=a,none"]).await,
+        "the database has none",
+    );
+    moved.join(&[INIT, "--tables=a,b,c"]).await;
+    expect(
+        &client,
+        &[
+            ("TABLE a; TABLE c", "1 1 2 2"),
+            ("DELETE FROM b", "23503"),
+            ("CREATE TABLE private ()", "42P07"),
+        ],
+    )
+    .await;
+    let mut direct = moved.direct().await;
+    refused(direct.answer("DELETE FROM c").await, "is a replica");
+
+    // A clash that only shows when the entry is applied.
+    moved.agent = None;
+    run(&client, "CREATE TABLE late AS SELECT 1 AS n").await;
+    direct
+        .run("CREATE TABLE late (n int); INSERT INTO late VALUES (7)")
+        .await;
+    moved.join(&[]).await;
+    becomes(
+        &client,
+        "SELECT error LIKE '%needs the name%' FROM pyql.source",
+        "t",
+    )
+    .await;
+    assert_eq!(direct.run("SELECT n FROM late").await, "7");
+    direct
+        .run("ALTER TABLE late RENAME TO mine; DROP TABLE m")
+        .await;
+    shows(
+        &mut direct,
+        "SELECT count(*), max(late.n) FROM m, late",
+        "3 1",
+    )
+    .await;
+    becomes(&client, UNSYNCED, "").await;
+
+    repairs(&client, direct, kind).await;
+}
+
+async fn repairs(client: &Client, mut direct: Direct, kind: Kind) {
+    let prefix = if kind == Kind::Postgres {
+        "pyql."
+    } else {
+        "_pyql_"
+    };
+    let edit = |sql: &str| {
+        format!(
+            "BEGIN; UPDATE {prefix}guard SET refuses = false; {sql}; UPDATE {prefix}guard SET refuses = true; COMMIT"
+        )
+    };
+    direct.run(&edit("UPDATE m SET n = n + 10")).await;
+    shows(&mut direct, "SELECT sum(n) FROM m", "6").await;
+    becomes(client, UNSYNCED, "").await;
+    direct
+        .run(&edit("UPDATE m SET n = n + 10; UPDATE a SET n = 5"))
+        .await;
+    becomes(client, UNSYNCED, "quarantined").await;
+    let both = "SELECT sum(m.n), max(a.n) FROM m, a";
+    assert_eq!(direct.run(both).await, "36 5");
+    run(client, "CALL pyql.repair_source()").await;
+    shows(&mut direct, both, "6 1").await;
+
+    expect(client, &[("CALL pyql.set_embedded(false)", "")]).await;
+    becomes(client, "SELECT count(*) FROM pyql.replicas", "1").await;
+    expect(client, ALONE).await;
+    shows(&mut direct, "SELECT k FROM renamed ORDER BY k", "k q r").await;
+    direct.run("INSERT INTO private VALUES (1)").await;
+}
+
+/// An import that is refused, or that fails at its end, leaves both sides as they were.
+async fn failed_imports() {
+    let own = format!(
+        "{OWN}; CREATE TABLE d (n int); CREATE TYPE mood AS ENUM ('a'); CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'"
+    );
+    let mut moved = Move::new(Kind::Postgres, "shop", &own).await;
+    let script = "CREATE TABLE private (n int); INSERT INTO private VALUES (4); CREATE TYPE mood AS ENUM ('b');
+        CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 2'; CREATE TABLE t (n int); CREATE INDEX by_n ON t (n)";
+    let mut other = Other::new(&moved, "other", Some(""), script).await;
+    moved.join(&["--action=follow", "--tables=a"]).await;
+    moved.join(&["--action=follow", "--tables=a,d"]).await;
+    refused(other.join(&moved, &[INIT]).await, "pyql.cutover() first");
+    let client = moved.client().await;
+    run(&client, "TABLE d").await;
+    run(&client, "CALL pyql.cutover()").await;
+    moved.join(&[INIT, "--tables=a,b,c,d"]).await;
+    let mut direct = other.direct().await;
+    for (object, removal) in [
+        ("function public.f()", "DROP FUNCTION f"),
+        ("type public.mood", "DROP TYPE mood"),
+    ] {
+        refused(other.join(&moved, &[INIT]).await, object);
+        direct.run(removal).await;
+    }
+    refused(
+        other.join(&moved, &[INIT]).await,
+        "\"private\" already exists",
+    );
+    let mut mirror = Other::new(&moved, "mirror", Some(""), "CREATE TABLE by_n ()").await;
+    mirror.join(&moved, &[]).await.expect("it can join");
+    becomes(&client, UNSYNCED, "").await;
+    refused(
+        other.join(&moved, &["--tables=t"]).await,
+        "\"by_n\" already exists",
+    );
+    let tables = "SELECT tablename FROM pg_tables WHERE schemaname = 'public' ORDER BY 1";
+    direct.run("INSERT INTO t VALUES (1)").await;
+    assert_eq!(direct.run(tables).await, "private t");
+    expect(
+        &client,
+        &[(tables, "a b c d"), ("SELECT f(), * FROM a", "1 1 1")],
+    )
+    .await;
+    assert_eq!(moved.direct().await.run(tables).await, "a b c d private");
+    run(&client, "CALL pyql.cutback()").await;
+    moved.direct().await.run("INSERT INTO c VALUES (2)").await;
+    assert_eq!(moved.followed("SELECT count(*) FROM c").await, "3");
+}
+
+/// Two PostgreSQL sources are the only replicas.
+async fn native_mode() {
+    let mut moved = Move::new(Kind::Postgres, "shop", OWN).await;
+    let mut other = Other::new(&moved, "other", Some(""), ORDERS).await;
+    moved.join(&[INIT, "--no-embedded"]).await;
+    other.join(&moved, &[INIT]).await.expect("it can join");
+    let client = moved.client().await;
+    becomes(&client, "SELECT enabled FROM pyql.native_mode", "t").await;
+    let query = "SELECT md5(note) > '', stage, a.n FROM orders JOIN a USING (id) ORDER BY note";
+    let ids = answer(&client, "SELECT id FROM pyql.replicas").await;
+    for id in ids.split(' ') {
+        let weight = |weight: u8| format!("CALL pyql.set_replica_weight({id}, {weight})");
+        run(&client, &weight(1)).await;
+        let pushed = format!("SELECT whole_reads FROM pyql.replicas WHERE id = {id}");
+        let before = answer(&client, &pushed).await;
+        expect(&client, &[(query, "t new 1")]).await;
+        assert_ne!(answer(&client, &pushed).await, before);
+        expect(
+            &client,
+            &[(
+                "BEGIN; UPDATE c SET b = NULL; SELECT count(*), count(b) FROM c; ROLLBACK",
+                "2 0",
+            )],
+        )
+        .await;
+        run(&client, &weight(0)).await;
+    }
+
+    // Of two replicas that differ, the one that has adopted the table is right.
+    let mut first = moved.direct().await;
+    first.run("DELETE FROM pyql.managed_rows").await;
+    expect(
+        &client,
+        &[("UPDATE orders SET stock = 9 WHERE id = 1 RETURNING id", "1")],
+    )
+    .await;
+    shows(&mut first, "SELECT sum(stock) FROM orders", "10").await;
+}
+
+tests! {
+    #![ignore = "run by ./test"]
+    three_engines_bring_their_tables: three_engines().await,
+    sqlite_mirror_brings_tables_later: later_tables(Kind::File).await,
+    failed_import_leaves_both_sides_unchanged: failed_imports().await,
+    two_sources_stay_in_native_mode: native_mode().await,
+}
+
+tests! {
+    #![ignore = "run by ./test all"]
+    postgresql_mirror_brings_tables_later_nightly: later_tables(Kind::Postgres).await,
+    mysql_mirror_brings_tables_later_nightly: later_tables(Kind::Mysql).await,
+    shop_in_postgresql_joins_later_nightly: as_later_source(Kind::Postgres).await,
+    shop_in_mysql_joins_later_nightly: as_later_source(Kind::Mysql).await,
+    shop_in_sqlite_joins_later_nightly: as_later_source(Kind::File).await,
+}
