@@ -200,9 +200,9 @@ async fn members_share_equally(shop: &Shop, node: &Sandbox) {
     shop.spreads("transactions", blocks, each(4..=4)).await;
     shop.spreads("REST", async || rest_reads(node, 90).await, each(24..=36))
         .await;
-    let large = "SELECT repeat('x', 999) FROM generate_series(1, 1000)";
+    let large = "SELECT repeat('x', 999) FROM generate_series(1, 3000)";
     for _ in 0..3 {
-        assert_eq!(answer(&client, large).await.len(), 999_999);
+        assert_eq!(answer(&client, large).await.len(), 2_999_999);
     }
     // The last case counts the nodes. Each case is repeated, since the members take turns.
     for (requests, expected) in &CASES[..CASES.len() - 1] {

@@ -28,13 +28,16 @@ use crate::Server;
 use crate::error::Stop;
 use crate::frame::HEADER_BYTES;
 use crate::introduction::{self, ForwardedState, Introduction, StatementDescription};
-use crate::wire::{self, FLUSH_SIZE, Wire};
+use crate::wire::{self, Wire};
 
 /// The maximum number of members that one session uses.
 const MEMBERS_MAX: usize = 8;
 
 /// The size of the prepared statements, in bytes, from which the leader must learn of them.
 const UNSHARED_BYTES_MAX: usize = 1 << 20;
+
+/// An answer is held back up to this size, so that the leader can still replace a lost member.
+const HELD_BYTES_MAX: usize = 1 << 20;
 
 /// A session whose turns keep ending at the leader goes there directly, for up to this many turns.
 const SKIPPED_TURNS_MAX: u32 = 32;
@@ -447,7 +450,7 @@ impl Link {
                 wire::shrink(&mut self.received);
                 return Ok(outcome);
             }
-            if client.out.len() >= FLUSH_SIZE {
+            if client.out.len() >= HELD_BYTES_MAX {
                 client.flush().await?;
             }
         }
