@@ -191,7 +191,7 @@ async fn repair_spares_a_replaced_table(moved: &Move, client: &Client) {
     run(client, "TRUNCATE users; INSERT INTO users VALUES (1)").await;
     becomes(client, STATE, "quarantined").await;
     conflict_is_reported(client, "users").await;
-    refused(moved.step(&["repair"]), "create an empty table");
+    refused(moved.step(&["repair"]), "repeat the repair");
     assert_untouched(moved, "users").await;
     owner
         .run(&format!("ALTER TABLE users RENAME TO saved; {USERS}"))
