@@ -219,6 +219,11 @@ async fn transactions_read_by_key(kind: Kind, tables: &str) -> Vec<String> {
         ("SELECT title FROM teams WHERE code = 'B'", "Bees"),
         ("COMMIT; SELECT age FROM people WHERE id = 1", "31"),
         ("SELECT id FROM people WHERE id = 4294967297", ""),
+        (
+            "SELECT id FROM people WHERE nick IN ('ANN', 'zoe ') OR nick = 'BOB' ORDER BY id",
+            "1 2",
+        ),
+        ("SELECT count(*) FROM people WHERE nick <> 'aNN'", "2"),
         ("SELECT 1", "1"),
         ("SELECT sum(reads - whole_reads) FROM pyql.replicas", "0"),
     ];

@@ -69,30 +69,51 @@ impl Translator<'_> {
         (!detail.is_empty()).then(|| (format!("r{}.{name}", relation.0), detail.to_owned()))
     }
 
+    /// Translates the equality of a case-insensitive column with ASCII texts. The column's collation
+    /// lets an index find the rows, but may also ignore accents and trailing blanks.
+    pub(super) fn caseless_equality(&mut self, condition: &Expression) -> Result<Option<Term>> {
+        let Some((operand, symbol @ ("=" | "<>" | "IN"), list)) = comparison(condition) else {
+            return Ok(None);
+        };
+        let is_plain = operand.ty.is_citext()
+            && self.level.having_keys.is_none()
+            && !list.is_empty()
+            && list.iter().all(is_fixed);
+        let found = is_plain.then(|| self.wrapped(operand)).flatten();
+        let Some((own, detail)) = found.filter(|it| it.1.ends_with("_ci")) else {
+            return Ok(None);
+        };
+        let (charset, binary) = (detail.split('_').next().unwrap_or_default(), self.collation);
+        let lowered = |sql: &str| format!("LOWER(CONVERT({sql} USING utf8mb4) COLLATE {binary})");
+        let (mut loose, mut exact) = (Vec::new(), Vec::new());
+        for item in list {
+            let value = match self.evaluate(item)? {
+                Value::Citext(text) if text.is_ascii() => {
+                    self.placeholder(Value::Text(text), Type::Text)
+                }
+                _ => return Ok(None),
+            };
+            loose.push(format!("CONVERT({value} USING {charset}) COLLATE {detail}"));
+            exact.push(lowered(&value));
+        }
+        let (loose, exact) = (loose.join(", "), exact.join(", "));
+        let mut sql = format!("({own} IN ({loose}) AND {} IN ({exact}))", lowered(&own));
+        if symbol == "<>" {
+            sql = format!("({sql} = 0)");
+        }
+        Ok(Some(Term::new(sql, Class::Bool)))
+    }
+
     /// For a condition on such a column, returns a weaker condition that an index can serve.
     pub(super) fn index_search(&mut self, condition: &Expression) -> Result<Option<String>> {
-        let (operand, symbol, list) = match (&condition.kind, condition.as_binary_call()) {
-            (
-                Kind::InList {
-                    operand,
-                    list,
-                    negated: false,
-                    ..
-                },
-                _,
-            ) => (&**operand, "IN", &list[..]),
-            (_, Some((function, left, right))) => match function.operator {
-                Some("=") if is_fixed(left) => (right, "=", from_ref(left)),
-                Some(symbol @ ("=" | "<" | "<=" | ">" | ">=")) => (left, symbol, from_ref(right)),
-                _ => return Ok(None),
-            },
-            _ => return Ok(None),
+        let Some((operand, symbol, list)) = comparison(condition) else {
+            return Ok(None);
         };
         let Some((own, detail)) = self.wrapped(operand) else {
             return Ok(None);
         };
         let is_date = detail == AS_NULL;
-        if list.is_empty() || !(is_date || matches!(symbol, "=" | "IN")) {
+        if list.is_empty() || symbol == "<>" || !(is_date || matches!(symbol, "=" | "IN")) {
             return Ok(None);
         }
         let charset = detail.split('_').next().unwrap_or_default();
@@ -113,6 +134,25 @@ impl Translator<'_> {
             });
         }
         Ok(Some(format!("{own} {symbol} ({})", values.join(", "))))
+    }
+}
+
+/// Splits a comparison into an operand, the operator, and what the operand is compared with.
+fn comparison(condition: &Expression) -> Option<(&Expression, &str, &[Expression])> {
+    if let Kind::InList {
+        operand,
+        list,
+        negated: false,
+        ..
+    } = &condition.kind
+    {
+        return Some((&**operand, "IN", &list[..]));
+    }
+    let (function, left, right) = condition.as_binary_call()?;
+    match function.operator? {
+        "=" if is_fixed(left) => Some((right, "=", from_ref(left))),
+        symbol @ ("=" | "<>" | "<" | "<=" | ">" | ">=") => Some((left, symbol, from_ref(right))),
+        _ => None,
     }
 }
 

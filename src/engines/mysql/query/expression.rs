@@ -40,6 +40,9 @@ impl Translator<'_> {
 
     /// Translates an expression whose value depends on rows.
     fn variable(&mut self, expression: &Expression) -> Result<Term> {
+        if let Some(term) = self.caseless_equality(expression)? {
+            return Ok(term);
+        }
         let ty = &expression.ty;
         match &expression.kind {
             Kind::Column { relation, column } => self.column(*relation, *column),
