@@ -45,6 +45,10 @@ const REST_FACTOR: u32 = 20;
 /// The time for which a busy node is not asked to help again.
 const BUSY_REST: Duration = Duration::from_millis(100);
 
+/// The time for which one external replica gets all lookups by key, unless it has so many reads.
+const TURN: Duration = Duration::from_millis(7);
+const TURN_READS_MAX: usize = 16;
+
 /// The CPU time that it costs to receive one value of a result.
 const VALUE_COST: Duration = Duration::from_nanos(200);
 
@@ -181,10 +185,27 @@ impl Routing<'_> {
             for attempt in &mut others {
                 attempt.unless_busy = can_wait_later && attempt.is_external();
             }
-            self.by_load(others)
+            if let Some(position) = self.turn_for_lookup(&others) {
+                others.rotate_left(position);
+                Route::new(others, "the replicas take turns at lookups by key")
+            } else {
+                self.by_load(others)
+            }
         };
         route.attempts.extend(last_resort);
         route
+    }
+
+    /// Concurrent lookups on one external replica share a statement, which costs ten times as much
+    /// as another key. So the replicas take turns, instead of each getting some of these lookups.
+    fn turn_for_lookup(&self, attempts: &[Attempt]) -> Option<usize> {
+        if !self.is_drawn || !attempts.iter().all(Attempt::is_external) {
+            return None;
+        }
+        pyql_plan::point::read(self.movable?)?;
+        let turn = self.cluster.runtime.now().elapsed_since_start().as_nanos() / TURN.as_nanos();
+        let position = (turn as usize).checked_rem(attempts.len())?;
+        (attempts[position].in_flight() < TURN_READS_MAX).then_some(position)
     }
 
     /// The same replica always comes first, so that its fetched rows are used again.
