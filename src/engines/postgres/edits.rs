@@ -12,6 +12,7 @@ use pyql_engine::StorageError;
 use pyql_parser::parse::literal;
 use pyql_types::id::Index;
 
+use super::position::APPLIED;
 use super::session::Session;
 use super::values::Parameter;
 
@@ -77,11 +78,10 @@ pub(super) fn create_trigger(table: &Table) -> String {
 /// Queues a statement that fails with [`StorageError::Tampered`] if there is a mark, or if
 /// the database lacks the entry `applied`, as it does after a backup was restored.
 pub(super) async fn expect_none(session: &mut Session, applied: Index) -> Result<(), StorageError> {
+    // The function costs twice as much as the condition, so it is only called to raise the error.
+    let sql = format!("SELECT pyql.expect($1) WHERE (({APPLIED}) >= $1) IS NOT TRUE");
     session
-        .queue(
-            "SELECT pyql.expect($1)",
-            vec![Parameter::integer(applied.0)],
-        )
+        .queue(&sql, vec![Parameter::integer(applied.0)])
         .await
 }
 

@@ -36,7 +36,7 @@ CREATE TABLE IF NOT EXISTS pyql.outcomes (
     outcomes bytea NOT NULL
 );";
 
-const STORE_OUTCOMES: &str = "INSERT INTO pyql.outcomes SELECT * FROM unnest($1::int8[], $2::bytea[]) \
+const STORE_OUTCOMES: &str = "INSERT INTO pyql.outcomes SELECT unnest($1::int8[]), unnest($2::bytea[]) \
     ON CONFLICT (log_index) DO UPDATE SET outcomes = excluded.outcomes";
 
 /// Returns statements that undo what other programs have done to the definitions of these
