@@ -281,6 +281,9 @@ async fn no_replica_failed(testbed: &Testbed, name: &str) -> Result<(), String> 
             .await;
         same(testbed, "divergences", "Some(0)", &format!("{lost:?}"))?;
     }
+    if crate::harness::sandbox::has_logged("(XX001)") {
+        return Err("a replica held wrong data, and was repaired".to_owned());
+    }
     if crate::harness::sandbox::has_logged("SQLSTATE") {
         return Err("the PostgreSQL replica has failed".to_owned());
     }
