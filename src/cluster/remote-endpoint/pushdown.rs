@@ -238,7 +238,10 @@ impl PushdownClient {
                     .of(&read.query, &read.parameters, &read.context, folds)?,
             },
             parameters: read.parameters.clone(),
-            context: SentContext::of(&read.context),
+            context: SentContext {
+                user: is_node.then(|| read.context.limits.user_key().clone()),
+                ..SentContext::of(&read.context)
+            },
         })
     }
 }

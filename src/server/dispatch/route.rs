@@ -163,10 +163,6 @@ impl Routing<'_> {
     fn elsewhere(&self, definition: &ClusterState, own: Vec<Attempt>) -> Route {
         let leads = self.cluster.replicas.leads();
         let mut others = self.others(definition);
-        if !leads && own.is_empty() {
-            // Nothing but an external replica would confirm the catalog of this node.
-            others.retain(Attempt::is_external);
-        }
         let last_resort = if !leads {
             Vec::new()
         } else if own.is_empty() {
@@ -222,12 +218,16 @@ impl Routing<'_> {
     /// Returns the attempts to push the query down to replicas in other processes.
     fn others(&self, definition: &ClusterState) -> Vec<Attempt> {
         let node = &self.cluster.log.node;
+        let replicas = &self.cluster.replicas;
+        // Unlike an agent, another node does not check the catalog of this node.
+        let is_current = || replicas.leads() || replicas.readers().has_current_catalog();
         let takes_query = |replica: &&Replica| match replica.location {
             _ if self.movable.is_none() => false,
             ReplicaLocation::Embedded(host) => {
                 host != node.id()
                     && replica.weight > 0
                     && !node.neighbours.is_quiet(host)
+                    && is_current()
                     && node.with_catalog(|it| it.common_format() >= Format::V0_5)
             }
             ReplicaLocation::Remote(_) => {

@@ -108,6 +108,9 @@ pub struct SentContext {
     pub statement_bytes: u64,
     /// `temp_file_limit` in bytes.
     pub temporary_bytes: u64,
+    /// The key of the user's quotas. Only nodes get it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<Arc<str>>,
 }
 
 /// The agent's answer to [`QueryStep::Begin`] or [`QueryStep::Next`].

@@ -8,7 +8,7 @@ mod cache;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use pyql_base::limits::{Limits, NodeLimits, scope};
+use pyql_base::limits::{Limits, NodeLimits, QuotaUser, scope};
 use pyql_base::msgpack;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_executor::dialect::stored_tables;
@@ -246,6 +246,7 @@ impl SentContext {
                 .collect(),
             statement_bytes: context.limits.statement_bytes() as u64,
             temporary_bytes: context.limits.temporary_bytes(),
+            user: None,
         }
     }
 
@@ -257,7 +258,11 @@ impl SentContext {
         cancel: &CancellationToken,
     ) -> Context {
         let cancel = cancel.clone();
-        let limits = Limits::new(process.clone(), move || cancel.is_cancelled());
+        let user = QuotaUser {
+            key: self.user.clone().unwrap_or_default(),
+            is_admin: false,
+        };
+        let limits = Limits::new(process.clone(), move || cancel.is_cancelled()).of_user(user);
         limits.set(
             usize::try_from(self.statement_bytes).unwrap_or(usize::MAX),
             Some(self.temporary_bytes),
