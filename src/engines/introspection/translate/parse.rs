@@ -280,6 +280,11 @@ impl Rules for Grammar {
         self.stock().is_table_factor_alias(explicit, word, parser)
     }
 
+    /// Otherwise a CASE that cannot be parsed would be read as a column with an alias.
+    fn is_reserved_for_identifier(&self, word: Keyword) -> bool {
+        word == Keyword::CASE || self.stock().is_reserved_for_identifier(word)
+    }
+
     fn supports_cross_join_constraint(&self) -> bool {
         true
     }
