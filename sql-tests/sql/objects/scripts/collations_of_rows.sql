@@ -2,6 +2,7 @@
 CREATE COLLATION any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
 CREATE DOMAIN address AS text COLLATE any_case;
 CREATE TYPE contact AS (mail address, note text);
+SELECT attname, collname FROM pg_attribute JOIN pg_collation c ON c.oid = attcollation JOIN pg_class r ON r.oid = attrelid WHERE relname = 'contact' ORDER BY 1;
 CREATE TABLE users (name text COLLATE "de-x-icu", mail text COLLATE any_case, id int PRIMARY KEY);
 INSERT INTO users VALUES ('Zoe', 'Ann', 1), ('Änne', 'ANN', 2), ('bea', 'bob', 3);
 CREATE TABLE cards (id int PRIMARY KEY, c contact);

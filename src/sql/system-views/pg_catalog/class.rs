@@ -303,11 +303,13 @@ pub(crate) fn attributes(view: &CatalogView) -> SparseRows {
     }
     for user in view.schema.types.values() {
         let relation = user.relation().unwrap_or_default();
-        rows.extend(
-            user.defined
-                .attributes()
-                .map(|(number, name, ty)| attribute(relation, name, ty, number)),
-        );
+        for (number, name, ty) in user.defined.attributes() {
+            let mut row = attribute(relation, name, ty, number);
+            if let Some(collation) = view.schema.type_collation(ty) {
+                row[13] = oid(collation.oid());
+            }
+            rows.push(row);
+        }
     }
     SparseRows::new(ATTRIBUTE_COLUMNS, rows)
 }
