@@ -81,8 +81,21 @@ end
 
 def connection = ActiveRecord::Base.connection
 
-# Without comments, and without the extension that each data cluster has.
-def dump = ActiveRecord::SchemaDumper.dump(connection, StringIO.new).string.gsub(/^#.*/, "").lstrip
+# Without comments, and without the schema that each data cluster has.
+def dump
+  source = ActiveRecord.version >= Gem::Version.new("7.2") ? connection.pool : connection
+  ActiveRecord::SchemaDumper.dump(source, StringIO.new).string.gsub(/^#.*/, "").lstrip
+    .sub(%(  create_schema "pyql"\n\n), "")
+end
+
+# The recorded schema is from version 6.1. Later versions spell a few things differently.
+def recorded_schema
+  text = File.read(SCHEMA)
+  return text if ActiveRecord::VERSION::MAJOR < 7
+
+  text.sub("Schema.", "Schema[#{ActiveRecord::Migration.current_version}].").sub("do\n\n", "do\n")
+      .gsub(" precision: 6,", "").sub(">= (0)", ">= 0")
+end
 
 def migrations
   CreateShop.migrate(:up)
@@ -96,9 +109,11 @@ def migrations
 end
 
 def schema_dump
-  expected = File.read(SCHEMA)
+  expected = recorded_schema
   same expected, dump
   CreateShop.migrate(:down)
+  # Since version 7.1, a dump of pyql begins with this call.
+  connection.create_schema("pyql") if connection.schema_exists?("pyql")
   load SCHEMA
   same expected, dump
 end
@@ -139,7 +154,7 @@ def types
   }
   same values, Device.create!(values).reload.slice(*values.keys).symbolize_keys
   same 1, Device.where(values.slice(:address, :card, :ports, :cost, :flags)).count
-  same 1, Device.where("network >> ? AND ports @> ? AND words @@ to_tsquery(?)", "10.1.2.3", 85, "cats").count
+  same 1, Device.where("network >> ? AND ports @> ?::int AND words @@ to_tsquery(?)", "10.1.2.3", 85, "cats").count
 end
 
 def fixtures

@@ -38,7 +38,9 @@ impl DdlPlanner<'_> {
                 owner,
             } => {
                 let name = name.as_deref().unwrap_or(&self.binding.context.actor.name);
-                if *if_not_exists && self.schema.namespace_named(name).is_some() {
+                // Rails takes this schema for one of the application's, and creates it in schema.rb.
+                let is_built_in = name == Namespace::Pyql.name() && owner.is_none();
+                if is_built_in || (*if_not_exists && self.schema.namespace_named(name).is_some()) {
                     self.notices.push(StatementNotice::Skipped(
                         SqlState::DUPLICATE_SCHEMA,
                         format!("schema \"{name}\" already exists"),
