@@ -26,7 +26,7 @@ mod refusals;
 mod rest_contract;
 mod round_trip;
 pub(crate) mod shards;
-mod sources;
+pub(crate) mod sources;
 mod undisturbed;
 mod upgrade;
 mod writes;

@@ -117,7 +117,7 @@ const COMBINED: &[(&str, &str)] = &[
     ("CALL pyql.verify()", ""), ("SELECT count(*) FROM pyql.verification WHERE is_equal", "6"),
 ];
 
-async fn three_engines() {
+pub(crate) async fn three_engines() {
     let mut hr = Move::new(Kind::Mysql, "company", EMPLOYEES).await;
     let mut file = Other::new(&hr, "stocks", None, STOCKS).await;
     let mut shop = Other::new(
@@ -433,7 +433,6 @@ async fn native_mode() {
 
 tests! {
     #![ignore = "run by ./test"]
-    three_engines_bring_their_tables: three_engines().await,
     sqlite_mirror_brings_tables_later: later_tables(Kind::File).await,
     failed_import_leaves_both_sides_unchanged: failed_imports().await,
     two_sources_stay_in_native_mode: native_mode().await,

@@ -15,7 +15,7 @@ use crate::deployment::kubernetes;
 use crate::engines::{mixed, read_balancing};
 use crate::harness::sandbox::Sandbox;
 use crate::harness::{directory, tests};
-use crate::moves::{Kind, shards};
+use crate::moves::{Kind, shards, sources};
 use crate::rest;
 
 tests! {
@@ -35,6 +35,7 @@ tests! {
     read_replicas_follow_the_load_across_a_failover: autoscaling::replicas_follow_the_load().await,
     postgresql_gives_tables_to_two_data_clusters: shards::two_data_clusters(Kind::Postgres).await,
     one_agent_serves_several_databases: shards::one_agent().await,
+    three_engines_bring_their_tables: sources::three_engines().await,
     damage_is_repaired: heal::damage_is_repaired(directory().path()).await,
     replicas_on_mixed_engines_agree: mixed::replicas_agree().await,
     manifests_match_the_schemas: kubernetes::run("manifests.py"),
