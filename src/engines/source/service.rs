@@ -366,7 +366,8 @@ impl SourceService {
     }
 
     /// Does what must not wait for a leader: closes what it has abandoned, finishes an interrupted
-    /// release, and keeps the server's log from filling its disk.
+    /// release, and keeps the server's log from filling its disk. Fails with [`SourceError::Lost`] if the
+    /// source was emptied.
     pub async fn tend(&self) -> Result<(), SourceError> {
         let asked = *self.asked.lock();
         if self.runtime.now().since(asked) > IDLE_MAX {
@@ -376,10 +377,10 @@ impl SourceService {
             return Ok(());
         }
         let mut connection = self.connection().await?;
-        if claim_of(&mut *connection)
-            .await?
-            .is_some_and(|it| it.is_ended)
-        {
+        let Some(claim) = claim_of(&mut *connection).await? else {
+            return Err(SourceError::Lost("pyql's own tables are gone".to_owned()));
+        };
+        if claim.is_ended {
             return self.release(&SequenceValues::default()).await;
         }
         capture::limit_backlog(&mut *connection, self.retained_bytes_max).await?;

@@ -87,23 +87,7 @@ impl Identities {
         let known = joined.or(first.map(|it| (Shard::FIRST, it)));
         let (former, uuid) = known.unwrap_or((Shard::FIRST, runtime.random_uuid()));
         database.identify(for_first(former, uuid)).await?;
-        let user_database = wanted.location.user_database()?;
-        let unusable = |error: StorageError| {
-            Error::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                error.to_string(),
-            )
-        };
-        let is_mirror = user_database
-            .replica_schema(runtime)
-            .await
-            .map_err(unusable)?
-            .is_some();
-        let mut connection = user_database
-            .source()
-            .connect(runtime)
-            .await
-            .map_err(unread)?;
+        let (mut connection, is_mirror) = connect(&wanted.location, runtime).await?;
         let connection = &mut *connection;
         let held = holdings::read(connection).await.map_err(unread)?;
         let stored = holdings::identity(connection, former)
@@ -202,6 +186,19 @@ fn first_uuid(data: &Path, location: &str, runtime: &Runtime) -> Option<Uuid> {
     let text = String::from_utf8(runtime.disk().read(&data.join(DATABASE_FILE)).ok()?).ok()?;
     let (uuid, path) = text.split_once(' ')?;
     Uuid::parse_str(uuid).ok().filter(|_| path == location)
+}
+
+/// Also returns whether the database is a mirror.
+async fn connect(
+    location: &DatabaseLocation,
+    runtime: &Runtime,
+) -> Result<(Box<dyn Connection>, bool)> {
+    let database = location.user_database()?;
+    let connection = database.source().connect(runtime).await.map_err(unread)?;
+    let mirrored = database.replica_schema(runtime).await;
+    let state = SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
+    let mirrored = mirrored.map_err(|error| Error::new(state, error.to_string()))?;
+    Ok((connection, mirrored.is_some()))
 }
 
 fn unread(error: StorageError) -> Error {

@@ -28,6 +28,7 @@ use pyql_endpoint::{
 };
 use pyql_engine::StorageError;
 use pyql_engine::copy::remove_leftovers;
+use pyql_engine::source::message::SourceError;
 use pyql_local_endpoint::OpenReplica;
 use pyql_macros::boxed_async;
 use pyql_raft::command::ChunkList;
@@ -413,6 +414,10 @@ impl AgentReplica {
         self.remember_source();
         if let Err(setback) = self.source.tend().await {
             tracing::debug!(reason = setback.reason(), "the source was not looked after");
+            if matches!(setback, SourceError::Lost(_)) && self.memory.cluster().await.is_some() {
+                // An open replica would only seem unreachable. Opening it again reports the loss.
+                self.close_replica().await;
+            }
         }
     }
 
