@@ -222,6 +222,66 @@ pub(crate) async fn one_agent() {
     );
 }
 
+/// A seed with `DB_NAMES=a,b` has one list for both files. The second file is lost, and has a second shard.
+async fn seed_with_two_databases() {
+    let mut moved = Move::new(
+        Kind::File,
+        "other",
+        "CREATE TABLE stocks (n int); INSERT INTO stocks VALUES (7)",
+    )
+    .await;
+    moved.create("shop", TABLES).await;
+    let (directory, node) = (moved.bed.directory.path(), moved.bed.node.url());
+    let start = async || {
+        let mut agent = Agent::spawn(|command| {
+            command
+                .current_dir(directory)
+                .envs([("DB_TYPE", "sqlite3"), ("DB_NAMES", "other.db,shop.db")])
+                .args([
+                    "--data=seed",
+                    "--action=init",
+                    "--cluster=orders",
+                    "--tables=orders,stocks",
+                    "--refill",
+                ])
+                .args(["--cluster-svc", &node, "--join-token", &moved.bed.token])
+        });
+        agent.says("It joined").await.expect("the first file joins");
+        eventually("the second file joins", async || {
+            let said = agent.log.text();
+            (said.matches("It joined").count() == 2)
+                .then_some(())
+                .ok_or(said)
+        })
+        .await;
+        agent
+    };
+    let agents = [moved.shard("events").await, start().await];
+    let (orders, events) = (
+        moved.bed.client("orders").await,
+        moved.bed.client("events").await,
+    );
+    let both = "SELECT orders.n, stocks.n FROM orders, stocks";
+    assert_eq!(answer(&orders, both).await, "1 7");
+    eventually("the agent has stored the definitions", async || {
+        let stored = std::fs::read(directory.join("seed/replica-1/source"));
+        stored.is_ok_and(|it| String::from_utf8_lossy(&it).contains("orders"))
+    })
+    .await;
+
+    drop(agents);
+    for file in ["shop.db", "shop.db-wal", "shop.db-shm"] {
+        let _ = std::fs::remove_file(directory.join(file));
+    }
+    let _agents = [start().await, moved.shard("events").await];
+    run(&orders, "UPDATE orders SET n = 2").await;
+    becomes(&orders, STATE, "in_sync in_sync").await;
+    assert_eq!(moved.direct().await.run(both).await, "2 7");
+    becomes(&events, STATE, "quarantined").await;
+    run(&events, "CALL pyql.repair_source()").await;
+    moved.assert_served("events").await;
+}
+
 /// What `pyql.source` shows during a join, in this order. A file has no snapshot to wait for.
 const STEPS: [&[&str]; 7] = [
     &["importing"],
@@ -315,7 +375,9 @@ async fn join_survives(kind: Kind, victim: Victim, step: usize) {
         if !matches!(joining.child.try_wait(), Ok(None)) {
             joining = moved.give("events", "events", &[]);
         }
-        joining.log.text().contains("It joined") && answer(&events, PHASE).await == "serving"
+        // A restarted node has another port, at which the agent cannot ask for the result.
+        let knows = victim == Victim::Node || joining.log.text().contains("It joined");
+        knows && answer(&events, PHASE).await == "serving"
     })
     .await;
     run(
@@ -357,6 +419,7 @@ tests! {
     shard_on_postgresql_leaves_other_shards_alone: swapped_tables(Kind::Postgres).await,
     shard_on_mysql_leaves_other_shards_alone: swapped_tables(Kind::Mysql).await,
     shard_in_sqlite_leaves_other_shards_alone: swapped_tables(Kind::File).await,
+    seed_with_two_databases_joins_and_is_refilled: seed_with_two_databases().await,
     // The numbers of victims and steps have no common factor, so the seeds reach every pair.
     second_shard_joins_despite_a_kill:
         join_survives(Kind::Postgres, VICTIMS[seed() as usize % VICTIMS.len()], seed() as usize % STEPS.len()).await,
