@@ -124,6 +124,10 @@ async fn refill(kind: Kind) {
 tests! {
     #![ignore = "run by ./test"]
     emptied_postgresql_is_refilled_only_with_consent: refill(Kind::Postgres).await,
-    emptied_mysql_is_refilled_only_with_consent: refill(Kind::Mysql).await,
     emptied_sqlite_is_refilled_only_with_consent: refill(Kind::File).await,
+}
+
+tests! {
+    #![ignore = "run by ./test all"]
+    emptied_mysql_is_refilled_only_with_consent_nightly: refill(Kind::Mysql).await,
 }

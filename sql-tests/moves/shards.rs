@@ -195,6 +195,11 @@ pub(crate) async fn one_agent() {
         .await
         .expect("all join");
     drop(agent);
+    let mut releasing = moved.bed.serve(&url, "orders", &["--release"]);
+    refused(
+        releasing.says("is ready").await.map(|()| String::new()),
+        "--cluster",
+    );
     // The database alone tells which shard is whose.
     std::fs::remove_dir_all(moved.bed.directory.path().join("orders")).expect("it exists");
     let mut agent = moved.give("orders", "orders", &more);
@@ -417,7 +422,6 @@ tests! {
     mysql_gives_tables_to_two_data_clusters: two_data_clusters(Kind::Mysql).await,
     sqlite_gives_tables_to_two_data_clusters: two_data_clusters(Kind::File).await,
     shard_on_postgresql_leaves_other_shards_alone: swapped_tables(Kind::Postgres).await,
-    shard_on_mysql_leaves_other_shards_alone: swapped_tables(Kind::Mysql).await,
     shard_in_sqlite_leaves_other_shards_alone: swapped_tables(Kind::File).await,
     seed_with_two_databases_joins_and_is_refilled: seed_with_two_databases().await,
     // The numbers of victims and steps have no common factor, so the seeds reach every pair.
@@ -427,6 +431,7 @@ tests! {
 
 tests! {
     #![ignore = "run by ./test all"]
+    shard_on_mysql_leaves_other_shards_alone_nightly: swapped_tables(Kind::Mysql).await,
     second_shard_on_postgresql_survives_all_kills_nightly: join_survives_all_kills(Kind::Postgres).await,
     second_shard_on_mysql_survives_all_kills_nightly: join_survives_all_kills(Kind::Mysql).await,
     second_shard_in_sqlite_survives_all_kills_nightly: join_survives_all_kills(Kind::File).await,

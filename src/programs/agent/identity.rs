@@ -83,7 +83,8 @@ impl Identities {
         let joined = self.joined.lock()[position]
             .as_ref()
             .map(|it| (it.shard, it.uuid));
-        let first = first_uuid(&self.data, &location, runtime).filter(|_| position == 0);
+        let first = first_uuid(&self.data, &location, runtime);
+        let first = first.filter(|it| position == 0 && !self.has_joined(*it));
         let known = joined.or(first.map(|it| (Shard::FIRST, it)));
         let (former, uuid) = known.unwrap_or((Shard::FIRST, runtime.random_uuid()));
         database.identify(for_first(former, uuid)).await?;
@@ -100,7 +101,7 @@ impl Identities {
         let shard = match named {
             _ if is_mirror => Shard::FIRST,
             Some(named) => named.shard,
-            None if wanted.is_released && wanted.cluster.is_some() => without_list(wanted, &held)?,
+            None if wanted.is_released && joined.is_none() => without_list(wanted, &held)?,
             None if is_back => former,
             None if wanted.tables.is_empty() => without_list(wanted, &held)?,
             None => for_list(connection, wanted, &held).await?,
@@ -135,6 +136,14 @@ impl Identities {
             shard,
             uuid,
         })
+    }
+
+    fn has_joined(&self, endpoint: Uuid) -> bool {
+        self.joined
+            .lock()
+            .iter()
+            .flatten()
+            .any(|it| it.uuid == endpoint)
     }
 
     /// Remembers that the database at a position has joined.
