@@ -249,8 +249,39 @@ async fn second_source() {
 const NODE_FIRST: [Process; 3] = [Process::Node, Process::Source, Process::Mirror];
 const NODE_LAST: [Process; 3] = [Process::Mirror, Process::Source, Process::Node];
 
+/// A source of the previous release gets a second shard, once its agent is upgraded.
+async fn second_shard(kind: Kind) {
+    let mut upgrade = Upgrade::start(kind, &["--action=init", "--tables=items,notes"]).await;
+    upgrade
+        .moved
+        .direct()
+        .await
+        .run("CREATE TABLE events (id int PRIMARY KEY)")
+        .await;
+    upgrade.upgrade(Process::Node).await;
+    let (url, flags) = (upgrade.moved.url(), ["--action=init", "--tables=events"]);
+    let early = upgrade
+        .moved
+        .bed
+        .join_at(&url, "events", "events", &flags)
+        .await;
+    refused(early.map(|_| String::new()), "is a replica of data cluster");
+    upgrade.upgrade(Process::Source).await;
+    let joined = upgrade
+        .moved
+        .bed
+        .join_at(&url, "events", "events", &flags)
+        .await;
+    let _agent = joined.expect("it can join");
+    upgrade.work().await;
+    let previous = upgrade.previous.clone();
+    let downgraded = upgrade.start_agent(Process::Source, &previous).await;
+    refused(downgraded.map(|()| String::new()), "holds no uuid");
+}
+
 tests! {
     #![ignore = "run by ./test all"]
+    upgraded_source_gets_a_second_shard_nightly: second_shard(Kind::Postgres).await,
     postgresql_serves_through_an_upgrade_nightly: serving(Kind::Postgres, NODE_FIRST).await,
     mysql_serves_through_an_upgrade_nightly: serving(Kind::Mysql, NODE_FIRST).await,
     sqlite_serves_through_an_upgrade_nightly: serving(Kind::File, NODE_FIRST).await,
