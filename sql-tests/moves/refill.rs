@@ -121,6 +121,23 @@ async fn refill(kind: Kind) {
     assert_eq!(moved.dump().await, before);
 }
 
+async fn refill_security_definer() {
+    let kind = Kind::Postgres;
+    let mut moved = Move::new(kind, "shop", &format!("{}{COMMON}", items(kind))).await;
+    let flags = ["--action=init", "--set-aside"];
+    moved.join(&flags).await;
+    let client = moved.client().await;
+    let create = "CREATE FUNCTION secret() RETURNS int LANGUAGE sql SECURITY DEFINER AS 'SELECT 1'";
+    becomes(&client, STATE, "in_sync").await;
+    run(&client, create).await;
+    let mut direct = moved.direct().await;
+    direct.run("DROP FUNCTION secret; DROP TABLE notes").await;
+    becomes(&client, STATE, "quarantined").await;
+    run(&client, REPAIR).await;
+    let is_public = "SELECT has_function_privilege('public', 'secret()', 'EXECUTE')::int";
+    assert_eq!(direct.run(is_public).await, "0");
+}
+
 tests! {
     #![ignore = "run by ./test"]
     emptied_postgresql_is_refilled_only_with_consent: refill(Kind::Postgres).await,
@@ -130,4 +147,5 @@ tests! {
 tests! {
     #![ignore = "run by ./test all"]
     emptied_mysql_is_refilled_only_with_consent_nightly: refill(Kind::Mysql).await,
+    refilled_security_definer_is_not_public_nightly: refill_security_definer().await,
 }
