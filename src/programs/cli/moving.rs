@@ -308,6 +308,9 @@ fn next(state: &Json) -> &'static str {
     let source = &state["source"];
     let is_in_sync =
         list(&state["databases"]).any(|it| it["is_source"] == true && it["state"] == "in_sync");
+    let sources = list(&state["databases"])
+        .filter(|it| it["is_source"] == true)
+        .count();
     match (source["phase"].as_str(), source["verified"][1].as_u64()) {
         (None, _) if list(&state["databases"]).next().is_some() => {
             "nothing, or `hand-over ENDPOINT` to go on without pyql."
@@ -319,6 +322,10 @@ fn next(state: &Json) -> &'static str {
         (Some("following"), Some(0)) => "`cutover`, when the application is ready to use pyql.",
         (Some("following"), Some(_)) => "`reimport` the tables that differ, and `verify` again.",
         (Some("standby"), _) => "`cutover` imports the source again, or `remove` gives it back.",
+        (Some("serving"), _) if sources > 1 => {
+            "nothing while all sources are in sync. `repair` overwrites the differing rows of all quarantined sources, \
+             and `pyql replicas remove` gives a source back."
+        }
         (Some("serving"), _) if is_in_sync => "`cutback` goes back, and `remove` ends the move.",
         (Some("serving"), _) => {
             "wait until the source is in sync. If it is quarantined: `repair`, or `cutback --discard`."

@@ -50,6 +50,10 @@ const MANAGED_COPIES_MAX: u32 = 6;
 const ADVICE: &str = "The source stays as it is until CALL pyql.repair_source() overwrites the rows that differ, \
     or CALL pyql.cutback(discard => true) imports its rows again. A row that it refuses must first be changed in the data cluster";
 
+/// Replaces [`ADVICE`] if the source has not brought all tables, which rules out a cutback.
+const SHARED_ADVICE: &str = "The source stays as it is until CALL pyql.repair_source() overwrites the rows that differ in all quarantined sources, \
+    or CALL pyql.remove(endpoint) gives it back with its rows. A row that it refuses must first be changed in the data cluster";
+
 /// Brings one replica back in sync.
 #[derive(Clone, Copy)]
 pub(super) struct Repair<'a> {
@@ -493,12 +497,17 @@ impl Repair<'_> {
                 .await;
             return;
         }
-        tracing::error!(database = self.replicas.log.database(), replica = %handle.id, "the source is out of sync: {reason}. {ADVICE}");
+        let is_shared = self
+            .replicas
+            .definition()
+            .is_some_and(|it| it.schema.is_shared());
+        let advice = if is_shared { SHARED_ADVICE } else { ADVICE };
+        tracing::error!(database = self.replicas.log.database(), replica = %handle.id, "the source is out of sync: {reason}. {advice}");
         handle.update(|status| {
             status.failed_copies = 0;
             (status.position, status.progress, status.copying_after) = (None, None, None)
         });
-        let reason = Some(format!("{reason}. {ADVICE}"));
+        let reason = Some(format!("{reason}. {advice}"));
         self.replicas
             .in_sync_set()
             .log_state(handle.id, ReplicaState::Quarantined, None, false, reason)
