@@ -26,6 +26,9 @@ use crate::errors::{error_number, is_broken_trigger, storage_error};
 const MARIADB_MIN: (u16, u16, u16) = (10, 11, 0);
 const MYSQL_MIN: (u16, u16, u16) = (8, 0, 30);
 
+/// The number of the warning ER_WARN_I_S_SKIPPED_TABLE.
+const TABLE_SKIPPED: &str = "1684";
+
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
 /// The transit time allowed for a short message, and the interval at which the server is asked
@@ -157,9 +160,27 @@ impl Session {
             let answer = self
                 .wait(sql.len(), query(&mut connection, &sql, &mut results))
                 .await?;
+            let has_warnings = connection.get_warnings() > 0;
             self.keep(connection, answer)?;
+            if has_warnings && sql.contains("information_schema.") {
+                Box::pin(self.check_no_table_was_skipped()).await?;
+            }
         }
         Ok(results)
+    }
+
+    /// In a transaction, MariaDB's `information_schema` omits a table while another session alters
+    /// it, and only warns. That answer would look as if the table had been dropped.
+    async fn check_no_table_was_skipped(&mut self) -> Result<()> {
+        let (mut connection, mut results) = (self.lend()?, Vec::new());
+        let asked = query(&mut connection, "SHOW WARNINGS", &mut results);
+        let answer = self.wait(0, asked).await?;
+        self.keep(connection, answer)?;
+        let mut warnings = results.iter().flatten();
+        match warnings.find(|it| it.text(1) == Some(TABLE_SKIPPED)) {
+            Some(warning) => Err(StorageError::failed(warning.string(2))),
+            None => Ok(()),
+        }
     }
 
     /// Runs statements after the queued ones.

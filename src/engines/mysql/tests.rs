@@ -256,3 +256,32 @@ async fn rows_may_exceed_a_packet() {
     assert!(add(&mut pair, "t", &["1", &long, &long]).await);
     assert!(!add(&mut pair, "t", &["1", "", ""]).await);
 }
+
+#[tokio::test]
+#[ignore = "run by ./test"]
+async fn table_does_not_look_dropped_while_its_owner_alters_it() {
+    let pair = Pair::new("CREATE TABLE t (id int PRIMARY KEY)").await;
+    let (mut owner, mut reader) = (session(&pair.config).await, session(&pair.config).await);
+    owner.run("CREATE TABLE own (n int)").await.unwrap();
+    reader.run("BEGIN; SELECT * FROM t").await.unwrap();
+    let altering = async {
+        for _ in 0..20 {
+            let sql = "CREATE INDEX i ON own (n); DROP INDEX i ON own";
+            owner.run(sql).await.unwrap();
+        }
+    };
+    let reading = async {
+        let sql = "SELECT column_name FROM information_schema.columns \
+            WHERE table_schema = database() AND table_name = 'own'";
+        loop {
+            match reader.fetch(sql).await {
+                Ok(columns) => assert_eq!(columns.len(), 1),
+                Err(error) => assert!(error.to_string().contains("was skipped"), "{error}"),
+            }
+        }
+    };
+    tokio::select! {
+        () = altering => {}
+        () = reading => {}
+    }
+}
