@@ -1,7 +1,7 @@
 //! Builds indexes with online DDL before their schema change is logged.
 //!
 //! The provisional name has a hash of the definition, so a schema change takes over only an index
-//! that is exactly what it would have built. The [catalog](crate::existing::catalog) hides such indexes.
+//! that is exactly what it would have built. The `catalog` hides such indexes.
 
 use std::sync::Arc;
 use std::time::Duration;
