@@ -101,11 +101,16 @@ enum Step {
 }
 
 impl Step {
-    /// Says which rows the step overwrites, and with what. `state` is that of the source.
+    /// Says which rows the step overwrites, and with what.
     fn overwrites(&self, cluster: &str, state: &Json) -> Option<String> {
+        let (sources, state) = (source_count(state), &state["source"]);
         let database = &format!("database {cluster}");
         let source = &format!("the source {}", cell(state, "location"));
         let (what, with) = match self {
+            Step::Repair if sources > 1 => {
+                let which = "every source that is quarantined or has failed its verification";
+                (format!("the differing rows of {which}"), database)
+            }
             Step::Repair => (format!("the differing rows of {source}"), database),
             Step::Cutback { discard: true } => (
                 format!("the writes to {database} that its source lacks"),
@@ -131,6 +136,12 @@ impl Step {
     }
 }
 
+fn source_count(state: &Json) -> usize {
+    list(&state["databases"])
+        .filter(|it| it["is_source"] == true)
+        .count()
+}
+
 impl Move {
     pub(super) async fn run(self, runtime: Runtime) -> Result<()> {
         // clap cannot require a global flag.
@@ -153,7 +164,7 @@ impl Move {
             // If this fails, the step itself gives the better error.
             let before = nodes.ask(&path, Some(&login)).await;
             let before = before.and_then(|it| parsed(&it.1)).unwrap_or_default();
-            if let Some(plan) = step.overwrites(&cluster, &before["source"]) {
+            if let Some(plan) = step.overwrites(&cluster, &before) {
                 say(&plan);
             }
             let answer = nodes
@@ -308,9 +319,6 @@ fn next(state: &Json) -> &'static str {
     let source = &state["source"];
     let is_in_sync =
         list(&state["databases"]).any(|it| it["is_source"] == true && it["state"] == "in_sync");
-    let sources = list(&state["databases"])
-        .filter(|it| it["is_source"] == true)
-        .count();
     match (source["phase"].as_str(), source["verified"][1].as_u64()) {
         (None, _) if list(&state["databases"]).next().is_some() => {
             "nothing, or `hand-over ENDPOINT` to go on without pyql."
@@ -322,7 +330,7 @@ fn next(state: &Json) -> &'static str {
         (Some("following"), Some(0)) => "`cutover`, when the application is ready to use pyql.",
         (Some("following"), Some(_)) => "`reimport` the tables that differ, and `verify` again.",
         (Some("standby"), _) => "`cutover` imports the source again, or `remove` gives it back.",
-        (Some("serving"), _) if sources > 1 => {
+        (Some("serving"), _) if source_count(state) > 1 => {
             "nothing while all sources are in sync. `repair` overwrites the differing rows of all quarantined sources, \
              and `pyql replicas remove` gives a source back."
         }
