@@ -104,7 +104,8 @@ impl Upgrade {
 
     async fn in_sync(&self) -> Client {
         let client = self.moved.client().await;
-        let behind = "SELECT state, reason FROM pyql.replicas WHERE state <> 'in_sync'";
+        let behind =
+            "SELECT state, reason FROM pyql.replicas WHERE state NOT IN ('in_sync', 'followed')";
         becomes(&client, behind, "").await;
         client
     }
@@ -113,7 +114,10 @@ impl Upgrade {
     async fn work(&mut self) {
         self.rows += 1;
         let (n, client) = (self.rows, self.in_sync().await);
-        let is_following = answer(&client, PHASE).await != "serving";
+        let is_following = answer(&client, PHASE)
+            .await
+            .split(' ')
+            .any(|it| it != "serving");
         for sql in [
             format!("ALTER TABLE items ADD c{n} int"),
             format!("CREATE INDEX by_c{n} ON items (c{n})"),
@@ -133,9 +137,12 @@ impl Upgrade {
         }
         let client = self.in_sync().await;
         run(&client, "CALL pyql.verify()").await;
-        for id in answer(&client, "SELECT id FROM pyql.replicas")
-            .await
-            .split(' ')
+        for id in answer(
+            &client,
+            "SELECT id FROM pyql.replicas WHERE state = 'in_sync'",
+        )
+        .await
+        .split(' ')
         {
             let sql = format!(
                 "SET pyql.replica = {id}; {TOTALS}; SELECT price FROM items WHERE id = {n}"
@@ -176,7 +183,8 @@ async fn serving(kind: Kind, order: [Process; 3]) {
             "{process:?} is too old"
         );
         // An agent runs the queries of an older node, and refuses those of a newer node.
-        let are_refused = order == NODE_FIRST && process == Process::Source;
+        // On a server, reads by key count too.
+        let are_refused = kind == Kind::File && order == NODE_FIRST && process == Process::Source;
         assert_eq!(
             answer(&client, pushed).await == before,
             are_refused,
