@@ -101,8 +101,11 @@ impl JoinManager {
         applicant: &Applicant,
         found: &DatabaseDescription,
     ) -> Result<()> {
-        if cluster.schema.is_shared() && found.machine.version.format < Format::V0_5 {
-            let message = "the data cluster has tables from several databases: the agent must be upgraded first";
+        // For a new replica, the join has already ended native mode.
+        let is_known = known_replica(cluster, found.database).is_some();
+        let has_new_state = cluster.schema.is_shared() || is_known && cluster.schema.native.is_on();
+        if has_new_state && found.machine.version.format < Format::V0_5 {
+            let message = "the data cluster is in native mode, or has tables from several databases: the agent must be upgraded first";
             return Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 message,
