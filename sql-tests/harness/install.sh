@@ -8,6 +8,7 @@ mkdir -p "$tools"
 export PATH=$tools/nextest/bin:$PATH:$tools/helm/bin:/usr/sbin:/sbin
 
 postgres_version=15.18
+reference_packages=(postgresql=17.10 pgvector=0.8.1)
 nextest_version=0.9.132
 
 has() { # has COMMAND-OR-PATH
@@ -53,12 +54,12 @@ pip_install() { # pip_install DIRECTORY ARGUMENT...
     python3 -m venv "$tools/$1" && "$tools/$1/bin/python" -m pip install --quiet --disable-pip-version-check "${@:2}"
 }
 
-conda_install() { # conda_install PREFIX PACKAGE
-    echo "installing $2 from conda-forge"
+conda_install() { # conda_install PREFIX PACKAGE...
+    echo "installing ${*:2} from conda-forge"
     local client
     for client in micromamba mamba conda; do
         if has $client; then
-            $client create --yes --quiet --override-channels --channel conda-forge --prefix "$1" "$2"
+            $client create --yes --quiet --override-channels --channel conda-forge --prefix "$@"
             return
         fi
     done
@@ -66,8 +67,8 @@ conda_install() { # conda_install PREFIX PACKAGE
     pip_install rattler py-rattler && "$tools/rattler/bin/python" - "$@" <<'PYTHON'
 import asyncio, sys, rattler
 
-async def main(prefix, package):
-    records = await rattler.solve(["conda-forge"], [package], virtual_packages=rattler.VirtualPackage.detect())
+async def main(prefix, *packages):
+    records = await rattler.solve(["conda-forge"], list(packages), virtual_packages=rattler.VirtualPackage.detect())
     await rattler.install(records, prefix, show_progress=False)
 
 asyncio.run(main(*sys.argv[1:]))
@@ -80,6 +81,9 @@ install_nextest() {
         env -u RUSTFLAGS -u RUSTC_WORKSPACE_WRAPPER cargo install --locked --root "$tools/nextest" "cargo-nextest@$nextest_version"
 }
 
+# PostgreSQL refuses to run as root, and other users cannot reach a clone below /root.
+server_reaches() { [ "$(id -u)" != 0 ] || setpriv --reuid=nobody test -x "$1"; }
+
 # Sets PG_BIN to a directory with PostgreSQL 15.
 install_postgres() {
     local debian=/usr/lib/postgresql/15 prefix=$tools/postgresql-$postgres_version
@@ -88,10 +92,17 @@ install_postgres() {
     done
     PG_BIN=$debian/bin
     if [ ! -e "$prefix" ] && apt_install postgresql-15 2>/dev/null && has $PG_BIN/initdb; then return; fi
-    # PostgreSQL refuses to run as root, and other users cannot reach a clone below /root.
-    if [ "$(id -u)" = 0 ] && ! setpriv --reuid=nobody test -x "$tools"; then prefix=$scratch/postgresql; fi
+    server_reaches "$tools" || prefix=$scratch/postgresql
     PG_BIN=$prefix/bin
     has "$PG_BIN/initdb" || conda_install "$prefix" "postgresql=$postgres_version"
+}
+
+# Sets PG_REFERENCE_BIN to a directory with the version of PostgreSQL that pyql reports.
+install_reference() {
+    local prefix=$tools/postgresql-17
+    server_reaches "$tools" || prefix=$scratch/reference
+    PG_REFERENCE_BIN=$prefix/bin
+    has "$PG_REFERENCE_BIN/initdb" || conda_install "$prefix" "${reference_packages[@]}"
 }
 
 install_python_packages() {
@@ -102,7 +113,8 @@ install_python_packages() {
 install_programs() {
     install_nextest
     [ -n "${PG_BIN:-}" ] || install_postgres || not_installed "PostgreSQL 15"
-    export PG_BIN PATH=$PG_BIN:$PATH
+    [ -n "${PG_REFERENCE_BIN:-}" ] || install_reference || not_installed "PostgreSQL 17"
+    export PG_BIN PG_REFERENCE_BIN PATH=$PG_BIN:$PATH
     install_python_packages || not_installed "Python's drivers"
     has helm || conda_install "$tools/helm" kubernetes-helm=4.2 || not_installed Helm
     need curl curl

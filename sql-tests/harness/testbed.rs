@@ -76,6 +76,14 @@ impl Testbed {
         }
     }
 
+    /// Like [`Testbed::start`], but its PostgreSQL is the [reference](Postgres::reference).
+    pub(crate) async fn with_reference() -> Testbed {
+        Testbed {
+            server: OnceLock::from(Postgres::reference()),
+            ..Testbed::start().await
+        }
+    }
+
     pub(crate) async fn with(engine: Engine) -> Testbed {
         Testbed {
             engine,
