@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-use super::Task;
+use super::{STACK_BYTES, Task};
 
 /// The number of threads for the calls of other nodes.
 const NODE_THREADS: usize = 2;
@@ -35,6 +35,8 @@ impl Threads {
             .enable_all()
             .worker_threads(NODE_THREADS)
             .thread_name("pyql-nodes")
+            // A call may apply a small delivery, which evaluates expressions.
+            .thread_stack_size(STACK_BYTES)
             .build()?;
         let handle = runtime.handle().clone();
         match THREADS.set(runtime) {
