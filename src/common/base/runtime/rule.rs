@@ -36,6 +36,10 @@ pub enum Rule {
     SupportInVotes,
     /// Writes are evaluated on a replica that has the entries of earlier leaders.
     EvaluationIndex,
+    /// A SERIALIZABLE transaction is also validated against the entries that are not committed yet.
+    InFlightWrites,
+    /// A read by key waits until the last change of that key is stable.
+    UnstableKeys,
     /// A candidate that learns of a node with a longer log lets that node win the election.
     Yield,
     /// A change of the catalog is refused if a right was taken away since it was checked.

@@ -11,6 +11,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use rand::rngs::StdRng;
@@ -44,6 +45,7 @@ struct Scheduler {
     turn: Option<u64>,
     current: Pid,
     held: BTreeSet<(Pid, Option<&'static str>)>,
+    delays: BTreeMap<(Pid, &'static str), Duration>,
     failing: BTreeSet<Pid>,
     carrier: Option<Carrier>,
     steps_at_once: u64,
@@ -111,6 +113,15 @@ impl Pid {
         with(|it| it.held.insert((self, name)));
     }
 
+    /// Makes each call of the process's workers with this name take so long, as an fsync would.
+    pub fn delay(self, name: &'static str, time: Duration) {
+        with(|it| it.delays.insert((self, name), time));
+    }
+
+    pub(super) fn delay_of(self, name: &'static str) -> Option<Duration> {
+        with(|it| it.delays.get(&(self, name)).copied())
+    }
+
     /// Makes every transaction in the process's databases fail.
     pub fn fail(self) {
         with(|it| it.failing.insert(self));
@@ -121,10 +132,11 @@ impl Pid {
         with(|it| it.failing.contains(&self))
     }
 
-    /// Ends [`Pid::hold`] and [`Pid::fail`].
+    /// Ends [`Pid::hold`], [`Pid::delay`] and [`Pid::fail`].
     pub fn recover(self) {
         with(|it| {
             it.held.retain(|(pid, _)| *pid != self);
+            it.delays.retain(|(pid, _), _| *pid != self);
             it.failing.remove(&self);
             it.ready.append(&mut it.waiting);
         });

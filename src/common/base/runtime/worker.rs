@@ -66,6 +66,10 @@ impl<J: Send + 'static> Worker<J> {
                 if received == Ok(0) {
                     return;
                 }
+                #[cfg(any(test, feature = "testing"))]
+                if let Some(time) = super::scheduler::Pid::current().delay_of(name) {
+                    clock.sleep(time).await;
+                }
                 next = run(jobs);
             }
         });
