@@ -176,6 +176,7 @@ impl FileLayer for Injected {
     }
 
     fn write(&mut self, below: UnderlyingFile<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
+        super::power::note_write(&self.path, below, offset, bytes.len());
         let Some((code, manner)) = strike(&self.path, Operation::Write) else {
             return below.write(bytes, offset);
         };
@@ -195,7 +196,9 @@ impl FileLayer for Injected {
     }
 
     fn sync(&mut self, below: UnderlyingFile<'_>, flags: c_int) -> Io {
-        self.run(Operation::Sync, || below.sync(flags))
+        self.run(Operation::Sync, || below.sync(flags))?;
+        super::power::note_sync(self.path.as_ref());
+        Ok(())
     }
 
     fn size(&mut self, below: UnderlyingFile<'_>) -> Io<sqlite3_int64> {

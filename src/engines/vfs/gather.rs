@@ -18,11 +18,11 @@
 //! is described at <https://www.sqlite.org/c3ref/vfs.html>.
 
 use std::ffi::{CStr, c_int};
-use std::sync::OnceLock;
 
 use rusqlite::ffi::{self, sqlite3_int64};
 
-use super::vfs::{self, Buffer, FileLayer, Io, OpenAction, UnderlyingFile};
+pub use super::register;
+use super::vfs::{Buffer, FileLayer, Io, OpenAction, UnderlyingFile};
 
 /// The name of the VFS for opening a connection.
 pub const NAME: &CStr = c"pyql-gather";
@@ -45,22 +45,9 @@ const FILLED_AHEAD: sqlite3_int64 = 1 << 20;
 /// The bits of a sync's flags that contain its type.
 const SYNC_KIND: c_int = 0x0f;
 
-/// Registers the VFS, once per process.
-pub fn register() -> Result<(), String> {
-    static REGISTERED: OnceLock<Result<(), String>> = OnceLock::new();
-    REGISTERED.get_or_init(make).clone()
-}
-
-fn make() -> Result<(), String> {
-    super::wal_index::protect()?;
-    #[cfg(any(test, feature = "testing"))]
-    super::faults::register();
-    vfs::register::<WalBuffer>(NAME, false)
-}
-
 /// Buffered bytes, to be written to the file at `start`.
 #[derive(Default)]
-struct WalBuffer {
+pub(super) struct WalBuffer {
     /// A database has this layer only for its locks, and its buffer stays empty.
     is_database: bool,
     start: sqlite3_int64,

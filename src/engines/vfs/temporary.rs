@@ -3,42 +3,29 @@
 //! exceeds its limit, SQLite gets `SQLITE_FULL`, and the statement ends with
 //! 53400.
 //!
-//! The database file itself may be read ahead; see [`super::read_ahead`]. All other files use the
-//! default VFS.
+//! The database file itself may be read ahead; see [`super::read_ahead`].
 
 use std::ffi::{CStr, c_int};
-use std::sync::OnceLock;
 
 use pyql_base::limits::{TemporaryFile, scope};
 use rusqlite::ffi::{self, sqlite3_int64};
 
 use super::read_ahead::FileVersion;
-use super::vfs::{self, Buffer, FileLayer, Io, OpenAction, UnderlyingFile};
+use super::vfs::{Buffer, FileLayer, Io, OpenAction, UnderlyingFile};
 
-const NAME: &CStr = c"pyql-temporary";
+pub(super) const NAME: &CStr = c"pyql-temporary";
 
-/// Registers the VFS, once per process, and returns its name for opening
-/// connections. If that fails, returns the default VFS, and nothing is counted.
+/// Registers the VFS, once per process, and returns its name for opening connections.
 pub fn name() -> &'static CStr {
-    static REGISTERED: OnceLock<&'static CStr> = OnceLock::new();
-    REGISTERED.get_or_init(|| match make() {
-        Ok(()) => NAME,
-        Err(error) => {
-            tracing::warn!(error, "temporary files are not counted");
-            c"unix"
-        }
-    })
+    // Opening a connection reports that the VFS is missing.
+    let _ = super::register();
+    NAME
 }
 
-fn make() -> Result<(), String> {
-    #[cfg(any(test, feature = "testing"))]
-    super::faults::register();
-    vfs::register::<ReaderFile>(NAME, false)
-}
-
-enum ReaderFile {
+pub(super) enum ReaderFile {
     Temporary(TemporaryFile),
     Database(FileVersion),
+    Wal,
 }
 
 impl FileLayer for ReaderFile {
@@ -48,13 +35,14 @@ impl FileLayer for ReaderFile {
             (Some(_), _) if flags & ffi::SQLITE_OPEN_MAIN_DB != 0 => {
                 ReaderFile::Database(FileVersion::of_new_file())
             }
+            _ if flags & ffi::SQLITE_OPEN_WAL != 0 => ReaderFile::Wal,
             _ => return OpenAction::Plain,
         })
     }
 
     fn read(&mut self, below: UnderlyingFile<'_>, buffer: Buffer<'_>, offset: sqlite3_int64) -> Io {
         match self {
-            ReaderFile::Temporary(_) => below.read(buffer, offset),
+            ReaderFile::Temporary(_) | ReaderFile::Wal => below.read(buffer, offset),
             ReaderFile::Database(version) => version.read(below, buffer, offset),
         }
     }
@@ -70,7 +58,7 @@ impl FileLayer for ReaderFile {
                     return Err(ffi::SQLITE_FULL);
                 }
             }
-            ReaderFile::Temporary(_) => {}
+            ReaderFile::Temporary(_) | ReaderFile::Wal => {}
         }
         below.write(bytes, offset)
     }

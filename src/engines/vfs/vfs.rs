@@ -30,6 +30,14 @@ pub(crate) trait FileLayer: Sized + 'static {
     /// Called before a file is opened. `path` is `None` for a temporary file.
     fn open(path: Option<&CStr>, flags: c_int) -> OpenAction<Self>;
 
+    /// Called before a write-ahead log is opened, with the file of its database and all its layers.
+    fn attach(&mut self, _database: UnderlyingFile<'_>) -> Io {
+        Ok(())
+    }
+
+    /// Called before one of the `SQLITE_FCNTL_*` operations.
+    fn before_control(&mut self, _operation: c_int) {}
+
     /// Called before the underlying file is closed, which happens in any case.
     fn close(&mut self, _below: UnderlyingFile<'_>) -> Io {
         Ok(())
@@ -77,6 +85,15 @@ pub(crate) trait FileLayer: Sized + 'static {
     fn before_write_unlock(&mut self, _below: UnderlyingFile<'_>) {}
 }
 
+/// A layer that passes on all operations.
+pub(crate) struct Unchanged;
+
+impl FileLayer for Unchanged {
+    fn open(path: Option<&CStr>, _flags: c_int) -> OpenAction<Unchanged> {
+        path.map_or(OpenAction::Plain, |_| OpenAction::Layered(Unchanged))
+    }
+}
+
 /// How a layer opens a file.
 pub(crate) enum OpenAction<T> {
     /// Opens the file with this layer.
@@ -84,10 +101,6 @@ pub(crate) enum OpenAction<T> {
     /// Opens the file with the underlying VFS only.
     Plain,
     /// Fails with this result code.
-    #[cfg_attr(
-        not(any(test, feature = "testing")),
-        expect(dead_code, reason = "only tests inject failures")
-    )]
     Fail(c_int),
 }
 
@@ -116,6 +129,16 @@ impl<'a> Buffer<'a> {
         // SAFETY: the buffer has this length, and nothing else refers to it.
         unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), self.bytes.cast(), bytes.len()) };
         Ok(())
+    }
+
+    /// Initialises the buffer, so that a layer can look at what it reads.
+    pub(super) fn zeroed(self) -> &'a mut [u8] {
+        let (bytes, length) = (self.bytes.cast::<u8>(), self.length as usize);
+        // SAFETY: the buffer has this length, and nothing else refers to it.
+        unsafe {
+            bytes.write_bytes(0, length);
+            std::slice::from_raw_parts_mut(bytes, length)
+        }
     }
 
     pub(super) fn length(&self) -> sqlite3_int64 {
@@ -249,7 +272,7 @@ impl<T: FileLayer> Layered<T> {
         xLock: Some(lock::<T>),
         xUnlock: Some(unlock::<T>),
         xCheckReservedLock: Some(check_reserved_lock),
-        xFileControl: Some(file_control),
+        xFileControl: Some(file_control::<T>),
         xSectorSize: Some(sector_size),
         xDeviceCharacteristics: Some(device_characteristics),
         xShmMap: Some(shm_map::<T>),
@@ -291,7 +314,7 @@ unsafe extern "C" fn open<T: FileLayer>(
             return ffi::SQLITE_CANTOPEN;
         };
         let path = (!name.is_null()).then(|| CStr::from_ptr(name));
-        let layer = match T::open(path, flags) {
+        let mut layer = match T::open(path, flags) {
             OpenAction::Layered(layer) => layer,
             // Its write-ahead log would take it for a layered file.
             OpenAction::Plain if T::WATCHES_WRITE_LOCK && flags & ffi::SQLITE_OPEN_MAIN_DB != 0 => {
@@ -300,6 +323,15 @@ unsafe extern "C" fn open<T: FileLayer>(
             OpenAction::Plain => return open_real(real, name, file, flags, out),
             OpenAction::Fail(code) => return code,
         };
+        if flags & ffi::SQLITE_OPEN_WAL != 0 {
+            let database = UnderlyingFile {
+                file: ffi::sqlite3_database_file_object(name),
+                owner: PhantomData,
+            };
+            if let Err(code) = layer.attach(database) {
+                return code;
+            }
+        }
         let below = below(file);
         (*below.file).pMethods = std::ptr::null();
         let code = open_real(real, name, below.file, flags, out);
@@ -407,13 +439,14 @@ unsafe extern "C" fn check_reserved_lock(file: *mut sqlite3_file, held: *mut c_i
     call!(below, xCheckReservedLock, held)
 }
 
-unsafe extern "C" fn file_control(
+unsafe extern "C" fn file_control<T: FileLayer>(
     file: *mut sqlite3_file,
     operation: c_int,
     argument: *mut c_void,
 ) -> c_int {
     // SAFETY: see above.
-    let below = unsafe { below(file) };
+    let (layer, below) = unsafe { parts::<T>(file) };
+    layer.before_control(operation);
     call!(below, xFileControl, operation, argument)
 }
 
@@ -426,7 +459,9 @@ unsafe extern "C" fn sector_size(file: *mut sqlite3_file) -> c_int {
 unsafe extern "C" fn device_characteristics(file: *mut sqlite3_file) -> c_int {
     // SAFETY: see above.
     let below = unsafe { below(file) };
-    call!(below, xDeviceCharacteristics)
+    let offered = call!(below, xDeviceCharacteristics);
+    // Only whole pages can be verified.
+    offered & !ffi::SQLITE_IOCAP_SUBPAGE_READ
 }
 
 unsafe extern "C" fn shm_map<T: FileLayer>(

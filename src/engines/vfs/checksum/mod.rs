@@ -1,0 +1,134 @@
+//! Page checksums, in the format of SQLite's checksum VFS: <https://sqlite.org/cksumvfs.html>.
+//!
+//! A database has checksums if it [reserves](reserve) the last eight bytes of each page. A page is
+//! *sealed* with its checksum when it is written to the file or to the write-ahead log. Reading a
+//! page that does not match fails with `SQLITE_CORRUPT`, and marks the file as
+//! [damaged](FileId::is_damaged).
+//!
+//! Other programs can read such a database and run its checkpoints. Pages that they change count as
+//! damaged.
+//!
+//! Not detected: a page of zeros, and an intact page that is outdated or in the wrong place.
+
+mod layer;
+mod recovery;
+mod sum;
+
+use std::collections::BTreeSet;
+use std::ffi::{CStr, c_int};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+use rusqlite::{Connection, ffi};
+
+pub(crate) use layer::Checked;
+pub use recovery::{WalState, prepare_wal};
+use sum::{HEADER_BYTES, SUM_BYTES, is_sealed, page_bytes, reserves_sum, seal};
+
+/// The name of a VFS that neither verifies nor writes checksums.
+pub const UNCHECKED_VFS: &CStr = c"unix";
+
+static DAMAGED: Mutex<BTreeSet<FileId>> = Mutex::new(BTreeSet::new());
+static EXEMPT: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+
+/// Identifies a database file, also after another file has taken its path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FileId(u64, u64);
+
+impl FileId {
+    /// Identifies the file that has this path now.
+    pub fn of(path: &Path) -> io::Result<FileId> {
+        path.metadata().map(|it| FileId(it.dev(), it.ino()))
+    }
+
+    /// Whether any connection of this process has read a damaged page of the database.
+    pub fn is_damaged(self) -> bool {
+        DAMAGED.lock().contains(&self)
+    }
+
+    /// Sets the mark. Whoever relies on it must do that first, since ids of deleted files are reused.
+    pub fn set_damaged(self, is_damaged: bool) {
+        if is_damaged {
+            DAMAGED.lock().insert(self);
+        } else {
+            DAMAGED.lock().remove(&self);
+        }
+    }
+}
+
+/// Gives checksums to a database that has no page yet, or to the target of `VACUUM INTO`. The
+/// connection must have been opened after [`crate::register`].
+pub fn reserve(connection: &Connection) -> rusqlite::Result<()> {
+    reserved_bytes(connection, SUM_BYTES as c_int).map(drop)
+}
+
+/// Whether a database has checksums, or [`reserve`] was called on this connection.
+pub fn is_enabled(connection: &Connection) -> rusqlite::Result<bool> {
+    Ok(reserved_bytes(connection, -1)? == SUM_BYTES as c_int)
+}
+
+/// Returns the reserved bytes of each page, and asks for another number unless that is negative.
+fn reserved_bytes(connection: &Connection, mut bytes: c_int) -> rusqlite::Result<c_int> {
+    // SAFETY: the connection is open, and this operation takes the address of an integer.
+    let code = unsafe {
+        ffi::sqlite3_file_control(
+            connection.handle(),
+            c"main".as_ptr(),
+            ffi::SQLITE_FCNTL_RESERVE_BYTES,
+            (&raw mut bytes).cast(),
+        )
+    };
+    match code {
+        ffi::SQLITE_OK => Ok(bytes),
+        code => Err(rusqlite::Error::SqliteFailure(ffi::Error::new(code), None)),
+    }
+}
+
+/// Makes later connections leave a user's file alone, which may reserve bytes for another purpose.
+pub fn exempt(path: &Path) {
+    EXEMPT.lock().extend(path.canonicalize());
+}
+
+/// Fails with `InvalidData` if a page is damaged. No connection of this process may have the file
+/// open, because closing a file releases its locks.
+pub fn verify_file(path: &Path) -> io::Result<()> {
+    for_each_unsealed(&File::open(path)?, |_, offset| {
+        let message = format!("the page at byte {offset} has a wrong checksum");
+        Err(io::Error::new(io::ErrorKind::InvalidData, message))
+    })
+}
+
+/// Durably corrects the checksums of a closed file to which another program has written.
+pub fn seal_file(path: &Path) -> io::Result<()> {
+    let file = File::options().read(true).write(true).open(path)?;
+    for_each_unsealed(&file, |page, offset| {
+        seal(page);
+        file.write_all_at(page, offset)
+    })?;
+    file.sync_data()
+}
+
+fn for_each_unsealed(
+    file: &File,
+    visit: impl Fn(&mut [u8], u64) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut header = [0; HEADER_BYTES];
+    file.read_exact_at(&mut header, 0)?;
+    let mut page = vec![0; page_bytes(&header).ok_or(io::ErrorKind::InvalidData)?];
+    for offset in (0..file.metadata()?.len()).step_by(page.len()) {
+        file.read_exact_at(&mut page, offset)?;
+        if offset == 0 && !reserves_sum(&page) {
+            break;
+        }
+        if !is_sealed(&page) {
+            visit(&mut page, offset)?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,158 @@
+//! Damages the files of real connections.
+
+use rusqlite::{ErrorCode, OpenFlags};
+
+use super::*;
+use crate::{gather, temporary};
+
+const FRAME_BYTES: usize = 24 + 4096;
+
+const FILL: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 40)
+    INSERT INTO t SELECT printf('%.9000c<%d>', 'x', i) FROM n";
+
+fn open(path: &Path, vfs: &CStr) -> Connection {
+    crate::register().unwrap();
+    Connection::open_with_flags_and_vfs(path, OpenFlags::default(), vfs).unwrap()
+}
+
+fn create(vfs: &CStr) -> (tempfile::TempDir, PathBuf, Connection) {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("a.db");
+    let writer = open(&path, vfs);
+    reserve(&writer).unwrap();
+    let sql = "PRAGMA journal_mode = WAL; PRAGMA wal_autocheckpoint = 0; PRAGMA cache_size = 8;
+        PRAGMA synchronous = FULL; CREATE TABLE t (b)";
+    writer.execute_batch(sql).unwrap();
+    (directory, path, writer)
+}
+
+fn wal(path: &Path) -> PathBuf {
+    path.with_extension("db-wal")
+}
+
+/// Copies a database as a crash would leave it.
+fn crash(path: &Path) -> PathBuf {
+    let copy = path.with_file_name("crashed.db");
+    std::fs::copy(path, &copy).unwrap();
+    std::fs::copy(wal(path), wal(&copy)).unwrap();
+    copy
+}
+
+fn change(path: &Path, change: impl FnOnce(&mut [u8])) {
+    let mut bytes = std::fs::read(path).unwrap();
+    change(&mut bytes);
+    std::fs::write(path, bytes).unwrap();
+}
+
+fn flip_row(bytes: &mut [u8]) {
+    bytes[bytes.windows(4).rposition(|it| it == b"<17>").unwrap()] ^= 1;
+}
+
+fn count(path: &Path, vfs: &CStr) -> Result<usize, Option<ErrorCode>> {
+    let sql = "SELECT count(b || '') FROM t";
+    let count = open(path, vfs).query_row(sql, [], |row| row.get::<_, u32>(0));
+    count
+        .map(|it| it as usize)
+        .map_err(|it| it.sqlite_error_code())
+}
+
+#[test]
+fn damaged_overflow_page_fails_before_and_after_its_checkpoint() {
+    let (_directory, path, writer) = create(gather::NAME);
+    writer.execute_batch(FILL).unwrap();
+    let file = FileId::of(&path).unwrap();
+    change(&wal(&path), flip_row);
+    for _ in 0..2 {
+        for vfs in [gather::NAME, temporary::name(), crate::DEFAULT_NAME] {
+            file.set_damaged(false);
+            assert_eq!(count(&path, vfs), Err(Some(ErrorCode::DatabaseCorrupt)));
+            assert!(file.is_damaged());
+        }
+        writer
+            .execute_batch("PRAGMA wal_checkpoint(TRUNCATE)")
+            .unwrap();
+    }
+    drop(writer);
+    verify_file(&path).unwrap_err();
+    exempt(&path);
+    assert_eq!(count(&path, gather::NAME), Ok(40));
+    seal_file(&path).unwrap();
+    verify_file(&path).unwrap();
+}
+
+#[test]
+fn plain_sqlite_recovers_and_checkpoints_sealed_frames() {
+    for vfs in [gather::NAME, crate::DEFAULT_NAME] {
+        let (_directory, path, writer) = create(vfs);
+        let update = "UPDATE t SET b = 'y' || b";
+        for (round, sql) in [
+            FILL.to_owned(),
+            format!("BEGIN; {FILL}; {update}; {update}; COMMIT"),
+            format!("BEGIN; {update}; ROLLBACK; {FILL}"),
+            format!("SAVEPOINT s; {update}; {update}; ROLLBACK TO s; {FILL}; COMMIT"),
+            format!("PRAGMA wal_checkpoint(RESTART); {FILL}"),
+        ]
+        .iter()
+        .enumerate()
+        {
+            writer.execute_batch(sql).unwrap();
+            let copy = crash(&path);
+            assert_eq!(prepare_wal(&copy).unwrap(), WalState::Complete);
+            assert_eq!(count(&copy, UNCHECKED_VFS), Ok(40 * (round + 1)));
+            verify_file(&copy).unwrap();
+        }
+    }
+}
+
+#[test]
+fn pages_that_precede_the_header_are_sealed_and_no_flip_disables_checksums() {
+    let directory = tempfile::tempdir().unwrap();
+    let [old, new] = ["old.db", "new.db"].map(|it| directory.path().join(it));
+    let source = open(&old, crate::DEFAULT_NAME);
+    let sql = format!("PRAGMA cache_size = 8; CREATE TABLE t (b); {FILL}");
+    source.execute_batch(&sql).unwrap();
+    assert!(!is_enabled(&source).unwrap());
+    reserve(&source).unwrap();
+    source.execute("VACUUM INTO ?1", [new.to_str()]).unwrap();
+    assert!(is_enabled(&open(&new, gather::NAME)).unwrap());
+    assert_eq!(count(&new, gather::NAME), Ok(40));
+    for bit in 0..HEADER_BYTES * 8 {
+        change(&new, |it| it[bit / 8] ^= 1 << (bit % 8));
+        assert!(count(&new, gather::NAME).is_err(), "bit {bit}");
+        change(&new, |it| it[bit / 8] ^= 1 << (bit % 8));
+    }
+}
+
+#[test]
+fn damage_in_a_wal_is_not_taken_for_its_end() {
+    let (_directory, path, writer) = create(gather::NAME);
+    writer
+        .execute_batch(&"INSERT INTO t VALUES (1);".repeat(4))
+        .unwrap();
+    // The table takes two frames, and each row one.
+    let [middle, last] = [4, 5].map(|it| 32 + it * FRAME_BYTES);
+    let after = |damage: &dyn Fn(&mut [u8])| {
+        let copy = crash(&path);
+        change(&wal(&copy), damage);
+        (prepare_wal(&copy).unwrap(), count(&copy, gather::NAME))
+    };
+    for bit in 800..864 {
+        let found = after(&|it| it[middle + bit / 8] ^= 1 << (bit % 8));
+        assert_eq!(found, (WalState::Complete, Ok(4)), "bit {bit}");
+    }
+    let earlier = middle - FRAME_BYTES;
+    for at in (0..32).chain(earlier - 8..earlier + 24) {
+        assert_eq!(after(&|it| it[at] ^= 4).0, WalState::Broken, "byte {at}");
+    }
+    assert_eq!(
+        after(&|it| it[middle + 24..last].fill(7)).0,
+        WalState::Broken
+    );
+    let flipped = after(&|it| it[last + 99] ^= 1);
+    assert_eq!(flipped.1, Err(Some(ErrorCode::DatabaseCorrupt)));
+    let torn = after(&|it| it[last + 2000..].fill(0));
+    assert_eq!(torn, (WalState::Complete, Ok(3)));
+    writer.execute_batch(FILL).unwrap();
+    let torn = after(&|it| it[last + 20_000..last + 30_000].fill(0));
+    assert_eq!(torn, (WalState::Complete, Ok(4)));
+}
