@@ -4,7 +4,10 @@
 //! taken: the snapshot then contains every write that was acknowledged before
 //! the read began. Its rows are returned once the stable index has reached the
 //! last change, within the snapshot, of the tables that it read. Before that,
-//! other replicas may lack the change.
+//! other replicas may lack the change. A table does not count if the read
+//! names its rows by primary key, and no unstable entry changes these rows.
+
+mod keys;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,12 +16,15 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use pyql_base::runtime::{Runtime, Scaled};
+use pyql_catalog::schema::Schema;
 use pyql_engine::StorageError;
 use pyql_engine::apply::PendingChange;
 use pyql_executor::connections::SnapshotPosition;
 use pyql_executor::read::{Admit, ReadFailure};
+use pyql_types::Row;
 use pyql_types::id::{Incarnation, Index, SchemaVersion, TableId, Term};
 
+use self::keys::UnstableEntries;
 use crate::shared_index::SharedIndex;
 use crate::{Apply, DeliveryAttempt, Fault, LeaseGrant, LeasedPosition, ReadLevel, ReadNow, Stamp};
 
@@ -57,6 +63,7 @@ pub struct Gate {
     /// Whether the writer is running a checkpoint, which does not increase `work`.
     checkpointing: AtomicBool,
     changes: RwLock<LastChanges>,
+    unstable: Mutex<UnstableEntries>,
     /// The latest delivery that has reached this incarnation.
     latest: Mutex<Option<(Term, DeliveryAttempt)>>,
     /// The highest term of a leader that has called, in any incarnation.
@@ -89,6 +96,7 @@ impl Gate {
             work: Arc::default(),
             checkpointing: AtomicBool::new(false),
             changes: RwLock::default(),
+            unstable: Mutex::new(UnstableEntries::after(born)),
             latest: Mutex::default(),
             term: AtomicU64::new(0),
         }
@@ -207,6 +215,7 @@ impl Gate {
         *self.latest.lock() = None;
         self.applied.set(applied);
         self.stable.set(Index(0));
+        *self.unstable.lock() = UnstableEntries::after(applied);
         *self.changes.write() = LastChanges {
             baseline: applied,
             ..LastChanges::default()
@@ -223,6 +232,25 @@ impl Gate {
         changes.tables.extend(change.tables);
     }
 
+    /// Records the rows that a delivery is about to change in a replica with this schema.
+    pub fn announce_rows(&self, request: &Apply, schema: &Arc<Schema>) {
+        let mut unstable = self.unstable.lock();
+        for entry in &request.entries {
+            unstable.add(entry, schema);
+        }
+    }
+
+    /// Whether all in-sync replicas have the same rows with these primary keys as a snapshot that
+    /// was taken before the call. All deliveries must have gone through [`Gate::announce_rows`].
+    pub fn has_stable_rows(&self, table: TableId, keys: &[Row]) -> bool {
+        #[cfg(any(test, feature = "testing"))]
+        if pyql_base::runtime::Rule::UnstableKeys.is_off() {
+            return true;
+        }
+        let unstable = self.unstable.lock().since(self.stable.get());
+        unstable.is_some_and(|entries| !entries.iter().any(|it| it.changes(table, keys)))
+    }
+
     /// Sets the applied index after a delivery, whether it succeeded or not.
     pub fn applied_to(&self, applied: Index) {
         self.applied.set(applied);
@@ -230,7 +258,9 @@ impl Gate {
 
     /// Raises the stable index, and wakes the reads that wait for it.
     pub fn stable_at(&self, stable: Index) {
-        self.stable.update(|known| known.max(stable));
+        if self.stable.update(|known| known.max(stable)) {
+            self.unstable.lock().forget_up_to(stable);
+        }
     }
 
     /// Like [`Gate::stable_at`], for an index that does not come with an applied delivery.

@@ -10,6 +10,7 @@
 //! Not handled: two processes that have one file open for writing. The lock on
 //! the data directory prevents it.
 
+mod awaited;
 mod idle;
 mod job;
 mod pace;

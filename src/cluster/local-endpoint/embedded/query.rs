@@ -20,6 +20,7 @@ use pyql_types::id::SchemaVersion;
 use pyql_vfs::wal_index;
 
 use super::Embedded;
+use super::awaited::AwaitedTables;
 use crate::pushdown::job::{QueryJob, QuerySource};
 use crate::pushdown::service::QueryService;
 use crate::reads::source::SharedSnapshot;
@@ -74,11 +75,11 @@ impl FileQueries {
 impl QuerySource for FileQueries {
     async fn run(&self, job: &mut QueryJob<'_>, admit: Admit) -> Result<(), QueryAnswer> {
         let (query, context) = job.bind(&self.schema(job.request.schema).await?)?;
-        let tables = dialect::tables(&query);
+        let context = Arc::new(context);
         let read = ReadRequest {
-            query,
+            query: query.clone(),
             parameters: job.request.parameters.clone(),
-            context: Arc::new(context),
+            context: context.clone(),
             overlay: None,
             snapshot: match job.shared_snapshot() {
                 Some(SharedSnapshot::Held(id)) => Some(*id),
@@ -95,6 +96,12 @@ impl QuerySource for FileQueries {
         if wal_index::losses() != losses {
             return Err(ReadFailure::CannotServe("the index of its log was truncated").into());
         }
+        let tables = if job.is_pinned() {
+            dialect::tables(&query)
+        } else {
+            AwaitedTables::new(&query, &job.request.parameters, job.request.schema)
+                .get(&self.gate, || context)
+        };
         let changed = self.gate.last_change(snapshot.applied, &tables);
         job.set_snapshot(snapshot.applied, changed)?;
         match answer {

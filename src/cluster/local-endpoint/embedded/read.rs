@@ -1,5 +1,6 @@
 //! Runs queries on an embedded replica, between the checks of its gate.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -18,6 +19,7 @@ use pyql_types::Row;
 use pyql_types::id::{Incarnation, Index, SchemaVersion, UserId};
 use pyql_vfs::wal_index;
 
+use super::awaited::AwaitedTables;
 use super::{Embedded, source};
 
 #[boxed_async]
@@ -48,6 +50,9 @@ impl ReadEndpoint for Embedded {
         }
         let admit = self.gate.admit(level, incarnation, request.schema, held);
         let query = Arc::clone(&request.query);
+        let may_wait = matches!(level, ReadLevel::Strong | ReadLevel::Quorum(_));
+        let inputs = (may_wait && request.overlay.is_none())
+            .then(|| (request.parameters.clone(), request.context.clone()));
         let read = ReadRequest {
             query: request.query,
             parameters: request.parameters,
@@ -61,7 +66,12 @@ impl ReadEndpoint for Embedded {
         if wal_index::losses() != losses {
             return Err(ReadError::CannotServe("the index of its log was truncated"));
         }
-        let tables = || dialect::tables(&query);
+        let tables = || match inputs {
+            Some((parameters, context)) => {
+                AwaitedTables::new(&query, &parameters, request.schema).get(&self.gate, || context)
+            }
+            None => dialect::tables(&query),
+        };
         self.gate.leave(level, snapshot.applied, tables).await?;
         Ok(QueryRows {
             is_fetched: false,
@@ -72,7 +82,11 @@ impl ReadEndpoint for Embedded {
 
     fn read_now(&self, request: &ReadNow<'_>) -> Option<Vec<Row>> {
         let applied = self.gate.applied();
-        let tables = || dialect::tables(request.query);
+        let awaited = AwaitedTables::new(request.query, request.parameters, request.schema);
+        // The keys and the query must get the same `now()`.
+        let shared = LazyCell::new(request.context);
+        let context = || Arc::clone(&*shared);
+        let tables = || awaited.get(&self.gate, context);
         if request.level == ReadLevel::Strong && !self.gate.is_stable(applied, tables) {
             // The read would have to wait for other replicas.
             return None;
@@ -80,7 +94,7 @@ impl ReadEndpoint for Embedded {
         let read = ImmediateRead {
             query: request.query,
             parameters: request.parameters,
-            context: request.context,
+            context: &context,
             applied,
         };
         self.reader.read_now(&read, |snapshot| {

@@ -315,6 +315,7 @@ impl WriterThread {
         let mut batch = batch_of(request);
         if let Some(writer) = &self.writer {
             self.recent.expect(&batch.entries, writer.schema());
+            self.gate.announce_rows(request, writer.schema());
         }
         if request.entries.is_empty() {
             return self.apply_and_pin(batch);

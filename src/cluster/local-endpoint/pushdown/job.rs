@@ -217,6 +217,11 @@ impl QueryJob<'_> {
         Ok(())
     }
 
+    /// Whether the query must show the snapshot of a transaction.
+    pub(crate) fn is_pinned(&self) -> bool {
+        self.pinned.is_some()
+    }
+
     /// Returns the snapshot to run in; `None` for a new one.
     pub(crate) fn shared_snapshot(&self) -> Option<&SharedSnapshot> {
         self.pinned.as_ref()?.shared.as_ref()
