@@ -173,7 +173,14 @@ impl WriterThread {
                 let speculative = self.speculate(request, Writer::speculate_briefly);
                 speculative.map_err(WriterJob::Speculate)
             }
-            WriterJob::Apply(request, reply) if self.has_only_to_commit(&request) => {
+            WriterJob::Apply(request, reply) => {
+                // Nobody announces entries to a follower. A brief attempt shows whether they are short.
+                if self.writer.as_ref().is_some_and(|it| !it.has_speculative()) {
+                    drop(self.speculate(request.clone(), Writer::speculate_briefly));
+                }
+                if !self.has_only_to_commit(&request) {
+                    return Err(WriterJob::Apply(request, reply));
+                }
                 let _ = reply.send(self.apply(&request));
                 Ok(())
             }
