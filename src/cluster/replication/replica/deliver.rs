@@ -32,10 +32,6 @@ const TICK: Scaled = Scaled::from_millis(100);
 /// The initial interval at which the replicas of an idle data cluster are checked.
 const IDLE_CLUSTER_TICK: Duration = Duration::from_secs(2);
 
-/// The delay before the stable index is sent to an idle replica in another process. It combines
-/// successive updates, and under load the next delivery comes sooner.
-const STABLE_INDEX_DELAY: Duration = Duration::from_millis(3);
-
 /// The time within which a replica that is applying a delivery must respond.
 pub(super) const SILENT_MAX: Scaled = Scaled::from_millis(500);
 
@@ -112,20 +108,6 @@ impl Sender {
                 () = self.stable_index_advanced() => {}
                 () = replicas.runtime.sleep(TICK.get()) => {}
             }
-        }
-    }
-
-    /// Completes soon after the stable index has advanced beyond what a replica in another process
-    /// knows. The reads of followers wait for the update.
-    async fn stable_index_advanced(&self) {
-        let replicas = &self.replicas;
-        if !replicas.readers().needs_stable_index(&self.handle) {
-            return std::future::pending().await;
-        }
-        let told = self.handle.status().told_stable;
-        let mut stable = replicas.stable_watch();
-        if stable.wait_for(|stable| *stable > told).await.is_ok() {
-            replicas.runtime.sleep(STABLE_INDEX_DELAY).await;
         }
     }
 
@@ -422,6 +404,7 @@ impl Sender {
         // Reads on followers never reach the leader, but they need leases too.
         if !applied.is_unread {
             replicas.idle.note_use();
+            handle.update(|status| status.read_at = Some(replicas.runtime.now()));
         }
         // The outcomes come as one list. Split it by entry, where skipped transactions have none.
         let mut outcomes = applied.outcomes.into_iter();

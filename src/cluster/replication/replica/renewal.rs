@@ -4,6 +4,8 @@
 //! delivery. If a write is committed meanwhile, its delivery is sent at once. To the replica that is
 //! the same as a lost answer: it refuses the renewal if the later delivery comes first.
 
+use std::time::Duration;
+
 use pyql_base::runtime::Scaled;
 use pyql_endpoint::{Apply, ApplyResult, Fault, QueryMode};
 
@@ -12,7 +14,39 @@ use super::deliver::Sender;
 /// The time for which a superseded call may go on. Ending it early would close its connection.
 const SUPERSEDED_MAX: Scaled = Scaled::from_millis(500);
 
+/// The time after a delivery at which a replica in another process is sent the stable index. Under
+/// load the next delivery comes sooner, and saves the call.
+const STABLE_INDEX_DELAY: Duration = Duration::from_millis(3);
+
+/// The same for a replica that nobody has read for [`UNREAD_AFTER`]. It outlasts the commits of a
+/// single client on a slow disk.
+const UNREAD_DELAY: Duration = Duration::from_millis(25);
+const UNREAD_AFTER: Duration = Duration::from_secs(5);
+
 impl Sender {
+    /// Completes soon after the stable index has advanced beyond what a replica in another process
+    /// knows. The reads of followers wait for the update.
+    pub(super) async fn stable_index_advanced(&self) {
+        let Self { replicas, handle } = self;
+        if !replicas.readers().needs_stable_index(handle) {
+            return std::future::pending().await;
+        }
+        let (told, read_at) = handle.update(|status| (status.told_stable, status.read_at));
+        let is_read = read_at.is_some_and(|it| replicas.runtime.now().since(it) < UNREAD_AFTER);
+        let delay = if is_read {
+            STABLE_INDEX_DELAY
+        } else {
+            UNREAD_DELAY
+        };
+        let mut stable = replicas.stable_watch();
+        // After a write the delay comes first, so that its acknowledgement does not wake this task.
+        if handle.applied() <= told {
+            drop(stable.wait_for(|stable| *stable > told).await);
+        }
+        replicas.runtime.sleep(delay).await;
+        drop(stable.wait_for(|stable| *stable > told).await);
+    }
+
     /// Sends a delivery. Returns `None` if it is a renewal that a write has superseded.
     pub(super) async fn send(&self, request: Apply) -> Result<Option<ApplyResult>, Fault> {
         let Self { replicas, handle } = self;

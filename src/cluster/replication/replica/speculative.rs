@@ -13,7 +13,7 @@
 
 use pyql_catalog::ReplicaState;
 use pyql_endpoint::delivery::{DELIVERY_BYTES_MAX, delivery};
-use pyql_endpoint::{Apply, Delivery, DeliveryContent, ReplicaPosition};
+use pyql_endpoint::{Apply, Delivery, DeliveryContent, QueryMode, ReplicaPosition};
 use tokio::sync::watch;
 
 use super::deliver::Sender;
@@ -22,6 +22,10 @@ impl Sender {
     /// Asks the replica to speculatively apply the next entry as soon as there is one.
     /// Never returns: the caller stops it when the entry is committed.
     pub(super) async fn speculate_on_next(&self, appended: &mut watch::Receiver<u64>) {
+        if self.handle.endpoint.queries() == QueryMode::OnItsNode {
+            // Announcing an entry to another node would take a call.
+            return std::future::pending().await;
+        }
         loop {
             let last = *appended.borrow_and_update();
             if last > self.replicas.log.applied().borrow().0

@@ -34,6 +34,8 @@ pub struct ReplicaStatus {
     pub progress: Option<RepairProgress>,
     /// The last applied index that the replica reported.
     pub last_reported: Option<Index>,
+    /// When the replica last reported that a strong read had needed its lease.
+    pub read_at: Option<Instant>,
     /// The stable index of the last delivery.
     pub told_stable: Index,
     /// How far this node had applied the log when it granted the last lease that the
