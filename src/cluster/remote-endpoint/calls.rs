@@ -57,11 +57,19 @@ impl ReplicaClient {
             | EndpointRequest::Source(_) => PART_BYTES,
             _ => 0,
         };
+        let is_commit = matches!(&request, EndpointRequest::Apply(it) if !it.entries.is_empty());
         let call = self.encode(request, Some(id))?;
         let transfer = transfer_max(call.len() + answer_bytes);
+        let sent = async {
+            if !is_commit {
+                return self.send(call).await;
+            }
+            let answer = self.transport.call_for_commit(call).await?;
+            self.transport.decode(&answer)
+        };
         tokio::select! {
             biased;
-            outcome = self.send(call) => outcome,
+            outcome = sent => outcome,
             fault = self.watch(id, transfer, copy_progress) => Err(fault),
         }
     }

@@ -37,6 +37,8 @@ pub(super) const IDLE_MAX: Duration = Duration::from_secs(60);
 pub enum Protocol {
     /// The [calls](super::calls) of nodes.
     Calls,
+    /// The calls for which commits wait: see [`Peers::call_for_commit`](super::Peers::call_for_commit).
+    Commits,
     /// The requests of REST clients.
     Http,
     /// The sessions of PostgreSQL clients: see [`super::multiplex`].
@@ -48,6 +50,7 @@ impl Protocol {
     pub fn name(self) -> &'static [u8] {
         match self {
             Protocol::Calls => b"pyql-node-calls/1",
+            Protocol::Commits => b"pyql-node-commits/1",
             Protocol::Http => b"http/1.1",
             Protocol::Sessions => b"pyql-sessions/1",
         }
@@ -100,6 +103,10 @@ impl Connector {
             });
         let mut config = configured.and_then(|it| it).map_err(io::Error::other)?;
         config.alpn_protocols = vec![protocol.name().to_vec()];
+        if protocol == Protocol::Commits {
+            // Version 0.4 serves all calls alike.
+            config.alpn_protocols.push(Protocol::Calls.name().to_vec());
+        }
         Ok(TlsConnector::from(Arc::new(config)))
     }
 }

@@ -59,6 +59,7 @@ pub struct Peers {
     connector: Connector,
     removed: watch::Sender<BTreeSet<NodeId>>,
     calls: ConnectionPool,
+    commits: ConnectionPool,
     client: Client,
     sessions: Sessions,
 }
@@ -72,12 +73,14 @@ impl Peers {
             known: Arc::default(),
             routes: Arc::default(),
         };
+        let calls = ConnectionPool::new(
+            connector.clone(),
+            HandshakeLimit::BURSTS,
+            TaskSet::new(runtime),
+        );
         Ok(Arc::new(Peers {
-            calls: ConnectionPool::new(
-                connector.clone(),
-                HandshakeLimit::BURSTS,
-                TaskSet::new(runtime),
-            ),
+            commits: calls.for_commits(),
+            calls,
             client: client(connector.clone()),
             sessions: Sessions::new(connector.clone(), runtime),
             connector,
@@ -119,7 +122,13 @@ impl Peers {
                 vec![self.connector.identity.chain()],
                 self.connector.identity.key(),
             )?;
-        let protocols = [Protocol::Calls, Protocol::Http, Protocol::Sessions];
+        // The first that the caller offers is chosen.
+        let protocols = [
+            Protocol::Commits,
+            Protocol::Calls,
+            Protocol::Http,
+            Protocol::Sessions,
+        ];
         config.alpn_protocols = protocols.iter().map(|it| it.name().to_vec()).collect();
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
@@ -138,7 +147,23 @@ impl Peers {
         service: Service,
         bytes: Vec<u8>,
     ) -> BoxFuture<'_, io::Result<Vec<u8>>> {
-        Box::pin(calls::call(&self.calls, node, service, bytes))
+        Box::pin(async move {
+            let answer = calls::call(&self.calls, node, service, bytes).await;
+            // No poll tries these connections, so the next commit would be the first to notice.
+            answer.inspect_err(|_| self.commits.distrust(node))
+        })
+    }
+
+    /// Like [`Peers::call`], for the entries of a data cluster and their deliveries. Its log runs on
+    /// the threads for statements, so both nodes keep these connections there. That saves several
+    /// changes of thread, but such a call says nothing about whether a busy node is alive.
+    pub fn call_for_commit(
+        &self,
+        node: NodeId,
+        service: Service,
+        bytes: Vec<u8>,
+    ) -> BoxFuture<'_, io::Result<Vec<u8>>> {
+        Box::pin(calls::call(&self.commits, node, service, bytes))
     }
 
     /// Returns a handle for the same nodes with its own connections for calls. These belong to the
@@ -150,6 +175,7 @@ impl Peers {
             foreign_calls: self.foreign_calls.clone(),
             sessions: self.sessions.clone(),
             client: self.client.clone(),
+            commits: self.commits.clone(),
             calls: self.calls.separate(HandshakeLimit::PERIODIC),
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dashmap::DashMap;
 use futures::FutureExt;
@@ -20,12 +21,16 @@ use super::turns::{HandshakeLimit, TurnRequest, Turns};
 /// The maximum number of unused connections to one node. Each busy group needs one or two.
 const UNUSED_MAX: usize = 512;
 
+/// A connection that was used within this time is kept although another one has failed.
+const TRUSTED_MAX: Duration = Duration::from_secs(1);
+
 type CallConnection = Box<TlsStream<TcpStream>>;
 
 /// The connections to all other nodes. Clones share them.
 #[derive(Clone)]
 pub(super) struct ConnectionPool {
     connector: Connector,
+    protocol: Protocol,
     turns: Arc<Turns>,
     nodes: Arc<DashMap<NodeId, NodeConnections>>,
     tasks: TaskSet,
@@ -47,6 +52,7 @@ impl ConnectionPool {
     ) -> ConnectionPool {
         ConnectionPool {
             connector,
+            protocol: Protocol::Calls,
             turns: Arc::new(Turns::new(limit)),
             nodes: Arc::default(),
             tasks,
@@ -56,6 +62,21 @@ impl ConnectionPool {
     /// Returns an empty pool for the same nodes.
     pub(super) fn separate(&self, limit: HandshakeLimit) -> ConnectionPool {
         ConnectionPool::new(self.connector.clone(), limit, self.tasks.clone())
+    }
+
+    /// Returns an empty pool for the calls of commits.
+    pub(super) fn for_commits(&self) -> ConnectionPool {
+        ConnectionPool {
+            protocol: Protocol::Commits,
+            ..self.separate(HandshakeLimit::BURSTS)
+        }
+    }
+
+    /// Closes the idle connections to a node that may have left its address without a word.
+    pub(super) fn distrust(&self, node: NodeId) {
+        if let Some(mut connections) = self.nodes.get_mut(&node) {
+            connections.close_old(TRUSTED_MAX);
+        }
     }
 
     /// Returns an unused connection, or else a new one unless another call ends first.
@@ -97,7 +118,9 @@ impl ConnectionPool {
     /// begun is finished, and serves a later call.
     async fn open(&self, node: NodeId) -> io::Result<CallConnection> {
         // Some nodes are never called again.
-        self.nodes.iter_mut().for_each(|mut it| it.close_old());
+        self.nodes
+            .iter_mut()
+            .for_each(|mut it| it.close_old(IDLE_MAX));
         let (sender, opened) = oneshot::channel();
         let (caller, _waiting) = watch::channel(());
         let pool = self.clone();
@@ -106,7 +129,7 @@ impl ConnectionPool {
                 turns: &pool.turns,
                 caller,
             };
-            let connecting = pool.connector.connect(node, Protocol::Calls, Some(&turns));
+            let connecting = pool.connector.connect(node, pool.protocol, Some(&turns));
             let connected = connecting.await;
             if let Err(Ok(unwanted)) = sender.send(connected.map(Box::new)) {
                 pool.put(node, unwanted);
@@ -118,7 +141,7 @@ impl ConnectionPool {
 
 impl NodeConnections {
     fn take_newest(&mut self) -> Option<CallConnection> {
-        self.close_old();
+        self.close_old(IDLE_MAX);
         loop {
             let (mut connection, _) = self.unused.pop_back()?;
             // Between calls, nothing but the end of the connection can arrive.
@@ -128,11 +151,11 @@ impl NodeConnections {
         }
     }
 
-    fn close_old(&mut self) {
+    fn close_old(&mut self, idle: Duration) {
         let now = Instant::current();
         let old = self
             .unused
-            .partition_point(|(_, used)| now.since(*used) >= IDLE_MAX);
+            .partition_point(|(_, used)| now.since(*used) >= idle);
         self.unused.drain(..old);
     }
 }

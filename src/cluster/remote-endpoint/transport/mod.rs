@@ -83,6 +83,19 @@ impl Transport {
         }
     }
 
+    /// Like [`Transport::call`], for a delivery of entries.
+    pub(super) async fn call_for_commit(&self, bytes: Vec<u8>) -> Result<Vec<u8>, Fault> {
+        #[cfg(any(test, feature = "testing"))]
+        if pyql_base::runtime::scheduler::carrier().is_some() {
+            return Box::pin(self.call(bytes)).await;
+        }
+        let Transport::Node { peers, node } = self else {
+            return Box::pin(self.call(bytes)).await;
+        };
+        let answer = peers.call_for_commit(*node, Service::Replica, bytes).await;
+        answer.map_err(|error| Fault::Unreachable(error.to_string()))
+    }
+
     /// Like [`Transport::call`], but faster for a short call that changes nothing.
     pub(super) async fn exchange(&self, bytes: Vec<u8>) -> Result<Vec<u8>, Fault> {
         #[cfg(any(test, feature = "testing"))]

@@ -58,7 +58,7 @@ pub(crate) struct PeerServer {
     pub http: Arc<pyql_http::Front>,
     pub pg: Arc<pyql_pgwire::Server>,
     pub connections: PeerConnections,
-    /// The threads for the requests and sessions of clients.
+    /// The threads for the requests and sessions of clients, and for the logs of data clusters.
     pub statements: Threads,
     pub indirect_routes: IndirectRoutes,
     /// Whether this node has founded its cluster at an address that another cluster may know.
@@ -156,14 +156,18 @@ impl PeerServer {
         if protocol == Some(Protocol::Calls.name()) {
             return self.calls(stream, caller, &slot).await;
         }
-        if protocol != Some(Protocol::Sessions.name()) {
+        let has_commits = protocol == Some(Protocol::Commits.name());
+        if !has_commits && protocol != Some(Protocol::Sessions.name()) {
             return self.requests(stream, caller, peer, &slot).await;
         }
         let server = self.clone();
         let mut stream = Box::new(stream);
         let serving = async move {
             if let Err(error) = move_to_current_threads(stream.get_mut().0) {
-                tracing::debug!(%peer, %error, "sessions stay on the threads of the log");
+                tracing::debug!(%peer, %error, "a connection stays on the threads for calls");
+            }
+            if has_commits {
+                return server.calls(*stream, caller, &slot).await;
             }
             tokio::select! {
                 biased;
@@ -171,7 +175,7 @@ impl PeerServer {
                 () = server.sessions(stream, peer, slot) => {}
             }
         };
-        let _ = self.statements.spawn("relayed sessions", serving).await;
+        let _ = self.statements.spawn("commits or sessions", serving).await;
     }
 
     /// Raises the alert if the caller is of a cluster that was down or cut off when this one began.
