@@ -17,7 +17,8 @@ pub fn encode<'a>(values: impl IntoIterator<Item = &'a Value>) -> Vec<u8> {
     out
 }
 
-fn put(value: &Value, out: &mut Vec<u8>) {
+/// Appends the encoding of one value.
+pub fn put(value: &Value, out: &mut Vec<u8>) {
     match value {
         Value::Null => {}
         Value::Bool(it) => out.push(u8::from(*it)),
