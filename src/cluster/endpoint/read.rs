@@ -141,6 +141,8 @@ pub struct Read {
     pub delegation: Delegation,
     /// Only a replica in this process keeps it, since the others answer with their first rows.
     pub until_rows: Option<UntilRows>,
+    /// Whether the query's transaction holds locks, for which others may be waiting.
+    pub holds_locks: bool,
 }
 
 /// Whether a query reads a table of which the overlay has rows.

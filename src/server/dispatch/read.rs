@@ -63,6 +63,7 @@ pub(crate) struct ClusterReadRequest {
     pub snapshot: Option<HeldSnapshot>,
     /// Whether the query must not leave the nodes; see [`pyql_plan::Plan::is_guarded`].
     pub is_guarded: bool,
+    pub holds_locks: bool,
     pub cancel: CancellationToken,
 }
 
@@ -137,6 +138,7 @@ impl ClusterReadRequest {
             snapshot: self.snapshot.as_ref().map(|held| held.id),
             cancel: self.cancel.clone(),
             until_rows: None,
+            holds_locks: self.holds_locks,
             delegation: Delegation {
                 is_guarded: self.is_guarded,
                 pushdown_only,

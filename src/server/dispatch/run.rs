@@ -282,6 +282,7 @@ pub(super) async fn query_request(
     request.schema = transaction.read_version(&call.schema, &call.plan.tables)?;
     request.overlay = transaction.overlay()?;
     request.snapshot = snapshot;
+    request.holds_locks = transaction.holds_locks();
     if !transaction.draft().conversions().is_empty() {
         request = executor(call, transaction).with_old_tables(request);
     }
@@ -570,6 +571,7 @@ pub(super) async fn read_request(
         overlay: None,
         snapshot: None,
         is_guarded: call.plan.is_guarded,
+        holds_locks: false,
         cancel: call.wait_limits.cancel.clone(),
     })
 }

@@ -71,6 +71,7 @@ impl TextSorter for ReplicaSorter {
             overlay: None,
             snapshot: None,
             is_guarded: false,
+            holds_locks: false,
             cancel: CancellationToken::new(),
         };
         let deadline = self.cluster.runtime.now() + RETRY_MAX.get();

@@ -19,7 +19,7 @@ use pyql_base::limits::scope;
 use pyql_types::id::{Index, SchemaVersion};
 use pyql_vfs::temporary;
 use rusqlite::config::DbConfig;
-use rusqlite::{Connection, OpenFlags, ffi};
+use rusqlite::{Connection, OpenFlags};
 
 use super::query::{self, Failure};
 
@@ -43,6 +43,10 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest size of a connection's page cache, in KiB.
 const CACHE_KIB: i64 = 8_192;
 
+/// The query for a [`SnapshotPosition`].
+pub(super) const READ_POSITION: &str =
+    "SELECT applied, schema_version FROM main._pyql_position WHERE id = 0";
+
 /// The position in the log that a snapshot contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotPosition {
@@ -56,16 +60,11 @@ pub struct SnapshotPosition {
 pub struct ReadConnection {
     connection: Connection,
     bound: Arc<QueryBudget>,
-    /// The last position that was read, and the data version at that time.
-    position: Cell<Option<(DataVersion, SnapshotPosition)>>,
     /// The snapshot that an open transaction keeps for the next read.
     cached_snapshot: Cell<Option<SnapshotPosition>>,
     /// The value of [`caches::clearings`] when the cache of statements was last empty.
     clearings: Cell<u64>,
 }
-
-/// SQLite's counter of the changes that a connection has found in the file.
-type DataVersion = u32;
 
 /// The limits of a query on a connection.
 struct QueryBudget {
@@ -114,7 +113,7 @@ impl ReadConnection {
         Ok(ReadConnection {
             connection,
             bound,
-            position: Cell::new(None),
+
             cached_snapshot: Cell::new(None),
             clearings: Cell::new(caches::clearings()),
         })
@@ -151,7 +150,7 @@ impl ReadConnection {
         let database = |error: rusqlite::Error| Failure::Database(error.to_string());
         let mut statement = self
             .connection
-            .prepare_cached("SELECT applied, schema_version FROM main._pyql_position WHERE id = 0")
+            .prepare_cached(READ_POSITION)
             .map_err(database)?;
         let mut rows = statement.query([]).map_err(database)?;
         let row = rows.next().map_err(database)?;
@@ -165,37 +164,9 @@ impl ReadConnection {
             applied: Index(number(0)?),
             schema: SchemaVersion(number(1)?),
         };
-        self.position.set(Some((self.data_version()?, snapshot)));
+
         // The statement stays open, which keeps its snapshot for `body`.
         body(snapshot)
-    }
-
-    /// Runs a query and returns the position of its snapshot with the result.
-    /// The snapshot contains the entries up to `applied`, the applied index that
-    /// the caller knows, and is kept for the next call.
-    pub(super) fn on_cached_snapshot<T>(
-        &self,
-        applied: Index,
-        mut read: impl FnMut() -> Result<T, Failure>,
-    ) -> Result<(SnapshotPosition, T), Failure> {
-        let cached = self
-            .cached_snapshot
-            .get()
-            .filter(|it| it.applied >= applied);
-        let done = match cached {
-            Some(snapshot) => read().map(|value| (snapshot, value)),
-            None => {
-                self.end_snapshot()?;
-                self.execute("BEGIN")?;
-                self.with_position(applied, read)
-            }
-        };
-        match &done {
-            Ok((snapshot, _)) => self.cached_snapshot.set(Some(*snapshot)),
-            // Some errors make SQLite end the transaction.
-            Err(_) => self.end_snapshot()?,
-        }
-        done
     }
 
     /// Ends the transaction that keeps a snapshot, if there is one.
@@ -215,53 +186,9 @@ impl ReadConnection {
             .map_err(|error| Failure::Database(error.to_string()))
     }
 
-    /// Runs a query and returns the position of its snapshot with the result.
-    ///
-    /// Every commit changes SQLite's data version. If the version has not
-    /// changed since the position was last read, the position is still valid.
-    /// Otherwise the position is read, and `read` runs again on the same
-    /// snapshot. `applied` is the applied index that the caller knows: if the
-    /// known position is older, it is read first.
-    fn with_position<T>(
-        &self,
-        applied: Index,
-        mut read: impl FnMut() -> Result<T, Failure>,
-    ) -> Result<(SnapshotPosition, T), Failure> {
-        if let Some((version, snapshot)) = self.position.get()
-            && snapshot.applied >= applied
-        {
-            let value = read()?;
-            // This is the version of the query's snapshot, because the query
-            // was the last to access the file.
-            if self.data_version()? == version {
-                return Ok((snapshot, value));
-            }
-        }
-        self.on_snapshot(|snapshot| Ok((snapshot, read()?)))
-    }
-
-    fn data_version(&self) -> Result<DataVersion, Failure> {
-        let mut version: DataVersion = 0;
-        // SAFETY: the connection is open for as long as `self` lives, and this
-        // file control writes one unsigned int.
-        let code = unsafe {
-            ffi::sqlite3_file_control(
-                self.connection.handle(),
-                c"main".as_ptr(),
-                ffi::SQLITE_FCNTL_DATA_VERSION,
-                std::ptr::from_mut(&mut version).cast(),
-            )
-        };
-        match code {
-            ffi::SQLITE_OK => Ok(version),
-            code => Err(Failure::Database(format!("no data version: code {code}"))),
-        }
-    }
-
-    /// Begins a transaction that stays open until the connection is closed.
+    /// Begins a transaction that stays open until [`Self::end_snapshot`].
     pub(super) fn hold(&self) -> Result<SnapshotPosition, Failure> {
-        let database = |error: rusqlite::Error| Failure::Database(error.to_string());
-        self.connection.execute_batch("BEGIN").map_err(database)?;
+        self.execute("BEGIN")?;
         self.on_snapshot(Ok)
     }
 }
@@ -383,6 +310,31 @@ impl SharedCache for Connections {
 }
 
 impl Borrowed {
+    /// Runs `body` on a snapshot that is kept for the next call. An earlier call's snapshot is used
+    /// if it contains `applied`, the applied index that the caller knows. Without that index, the
+    /// snapshot is new and is not kept.
+    pub(super) fn on_kept_snapshot<T>(
+        &self,
+        applied: Option<Index>,
+        body: impl FnOnce(SnapshotPosition) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let snapshot = match self.cached_snapshot.get().zip(applied) {
+            Some((kept, applied)) if kept.applied >= applied => kept,
+            _ => {
+                self.end_snapshot()?;
+                if applied.is_none() || self.home.pauses.load(Ordering::Relaxed) > 0 {
+                    return self.on_snapshot(body);
+                }
+                self.hold()?
+            }
+        };
+        let done = body(snapshot);
+        // Some errors make SQLite end the transaction.
+        let is_open = !self.connection().is_autocommit();
+        self.cached_snapshot.set(is_open.then_some(snapshot));
+        done
+    }
+
     /// Closes the connection instead of returning it, because it failed or has
     /// an open transaction.
     pub fn discard(mut self) {

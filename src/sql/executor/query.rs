@@ -12,6 +12,7 @@ use pyql_base::limits::scope;
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::{RowScope, evaluate};
 use pyql_types::{Row, Type, Value};
+use rusqlite::config::DbConfig;
 use rusqlite::types::{ToSql, ToSqlOutput};
 use rusqlite::{Connection, ErrorCode, Statement, ffi};
 
@@ -51,6 +52,8 @@ impl Failure {
 /// Registers the collations and functions that rendered queries need.
 pub fn prepare_connection(connection: &Connection) -> rusqlite::Result<()> {
     keep_conditions(connection);
+    // Otherwise SQLite prepares a statement with a range again whenever its parameters are bound.
+    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
     connection.set_prepared_statement_cache_capacity(STATEMENT_CACHE);
     collations::register(connection)?;
     functions::register(connection)?;

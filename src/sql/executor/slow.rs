@@ -1,5 +1,5 @@
 //! Threads for long queries. They have a low priority, so that point reads
-//! remain fast.
+//! remain fast, unless other transactions may be waiting for their locks.
 //!
 //! Each query has its own thread from start to end, but only a few of them
 //! compute at the same time. After a query has computed for `SLICE`, another
@@ -54,6 +54,22 @@ pub(super) type Unwanted = Box<dyn Fn() -> bool + Send + Sync>;
 
 type SlowJob = Box<dyn FnOnce(&Arc<ComputePermit>) + Send>;
 
+/// The priority of a thread. A thread cannot raise it again, so each has threads of its own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Priority {
+    Low,
+    Normal,
+}
+
+/// The threads of one [`Priority`].
+#[derive(Default)]
+struct Workers {
+    /// Jobs that an idle or new thread will take.
+    queue: VecDeque<(Arc<ComputePermit>, SlowJob)>,
+    threads: usize,
+    idle: usize,
+}
+
 /// A pool of threads for long queries. When it is dropped, idle threads end at
 /// once and the others after their job.
 pub struct SlowThreads {
@@ -62,16 +78,13 @@ pub struct SlowThreads {
 
 struct SlowPool {
     state: Mutex<PoolState>,
-    /// Wakes idle threads.
-    wake: Condvar,
+    /// Wakes the idle threads of each priority.
+    wake: [Condvar; 2],
     max_computing: usize,
 }
 
 struct PoolState {
-    /// Jobs that an idle or new thread will take.
-    queue: VecDeque<(Arc<ComputePermit>, SlowJob)>,
-    threads: usize,
-    idle: usize,
+    workers: [Workers; 2],
     users: HashMap<Arc<str>, UserUsage>,
     /// Jobs that wait for permission to compute.
     waiting: Vec<WaitingJob>,
@@ -103,6 +116,7 @@ pub struct ComputePermit {
     shared: Arc<SlowPool>,
     user: Arc<str>,
     unwanted: Unwanted,
+    priority: Priority,
     time: Mutex<Time>,
 }
 
@@ -134,9 +148,7 @@ impl SlowThreads {
         SlowThreads {
             shared: Arc::new(SlowPool {
                 state: Mutex::new(PoolState {
-                    queue: VecDeque::new(),
-                    threads: 0,
-                    idle: 0,
+                    workers: Default::default(),
                     users: HashMap::new(),
                     waiting: Vec::new(),
                     computing: 0,
@@ -145,7 +157,7 @@ impl SlowThreads {
                     last_turn: Instant::now(),
                     closed: false,
                 }),
-                wake: Condvar::new(),
+                wake: Default::default(),
                 max_computing,
             }),
         }
@@ -154,13 +166,25 @@ impl SlowThreads {
     /// Runs a job of this user on a thread. Fails if the user already has too
     /// many threads, or if no thread can be started.
     pub fn run(&self, user: &Arc<str>, unwanted: Unwanted, job: SlowJob) -> Result<(), TooMany> {
-        self.shared.run(user, unwanted, job)
+        self.run_at(Priority::Low, user, unwanted, job)
+    }
+
+    /// Like [`Self::run`], with a choice of the priority.
+    pub(super) fn run_at(
+        &self,
+        priority: Priority,
+        user: &Arc<str>,
+        unwanted: Unwanted,
+        job: SlowJob,
+    ) -> Result<(), TooMany> {
+        self.shared.run(priority, user, unwanted, job)
     }
 }
 
 impl SlowPool {
     fn run(
         self: &Arc<Self>,
+        priority: Priority,
         user: &Arc<str>,
         unwanted: Unwanted,
         job: SlowJob,
@@ -171,19 +195,25 @@ impl SlowPool {
         if own >= MAX_THREADS.saturating_sub(jobs) {
             return Err(TooMany);
         }
-        if state.queue.len() >= state.idle {
-            match start(self) {
-                Ok(()) => state.threads += 1,
+        let workers = &mut state.workers[priority as usize];
+        if workers.queue.len() >= workers.idle {
+            match start(self, priority) {
+                Ok(()) => workers.threads += 1,
                 // The job waits until another one has ended.
-                Err(_) if state.threads > 0 => {}
+                Err(_) if workers.threads > 0 => {}
                 Err(_) => return Err(TooMany),
             }
         }
         state.enter(user);
-        let turn = ComputePermit::new(self, user, unwanted);
-        state.queue.push_back((Arc::new(turn), job));
+        let turn = ComputePermit {
+            priority,
+            ..ComputePermit::new(self, user, unwanted)
+        };
+        state.workers[priority as usize]
+            .queue
+            .push_back((Arc::new(turn), job));
         drop(state);
-        self.wake.notify_one();
+        self.wake[priority as usize].notify_one();
         Ok(())
     }
 }
@@ -192,12 +222,12 @@ impl SlowPool {
 #[derive(Debug)]
 pub struct TooMany;
 
-fn start(shared: &Arc<SlowPool>) -> std::io::Result<()> {
+fn start(shared: &Arc<SlowPool>, priority: Priority) -> std::io::Result<()> {
     let shared = shared.clone();
     std::thread::Builder::new()
         .name("slow-reads".to_owned())
         .stack_size(pyql_base::runtime::STACK_BYTES)
-        .spawn(move || work(&shared))?;
+        .spawn(move || work(&shared, priority))?;
     Ok(())
 }
 
@@ -205,18 +235,26 @@ impl Drop for SlowThreads {
     fn drop(&mut self) {
         let mut state = self.shared.state.lock();
         state.closed = true;
-        let abandoned = std::mem::take(&mut state.queue);
+        let abandoned = state
+            .workers
+            .each_mut()
+            .map(|it| std::mem::take(&mut it.queue));
         drop(state);
-        self.shared.wake.notify_all();
+        for wake in &self.shared.wake {
+            wake.notify_all();
+        }
         drop(abandoned);
     }
 }
 
-fn work(shared: &SlowPool) {
-    lower_priority();
+fn work(shared: &SlowPool, priority: Priority) {
+    if priority == Priority::Low {
+        lower_priority();
+    }
+    let own = priority as usize;
     let mut state = shared.state.lock();
     loop {
-        if let Some((turn, job)) = state.queue.pop_front() {
+        if let Some((turn, job)) = state.workers[own].queue.pop_front() {
             turn.begin(state);
             // If the job panics, it informs its receiver itself.
             let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| job(&turn)));
@@ -228,14 +266,14 @@ fn work(shared: &SlowPool) {
         if state.closed {
             break;
         }
-        state.idle += 1;
-        let waited = shared.wake.wait_for(&mut state, IDLE_TIME);
-        state.idle -= 1;
-        if waited.timed_out() && state.queue.is_empty() {
+        state.workers[own].idle += 1;
+        let waited = shared.wake[own].wait_for(&mut state, IDLE_TIME);
+        state.workers[own].idle -= 1;
+        if waited.timed_out() && state.workers[own].queue.is_empty() {
             break;
         }
     }
-    state.threads -= 1;
+    state.workers[own].threads -= 1;
 }
 
 impl ComputePermit {
@@ -244,6 +282,7 @@ impl ComputePermit {
             shared: shared.clone(),
             user: user.clone(),
             unwanted,
+            priority: Priority::Low,
             time: Mutex::new(Time {
                 computes: false,
                 since: Instant::now(),
@@ -263,7 +302,8 @@ impl ComputePermit {
         let now = Instant::now();
         let mut time = self.time.lock();
         let slice = now - time.since;
-        let must_yield = now - time.yielded >= YIELD_AFTER;
+        let is_urgent = self.priority == Priority::Normal && time.computed + slice < SLICE;
+        let must_yield = !is_urgent && now - time.yielded >= YIELD_AFTER;
         if must_yield {
             time.yielded = now;
         }
@@ -315,7 +355,9 @@ impl ComputePermit {
     ) {
         let own = Arc::downgrade(self);
         let unwanted = move || unwanted() || own.upgrade().is_none_or(|it| it.is_unwanted());
-        let _ = self.shared.run(&self.user, Box::new(unwanted), job);
+        let _ = self
+            .shared
+            .run(self.priority, &self.user, Box::new(unwanted), job);
     }
 
     /// Waits until the job may compute. If its result is no longer needed, the
@@ -477,6 +519,23 @@ mod tests {
         });
         threads.run(&user(name), Box::new(|| false), job).unwrap();
         end
+    }
+
+    #[test]
+    fn a_job_of_normal_priority_gets_no_lowered_thread() {
+        let threads = SlowThreads::computing(1);
+        let thread_at = |priority| {
+            let (tell, told) = mpsc::channel();
+            let job = Box::new(move |_: &Arc<ComputePermit>| {
+                tell.send(std::thread::current().id()).unwrap()
+            });
+            threads
+                .run_at(priority, &user("a"), Box::new(|| false), job)
+                .unwrap();
+            told.recv_timeout(PATIENCE).unwrap()
+        };
+        let lowered = [Priority::Low; 5].map(thread_at);
+        assert!(!lowered.contains(&thread_at(Priority::Normal)));
     }
 
     #[test]

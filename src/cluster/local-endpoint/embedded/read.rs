@@ -10,7 +10,7 @@ use pyql_endpoint::{
     SnapshotId,
 };
 use pyql_executor::read::now::ImmediateRead;
-use pyql_executor::read::{HeldId, ReadRequest};
+use pyql_executor::read::{HeldId, ReadOptions, ReadRequest};
 use pyql_executor::sizes::SizeEstimate;
 use pyql_executor::{dialect, sizes};
 use pyql_expression::monitor::Stored;
@@ -61,7 +61,13 @@ impl ReadEndpoint for Embedded {
             snapshot: request.snapshot.map(|SnapshotId(id)| HeldId(id)),
             cancel: request.cancel,
         };
-        let read = self.reader.read_holding(read, admit, request.until_rows);
+        let options = ReadOptions {
+            // This follows `admit`, which takes any older snapshot for a database that went back.
+            applied: Some(self.gate.applied()),
+            holds_locks: request.holds_locks,
+            until_rows: request.until_rows,
+        };
+        let read = self.reader.read_with(read, admit, options);
         let (snapshot, answer) = read.await?;
         if wal_index::losses() != losses {
             return Err(ReadError::CannotServe("the index of its log was truncated"));

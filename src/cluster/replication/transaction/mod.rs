@@ -183,6 +183,11 @@ impl OpenTransaction {
         self.locks.owner()
     }
 
+    /// Whether the transaction has locked any key or table.
+    pub fn holds_locks(&self) -> bool {
+        self.cluster.locks.mark(self.owner()) > 0
+    }
+
     /// The user whose access is checked again at COMMIT; `None` for the system itself.
     pub fn user(&self) -> Option<UserId> {
         self.options.user

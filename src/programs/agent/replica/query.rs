@@ -83,6 +83,7 @@ impl AgentReplica {
                 snapshot: None,
                 cancel: CancellationToken::new(),
                 until_rows: None,
+                holds_locks: false,
                 delegation: pyql_endpoint::Delegation::default(),
             };
             let rows = match reader {

@@ -218,6 +218,7 @@ impl WriteExecutor<'_> {
             snapshot,
             is_guarded: self.is_guarded,
             cancel: self.wait_limits.cancel.clone(),
+            holds_locks: self.transaction.holds_locks(),
         }))
     }
 
@@ -269,6 +270,7 @@ impl WriteExecutor<'_> {
             // These queries are not the plan's, so the caller must allow a pushdown.
             is_guarded: true,
             cancel: self.wait_limits.cancel.clone(),
+            holds_locks: self.transaction.holds_locks(),
         }
     }
 

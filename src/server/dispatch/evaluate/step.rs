@@ -320,6 +320,7 @@ impl WriteExecutor<'_> {
             replica: None,
             overlay: None,
             is_guarded: self.is_guarded,
+            holds_locks: self.transaction.holds_locks(),
             snapshot,
             cancel: self.wait_limits.cancel.clone(),
         };

@@ -7,6 +7,7 @@
 
 mod held;
 pub mod now;
+mod source;
 
 use std::cell::Cell;
 use std::ops::ControlFlow;
@@ -15,11 +16,11 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::scope;
-use pyql_base::limits::scope::BRIEF_UNITS;
+
 use pyql_base::runtime::Runtime;
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
-use pyql_types::id::{SchemaVersion, UserId};
+use pyql_types::id::{Index, SchemaVersion, UserId};
 use pyql_types::overlay::Overlay;
 use pyql_types::{Row, Value, row_bytes};
 use pyql_vfs::read_ahead::ReadAhead;
@@ -27,18 +28,19 @@ use rusqlite::Connection;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::connections::{Connections, ReadConnection, SnapshotPosition};
+use super::connections::{Connections, ReadConnection, SnapshotPosition, StopCheck};
 use super::dialect::Rendered;
 use super::execution::Execution;
 use super::helpers;
 use super::optimized::{self, LongQuery};
 use super::plans::Plans;
 use super::query::{self, Failure};
-use super::slow::{ComputePermit, SlowThreads, Unwanted};
+use super::slow::{ComputePermit, Priority, SlowThreads, Unwanted};
 use super::statistics::Samples;
 
 pub use held::HeldId;
 use held::{HeldSnapshot, HeldSnapshots};
+use source::SourceConnection;
 
 /// The number of ticks (of 1,000 steps each) that a query may run on the calling thread.
 const INLINE_TICKS: usize = 3;
@@ -126,6 +128,17 @@ pub type Admit = Arc<dyn Fn(SnapshotPosition) -> Result<(), ReadFailure> + Send 
 /// A value that a query keeps until it has computed its first rows, or has ended.
 pub type UntilRows = Arc<dyn Send + Sync>;
 
+/// What the caller of [`Reader::read_with`] knows beyond the query.
+#[derive(Default)]
+pub struct ReadOptions {
+    /// The replica's applied index. A short query may then use any kept snapshot that contains it.
+    pub applied: Option<Index>,
+    /// Whether other transactions may be waiting for the query, which then keeps its priority.
+    pub holds_locks: bool,
+    /// Tells the caller when a stream has its first rows.
+    pub until_rows: Option<UntilRows>,
+}
+
 /// The rows of a query.
 #[derive(Debug)]
 pub enum Answer {
@@ -209,23 +222,22 @@ impl Reader {
         request: ReadRequest,
         admit: Admit,
     ) -> Result<(SnapshotPosition, Answer), ReadFailure> {
-        self.read_holding(request, admit, None).await
+        self.read_with(request, admit, ReadOptions::default()).await
     }
 
-    /// Like [`Reader::read`], which returns a stream before it has rows. `until_rows` tells the
-    /// caller when it has.
-    pub async fn read_holding(
+    /// Like [`Reader::read`], with options.
+    pub async fn read_with(
         &self,
         request: ReadRequest,
         admit: Admit,
-        until_rows: Option<UntilRows>,
+        options: ReadOptions,
     ) -> Result<(SnapshotPosition, Answer), ReadFailure> {
         let overlay = request.overlay.as_deref();
         let limits = &request.context.limits;
         let rendered = limits.run(|| self.plans.get(&request.query, overlay))?;
         let Some(slow) = &self.slow else {
             return self
-                .read_inline(&request, &rendered, &admit, None)?
+                .read_inline(&request, &rendered, &admit, options.applied, None)?
                 .ok_or_else(cancelled);
         };
         let may_be_short = rendered.sql.len() <= INLINE_SQL_BYTES
@@ -235,14 +247,14 @@ impl Reader {
         if may_be_short {
             let budget = Some(INLINE_TICKS);
             let restart = request.context.restart_point();
-            match self.read_inline(&request, &rendered, &admit, budget)? {
+            match self.read_inline(&request, &rendered, &admit, options.applied, budget)? {
                 Some(answer) => return Ok(answer),
                 None if request.cancel.is_cancelled() => return Err(cancelled()),
                 None => self.plans.mark_slow(&rendered),
             }
             restart();
         }
-        let source = self.source(&request)?;
+        let source = self.source(&request, None)?;
         let (rows, receiver) = mpsc::channel(BATCHES_AHEAD);
         let (opened, snapshot) = oneshot::channel();
         let stream = StreamingQuery {
@@ -254,7 +266,7 @@ impl Reader {
             cancel: request.cancel.clone(),
             closing: self.closing.clone(),
             opened: Some(opened),
-            until_rows: Cell::new(until_rows),
+            until_rows: Cell::new(options.until_rows),
             rows,
             gathered: Vec::new(),
             ended: false,
@@ -262,7 +274,12 @@ impl Reader {
         let user = request.context.limits.user_key();
         let unwanted = stream.unwanted();
         let job = Box::new(move |turn: &Arc<ComputePermit>| stream.run(&source, turn));
-        slow.run(user, unwanted, job)
+        let priority = if options.holds_locks {
+            Priority::Normal
+        } else {
+            Priority::Low
+        };
+        slow.run_at(priority, user, unwanted, job)
             .map_err(|_| ReadFailure::CannotServe("too many slow queries"))?;
         // The query may wait long for its turn, but a cancelled client must not
         // wait.
@@ -349,9 +366,13 @@ impl Reader {
         self.held.remove(id);
     }
 
-    fn source(&self, request: &ReadRequest) -> Result<SourceConnection, ReadFailure> {
+    fn source(
+        &self,
+        request: &ReadRequest,
+        applied: Option<Index>,
+    ) -> Result<SourceConnection, ReadFailure> {
         let Some(id) = request.snapshot else {
-            return Ok(SourceConnection::Newest(self.connections.clone()));
+            return Ok(SourceConnection::Newest(self.connections.clone(), applied));
         };
         self.held.get(id).map(SourceConnection::Held).ok_or(CLOSED)
     }
@@ -362,36 +383,18 @@ impl Reader {
         request: &ReadRequest,
         rendered: &Arc<Rendered>,
         admit: &Admit,
+        applied: Option<Index>,
         ticks: Option<usize>,
     ) -> Result<Option<(SnapshotPosition, Answer)>, ReadFailure> {
         let execution = execution(request, rendered);
-        let mut rows = Vec::new();
-        let mut bytes = 0;
-        let mut take = |row: Row| {
-            bytes += row_bytes(&row);
-            if ticks.is_some() && bytes > INLINE_BYTES {
-                return Err(Failure::Interrupted);
-            }
-            rows.push(row);
-            Ok(ControlFlow::Continue(()))
-        };
         let cancel = request.cancel.clone();
-        let source = self.source(request)?;
-        let _brief = ticks.map(|_| scope::enter_brief(BRIEF_UNITS));
-        let outcome = match source.with(None, |connection, snapshot| {
-            connection.limit(ticks, Some(Box::new(move || cancel.is_cancelled())));
+        let source = self.source(request, applied)?;
+        let stop: StopCheck = Box::new(move || cancel.is_cancelled());
+        let read = source.read_short(ticks, Some(stop), |connection, snapshot, take| {
             admit(snapshot)?;
-            query::run(connection.connection(), &execution, &mut take).map_err(tell)?;
-            Ok(snapshot)
-        }) {
-            Some(outcome) => outcome,
-            None => return Ok(None),
-        };
-        match outcome {
-            Ok(snapshot) => Ok(Some((snapshot, Answer::Ready(rows)))),
-            Err(ReadFailure::Statement(error)) if is_interruption(&error) => Ok(None),
-            Err(failure) => Err(failure),
-        }
+            query::run(connection, &execution, take).map_err(tell)
+        })?;
+        Ok(read.map(|(snapshot, rows)| (snapshot, Answer::Ready(rows))))
     }
 }
 
@@ -402,70 +405,6 @@ fn execution(request: &ReadRequest, rendered: &Arc<Rendered>) -> Arc<Execution> 
         context: request.context.clone(),
         overlay: request.overlay.clone(),
     })
-}
-
-/// The source of a query's snapshot.
-enum SourceConnection {
-    Newest(Arc<Connections>),
-    Held(Arc<HeldSnapshot>),
-}
-
-impl SourceConnection {
-    /// Runs `body` on the snapshot. Returns `None` if the snapshot is in use and the caller has no
-    /// permit to yield while it waits, or if the result is no longer needed.
-    fn with<T>(
-        &self,
-        turn: Option<&Arc<ComputePermit>>,
-        body: impl FnOnce(&ReadConnection, SnapshotPosition) -> Result<T, ReadFailure>,
-    ) -> Option<Result<T, ReadFailure>> {
-        match self {
-            SourceConnection::Newest(connections) => {
-                let connection = match connections.borrow() {
-                    Ok(connection) => connection,
-                    Err(failure) => return Some(Err(tell(failure))),
-                };
-                let mut outcome = Ok(None);
-                let opened = connection.on_snapshot(|snapshot| {
-                    outcome = body(&connection, snapshot).map(Some);
-                    Ok(())
-                });
-                let outcome = match (opened, outcome) {
-                    (Err(failure), _) => Err(tell(failure)),
-                    (Ok(()), Ok(Some(value))) => Ok(value),
-                    (Ok(()), Ok(None)) => {
-                        Err(ReadFailure::CannotServe("the snapshot was not opened"))
-                    }
-                    (Ok(()), Err(failure)) => Err(failure),
-                };
-                if matches!(outcome, Err(ReadFailure::Database(_))) {
-                    connection.discard();
-                }
-                Some(outcome)
-            }
-            SourceConnection::Held(held) => {
-                let held = match turn {
-                    None => held.try_lock()?,
-                    Some(turn) => held.lock(turn)?,
-                };
-                if held.is_lost() {
-                    return Some(Err(LOST));
-                }
-                let outcome = body(&held.connection, held.snapshot);
-                held.connection.limit(None, None);
-                Some(outcome)
-            }
-        }
-    }
-}
-
-impl SourceConnection {
-    /// Completes when another query of the same transaction waits for the snapshot.
-    async fn is_wanted(&self) {
-        match self {
-            SourceConnection::Newest(_) => std::future::pending().await,
-            SourceConnection::Held(held) => held.is_wanted().await,
-        }
-    }
 }
 
 /// A query that runs on a slow thread and streams its rows.

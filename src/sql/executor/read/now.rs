@@ -5,7 +5,6 @@
 //! or a snapshot that may not be shown, the caller uses [`Reader::read`], which
 //! runs the query again and returns the error.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use pyql_base::limits::scope;
@@ -13,12 +12,11 @@ use pyql_base::limits::scope::BRIEF_UNITS;
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
 use pyql_types::id::Index;
-use pyql_types::{Row, Value, row_bytes};
+use pyql_types::{Row, Value};
 
-use super::{INLINE_BYTES, INLINE_TICKS, Reader};
-use crate::connections::{Borrowed, SnapshotPosition};
-use crate::dialect::Rendered;
-use crate::query::Failure;
+use super::source::SourceConnection;
+use super::{INLINE_TICKS, Reader, tell};
+use crate::connections::SnapshotPosition;
 use crate::{optimized, query};
 
 /// A query to be answered without waiting.
@@ -40,54 +38,28 @@ impl Reader {
         read: &ImmediateRead<'_>,
         admit: impl FnOnce(SnapshotPosition) -> bool,
     ) -> Option<Vec<Row>> {
-        let _brief = scope::enter_brief(BRIEF_UNITS);
-        let rendered = self.plans.get(read.query, None).ok()?;
+        let rendered = {
+            let _brief = scope::enter_brief(BRIEF_UNITS);
+            self.plans.get(read.query, None).ok()?
+        };
         if !rendered.is_native()
             || self.plans.is_slow(&rendered)
             || rendered.has_joins && optimized::is_forced(&(read.context)())
         {
             return None;
         }
-        let connection = self.connections.borrow_with_snapshot().ok()?;
-        connection.limit(Some(INLINE_TICKS), None);
-        match run(&connection, &rendered, read) {
-            Ok((snapshot, rows)) => admit(snapshot).then_some(rows),
-            Err(Failure::Interrupted) => {
-                // Otherwise `read` would run it on this thread again.
-                if self.slow.is_some() {
-                    self.plans.mark_slow(&rendered);
-                }
-                None
+        let source = SourceConnection::Newest(self.connections.clone(), Some(read.applied));
+        let found = source.read_short(Some(INLINE_TICKS), None, |connection, _, take| {
+            query::run_native(connection, &rendered, read.parameters, read.context, take)
+                .map_err(tell)
+        });
+        let Some((snapshot, rows)) = found.ok()? else {
+            // Otherwise `read` would run it on this thread again.
+            if self.slow.is_some() {
+                self.plans.mark_slow(&rendered);
             }
-            Err(Failure::Statement(_)) => None,
-            Err(Failure::Database(_)) => {
-                connection.discard();
-                None
-            }
-        }
-    }
-}
-
-fn run(
-    connection: &Borrowed,
-    rendered: &Rendered,
-    read: &ImmediateRead<'_>,
-) -> Result<(SnapshotPosition, Vec<Row>), Failure> {
-    connection.on_cached_snapshot(read.applied, || {
-        let mut rows = Vec::new();
-        let mut bytes = 0;
-        let mut take = |row: Row| {
-            bytes += row_bytes(&row);
-            if bytes > INLINE_BYTES {
-                return Err(Failure::Interrupted);
-            }
-            rows.push(row);
-            Ok(ControlFlow::Continue(()))
+            return None;
         };
-        let parameters = read.parameters;
-        let context = read.context;
-        let connection = connection.connection();
-        query::run_native(connection, rendered, parameters, context, &mut take)?;
-        Ok(rows)
-    })
+        admit(snapshot).then_some(rows)
+    }
 }

@@ -321,6 +321,50 @@ fn a_snapshot_is_kept_until_a_commit_or_checkpoint() {
     assert_eq!(other.on_snapshot(Ok).unwrap().applied, Index(10));
 }
 
+#[tokio::test]
+async fn short_reads_share_one_position_and_are_prepared_once() {
+    let file = file();
+    let mut range = select(vec![name()]);
+    let end = Expression {
+        kind: ExpressionKind::Parameter(0),
+        ty: id().ty,
+    };
+    range.filter = Some(operate("<", id(), end));
+    let mut request = request(query(range));
+    for end in 0..20 {
+        request.parameters = Arc::from([Value::Int(end)]);
+        let options = ReadOptions {
+            applied: Some(Index(7)),
+            ..ReadOptions::default()
+        };
+        let read = file
+            .reader
+            .read_with(request.clone(), Arc::new(|_| Ok(())), options);
+        read.await.unwrap();
+        read_now(&file, &request.query, 7).unwrap();
+    }
+    let borrowed = file.reader.connections.borrow().unwrap();
+    let count = |sql: &str, status| {
+        borrowed
+            .connection()
+            .prepare_cached(sql)
+            .unwrap()
+            .get_status(status)
+    };
+    assert_eq!(
+        count(
+            crate::connections::READ_POSITION,
+            rusqlite::StatementStatus::Run
+        ),
+        1
+    );
+    let rendered = file.reader.plans.get(&request.query, None).unwrap();
+    assert_eq!(
+        count(&rendered.sql, rusqlite::StatementStatus::RePrepare),
+        0
+    );
+}
+
 #[test]
 fn what_is_long_or_fails_is_not_read_at_once() {
     let file = file();

@@ -218,6 +218,7 @@ fn select(position: &ReplicaPosition, level: ReadLevel) -> Read {
     };
     Read {
         until_rows: None,
+        holds_locks: false,
         delegation: pyql_endpoint::Delegation::default(),
         incarnation: position.incarnation,
         level,
