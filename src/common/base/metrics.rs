@@ -283,6 +283,8 @@ pub struct Metrics {
     pub entries: AtomicU64,
     /// The number of transactions in the log entries. Group commit puts several into one entry.
     pub transactions: AtomicU64,
+    /// The number of times that a writing or locking statement has asked a replica for rows.
+    pub write_searches: AtomicU64,
     /// The time of a complete comparison of all replicas of a data cluster.
     pub comparison: Timing,
     /// The number of reads that this node has answered while another one led.

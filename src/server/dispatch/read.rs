@@ -162,6 +162,10 @@ pub(super) async fn read_from_any(
     cluster: &DataCluster,
     request: &ClusterReadRequest,
 ) -> Result<(ReplicaId, QueryRows), StatementError> {
+    if request.is_evaluation() {
+        let searches = &cluster.replicas.metrics.write_searches;
+        searches.fetch_add(1, Ordering::Relaxed);
+    }
     let repeatable = is_volatile_query(&request.query).then(|| {
         Box::new(ClusterReadRequest {
             context: Arc::new(request.context.repeatable()),
@@ -429,6 +433,36 @@ pub fn read_now(
     let rows = handle.endpoint.read_now(&request)?;
     handle.reads.count(false);
     Some(rows)
+}
+
+/// Like [`read_now`], for a lookup of a writing statement. Also returns a log entry that the rows
+/// include.
+pub(crate) fn look_up_now(
+    cluster: &DataCluster,
+    schema: SchemaVersion,
+    query: &Arc<Query>,
+    parameters: &[Value],
+    context: &Arc<Context>,
+) -> Option<(Index, Vec<Row>)> {
+    let replicas = &cluster.replicas;
+    // This comes first: a replica that is still in sync afterwards has all entries up to it.
+    let index = replicas.evaluation_index();
+    let handle = replicas.readers().least_busy(&*replicas.definition()?);
+    let handle = handle.filter(|it| !it.damaged.load(Ordering::Relaxed))?;
+    let rows = handle.endpoint.read_now(&ReadNow {
+        incarnation: handle.incarnation()?,
+        level: ReadLevel::Evaluate(index),
+        schema,
+        query,
+        parameters,
+        context: &|| context.clone(),
+    })?;
+    replicas.idle.note_use();
+    replicas
+        .metrics
+        .write_searches
+        .fetch_add(1, Ordering::Relaxed);
+    Some((index, rows))
 }
 
 /// Runs a query and returns all rows at once.

@@ -229,9 +229,22 @@ fn run_query<'a>(
     cluster: &'a Arc<DataCluster>,
     call: &'a PlanCall<'_>,
     query: &'a Query,
-    transaction: Option<&'a mut OpenTransaction>,
+    mut transaction: Option<&'a mut OpenTransaction>,
 ) -> BoxFuture<'a, Result<RunResult, StatementError>> {
     Box::pin(async move {
+        if let Some(transaction) = transaction.as_deref_mut()
+            && call.replica.is_none()
+            && transaction.holds_locks()
+        {
+            snapshots::snapshot_of(transaction, &call.schema).await?;
+            let mut executor = executor(call, transaction);
+            if let Some(rows) = executor.select_known_row()? {
+                executor.note_reads(call.plan);
+                // The locks of a deposed leader no longer keep the row from changing.
+                cluster.replicas.confirm_lead().await?;
+                return Ok(RunResult::Rows(RowStream::Ready(rows)));
+            }
+        }
         let (_, rows) = query_rows(cluster, call, query, transaction).await?;
         Ok(RunResult::Rows(rows.stream))
     })
@@ -280,7 +293,7 @@ pub(super) async fn query_request(
     let snapshot = snapshots::snapshot_of(transaction, &call.schema).await?;
     let mut request = read_request(cluster, call, shared).await?;
     request.schema = transaction.read_version(&call.schema, &call.plan.tables)?;
-    request.overlay = transaction.overlay()?;
+    request.overlay = executor(call, transaction).visible_overlay()?;
     request.snapshot = snapshot;
     request.holds_locks = transaction.holds_locks();
     if !transaction.draft().conversions().is_empty() {
@@ -543,11 +556,12 @@ fn returns_many_values(plan: &Plan) -> bool {
     matches!(&insert.source, InsertSource::Values(rows) if rows.len() * plan.columns.len() > RETURNED_VALUES_MAX)
 }
 
-fn executor<'a>(call: &PlanCall<'_>, transaction: &'a mut OpenTransaction) -> WriteExecutor<'a> {
+fn executor<'a>(call: &'a PlanCall<'_>, transaction: &'a mut OpenTransaction) -> WriteExecutor<'a> {
     let schema = call.schema.clone();
     let context = call.context.clone();
     WriteExecutor {
         parameters: call.parameters.clone(),
+        plan: Some(call.plan),
         tables: call.plan.tables.clone(),
         locking: call.plan.locking,
         // The queries of a schema change may have been bound apart from its plan.

@@ -161,9 +161,12 @@ pub struct LockedKey {
     pub positions: Vec<usize>,
 }
 
+/// A query without its locking clauses, and the keys in its result that are to be locked.
+pub type LockingQuery = (Arc<Query>, Vec<LockedKey>);
+
 /// Extends a query with FOR UPDATE or a similar clause, so that it also returns
 /// the keys of the rows that it locks.
-pub fn of_locks(query: &Query) -> Result<(Arc<Query>, Vec<LockedKey>)> {
+pub fn of_locks(query: &Query) -> Result<LockingQuery> {
     let mut query = query.clone();
     let Body::Select(select) = &mut query.body else {
         return Err(Error::unsupported(

@@ -13,6 +13,7 @@ pub mod constraints;
 pub mod cursor;
 pub mod evaluation;
 pub mod fetch_calls;
+pub mod key_access;
 pub mod locking_subquery;
 pub mod memory_table;
 pub mod partition;
@@ -37,7 +38,8 @@ use pyql_parser::parse::Parsed;
 use pyql_types::Type;
 use pyql_types::id::SchemaVersion;
 
-use evaluation::Evaluation;
+use evaluation::{Evaluation, LockingQuery};
+use key_access::KeyAccess;
 use statement::Statement;
 
 pub use statement::{Derived, Plan};
@@ -179,6 +181,36 @@ impl Plan {
     pub fn scans(&self) -> &[scan::Scan] {
         let scans = &self.derived.scans;
         scans.get_or_init(|| reads::scans(&self.statement))
+    }
+
+    /// What a SELECT, UPDATE or DELETE says about the keys of its rows. `None` for a guarded plan.
+    pub fn key_access(&self) -> Option<&KeyAccess> {
+        let make = || {
+            let evaluation = match &self.statement {
+                _ if self.is_guarded || self.system => return None,
+                Statement::Query(query) => return KeyAccess::of(query),
+                Statement::Update(it) => self.evaluation(|| evaluation::of_update(it)),
+                Statement::Delete(it) => self.evaluation(|| evaluation::of_delete(it)),
+                _ => return None,
+            };
+            KeyAccess::of(&evaluation.ok()?.query)
+        };
+        self.derived.key_access.get_or_init(make).as_ref()
+    }
+
+    /// Returns [`evaluation::of_locks`] of a query, if that is the [shared](Self::shared_query) query
+    /// of this plan and none of its subqueries locks rows.
+    pub fn locking_query(&self, query: &Arc<Query>) -> Option<&LockingQuery> {
+        self.derived
+            .query
+            .get()
+            .filter(|it| Arc::ptr_eq(it, query))?;
+        let make = || {
+            let (mut asked, keys) = evaluation::of_locks(query).ok()?;
+            let is_nested = locking_subquery::has_locks(Arc::make_mut(&mut asked));
+            (!is_nested).then_some((asked, keys))
+        };
+        self.derived.locking.get_or_init(make).as_ref()
     }
 
     /// Returns how the statement is evaluated. Calls `make` if that is not

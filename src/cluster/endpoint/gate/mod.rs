@@ -420,9 +420,9 @@ impl Gate {
             ReadLevel::Strong => {
                 self.check_lease().is_ok() && self.is_stable(snapshot.applied, tables)
             }
-            ReadLevel::Session(seen) => snapshot.applied >= seen,
+            ReadLevel::Session(seen) | ReadLevel::Evaluate(seen) => snapshot.applied >= seen,
             ReadLevel::Any => true,
-            ReadLevel::Quorum(_) | ReadLevel::Evaluate(_) => false,
+            ReadLevel::Quorum(_) => false,
         };
         fresh
             && snapshot.schema == request.schema

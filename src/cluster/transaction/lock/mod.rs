@@ -169,6 +169,17 @@ impl LockManager {
         !self.state.lock().is_free(owner, key, mode)
     }
 
+    /// Whether another transaction has found a row with this key, and has locked it to update it.
+    pub fn is_being_updated(&self, owner: Owner, key: LockKey) -> bool {
+        let state = self.state.lock();
+        let mut holders = state.slots.get(&key).into_iter().flat_map(|it| &it.holders);
+        let updating = [Mode::NoKeyUpdate, Mode::ForNoKeyUpdate, Mode::ForUpdate];
+        // The holder of `Update` may have inserted the row, which nobody else can see yet.
+        holders.any(|(holder, modes)| {
+            *holder != owner && !modes.has(Mode::Update) && updating.iter().any(|it| modes.has(*it))
+        })
+    }
+
     /// The transactions that have locked a key.
     pub fn holders(&self, key: LockKey) -> Vec<Owner> {
         let state = self.state.lock();

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use pyql_types::id::TableId;
 
+use super::KeptRows;
 use crate::lock::{HeldLocks, LockManager, Mode, Owner};
 
 /// A transaction's identity in the [`LockManager`], and the tables that it has locked as a whole.
@@ -12,6 +13,8 @@ pub struct TransactionLocks {
     tables: TableLocks,
     /// Whether a commit or a prepared transaction releases the locks.
     is_transferred: bool,
+    /// The rows that the locks protect.
+    pub kept: KeptRows,
 }
 
 /// The tables that a transaction has locked as a whole, so that it does not
@@ -37,6 +40,7 @@ impl TransactionLocks {
             owner: manager.new_owner(),
             tables: TableLocks::default(),
             is_transferred: false,
+            kept: KeptRows::default(),
         }
     }
 
@@ -83,6 +87,7 @@ impl TransactionLocks {
     /// Releases the locks that were taken after a mark.
     pub fn undo_to(&mut self, mark: &LocksMark, manager: &LockManager) {
         self.tables = mark.tables.clone();
+        self.kept = KeptRows::default();
         manager.release_after(self.owner, mark.count);
     }
 

@@ -4,12 +4,14 @@
 //! and a method `undo_to`, which returns to such a state.
 
 mod constraints;
+mod kept;
 mod locks;
 mod reads;
 mod rows;
 mod schema;
 
 pub use constraints::{ConstraintsMark, DeferredConstraints};
+pub use kept::{KeptRow, KeptRows};
 pub use locks::{LocksMark, TransactionLocks};
 pub use reads::SerializableReads;
 pub use rows::{RowsMark, TableGuard, WrittenRows};

@@ -186,6 +186,14 @@ impl SpilledWrites {
         Ok(self.is_emptied(table) || (written && self.scratch.get(table, key)?.is_some()))
     }
 
+    /// Returns `Some` if the row with a primary key was written or deleted.
+    pub(crate) fn get(&self, table: TableId, key: &[Value]) -> Result<Option<Option<Row>>> {
+        if !self.rules.contains_key(&table) {
+            return Ok(None);
+        }
+        Ok(self.scratch.get(table, key)?.map(|it| it.row))
+    }
+
     /// Returns the existing rows that have a unique key. `key` has the values
     /// if it is the primary key.
     pub(crate) fn rows_with(

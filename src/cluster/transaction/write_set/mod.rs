@@ -11,6 +11,7 @@
 mod bulk;
 mod changes;
 mod scratch;
+mod search;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -23,13 +24,14 @@ use pyql_types::id::TableId;
 use pyql_types::overlay::{Overlay, OverlayRow, OverlayTable};
 use pyql_types::value::estimated_bytes;
 use pyql_types::write::{RowChange, RowHash, Write};
-use pyql_types::{Row, Value, compare, encode};
+use pyql_types::{Row, Value, encode};
 
 use crate::conversion::{SchemaChangeEffects, TableConversion, sort_by_key};
 use crate::lock::LockKey;
 use crate::temporary::Temporary;
 pub use bulk::SpilledWrites;
 pub use scratch::Scratch;
+use search::ColumnIndex;
 
 /// The approximate maximum size of an open transaction in memory if its rows
 /// cannot be moved to a file.
@@ -46,6 +48,7 @@ pub struct WriteSet {
     /// one.
     before: HashMap<(TableId, Vec<u8>), Option<RowHash>>,
     uniques: BTreeMap<TableId, Arc<Uniques>>,
+    indexes: Vec<ColumnIndex>,
     rules: BTreeMap<TableId, Arc<Rules>>,
     /// The truncated tables.
     emptied: BTreeSet<TableId>,
@@ -185,27 +188,6 @@ impl WriteSet {
         keys.filter_map(move |key| written?.rows.get(key)?.row.as_ref())
     }
 
-    /// Returns the existing written rows with these values at these positions.
-    pub fn rows_equal(
-        &self,
-        table: TableId,
-        positions: &[usize],
-        values: &[Value],
-    ) -> Result<Vec<Row>> {
-        if let Some(temporary) = self.temporary_with(table) {
-            return temporary.table(table)?.rows_equal(positions, values);
-        }
-        if let Some(bulk) = &self.bulk {
-            return bulk.rows_equal(table, positions, values);
-        }
-        let equal = |row: &&Row| {
-            let own = positions.iter().map(|position| &row[*position]);
-            own.zip(values)
-                .all(|(own, value)| !own.is_null() && compare::is_equal(own, value))
-        };
-        Ok(self.rows(table).filter(equal).cloned().collect())
-    }
-
     /// The number of a table's written and loaded rows, without deleted rows.
     pub fn count_rows(&self, table: TableId) -> Result<u64> {
         if let Some(temporary) = self.temporary_with(table) {
@@ -333,6 +315,9 @@ impl WriteSet {
             }
         }
         if let Some(row) = new.as_ref().and_then(|new| new.row.as_ref()) {
+            for index in self.indexes.iter_mut().filter(|it| it.table == table) {
+                index.add(&key, row);
+            }
             for unique in rules.unique_keys(row)? {
                 uniques.entry(unique.lock).or_default().push(key.clone());
             }
@@ -499,6 +484,7 @@ impl WriteSet {
                     previous,
                     emptied,
                 }) => {
+                    self.indexes.clear();
                     let overlay = Arc::make_mut(&mut self.overlay);
                     match previous {
                         Some(previous) => overlay.tables.insert(table, previous),

@@ -13,11 +13,12 @@ use pyql_plan::constraints::Rules;
 use pyql_plan::evaluation::Evaluation;
 use pyql_plan::statement::CheckedRow;
 use pyql_replication::transaction::ReadState;
+use pyql_transaction::lock::Mode;
 use pyql_types::id::Index;
 use pyql_types::{Row, Value, row_bytes};
 
 use super::executor::{EvaluationResult, WriteExecutor, WriteOutput};
-use super::found::{BATCH_BYTES, MatchedKeys};
+use super::found::{BATCH_BYTES, MatchedKeys, RowBatches};
 use super::scope::WriteScope;
 use super::writing::{UpdateOrDelete, assigned_positions};
 
@@ -42,7 +43,11 @@ impl WriteExecutor<'_> {
             return Box::pin(self.change_view(change, &rules, query)).await;
         }
         let in_batches = self.may_use_batches(change, &rules);
-        let mut found = self.found(change.table.id, &query, in_batches).await?;
+        let mode = change.set.map_or(Mode::Update, |_| Mode::NoKeyUpdate);
+        let mut found = match self.find_by_key(mode).await? {
+            Some((index, rows)) => RowBatches::at_once(index, rows),
+            None => Box::pin(self.found(change.table.id, &query, in_batches)).await?,
+        };
         let mut seen = MatchedKeys::of(&query);
         let mut done = WriteOutput::default();
         loop {

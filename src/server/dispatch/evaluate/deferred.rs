@@ -191,7 +191,7 @@ impl WriteExecutor<'_> {
         match check {
             DeferredCheck::Foreign(ForeignCheck {
                 reference, values, ..
-            }) => Ok(self.find_parent(reference, values).await?.is_some()
+            }) => Ok(self.has_parent(reference, values).await?
                 || self.find_children(reference, values).await?.1.is_empty()),
             DeferredCheck::Unique(check) if check.is_exclusion() => {
                 Ok(Box::pin(self.find_excluding_later(check)).await?.is_none())

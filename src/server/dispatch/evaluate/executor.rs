@@ -9,6 +9,7 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_endpoint::{Overlay, ReadLevel};
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
+use pyql_plan::Plan;
 use pyql_plan::constraints::Rules;
 use pyql_replication::transaction::{LockOutcome, OpenTransaction, ReadState, WaitLimits};
 use pyql_transaction::deferral::PendingChecks;
@@ -37,6 +38,8 @@ pub struct WriteExecutor<'a> {
     pub(crate) parameters: Arc<[Value]>,
     /// Ends waits for locks, on a timeout or when the client cancels.
     pub wait_limits: WaitLimits,
+    /// The statement's plan, if it has one.
+    pub(crate) plan: Option<&'a Plan>,
     /// The tables that the statement names.
     pub(crate) tables: Vec<TableId>,
     /// Whether the statement contains a query that locks rows.
@@ -136,6 +139,7 @@ impl<'a> WriteExecutor<'a> {
             context,
             parameters: Arc::from([]),
             wait_limits,
+            plan: None,
             tables: Vec::new(),
             locking: false,
             is_guarded: true,
@@ -204,7 +208,7 @@ impl WriteExecutor<'_> {
                 let index = snapshot.as_ref().map(|held| held.index);
                 let stable = || self.transaction.cluster.replicas.evaluation_index();
                 let level = ReadLevel::Evaluate(index.unwrap_or_else(stable));
-                (level, snapshot, self.transaction.overlay()?)
+                (level, snapshot, self.visible_overlay()?)
             }
         };
         Ok(self.with_old_tables(ClusterReadRequest {

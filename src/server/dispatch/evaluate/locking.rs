@@ -169,35 +169,53 @@ impl WriteExecutor<'_> {
 
     /// Runs a query with FOR UPDATE or another locking clause, and locks the
     /// rows that it returns.
-    async fn lock_rows(&mut self, query: &Query) -> Result<Vec<Row>, StatementError> {
+    async fn lock_rows(&mut self, query: &Arc<Query>) -> Result<Vec<Row>, StatementError> {
         if self.caller.is_some() && super::calls::calls_writer(query) {
             // It may be run several times, and over more rows than it returns.
             return Err(
                 Error::unsupported("a function that writes in a query that locks rows").into(),
             );
         }
-        let query = &*self
-            .inline_locking_subqueries(Arc::new(query.clone()))
-            .await?;
-        let (asked, keys) = evaluation::of_locks(query)?;
+        let derived;
+        let (asked, keys) = match self.plan.and_then(|it| it.locking_query(query)) {
+            Some(planned) => planned,
+            None => {
+                derived =
+                    evaluation::of_locks(&*self.inline_locking_subqueries(query.clone()).await?)?;
+                &derived
+            }
+        };
         snapshots::snapshot_of(self.transaction, &self.schema).await?;
-        for key in &keys {
+        for key in keys {
             self.lock_table(key.table.id, Mode::RowShare).await?;
             if key.table.includes_partitions() {
-                self.lock_partitions(&asked, key.relation, Mode::RowShare)
+                self.lock_partitions(asked, key.relation, Mode::RowShare)
                     .await?;
             }
         }
-        let window = self.window(query)?;
+        if let [key] = &keys[..]
+            && let Some(rows) = self.lock_by_key(lock_of(&query.locks[key.lock])).await?
+        {
+            return Ok(rows);
+        }
+        let window = self.window(asked)?;
         let mut extra = 0;
         for _ in 0..ATTEMPTS_MAX {
             let locks = self.transaction.cluster.locks.clone();
             let _watch = locks.watch_from(self.transaction.cluster.replicas.stable());
             let wanted = window.asked(extra);
-            let (index, rows) = self.rows_of(limited(&asked, wanted)).await?;
+            // Replicas recognize the plan's own query, and do not render it again.
+            let is_as_planned =
+                extra == 0 && asked.offset.is_none() && !asked.limit.iter().any(visit::is_volatile);
+            let limited = if is_as_planned {
+                asked.clone()
+            } else {
+                limited(asked, wanted)
+            };
+            let (index, rows) = self.rows_of(limited).await?;
             let all = wanted.is_none_or(|wanted| rows.len() < wanted);
             let Some(kept) = self
-                .lock_until_limit(query, &keys, index, rows, &window)
+                .lock_until_limit(query, keys, index, rows, &window)
                 .await?
             else {
                 // The same snapshot would return the same stale row, so the whole statement

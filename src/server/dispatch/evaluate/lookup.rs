@@ -1,17 +1,20 @@
 //! Finds rows by their keys, first among the rows that the transaction has
-//! written, then on a replica.
+//! written, then among the rows that it has locked, then on a replica.
 //!
 //! A key is locked before it is looked up in the latest state, so the result
 //! stays valid until the transaction ends.
 
 use std::sync::Arc;
 
-use pyql_base::error::Error;
+use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Table;
 use pyql_expression::query::Query;
 use pyql_plan::constraints::{Rules, UniqueKey};
 use pyql_replication::transaction::ReadState;
-use pyql_types::id::Index;
+use pyql_transaction::error::{StatementError, cancelled};
+use pyql_transaction::lock::LockKey;
+use pyql_transaction::state::KeptRow;
+use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Value};
 
 use super::executor::{EvaluationResult, WriteExecutor};
@@ -31,17 +34,106 @@ impl WriteExecutor<'_> {
         if rules.unique(key).exclusion.is_some() {
             return Box::pin(self.find_excluding(rules, key, None)).await;
         }
-        let table = &rules.table;
-        self.load_for_lookups(&[table.id]).await?;
         let primary = key.is_primary().then_some(&*key.values);
-        let write_set = self.transaction.write_set();
-        if let Some(row) = write_set.row_with(table.id, key.lock, primary)? {
-            return Ok(Some((row, ReadState::Fresh)));
+        self.get(
+            &rules.table,
+            key.lock,
+            primary,
+            (&rules.unique(key).lookup, &key.values),
+        )
+        .await
+    }
+
+    /// Returns the row that currently has the unique key `lock`, and where it was read. `primary`
+    /// has the values if it is the primary key.
+    pub(super) async fn get(
+        &mut self,
+        table: &Arc<Table>,
+        lock: LockKey,
+        primary: Option<&[Value]>,
+        (lookup, values): (&Arc<Query>, &[Value]),
+    ) -> EvaluationResult<Option<(Row, ReadState)>> {
+        self.load_for_lookups(&[table.id]).await?;
+        let known = match primary {
+            Some(key) => self.known_row(table.id, lock, key)?,
+            None => self
+                .transaction
+                .write_set()
+                .row_with(table.id, lock, None)?
+                .map(Some),
+        };
+        if let Some(row) = known {
+            return Ok(row.map(|it| (it, ReadState::Fresh)));
         }
-        let lookup = &rules.unique(key).lookup;
-        let (index, committed) = self.committed(table, lookup, &key.values).await?;
-        let first = committed.into_iter().next();
-        Ok(first.map(|row| (row, ReadState::Read(index))))
+        // A foreign key may have other types than the key, which the write set then has not recognized.
+        let has_own_types = |key: &[Value]| {
+            let mut parts = key.iter().zip(table.key_positions());
+            parts.all(|(value, at)| value.has_form_of(&table.columns[at].ty))
+        };
+        let (index, mut rows) = if primary.is_some_and(has_own_types) {
+            self.transaction.note_search(table.id);
+            self.stored(lookup, values).await?
+        } else {
+            self.committed(table, lookup, values).await?
+        };
+        Ok(rows.pop().map(|it| (it, ReadState::Read(index))))
+    }
+
+    /// Returns `Some` if the transaction knows which row has a primary key, without asking a replica.
+    /// No other transaction can change that.
+    pub(super) fn known_row(
+        &self,
+        table: TableId,
+        lock: LockKey,
+        key: &[Value],
+    ) -> Result<Option<Option<Row>>> {
+        let written = self.transaction.write_set().get(table, key)?;
+        Ok(written.or_else(|| match self.kept(lock)? {
+            KeptRow::Whole(row) => Some(Some(row.clone())),
+            KeptRow::Exists(_) => None,
+        }))
+    }
+
+    pub(super) fn kept(&self, lock: LockKey) -> Option<&KeptRow> {
+        self.transaction
+            .locks()
+            .kept
+            .get(self.schema.stored().version, lock)
+    }
+
+    /// Keeps a committed row that has not changed since the transaction locked it.
+    pub(super) fn keep(&mut self, lock: LockKey, row: KeptRow) {
+        let kept = &mut self.transaction.locks_mut().kept;
+        kept.keep(
+            self.schema.stored().version,
+            lock,
+            row,
+            &self.context.limits,
+        );
+    }
+
+    /// Runs a lookup on the latest committed rows, and returns a log entry that they include.
+    pub(super) async fn stored(
+        &mut self,
+        query: &Arc<Query>,
+        values: &[Value],
+    ) -> Result<(Index, Vec<Row>), StatementError> {
+        if self.wait_limits.cancel.is_cancelled() {
+            return Err(cancelled().into());
+        }
+        let (cluster, schema) = (
+            &self.transaction.cluster,
+            self.transaction.stored_schema(&self.schema).version,
+        );
+        if self.transaction.draft().conversions().is_empty()
+            && let Some(found) = read::look_up_now(cluster, schema, query, values, &self.context)
+        {
+            return Ok(found);
+        }
+        let mut request = self.with_old_tables(self.read_request_now(query.clone(), values.into()));
+        self.lookups += 1;
+        request.is_guarded = self.lookups > PUSHED_LOOKUPS_MAX;
+        Box::pin(read::read_all(cluster, &request)).await
     }
 
     /// The error for a unique or exclusion key that conflicts with the row `found`.
@@ -64,10 +156,7 @@ impl WriteExecutor<'_> {
         if self.transaction.write_set().is_truncated(table.id) {
             return Ok((cluster.replicas.stable(), Vec::new()));
         }
-        let mut request = self.with_old_tables(self.read_request_now(query.clone(), values.into()));
-        self.lookups += 1;
-        request.is_guarded = self.lookups > PUSHED_LOOKUPS_MAX;
-        let (index, rows) = read::read_all(cluster, &request).await?;
+        let (index, rows) = self.stored(query, values).await?;
         let rules = self.rules(table)?;
         let mut current = Vec::with_capacity(rows.len());
         for row in rows {

@@ -15,7 +15,7 @@
 //!   foreign keys, `exclusion` for EXCLUDE and `deferred` for postponed checks;
 //! - `target` finds the partition of a row, and `change_partitions` changes rows there;
 //! - `triggers` fires triggers, and `calls` runs the routines that need the session;
-//! - `lookup` finds rows by their keys; `returning` computes RETURNING;
+//! - `lookup` finds rows by their keys, with which `by_key` answers queries; `returning` computes RETURNING;
 //! - `converted` reads tables whose columns have changed;
 //! - `serializable` records what a statement reads;
 //! - `executor` locks keys and queries replicas, with queries from `queries`;
@@ -23,6 +23,7 @@
 //!   use.
 
 mod batches;
+mod by_key;
 mod caller;
 mod calls;
 mod change;

@@ -13,6 +13,7 @@ use pyql_plan::constraints::{Reference, Rules, same_values};
 use pyql_replication::transaction::{ReadState, concurrent_update};
 use pyql_transaction::deferral::{DeferredCheck, ForeignCheck, ForeignKeySide};
 use pyql_transaction::lock::{LockKey, Mode, PRIMARY_KEY};
+use pyql_transaction::state::KeptRow;
 use pyql_types::encode::encode_row;
 use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Value, cast, row_bytes};
@@ -352,25 +353,33 @@ impl WriteExecutor<'_> {
         Ok(new)
     }
 
-    pub(super) async fn find_parent(
+    /// Whether a referenced row exists. Its key must be locked.
+    pub(super) async fn has_parent(
         &mut self,
         reference: &Arc<Reference>,
         values: &[Value],
-    ) -> EvaluationResult<Option<Row>> {
+    ) -> EvaluationResult<bool> {
         let Some(reference) = self.stored_reference(reference, values)? else {
-            return Ok(None);
+            return Ok(false);
         };
-        self.load_for_lookups(&[reference.parent.id]).await?;
-        let lock = reference.parent_lock_key(values);
-        let key = (reference.unique == PRIMARY_KEY).then(|| reference.ordered(values));
-        let write_set = self.transaction.write_set();
-        if let Some(row) = write_set.row_with(reference.parent.id, lock, key.as_deref())? {
-            return Ok(Some(row));
+        let (table, key) = (&reference.parent, reference.ordered(values));
+        let lock = LockKey::of(table.id, reference.unique, &key);
+        if let Some(KeptRow::Exists(key)) = self.kept(lock)
+            && !self.transaction.write_set().has_written(table.id, key)?
+        {
+            return Ok(true);
         }
-        let committed = self
-            .committed(&reference.parent, &reference.parents, values)
+        let primary = (reference.unique == PRIMARY_KEY).then_some(&*key);
+        let found = self
+            .get(table, lock, primary, (&reference.parents, values))
             .await?;
-        Ok(committed.1.into_iter().next())
+        if let Some((row, ReadState::Read(_))) = &found
+            && self.kept(lock).is_none()
+        {
+            let key = table.key_positions().into_iter().map(|it| row[it].clone());
+            self.keep(lock, KeptRow::Exists(key.collect()));
+        }
+        Ok(found.is_some())
     }
 
     pub(super) async fn find_children(
@@ -381,7 +390,7 @@ impl WriteExecutor<'_> {
         let (index, mut rows) = self
             .committed(&reference.child, &reference.children, values)
             .await?;
-        let write_set = self.transaction.write_set();
+        let write_set = self.transaction.write_set_mut();
         rows.extend(write_set.rows_equal(
             reference.child.id,
             &reference.child_positions,

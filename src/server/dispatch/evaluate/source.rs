@@ -18,7 +18,6 @@ use pyql_plan::statement::SchemaStatement;
 use pyql_replication::replica::ReplicaHandle;
 use pyql_transaction::error::StatementError;
 use pyql_types::id::TableId;
-use pyql_types::lock::LockKey;
 use pyql_types::{Array, Row, Type, Value};
 
 use super::executor::{Interrupted, WriteExecutor};
@@ -264,17 +263,7 @@ impl WriteExecutor<'_> {
 
     /// Returns `Some` if the transaction has written or deleted the row with a primary key.
     pub fn written_row(&self, rules: &Rules, key: &[Value]) -> Result<Option<Option<Row>>> {
-        let (table, write_set): (TableId, _) = (rules.table.id, self.transaction.write_set());
-        if !write_set.has_written(table, key)? {
-            return Ok(None);
-        }
-        write_set
-            .row_with(
-                table,
-                LockKey::of(table, rules.uniques[0].id, key),
-                Some(key),
-            )
-            .map(Some)
+        self.transaction.write_set().get(rules.table.id, key)
     }
 
     /// Returns the rows with these primary keys that the transaction has not written.
@@ -318,7 +307,7 @@ impl WriteExecutor<'_> {
         let (_, mut rows) = stored.map_err(Interrupted::into_refused)?;
         rows.extend(
             self.transaction
-                .write_set()
+                .write_set_mut()
                 .rows_equal(table.id, positions, values)?,
         );
         Ok(rows)

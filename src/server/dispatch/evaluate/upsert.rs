@@ -49,6 +49,7 @@ impl WriteExecutor<'_> {
         check_arbiters(rules, target, conflict)?;
         let arbiters = keys.iter();
         let arbiters = arbiters.filter(|key| is_arbiter(target, rules.unique(key)));
+        let looked_up = self.transaction.cluster.replicas.evaluation_index();
         // This does not wait for transactions that only lock the existing row.
         for key in arbiters {
             self.lock_key(rules.table.id, key.lock, Mode::Look, ReadState::Fresh)
@@ -92,6 +93,11 @@ impl WriteExecutor<'_> {
             }
             self.lock_key(rules.table.id, key.lock, Mode::Update, ReadState::Fresh)
                 .await?;
+            let locks = &self.transaction.cluster.locks;
+            if is_arbiter(target, unique) && !locks.changed_since(key.lock, Mode::Update, looked_up)
+            {
+                continue;
+            }
             match self.find_unique(rules, &key).await? {
                 None => {}
                 // The row was inserted after the lookup above.

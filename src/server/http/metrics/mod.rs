@@ -102,6 +102,11 @@ fn counts(page: &mut MetricsPage, metrics: &Metrics) {
             &metrics.transactions,
         ),
         (
+            "write_searches",
+            "Searches on a replica for the rows that a statement writes, locks or checks",
+            &metrics.write_searches,
+        ),
+        (
             "follower_reads",
             "Reads that this node has served as a follower",
             &metrics.follower_reads,

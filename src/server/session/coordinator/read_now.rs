@@ -34,7 +34,7 @@ impl Session {
         };
         let cluster = env.database.cluster();
         if self.request.follows_failover()
-            || !env.block.reads_newest()
+            || !env.block.reads_newest(plan)
             || cluster.is_system()
             || env.control.is_cancelled()
         {

@@ -337,10 +337,15 @@ impl TransactionBlock {
     }
 
     /// Whether a query sees the latest committed state and nothing else: the
-    /// transaction has not written anything and has no snapshot.
-    pub(crate) fn reads_newest(&self) -> bool {
+    /// transaction has not changed its tables or the schema, and has no snapshot.
+    pub(crate) fn reads_newest(&self, plan: &pyql_plan::Plan) -> bool {
+        let is_unchanged = self.transaction.as_ref().is_none_or(|it| {
+            it.draft().changes().is_empty()
+                && it.chosen_replica().is_none()
+                && !plan.tables.iter().any(|id| it.write_set().holds(*id))
+        });
         let is_read_committed = self.modes.isolation.is_some_and(|it| !it.keeps_snapshot());
-        !self.is_open() || is_read_committed && self.transaction.is_none() && !self.is_failed
+        !self.is_open() || is_read_committed && is_unchanged && !self.is_failed
     }
 
     /// Runs SET CONSTRAINTS for these constraints, or for all.

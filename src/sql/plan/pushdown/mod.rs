@@ -35,7 +35,8 @@ use pyql_types::{Row, Type, Value};
 use crate::point::{self, comparison, equality, is_fixed, own_column};
 use crate::scan::Scan;
 use limit::Limit;
-use table_use::{TableUse, indexes, is_unique, may_order, may_search};
+pub(crate) use table_use::may_search;
+use table_use::{TableUse, indexes, is_unique, may_order};
 
 pub use joined::IndexedJoin;
 pub use limit::LimitedScan;

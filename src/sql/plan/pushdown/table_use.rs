@@ -24,7 +24,7 @@ pub(super) struct TableUse<'a> {
 
 /// Whether a search for values of this type finds the same rows as a comparison with
 /// the column. All databases must agree, so only simple types are searched for.
-pub(super) fn may_search(table: &Table, position: usize, ty: &Type) -> bool {
+pub(crate) fn may_search(table: &Table, position: usize, ty: &Type) -> bool {
     let column = &table.columns[position].ty;
     let simple = column.is_integer()
         || column.is_enum()

@@ -24,7 +24,8 @@ use pyql_types::Type;
 use pyql_types::encoding::Encoding;
 use pyql_types::id::{ColumnId, ObjectId, SchemaVersion, TableId};
 
-use crate::evaluation::Evaluation;
+use crate::evaluation::{Evaluation, LockingQuery};
+use crate::key_access::KeyAccess;
 use crate::scan::Scan;
 
 pub use write::{
@@ -88,6 +89,8 @@ pub struct Plan {
 pub struct Derived {
     pub(crate) query: OnceLock<Arc<Query>>,
     pub(crate) evaluation: OnceLock<Arc<Evaluation>>,
+    pub(crate) key_access: OnceLock<Option<KeyAccess>>,
+    pub(crate) locking: OnceLock<Option<LockingQuery>>,
     pub(crate) scans: OnceLock<Vec<Scan>>,
     pub(crate) is_stable: OnceLock<bool>,
     pub(crate) has_effects: OnceLock<bool>,

@@ -1,0 +1,181 @@
+//! What the query of a SELECT, UPDATE or DELETE says about the primary keys of its rows.
+//!
+//! With a complete key, a transaction can get the row without running the query. A part of the key
+//! can still show that none of the transaction's own rows matter.
+
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_catalog::schema::Table;
+use pyql_expression::context::Context;
+use pyql_expression::evaluate::{RowScope, evaluate, evaluate_all, holds, is_evaluable};
+use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::query::{Body, Distinct, From, Query, RelationId, SortBy};
+use pyql_expression::visit;
+use pyql_types::{Row, Value, cast, compare};
+
+use crate::point;
+use crate::pushdown::may_search;
+
+/// A query that reads one stored table once, and fixes columns of its primary key.
+#[derive(Clone, Debug)]
+pub struct KeyAccess {
+    /// The table that is read.
+    pub table: Arc<Table>,
+    /// For each column of the key, its position in the table and the value that it must have.
+    parts: Vec<(usize, Option<Expression>)>,
+    /// `None` unless the key is complete, and the result can be computed from its row.
+    pub one_row: Option<OneRow>,
+}
+
+/// What a query does with the only row that it can find.
+#[derive(Clone, Debug)]
+pub struct OneRow {
+    relation: RelationId,
+    /// The terms of WHERE other than those for the key.
+    pub filter: Vec<Expression>,
+    projection: Vec<Expression>,
+    limit: Option<Expression>,
+}
+
+impl KeyAccess {
+    /// Returns `None` for any other query, and if its calls could tell how it is run.
+    pub fn of(query: &Query) -> Option<KeyAccess> {
+        let Body::Select(select) = &query.body else {
+            return None;
+        };
+        let [
+            From::Table {
+                relation, table, ..
+            },
+        ] = &select.from[..]
+        else {
+            return None;
+        };
+        if !query.with.is_empty()
+            || table.id.is_temporary()
+            || table.includes_partitions()
+            || visit::any_within(query, &mut needs_query)
+        {
+            return None;
+        }
+        let mut filter = conjuncts(select.filter.as_ref()?);
+        let parts = Vec::from_iter(table.key_positions().into_iter().map(|position| {
+            let found = filter.iter().enumerate().find_map(|(at, term)| {
+                let (column, value) = point::equality(term, *relation)?;
+                (column == position && may_search(table, column, &value.ty))
+                    .then(|| (at, value.clone()))
+            });
+            let (at, value) = found.unzip();
+            if let Some(at) = at {
+                filter.remove(at);
+            }
+            (position, value)
+        }));
+        let is_one_row = parts.iter().all(|it| it.1.is_some())
+            && !select.grouped
+            && select.distinct == Distinct::No
+            && query.offset.is_none()
+            && select.projection.iter().all(is_evaluable)
+            && query.order_by.iter().all(|key| match &key.by {
+                SortBy::Column(_) => true,
+                SortBy::Expression(by) => is_column(by),
+            });
+        let one_row = is_one_row.then(|| OneRow {
+            relation: *relation,
+            filter: filter.into_iter().cloned().collect(),
+            projection: select
+                .projection
+                .iter()
+                .take(query.columns.len())
+                .cloned()
+                .collect(),
+            limit: query.limit.clone(),
+        });
+        let is_restricted = parts.iter().any(|it| it.1.is_some());
+        is_restricted.then(|| KeyAccess {
+            table: table.clone(),
+            parts,
+            one_row,
+        })
+    }
+
+    /// The value of each column of the key. It is `None` if the query leaves it open, or compares it
+    /// with something that fails or that the column cannot store.
+    pub fn key(&self, parameters: &[Value], context: &Context) -> Vec<Option<Value>> {
+        let value = |(position, part): &(usize, Option<Expression>)| {
+            let (part, ty) = (part.as_ref()?, &self.table.columns[*position].ty);
+            let value = evaluate(part, parameters, context)
+                .ok()
+                .filter(|it| !it.is_null())?;
+            let fits = part.ty == *ty
+                || cast::cast(&value, &part.ty, ty, false, context.io())
+                    .is_ok_and(|it| compare::is_equal(&it, &value));
+            fits.then_some(value)
+        };
+        self.parts.iter().map(value).collect()
+    }
+}
+
+impl OneRow {
+    /// Whether the query only returns columns of the row.
+    pub fn is_plain(&self) -> bool {
+        self.filter.is_empty() && self.projection.iter().all(is_column)
+    }
+
+    /// Whether LIMIT is sure to let the row pass.
+    pub fn is_within_limit(&self, parameters: &[Value], context: &Context) -> bool {
+        self.limit
+            .iter()
+            .all(|it| matches!(evaluate(it, parameters, context), Ok(Value::Int(1..))))
+    }
+
+    /// The query's result for the row with the key. An error may be due to the order of the terms, so
+    /// only the query itself can report it.
+    pub fn result(
+        &self,
+        row: Option<&Row>,
+        parameters: &[Value],
+        context: &Context,
+    ) -> Result<Vec<Row>> {
+        let Some(row) = row else {
+            return Ok(Vec::new());
+        };
+        let scope = RowScope {
+            relation: self.relation,
+            row,
+            parameters,
+        };
+        for term in &self.filter {
+            if !holds(term, &scope, context)? {
+                return Ok(Vec::new());
+            }
+        }
+        Ok(vec![evaluate_all(&self.projection, &scope, context)?])
+    }
+}
+
+fn conjuncts(condition: &Expression) -> Vec<&Expression> {
+    match &condition.kind {
+        ExpressionKind::And(all) => all.iter().flat_map(conjuncts).collect(),
+        _ => vec![condition],
+    }
+}
+
+fn is_column(part: &Expression) -> bool {
+    matches!(part.kind, ExpressionKind::Column { .. })
+}
+
+/// Whether a part may read other rows, or must not be evaluated twice.
+fn needs_query(part: &Expression) -> bool {
+    match &part.kind {
+        ExpressionKind::Checked { .. } => true,
+        ExpressionKind::Call { function, .. } => {
+            function.calls_routine()
+                || function.has_effects
+                || part.is_session_call()
+                || visit::is_volatile_call(part)
+        }
+        _ => visit::subquery(part).is_some(),
+    }
+}
