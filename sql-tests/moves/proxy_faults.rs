@@ -302,14 +302,18 @@ async fn absent_mirror_is_copied() {
 async fn emergency_write_with_a_mirror() {
     let server = Server::start(Kind::Postgres).await;
     let (source, mirror) = (server.shop().await, server.create("copy").await);
-    let proxy = Proxied::start(&source, &[&mirror]).await;
+    let link = Proxy::to(port(&source)).await;
+    let proxy = Proxied::start(&with_port(&source, link.port), &[&mirror]).await;
     let client = proxy.client().await;
+    // Connecting and checking the tables then takes longer than writes would wait.
+    link.delay.store(30, SeqCst);
     directly(
         &source,
         &format!("UPDATE pyql.guard SET refuses = false; {}", insert("b")),
     )
     .await;
     becomes(&client, super::STATE, "quarantined").await;
+    link.delay.store(0, SeqCst);
     run(&client, "CALL pyql.cutback(discard => true)").await;
     run(&client, "CALL pyql.cutover()").await;
     run(&client, &insert("c")).await;

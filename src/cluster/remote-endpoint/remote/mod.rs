@@ -274,10 +274,14 @@ impl ApplyEndpoint for Remote {
         {
             self.keep(rows);
         }
-        match self
-            .ask_within(SHORT_MAX.get(), EndpointRequest::Position)
-            .await?
-        {
+        let request = EndpointRequest::Position;
+        let answer = if self.calls.transport.has_log() {
+            self.ask_within(SHORT_MAX.get(), request).await
+        } else {
+            // The agent may have to connect, and to check all tables.
+            self.calls.ask_for_rows(DESCRIBE_MAX, request).await
+        };
+        match answer? {
             EndpointAnswer::Position(position) => Ok(position),
             _ => unexpected(),
         }

@@ -205,9 +205,14 @@ impl Sender {
         {
             return Err(Fault::Unreachable(format!("node {node} does not answer")));
         }
-        // A distant database has more time if no other replica could take its place.
+        // A distant database has more time if no write waits for it, or nothing could replace it.
+        let is_awaited = replicas
+            .replica(handle.id)
+            .is_none_or(|it| it.state == ReplicaState::InSync || !it.location.is_remote());
         let silence = async {
-            if handle.endpoint.queries() == QueryMode::Run || self.positions().has_other_in_sync() {
+            if handle.endpoint.queries() == QueryMode::Run
+                || is_awaited && self.positions().has_other_in_sync()
+            {
                 self.lag().await_silence_timeout().await;
             } else {
                 replicas.runtime.sleep(SILENT_TOGETHER_MAX.get()).await;
