@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::TryStreamExt;
 use futures::stream::BoxStream;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::change::SchemaChange;
@@ -129,7 +130,12 @@ pub trait QueryConnection: Send {
         table: &Arc<Table>,
         after: Option<&Row>,
         limit: usize,
-    ) -> Result<Vec<Row>>;
+    ) -> Result<Vec<Row>> {
+        self.scan(table, after.cloned(), limit as u64)
+            .await?
+            .try_concat()
+            .await
+    }
 
     /// Like [`QueryConnection::page`] for more rows than fit into memory.
     async fn scan<'a>(

@@ -116,7 +116,7 @@ fn statement(reader: &ReaderState, search: LookUp<'_>) -> Option<(String, Vec<Pa
             lists.join(", ")
         );
     }
-    let applied = reader.applied;
+    let applied = &reader.applied;
     let sql = format!("SELECT r.*, p.* FROM ({applied}) AS p LEFT JOIN ({rows}) AS r ON true");
     Some((sql, parameters))
 }

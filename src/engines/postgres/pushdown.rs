@@ -1,6 +1,7 @@
 //! A session that runs the queries of clients, in a mirror or in a source.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use pyql_db_server::connection::LookUp;
 use pyql_db_server::query::{
@@ -43,7 +44,7 @@ SELECT pg_terminate_backend(pid) FROM own WHERE application_name = 'pyql reader'
 #[derive(Default)]
 pub(super) struct ReaderState {
     /// The query for the applied index, which has no row if another program has written.
-    pub(super) applied: &'static str,
+    pub(super) applied: Arc<str>,
     pub(super) layouts: Layouts,
     pub(super) is_source: bool,
     /// Whether the log says that the database does not qualify for native mode.
@@ -69,11 +70,8 @@ pub(super) struct QueryScope {
 
 impl Session {
     /// Makes the session read-only for good. See [`ReaderState::applied`] for the argument.
-    pub(super) async fn become_reader(
-        &mut self,
-        applied: &'static str,
-    ) -> Result<(), StorageError> {
-        self.reader.applied = applied;
+    pub(super) async fn become_reader(&mut self, applied: &str) -> Result<(), StorageError> {
+        self.reader.applied = applied.into();
         self.statements = Statements::new(STATEMENTS_MAX);
         self.run(SETTINGS).await?;
         // Without it, the server notices a closed connection only when it sends rows.
@@ -228,8 +226,8 @@ impl Pipelined for Session {
     }
 
     async fn applied(&mut self) -> Result<Index, StorageError> {
-        let sql = self.reader.applied;
-        running::applied_in(&self.fetch(sql, Vec::new()).await?)
+        let sql = self.reader.applied.clone();
+        running::applied_in(&self.fetch(&sql, Vec::new()).await?)
     }
 
     fn can_look_up(&self) -> bool {

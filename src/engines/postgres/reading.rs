@@ -115,15 +115,6 @@ impl QueryConnection for PostgresReader {
         fetch::nth_value(&mut self.session, table, search).await
     }
 
-    async fn page(
-        &mut self,
-        table: &Arc<Table>,
-        after: Option<&Row>,
-        limit: usize,
-    ) -> Result<Vec<Row>> {
-        rows::page(&mut self.session, table, after, limit).await
-    }
-
     async fn scan<'a>(
         &'a mut self,
         table: &'a Arc<Table>,

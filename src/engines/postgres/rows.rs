@@ -27,7 +27,7 @@ pub(super) async fn next_page(
 }
 
 /// Reads at most `limit` rows after the one with a key.
-pub(super) async fn page(
+async fn page(
     session: &mut Session,
     table: &Table,
     after: Option<&Row>,

@@ -141,8 +141,8 @@ pub(super) async fn checked<'a>(
     session: &'a mut Session,
     query: &'a PushdownQuery,
 ) -> Result<Started<'a>, QueryFailure> {
-    let check = session.reader.applied;
-    let check = session.prepared(check).await?;
+    let check = session.reader.applied.clone();
+    let check = session.prepared(&check).await?;
     let mut execution = Execution::of(query, session.switch_settings())?;
     execution.prepare(session).await?;
     let is_prepared = execution.statement.is_some();

@@ -29,6 +29,8 @@ pub struct Syntax {
     pub own_prefix: &'static str,
     /// The column type for large binary values.
     pub bytes_type: &'static str,
+    /// The column type that a mirror has for a type, if such columns hold all values exactly.
+    pub mirror_type: Option<fn(&Type) -> String>,
     /// What follows the columns in CREATE TABLE.
     pub table_options: &'static str,
     /// Begins a snapshot.
@@ -202,12 +204,7 @@ impl Syntax {
     }
 
     /// The condition for the rows that may have these values at these positions.
-    pub fn all_equal(
-        &self,
-        layout: &Layout,
-        positions: &[usize],
-        values: &[Value],
-    ) -> Option<String> {
+    fn all_equal(&self, layout: &Layout, positions: &[usize], values: &[Value]) -> Option<String> {
         let pairs = positions.iter().zip(values);
         let parts =
             pairs.map(|(position, value)| self.equals(layout.columns.get(*position)?, value));

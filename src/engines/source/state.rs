@@ -291,6 +291,17 @@ pub(crate) async fn expect_fenced(connection: &mut dyn Queries) -> Result<()> {
     }
 }
 
+/// The query for a column of the position's entry, whose `number` is the applied index. It has no row
+/// unless the write fence has refused all writes of other programs.
+pub fn position_query(syntax: &Syntax, column: &str) -> String {
+    let [source, edits, fence] = ["source", "edits", "guard"].map(|it| syntax.own(it));
+    format!(
+        "SELECT {column} FROM {source} WHERE name = '{}' AND NOT EXISTS (SELECT 1 FROM {edits}) \
+         AND EXISTS (SELECT 1 FROM {fence} WHERE is_closed AND refuses)",
+        entry::POSITION
+    )
+}
+
 /// The query that returns 0 if the write fence is closed, 1 if it is open, and 2 after an edit.
 pub(crate) fn fence_query(syntax: &Syntax) -> String {
     let (fence, edits) = (syntax.own("guard"), syntax.own("edits"));

@@ -135,6 +135,16 @@ pub(crate) fn expect_written(written: u64, rows: usize) -> Result<()> {
 }
 
 impl Target {
+    /// The statement that returns the rows with these keys.
+    pub(crate) fn with_keys(&self, keys: Vec<Row>) -> Statement {
+        let action = Action::Search {
+            positions: self.key.clone(),
+            nulls: Vec::new(),
+            limit: 1,
+        };
+        Statement::Rows(self.clone(), action, keys)
+    }
+
     /// The condition for these values at the first positions, and for NULL at the others.
     fn equal(&self, syntax: &Syntax, positions: &[usize], values: &[Value]) -> Result<String> {
         let mut parts = Vec::new();

@@ -48,6 +48,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
     shard: Shard::FIRST,
     own_prefix: "_pyql_",
     bytes_type: "blob",
+    mirror_type: None,
     table_options: "",
     // The snapshot is taken by the first read.
     begin_read: "BEGIN; SELECT 1 FROM sqlite_schema LIMIT 1",

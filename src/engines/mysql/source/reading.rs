@@ -6,6 +6,7 @@ use pyql_db_server::query::{
 use pyql_engine::StorageError;
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Queries, Reading};
+use pyql_source::state::position_query;
 use pyql_types::id::Index;
 
 use super::connection::{SYNTAX, SourceConnection, closed};
@@ -130,24 +131,15 @@ impl Pipelined for SourceConnection {
         &'a mut self,
         query: &'a PushdownQuery,
     ) -> Result<Started<'a>, QueryFailure> {
-        let (reception, position) = (self.reader.reception.take(), self.applied_query());
+        let (reception, position) = (
+            self.reader.reception.take(),
+            position_query(self.syntax(), "number"),
+        );
         query::run_checked(self.session().await?, query, reception, &position).await
     }
 
     async fn applied(&mut self) -> Result<Index, StorageError> {
-        let position = self.applied_query();
+        let position = position_query(self.syntax(), "number");
         query::applied(self.session().await?, &position).await
-    }
-}
-
-impl SourceConnection {
-    /// The query for the applied index. It has no row unless the write fence has refused all writes.
-    fn applied_query(&self) -> String {
-        let syntax = self.syntax();
-        let [source, edits, fence] = ["source", "edits", "guard"].map(|it| syntax.own(it));
-        format!(
-            "SELECT number FROM {source} WHERE name = 'position' AND NOT EXISTS (SELECT 1 FROM {edits}) \
-             AND EXISTS (SELECT 1 FROM {fence} WHERE is_closed AND refuses)"
-        )
     }
 }

@@ -67,6 +67,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
     shard: Shard::FIRST,
     own_prefix: "pyql.",
     bytes_type: "bytea",
+    mirror_type: Some(crate::schema::column_type),
     table_options: "",
     begin_read: "BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY",
     begin_write: "BEGIN",

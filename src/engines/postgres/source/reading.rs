@@ -1,33 +1,20 @@
 //! Lets a session of a source run queries as the session of a mirror does.
 
-use std::sync::LazyLock;
-
 use pyql_db_server::connection::Result;
 use pyql_db_server::query::Pushdown;
 use pyql_macros::boxed_async;
-use pyql_source::engine::Reading;
+use pyql_source::engine::{Queries, Reading};
 use pyql_source::layout::Layouts;
-use pyql_source::shard::Shard;
+use pyql_source::state::position_query;
 
 use super::connection::SourceConnection;
-
-/// The query for the applied index. It has no row unless the write fence has refused all writes.
-static APPLIED: LazyLock<[String; Shard::COUNT]> = LazyLock::new(|| {
-    Shard::each(|shard| {
-        let [source, edits, guard] = ["source", "edits", "guard"].map(|it| shard.name(it));
-        format!(
-            "SELECT number FROM pyql.{source} WHERE name = 'position' \
-             AND NOT EXISTS (SELECT FROM pyql.{edits}) AND EXISTS (SELECT FROM pyql.{guard} WHERE is_closed AND refuses)"
-        )
-    })
-});
 
 #[boxed_async]
 impl Reading for SourceConnection {
     async fn become_reader(&mut self) -> Result<()> {
         self.session.reader.is_source = true;
-        let applied = APPLIED[self.config.shard.number()].as_str();
-        self.idle_session().become_reader(applied).await
+        let applied = position_query(self.syntax(), "number");
+        self.idle_session().become_reader(&applied).await
     }
 
     async fn begin_snapshot(&mut self, exported: Option<&str>) -> Result<()> {

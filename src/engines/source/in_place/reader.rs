@@ -20,7 +20,7 @@ use pyql_types::{Row, Type, Value};
 use super::tables::{LayoutCache, Search, Tables};
 use crate::engine::Connection;
 use crate::layout::{Layouts, PLAIN};
-use crate::state::{self, entry};
+use crate::state;
 
 pub(super) struct Reader {
     tables: Tables,
@@ -43,13 +43,7 @@ impl Reader {
     /// Reads the position. Fails unless the write fence has refused all writes of other programs.
     async fn position(&mut self) -> Result<LogPosition> {
         let connection = &mut *self.tables.connection;
-        let [source, edits, fence] =
-            ["source", "edits", "guard"].map(|it| connection.syntax().own(it));
-        let sql = format!(
-            "SELECT content FROM {source} WHERE name = '{}' AND NOT EXISTS (SELECT 1 FROM {edits}) \
-             AND EXISTS (SELECT 1 FROM {fence} WHERE is_closed AND refuses)",
-            entry::POSITION
-        );
+        let sql = state::position_query(connection.syntax(), "content");
         let rows = connection
             .fetch(&sql, &state::columns([Type::Bytea]))
             .await?;
@@ -192,16 +186,6 @@ impl QueryConnection for Reader {
         Ok(row
             .map(|mut row| row.swap_remove(search.position))
             .filter(|it| !it.is_null()))
-    }
-
-    async fn page(
-        &mut self,
-        table: &Arc<Table>,
-        after: Option<&Row>,
-        limit: usize,
-    ) -> Result<Vec<Row>> {
-        self.tables.open_ordered(table, after, limit as u64).await?;
-        self.tables.rest(|_| true).await
     }
 
     async fn scan<'a>(

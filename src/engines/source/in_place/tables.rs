@@ -9,16 +9,14 @@ use pyql_db_server::connection::Result;
 use pyql_types::encode::encode_key;
 use pyql_types::fetch::Condition;
 use pyql_types::id::{SchemaVersion, TableId};
-use pyql_types::{Row, Type, Value};
+use pyql_types::{Row, Type};
 
 use super::managed::Store;
 use crate::engine::Connection;
 use crate::keyless;
 use crate::layout::{Layout, Layouts, is_keyless, layout_of, stores_rows};
 use crate::state;
-
-/// The number of searches in one query.
-const SEARCHES_MAX: usize = 200;
+use crate::statement::{Action, Statement};
 
 /// The layouts for the schema that the readers have used last.
 pub(super) type LayoutCache = Mutex<Option<(SchemaVersion, Arc<Layouts>)>>;
@@ -239,16 +237,16 @@ impl Tables {
             rows.retain(is_wanted);
             return Ok(rows);
         }
-        let layout = self.layout(table).await?;
-        let queries = layout.as_ref().and_then(|it| self.queries(it, search));
-        let Some((layout, queries)) = layout.zip(queries) else {
+        let Some(statement) = self.searching(table, search).await? else {
             self.open_where(table, &[]).await?;
             return self.rest(is_wanted).await;
         };
-        let mut rows = Vec::new();
-        for sql in queries {
-            rows.extend(self.connection.fetch(&sql, &layout.columns).await?);
-        }
+        let mut rows = self
+            .connection
+            .exchange(&[statement])
+            .await?
+            .pop()
+            .unwrap_or_default();
         if is_keyless(table) {
             rows = keyless::with_contents(&mut *self.connection, table.id, &rows).await?;
         }
@@ -259,41 +257,32 @@ impl Tables {
         Ok(rows)
     }
 
-    /// The queries for a search; `None` if the server cannot compare one of its columns.
-    fn queries(&self, layout: &Layout, search: Search<'_>) -> Option<Vec<String>> {
-        let syntax = self.connection.syntax();
-        let select = layout.select();
-        let positions = [search.positions, search.nulls].concat();
-        let is_by_key = positions == layout.table.key_positions();
-        let one = |(number, values): (usize, &Row)| {
-            let values = Row::from_iter(
-                values
-                    .iter()
-                    .cloned()
-                    .chain(search.nulls.iter().map(|_| Value::Null)),
-            );
-            let condition = syntax.all_equal(layout, &positions, &values)?;
-            Some(format!(
-                "SELECT * FROM ({select} WHERE {condition} LIMIT {}) AS s{number}",
-                search.limit
-            ))
-        };
-        let query = |values: &[Row]| {
-            if is_by_key {
-                return Some(format!(
-                    "{select} WHERE {}",
-                    syntax.any_key(layout, &positions, values)?
-                ));
-            }
-            Some(
-                values
-                    .iter()
-                    .enumerate()
-                    .map(one)
-                    .collect::<Option<Vec<_>>>()?
-                    .join(" UNION ALL "),
+    /// The statement that searches an adopted table; `None` if the server cannot compare a column.
+    pub(super) async fn searching(
+        &mut self,
+        table: &Table,
+        search: Search<'_>,
+    ) -> Result<Option<Statement>> {
+        let layout = self.layout(table).await?.filter(|layout| {
+            let is_compared = |at: &usize| {
+                layout
+                    .columns
+                    .get(*at)
+                    .is_some_and(|it| it.compared.is_some())
+            };
+            search.positions.iter().all(is_compared)
+        });
+        Ok(layout.map(|it| {
+            let action = Action::Search {
+                positions: search.positions.to_vec(),
+                nulls: search.nulls.to_vec(),
+                limit: search.limit,
+            };
+            Statement::Rows(
+                super::rows::target(&it, false),
+                action,
+                search.values.to_vec(),
             )
-        };
-        search.values.chunks(SEARCHES_MAX).map(query).collect()
+        }))
     }
 }

@@ -140,45 +140,20 @@ impl Writer {
 
     /// The statement for a search; `None` if the search needs several, or a scan.
     async fn searching(&mut self, table: &Table, search: Search<'_>) -> Result<Option<Statement>> {
-        if self.tables.is_managed(table.id) {
-            return Ok(None);
+        if !is_keyless(table) || self.tables.is_managed(table.id) {
+            return self.tables.searching(table, search).await;
         }
-        let action = |positions: &[usize]| Action::Search {
-            positions: positions.to_vec(),
-            nulls: search.nulls.to_vec(),
-            limit: search.limit,
+        let key = |it: &Row| {
+            vec![
+                Value::Int(keyless::split(it).0),
+                Value::Int(table.id.0.into()),
+            ]
         };
-        if is_keyless(table) {
-            if search.positions != table.key_positions() {
-                return Ok(None);
-            }
-            let copies = &self.own.copies;
-            let key = |it: &Row| {
-                vec![
-                    Value::Int(keyless::split(it).0),
-                    Value::Int(table.id.0.into()),
-                ]
-            };
-            let keys = search.values.iter().map(key).collect();
-            return Ok(Some(Statement::Rows(
-                copies.clone(),
-                action(&copies.key),
-                keys,
-            )));
-        }
-        let layout = self.tables.layout(table).await?;
-        let layout = layout.filter(|it| {
-            search
-                .positions
-                .iter()
-                .all(|at| it.columns[*at].compared.is_some())
-        });
-        Ok(layout.map(|it| {
-            Statement::Rows(
-                rows::target(&it, false),
-                action(search.positions),
-                search.values.to_vec(),
-            )
+        let is_by_key = search.positions == table.key_positions();
+        Ok(is_by_key.then(|| {
+            self.own
+                .copies
+                .with_keys(search.values.iter().map(key).collect())
         }))
     }
 
@@ -360,7 +335,7 @@ impl Writer {
             ..
         } = &mut self.tables;
         let syntax = connection.syntax();
-        self.readable.want(syntax.engine, schema, *database);
+        self.readable.want(syntax, schema, *database);
         self.is_unfinished = true;
         match (self.readable.is_due(), syntax.has_transactional_ddl) {
             (false, _) => Ok(()),
@@ -402,8 +377,8 @@ impl WriteConnection for Writer {
             self.sequences = FreeSequences::load(self.connection()).await?;
         }
         self.readable = ReadableTables::load(self.connection()).await?;
-        let engine = self.connection().syntax().engine;
-        self.readable.want(engine, &schema, self.tables.database);
+        let syntax = self.connection().syntax();
+        self.readable.want(syntax, &schema, self.tables.database);
         self.is_unfinished = true;
         self.tables.use_schema(&schema);
         Ok(Some((position, schema)))

@@ -51,18 +51,19 @@ pub(super) struct Readable {
 }
 
 impl Readable {
-    pub(super) fn of(engine: EngineKind, table: &Arc<Table>, schema: &Schema) -> Readable {
+    pub(super) fn of(syntax: &Syntax, table: &Arc<Table>, schema: &Schema) -> Readable {
+        let engine = syntax.engine;
         let (named, mut key) = (with_names(engine, table), table.key_positions());
         let (mut columns, mut stored) = (Vec::new(), Vec::new());
         for (at, column) in named.columns.iter().enumerate() {
-            let (declared, ty) = match engine {
-                EngineKind::Postgres => (
-                    postgres_type(&column.ty, schema.native.is_on()),
-                    column.ty.clone(),
-                ),
-                EngineKind::Mysql => mysql_type(&column.ty),
-                EngineKind::Sqlite => sqlite_type(&column.ty, key.contains(&at)),
+            let (mut declared, ty) = match syntax.mirror_type {
+                Some(declare) => (declare(&column.ty), column.ty.clone()),
+                None if engine == EngineKind::Mysql => mysql_type(&column.ty),
+                None => sqlite_type(&column.ty, key.contains(&at)),
             };
+            if schema.native.is_on() && !matches!(ty.element(), Type::Defined(_)) {
+                declared = declared.replace(" COLLATE \"C\"", "");
+            }
             columns.push(format!("{} {declared}", quote(&column.name)));
             stored.push(StoredColumn::plain(&column.name, ty));
         }
@@ -204,17 +205,6 @@ fn indexes(engine: EngineKind, table: &Table, stored: &[StoredColumn]) -> BTreeM
         }
     }
     indexes
-}
-
-fn postgres_type(ty: &Type, is_native: bool) -> String {
-    match (ty, ty.element()) {
-        (Type::Array(_), Type::Defined(_)) => "text[] COLLATE \"C\"".to_owned(),
-        (_, Type::Defined(_)) => "text COLLATE \"C\"".to_owned(),
-        // Versions before 15 refuse some scales.
-        (_, Type::Numeric(_)) => ty.without_modifier().to_string(),
-        (_, element) if element.is_string() && !is_native => format!("{ty} COLLATE \"C\""),
-        _ => ty.to_string(),
-    }
 }
 
 /// The declared type of a column, and the type of the values that are written to it.

@@ -77,7 +77,7 @@ impl ReadableTables {
     }
 
     /// Sets which tables there should be. A table that the source is bringing has its name already.
-    pub(crate) fn want(&mut self, engine: EngineKind, schema: &Schema, database: Uuid) {
+    pub(crate) fn want(&mut self, syntax: &Syntax, schema: &Schema, database: Uuid) {
         (self.wanted, self.adopted) = Default::default();
         let source = schema.source_in(database);
         for table in schema.tables.values() {
@@ -88,7 +88,7 @@ impl ReadableTables {
                     .push(ObjectName::relation(table.namespace, &table.name));
             } else if !schema.is_partitioned(table.id) {
                 self.wanted
-                    .insert(table.id, Arc::new(Readable::of(engine, table, schema)));
+                    .insert(table.id, Arc::new(Readable::of(syntax, table, schema)));
             }
         }
     }
