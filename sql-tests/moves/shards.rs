@@ -104,6 +104,9 @@ pub(crate) async fn two_data_clusters(kind: Kind) {
         refused(joined.map(|()| String::new()), "data cluster \"events\"");
     }
     run(&events, "DROP TABLE later").await;
+    if kind == Kind::Postgres {
+        second_shard_keeps_to_itself(&moved, &events).await;
+    }
 
     run(&orders, "CALL pyql.cutback()").await;
     moved.assert_served("events").await;
@@ -125,6 +128,24 @@ pub(crate) async fn two_data_clusters(kind: Kind) {
     becomes(&events, STATE, "in_sync").await;
     moved.leave("events");
     assert_eq!(moved.dump().await, before);
+}
+
+async fn second_shard_keeps_to_itself(moved: &Move, events: &Client) {
+    run(events, "CREATE TABLE \"x\norders\" ()").await;
+    becomes(events, STATE, "in_sync").await;
+    let names = "SELECT table_names FROM pyql.shards WHERE shard = 1";
+    assert_eq!(moved.direct().await.run(names).await, "events\nx\\norders");
+    run(events, "DROP TABLE \"x\norders\"").await;
+}
+
+/// A pushdown must find the hidden keys of the deleted rows among those of its own shard.
+async fn pending_rows() {
+    let moved = Move::new(Kind::Postgres, "shop", TABLES).await;
+    let _first = moved.shard("orders").await;
+    let mut second = moved.give("events", "events", &["--no-embedded"]);
+    second.says("It joined").await.expect("it can join");
+    let sql = "BEGIN; DELETE FROM events WHERE id = 1; SELECT count(*) FROM events";
+    assert_eq!(answer(&moved.bed.client("events").await, sql).await, "899");
 }
 
 /// The owner swaps the names of two tables, so that each data cluster would write to the other's.
@@ -419,6 +440,7 @@ async fn join_survives_all_kills(kind: Kind) {
 
 tests! {
     #![ignore = "run by ./test"]
+    transaction_in_a_second_shard_sees_its_own_deletes: pending_rows().await,
     mysql_gives_tables_to_two_data_clusters: two_data_clusters(Kind::Mysql).await,
     sqlite_gives_tables_to_two_data_clusters: two_data_clusters(Kind::File).await,
     shard_on_postgresql_leaves_other_shards_alone: swapped_tables(Kind::Postgres).await,

@@ -46,7 +46,8 @@ pub(super) struct ReaderState {
     /// The query for the applied index, which has no row if another program has written.
     pub(super) applied: Arc<str>,
     pub(super) layouts: Layouts,
-    pub(super) is_source: bool,
+    /// The shard whose tables are read; `None` in a mirror.
+    pub(super) shard: Option<pyql_source::shard::Shard>,
     /// Whether the log says that the database does not qualify for native mode.
     has_warned: bool,
     /// That of the query which was translated last.
@@ -89,7 +90,7 @@ impl Session {
         translate::Server {
             profile: self.profile(),
             layouts: &self.reader.layouts,
-            is_source: self.reader.is_source,
+            is_source: self.reader.shard.is_some(),
         }
     }
 
@@ -99,19 +100,20 @@ impl Session {
         &mut self,
         call: QueryCall<'a>,
     ) -> Result<Cow<'a, [PendingRows]>, StorageError> {
-        let sql = "SELECT FROM pyql.source_rows WHERE table_id = $1 AND row_key = ANY ($2) LIMIT 1";
         let mut all = Cow::Borrowed(call.pending);
+        let Some(shard) = self.reader.shard else {
+            return Ok(all);
+        };
         for (at, pending) in call.pending.iter().enumerate() {
             let stored = self
                 .reader
                 .layouts
                 .get(&pending.table)
                 .map_or(0, |it| it.columns.len());
-            let has_hidden_keys = self.reader.is_source
-                && call
-                    .schema
-                    .table(pending.table)
-                    .is_some_and(|it| is_keyless(it) && stored < it.columns.len())
+            let has_hidden_keys = call
+                .schema
+                .table(pending.table)
+                .is_some_and(|it| is_keyless(it) && stored < it.columns.len())
                 && pending
                     .keys
                     .iter()
@@ -121,7 +123,11 @@ impl Session {
             }
             let table = Parameter::integer(u64::from(pending.table.0));
             let keys = Parameter::column(&pending.keys, 0, &Type::Int8);
-            if self.fetch(sql, vec![table, keys]).await?.is_empty() {
+            let sql = format!(
+                "SELECT FROM pyql.{} WHERE table_id = $1 AND row_key = ANY ($2) LIMIT 1",
+                shard.name("source_rows")
+            );
+            if self.fetch(&sql, vec![table, keys]).await?.is_empty() {
                 all.to_mut()[at].keys.clear();
             }
         }

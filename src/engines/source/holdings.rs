@@ -45,7 +45,7 @@ impl Holding {
         let held = BTreeSet::from_iter(held.lines());
         tables
             .iter()
-            .find(|name| name.lines().all(|it| held.contains(it)))
+            .find(|name| held.contains(line(name).as_str()))
     }
 
     /// Describes the data cluster in a message.
@@ -55,6 +55,17 @@ impl Holding {
             name => format!("data cluster \"{name}\""),
         }
     }
+}
+
+/// Escapes a name, so that it takes one line.
+fn line(name: &str) -> String {
+    name.replace('\\', r"\\")
+        .replace('\n', r"\n")
+        .replace('\r', r"\r")
+}
+
+fn lines(names: &[String]) -> String {
+    Vec::from_iter(names.iter().map(|it| line(it))).join("\n")
 }
 
 fn table(connection: &dyn Queries) -> String {
@@ -136,7 +147,7 @@ pub async fn reserve(
         syntax.table_options,
         shard.number(),
         text(connection, data_cluster),
-        text(connection, &tables.join("\n"))
+        text(connection, &lines(tables))
     );
     connection.run(&sql).await.map(drop)
 }
@@ -235,7 +246,8 @@ pub(crate) async fn hold(
         _ if wanted.is_empty() => remove(connection).await?,
         None => reserve(connection, shard, "", &wanted).await?,
         Some(earlier) => {
-            let all = BTreeSet::from_iter(earlier.lines().chain(wanted.iter().map(String::as_str)));
+            let more = lines(&wanted);
+            let all = BTreeSet::from_iter(earlier.lines().chain(more.lines()));
             update(connection, "table_names", &Vec::from_iter(all).join("\n")).await?;
         }
     }
@@ -265,7 +277,7 @@ pub async fn hold_stored(connection: &mut dyn Queries) -> std::result::Result<()
 
 /// Follows the tables that were created, renamed or dropped, in the transaction that stores the schema.
 pub(crate) async fn follow(connection: &mut dyn Queries, schema: &Schema) -> Result<()> {
-    update(connection, "table_names", &names(schema).join("\n")).await
+    update(connection, "table_names", &lines(&names(schema))).await
 }
 
 /// Removes the shard's row and its endpoint id. The last shard leaves nothing behind.

@@ -12,7 +12,7 @@ use super::connection::SourceConnection;
 #[boxed_async]
 impl Reading for SourceConnection {
     async fn become_reader(&mut self) -> Result<()> {
-        self.session.reader.is_source = true;
+        self.session.reader.shard = Some(self.config.shard);
         let applied = position_query(self.syntax(), "number");
         self.idle_session().become_reader(&applied).await
     }
