@@ -131,10 +131,11 @@ async fn refill_security_definer() {
     becomes(&client, STATE, "in_sync").await;
     run(&client, create).await;
     let mut direct = moved.direct().await;
+    let is_public = "SELECT has_function_privilege('public', 'secret()', 'EXECUTE')::int";
+    assert_eq!(direct.run(is_public).await, "0");
     direct.run("DROP FUNCTION secret; DROP TABLE notes").await;
     becomes(&client, STATE, "quarantined").await;
     run(&client, REPAIR).await;
-    let is_public = "SELECT has_function_privilege('public', 'secret()', 'EXECUTE')::int";
     assert_eq!(direct.run(is_public).await, "0");
 }
 

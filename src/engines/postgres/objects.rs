@@ -48,9 +48,23 @@ fn input_types(routine: &Routine, context: &Context) -> String {
     }
 }
 
-pub(crate) fn create_routine(routine: &Routine, context: &Context) -> String {
+/// Creates a routine, or replaces `old`. The server lacks its owner and grants, so PUBLIC must not
+/// get a new way to run code as the agent's user.
+pub(crate) fn create_routine(
+    routine: &Routine,
+    old: Option<&Routine>,
+    context: &Context,
+) -> String {
     let Some(aggregate) = &routine.aggregate else {
-        return routine_text::definition(routine, context);
+        let mut sql = routine_text::definition(routine, context);
+        let is_definer = |it: &Routine| it.options.is_security_definer;
+        if is_definer(routine) && !old.is_some_and(is_definer) {
+            sql += &format!(
+                "; REVOKE ALL ON {} FROM PUBLIC",
+                signature(routine, context)
+            );
+        }
+        return sql;
     };
     let name = |callee: &Callee| match callee {
         Callee::Routine(id) => context

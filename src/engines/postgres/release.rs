@@ -137,7 +137,7 @@ fn completion(
             .routines
             .values()
             .filter(|it| !it.is_constructor())
-            .map(|it| objects::create_routine(it, &context)),
+            .map(|it| objects::create_routine(it, None, &context)),
     );
     let materialized = release_views::tables(schema);
     statements.extend(materialized.iter().copied().map(release_views::hide));

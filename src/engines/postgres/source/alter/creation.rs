@@ -100,15 +100,7 @@ fn other_objects(step: SchemaStep<'_>, context: &Context) -> Vec<String> {
     );
     statements.extend(schema.sequences.values().flat_map(|it| sequence(it, step)));
     let routines = schema.routines.values().filter(|it| !it.is_constructor());
-    statements.extend(routines.map(|it| {
-        let create = objects::create_routine(it, context);
-        if !it.options.is_security_definer || it.aggregate.is_some() {
-            return create;
-        }
-        // Its owner and grants are lost, so every role could run it as the agent's user.
-        let signature = objects::signature(it, context);
-        format!("{create}; REVOKE ALL ON {signature} FROM PUBLIC")
-    }));
+    statements.extend(routines.map(|it| objects::create_routine(it, None, context)));
     statements
 }
 

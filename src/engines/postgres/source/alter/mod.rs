@@ -121,7 +121,7 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
             Some(old) if (old.namespace, &old.name) != (it.namespace, &it.name) => {
                 moved(&signature(old), old.namespace, it.namespace, &it.name)
             }
-            _ => vec![objects::create_routine(it, context)],
+            old => vec![objects::create_routine(it, old.map(|it| &**it), context)],
         },
         SchemaChange::DropRoutine(id) => Vec::from_iter(
             before
