@@ -261,6 +261,14 @@ async fn later_tables(kind: Kind) {
     let mut moved = Move::new(kind, "shop", OWN).await;
     moved.bed.create_cluster("shop", MANAGED).await;
     let client = moved.client().await;
+    if kind == Kind::Mysql {
+        // Table m has an index of this name.
+        moved
+            .direct()
+            .await
+            .run("CREATE UNIQUE INDEX m_n_key ON a (n)")
+            .await;
+    }
     moved.join(&[]).await;
     becomes(&client, UNSYNCED, "").await;
     moved.join(&["--tables=a"]).await;

@@ -75,6 +75,7 @@ impl Site {
         Ok(Scope {
             chosen: chosen.to_vec(),
             known,
+            taken: Vec::new(),
             lacks_embedded: definition.no_embedded || automatic.is_some_and(|it| it.copies_nothing),
         })
     }

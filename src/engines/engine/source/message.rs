@@ -269,6 +269,10 @@ pub struct Scope {
     /// Whether the data cluster is to have no embedded replica, and so no index over sort keys.
     #[serde(default)]
     pub lacks_embedded: bool,
+    /// The names of the data cluster's relations that come from elsewhere. MySQL's indexes, whose
+    /// names are only unique in their tables, avoid them.
+    #[serde(default)]
+    pub taken: Vec<String>,
 }
 
 /// The state of a source that the leader checks periodically.

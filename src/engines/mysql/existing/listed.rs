@@ -119,6 +119,8 @@ pub(crate) struct Findings {
     pub(crate) notes: Vec<String>,
     /// Whether columns keep their collations. Only embedded replicas could index them.
     pub(crate) carries_collations: bool,
+    /// The names that indexes must not keep.
+    pub(crate) taken: Vec<String>,
 }
 
 #[derive(Clone, Default)]

@@ -48,8 +48,12 @@ pub(crate) async fn examine(
 ) -> Result<Existing> {
     let mut findings = Findings {
         carries_collations: !scope.lacks_embedded,
+        taken: scope.taken.clone(),
         ..Findings::default()
     };
+    findings
+        .taken
+        .extend(naming::avoided(catalog, &scope.known));
     findings
         .notes
         .extend(catalog::stored_programs(session).await?);

@@ -5,6 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use pyql_catalog::schema::Schema;
 use pyql_introspection::MAX_NAME_BYTES;
 
 use super::listed::ServerCatalog;
@@ -37,6 +38,25 @@ impl FromIterator<String> for UsedNames {
     }
 }
 
+/// The names that imported indexes have given up. They keep their new names if these become free.
+pub(super) fn avoided(catalog: &ServerCatalog, known: &Schema) -> Vec<String> {
+    let mut names = Vec::new();
+    for table in known.tables.values() {
+        let has = |name: &str| table.indexes.iter().any(|it| it.name == name);
+        let listed = catalog
+            .tables
+            .get(&table.name)
+            .into_iter()
+            .flat_map(|it| it.keys.keys());
+        names.extend(
+            listed
+                .filter(|it| !has(it) && has(&format!("{}_{it}", table.name)))
+                .cloned(),
+        );
+    }
+    names
+}
+
 /// The names of a database. Tables that are not imported count, too, since they may follow.
 pub(super) struct Naming {
     pub(super) taken: UsedNames,
@@ -45,8 +65,8 @@ pub(super) struct Naming {
 }
 
 impl Naming {
-    pub(super) fn new(catalog: &ServerCatalog) -> Naming {
-        let mut uses = HashMap::new();
+    pub(super) fn new(catalog: &ServerCatalog, taken: &[String]) -> Naming {
+        let mut uses: HashMap<String, usize> = taken.iter().map(|it| (it.clone(), 1)).collect();
         for table in catalog.chosen(&catalog.names()) {
             let own = [table.name.clone(), format!("{}_pkey", table.name)];
             for name in table.keys.keys().cloned().chain(own) {

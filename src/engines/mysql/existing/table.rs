@@ -19,7 +19,7 @@ pub(super) fn describe(catalog: &ServerCatalog, names: &[String], findings: &Fin
         notes: findings.notes.clone(),
         ..Existing::default()
     };
-    let mut naming = Naming::new(catalog);
+    let mut naming = Naming::new(catalog, &findings.taken);
     for listed in catalog.chosen(names) {
         if !listed.is_table() {
             if listed.kind != "view" {

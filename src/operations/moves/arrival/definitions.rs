@@ -39,7 +39,26 @@ impl Migration {
         let schema = self.site.schema()?;
         let chosen = [&own_tables(&schema, database)[..], tables].concat();
         let known = schema.with_relations(&|oid| schema.adopter(oid) == Some(database));
-        let scope = self.site.scope(&chosen, Arc::new(known))?;
+        self.examine_own(agent, database, &chosen, known).await
+    }
+
+    /// Examines tables of a database whose data cluster may have tables from elsewhere.
+    pub(crate) async fn examine_own(
+        &self,
+        agent: &Agent,
+        database: Uuid,
+        chosen: &[String],
+        known: Schema,
+    ) -> Result<Definitions> {
+        let schema = self.site.schema()?;
+        let mut scope = self.site.scope(chosen, Arc::new(known))?;
+        let others = schema.with_relations(&|oid| {
+            schema.adopter(oid) != Some(database) && !schema.is_internal(oid)
+        });
+        let public = others
+            .relations()
+            .filter(|it| *it.namespace == Namespace::Public);
+        scope.taken = public.map(|it| it.name.to_owned()).collect();
         let has_embedded = !scope.lacks_embedded;
         let mut definitions = agent.examine(scope).await?;
         definitions
