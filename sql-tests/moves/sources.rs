@@ -229,6 +229,14 @@ const OWN: &str = "CREATE TABLE a (id int PRIMARY KEY, n int); INSERT INTO a VAL
 const MANAGED: &str = "CREATE TABLE m (k text PRIMARY KEY, n int UNIQUE, x float8, t timestamp, list int[]);
     INSERT INTO m VALUES ('k', 1, 'NaN', '-infinity', '{1}'), ('k ', 2, 0.5, '2020-01-01', NULL), ('K', 3, NULL, NULL, NULL)";
 
+/// The comparison of a readable table must not take any of these values for a change.
+const EDGES: &str = r#"CREATE TYPE mood AS ENUM ('ok'); CREATE TYPE pair AS (a int, b text);
+    CREATE TABLE edges (m mood, k numeric, c char(3), PRIMARY KEY (m, k, c), b bpchar, f real, d float8, n numeric(9, 2), y bool, z timestamptz,
+        day date, i interval, j json, jb jsonb, p pair, ms mood[], cs char(2)[], raw bytea, t text, r int4range, v tsvector, ip inet, tz timetz);
+    INSERT INTO edges VALUES ('ok', 1.50, 'a', 'b ', 0.1, '-0', 1.5, true, '0001-01-01 00:00:00.5+00', '0044-03-15 BC', '-1 mon 25:00', '{"a":  1}', '[1.0]',
+        '(,)', '{ok,NULL}', '{a}', '\x00ff', '␀😀\ ', '[1,3]', 'a:1', '::1', '01:00+02');
+    INSERT INTO edges (m, k, c, f, d, n, raw, t) VALUES ('ok', 'NaN', '', 3.4028235e38, 5e-324, 'NaN', '', ''), ('ok', 0, '', 1e-45, '-inf', 0, NULL, '1')"#;
+
 /// These run while the source is the only replica, so that its managed tables give the answers.
 const ALONE: &[(&str, &str)] = &[
     (
@@ -259,7 +267,10 @@ const ALONE: &[(&str, &str)] = &[
 /// A mirror brings tables later, and then more. Its managed tables are repaired, its own are not.
 async fn later_tables(kind: Kind) {
     let mut moved = Move::new(kind, "shop", OWN).await;
-    moved.bed.create_cluster("shop", MANAGED).await;
+    moved
+        .bed
+        .create_cluster("shop", &format!("{MANAGED}; {EDGES}"))
+        .await;
     let client = moved.client().await;
     if kind == Kind::Mysql {
         // Table m has an index of this name.
@@ -318,7 +329,34 @@ async fn later_tables(kind: Kind) {
     .await;
     becomes(&client, UNSYNCED, "").await;
 
+    unmarked_edits(&client, moved.direct().await, kind).await;
     repairs(&client, direct, kind).await;
+}
+
+/// Only the background comparison can find what passes the write fence as pyql's writer does.
+async fn unmarked_edits(client: &Client, mut direct: Direct, kind: Kind) {
+    let edits = [
+        "UPDATE m SET n = 7 WHERE n = 1",
+        "INSERT INTO m (k, n) VALUES ('more', 7)",
+    ];
+    match kind {
+        Kind::Postgres => direct.run("SET pyql.writer = on").await,
+        Kind::Mysql => direct.run("SET @pyql_writer = true").await,
+        Kind::File => return,
+    };
+    for edit in edits {
+        direct.run(edit).await;
+        eventually("the edit is undone", async || {
+            // An idle data cluster is compared less often.
+            run(client, "TABLE a").await;
+            direct
+                .answer("SELECT sum(n) FROM m")
+                .await
+                .is_ok_and(|it| it == "6")
+        })
+        .await;
+        becomes(client, UNSYNCED, "").await;
+    }
 }
 
 async fn repairs(client: &Client, mut direct: Direct, kind: Kind) {

@@ -145,6 +145,18 @@ pub trait QueryConnection: Send {
         limit: u64,
     ) -> Result<BoxStream<'a, Result<Vec<Row>>>>;
 
+    /// Fails with [`StorageError::Tampered`] if the database shows a table's rows in a second place,
+    /// and the `count` rows after a key differ there. With `is_last`, also if that has more rows.
+    async fn check_shown(
+        &mut self,
+        _table: &Arc<Table>,
+        _after: Option<&Row>,
+        _count: u64,
+        _is_last: bool,
+    ) -> Result<()> {
+        Ok(())
+    }
+
     /// Whether each table has at most about [`SMALL_BYTES`].
     async fn are_small(&mut self, tables: &[Arc<Table>]) -> Result<Vec<bool>>;
 

@@ -40,7 +40,11 @@ impl ServerSnapshot {
                 found.push(rows as i64);
             }
         }
-        Ok(Some(adder.finish(entries)))
+        let sum = adder.finish(entries);
+        self.session
+            .check_shown(table, chunk.after.as_ref(), sum.rows, sum.last.is_none())
+            .await?;
+        Ok(Some(sum))
     }
 
     /// Hashes the stored outcomes of entries, as an embedded replica does.

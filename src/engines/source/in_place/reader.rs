@@ -17,6 +17,7 @@ use pyql_types::fetch::{Among, Condition, NthValue};
 use pyql_types::id::{Index, ObjectId};
 use pyql_types::{Row, Type, Value};
 
+use super::managed::ReadableTables;
 use super::tables::{LayoutCache, Search, Tables};
 use crate::engine::Connection;
 use crate::layout::{Layouts, PLAIN};
@@ -202,6 +203,28 @@ impl QueryConnection for Reader {
             Ok((!rows.is_empty()).then_some((rows, tables)))
         });
         Ok(pages.boxed())
+    }
+
+    async fn check_shown(
+        &mut self,
+        table: &Arc<Table>,
+        after: Option<&Row>,
+        count: u64,
+        is_last: bool,
+    ) -> Result<()> {
+        if !self.tables.is_managed(table.id) {
+            return Ok(());
+        }
+        let rows = self.page(table, after, count as usize).await?;
+        let total = if is_last {
+            Some(self.count(table).await?)
+        } else {
+            None
+        };
+        let Tables {
+            connection, schema, ..
+        } = &mut self.tables;
+        ReadableTables::compare(&mut **connection, schema, table, &rows, total).await
     }
 
     async fn are_small(&mut self, tables: &[Arc<Table>]) -> Result<Vec<bool>> {

@@ -4,16 +4,17 @@
 //! They are derived from the [store](super::store). A schema change marks a table as outdated, and it
 //! is then filled again: in the same transaction, or after it where DDL commits at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_db_server::connection::Result;
+use pyql_db_server::connection::{Result, unless_damaged};
 use pyql_db_server::pages::Pages;
 use pyql_engine::StorageError;
 use pyql_engine::ownership::{Conflict, Mark, NameClass, ObjectName};
 use pyql_types::Row;
+use pyql_types::encode::encode_key;
 use pyql_types::id::TableId;
 use pyql_types::name::quote;
 use serde::{Deserialize, Serialize};
@@ -169,6 +170,37 @@ impl ReadableTables {
             }
         }
         Ok(())
+    }
+
+    /// Fails with [`StorageError::Tampered`] unless a table that should be current has these rows of
+    /// the store, and this `total` of rows.
+    pub(crate) async fn compare(
+        connection: &mut dyn Connection,
+        schema: &Schema,
+        table: &Arc<Table>,
+        rows: &[Row],
+        total: Option<u64>,
+    ) -> Result<()> {
+        let syntax = connection.syntax();
+        let mut all = ReadableTables::load(connection).await?;
+        all.wanted
+            .insert(table.id, Arc::new(Readable::of(syntax, table, schema)));
+        let Some((target, rows)) = all.shown(syntax, table.id, rows) else {
+            return Ok(());
+        };
+        let key = |row: &Row| Row::from_iter(target.key.iter().map(|it| row[*it].clone()));
+        let search = [target.with_keys(rows.iter().map(key).collect())];
+        let found = unless_damaged(connection.exchange(&search).await)?.and_then(|mut it| it.pop());
+        let encoded = |rows: &[Row]| BTreeSet::from_iter(rows.iter().map(|it| encode_key(it)));
+        let mut is_equal = found.is_some_and(|it| encoded(&it) == encoded(&rows));
+        if total.is_some() {
+            let count =
+                state::number(connection, &format!("SELECT count(*) FROM {}", target.name)).await?;
+            is_equal &= count.map(i64::unsigned_abs) == total;
+        }
+        let changed =
+            || StorageError::tampered(format!("table {} was changed directly", table.flat_name()));
+        is_equal.then_some(()).ok_or_else(changed)
     }
 
     fn is_complete(&self, table: TableId) -> bool {
