@@ -387,6 +387,29 @@ async fn repairs(client: &Client, mut direct: Direct, kind: Kind) {
     expect(client, ALONE).await;
     shows(&mut direct, "SELECT k FROM renamed ORDER BY k", "k q r").await;
     direct.run("INSERT INTO private VALUES (1)").await;
+
+    // The only replica is right about its own tables.
+    run(client, "CREATE VIEW of_a AS TABLE a").await;
+    direct
+        .run(&edit("DELETE FROM renamed; UPDATE a SET n = 8"))
+        .await;
+    becomes(client, "SELECT count(*), max(a.n) FROM a, renamed", "3 8").await;
+    shows(&mut direct, "SELECT count(*) FROM renamed", "3").await;
+    direct.run("ALTER TABLE a ADD more int DEFAULT 4").await;
+    becomes(
+        client,
+        "SELECT error LIKE '%of_a depends%' FROM pyql.source",
+        "t",
+    )
+    .await;
+    becomes(client, "DROP VIEW of_a", "").await;
+    refused(
+        failure(client, "CALL pyql.reimport('{renamed}')").await,
+        "does not come from",
+    );
+    run(client, "CALL pyql.reimport()").await;
+    becomes(client, "UPDATE a SET n = more", "").await;
+    assert_eq!(direct.run("SELECT n FROM a").await, "4");
 }
 
 /// An import that is refused, or that fails at its end, leaves both sides as they were.
@@ -477,6 +500,48 @@ async fn native_mode() {
     shows(&mut first, "SELECT sum(stock) FROM orders", "10").await;
 }
 
+/// The second source is changed directly, with and without the first in sync.
+async fn changed_later_source() {
+    let mut moved = Move::new(Kind::Postgres, "shop", OWN).await;
+    let locale = Some("TEMPLATE template0 LOCALE 'en_US.UTF-8'");
+    let mut other = Other::new(&moved, "other", locale, ORDERS).await;
+    moved.join(&[INIT, "--no-embedded"]).await;
+    let (client, mut direct) = (moved.client().await, other.direct().await);
+    run(&client, "CALL pyql.set_native_mode(false)").await;
+    other.join(&moved, &[INIT]).await.expect("it can join");
+    becomes(&client, UNSYNCED, "").await;
+    let edit = "UPDATE pyql.guard SET refuses = false; INSERT INTO orders (note) VALUES ('c'); UPDATE pyql.guard SET refuses = true";
+    direct.run(edit).await;
+    becomes(&client, UNSYNCED, "quarantined").await;
+    let said = moved.step(&[]).expect("it shows the sources");
+    assert!(
+        said.contains("orders differs") && !said.contains("cutback"),
+        "{said}"
+    );
+    run(&client, "CALL pyql.repair_source()").await;
+    becomes(&client, UNSYNCED, "").await;
+
+    moved.agent = None;
+    run(&client, "UPDATE a SET n = 2").await;
+    direct
+        .run(&format!(
+            "{edit}; ALTER TABLE orders ADD price int DEFAULT 7"
+        ))
+        .await;
+    becomes(
+        &client,
+        "SELECT note, price FROM orders ORDER BY note",
+        "a 7 B 7 c 7",
+    )
+    .await;
+    becomes(&client, "INSERT INTO orders (note) VALUES ('d')", "").await;
+    moved.join(&[]).await;
+    becomes(&client, UNSYNCED, "").await;
+    let sum = "SELECT sum(price * n) FROM orders, a";
+    assert_eq!(moved.direct().await.run(sum).await, "56");
+    assert_eq!(direct.run(sum).await, "56");
+}
+
 tests! {
     #![ignore = "run by ./test"]
     sqlite_mirror_brings_tables_later: later_tables(Kind::File).await,
@@ -486,6 +551,7 @@ tests! {
 
 tests! {
     #![ignore = "run by ./test all"]
+    later_source_can_be_changed_directly_nightly: changed_later_source().await,
     postgresql_mirror_brings_tables_later_nightly: later_tables(Kind::Postgres).await,
     mysql_mirror_brings_tables_later_nightly: later_tables(Kind::Mysql).await,
     shop_in_postgresql_joins_later_nightly: as_later_source(Kind::Postgres).await,

@@ -12,6 +12,7 @@ use pyql_engine::source::message::{SourceAnswer, SourceError, Suspension};
 use pyql_types::id::{Index, TableId};
 
 use crate::engine::Connection;
+use crate::in_place::ReadableTables;
 use crate::ownership::stored_schema;
 use crate::state::{self, entry};
 use crate::switch::{Switch, run_each};
@@ -165,7 +166,16 @@ impl Switch<'_> {
 
     pub(crate) async fn resume(&mut self, number: u64) -> Result<(), SourceError> {
         self.connection.raise_counters().await?;
-        let edits = self.connection.syntax().own("edits");
+        let syntax = self.connection.syntax();
+        // The marks do not say which tables were written, and managed tables are pyql's.
+        if state::shared_schema(self.connection).await?.is_some() {
+            let mut readable = ReadableTables::load(self.connection).await?;
+            readable.outdate(None);
+            self.connection.run(syntax.begin_write).await?;
+            readable.remember(self.connection).await?;
+            self.connection.run("COMMIT").await?;
+        }
+        let edits = syntax.own("edits");
         self.transaction(
             number,
             &format!("DELETE FROM {edits} WHERE editor = {MARK}"),

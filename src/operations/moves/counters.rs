@@ -42,7 +42,7 @@ pub(crate) async fn advance_to_source(
     agent: &Agent,
     before: &Schema,
 ) -> Result<()> {
-    let schema = work.schema();
+    let schema = work.schema().adopted_by(work.source.database);
     let (ids, counters): (Vec<_>, Vec<_>) = Counter::of(&schema).unzip();
     for (id, found) in ids.into_iter().zip(agent.counters(counters).await?) {
         let Some((found, sequence)) = found.zip(schema.sequences.get(&id)) else {
@@ -69,7 +69,7 @@ pub(crate) async fn advance_to_source(
             },
         );
     }
-    continue_hidden_keys(work);
+    continue_hidden_keys_of(work, &schema);
     Ok(())
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use pyql_base::error::Error;
 use pyql_base::invariant;
+use pyql_catalog::EngineKind;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::group::Format;
 use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
@@ -21,6 +22,7 @@ use pyql_introspection::definitions::{Definitions, Importance};
 use pyql_replication::replica::RowCheck;
 use pyql_types::id::{Index, TableId};
 
+use crate::arrival::keep_order;
 use crate::failure::{Failure, Result};
 use crate::migration::Migration;
 use crate::work::Work;
@@ -42,23 +44,17 @@ struct Reimport<'a> {
 }
 
 impl Migration {
-    pub(crate) fn has_only_source_in_sync(&self) -> Result<bool> {
-        let (source, definition) = (self.site.source()?, self.site.cluster.definition()?);
-        Ok(definition
-            .in_sync()
-            .all(|it| it.endpoint == source.database))
+    /// The source that is the only replica in sync, if there is one.
+    pub(crate) fn sole_source(&self) -> Result<Option<uuid::Uuid>> {
+        let definition = self.site.cluster.definition()?;
+        let mut sources = definition.schema.sources().map(|it| it.database);
+        Ok(sources.find(|source| definition.in_sync().all(|it| it.endpoint == *source)))
     }
 
     /// Accepts the direct changes, if there are any. `named` has the tables of the owner's command.
     pub(crate) async fn accept_direct_changes(&mut self, named: Option<&[String]>) -> Result<()> {
         let cluster = self.site.cluster.clone();
         cluster.log.node.catalog().require_format(Format::V0_5)?;
-        self.site.expect_whole("accepting direct changes").await?;
-        if !self.has_only_source_in_sync()? {
-            return Err(Failure::refused(
-                "the source is not followed now, and other replicas are in sync. To take its tables, CALL pyql.cutback(discard => true)",
-            ));
-        }
         let Some(reimport) = self.examine_suspended(named).await? else {
             return Ok(());
         };
@@ -96,8 +92,10 @@ impl Migration {
         let (agent, number, schema) = (
             self.agent()?,
             self.site.source()?.number,
-            self.site.schema()?,
+            self.site.adopted()?,
         );
+        let names = named.unwrap_or_default();
+        check_adopted(&*self.site.schema()?, &schema, names)?;
         let acknowledged = self.acknowledged_index()?;
         let suspended = agent.suspend(number, named.is_some(), acknowledged).await;
         let replicas = &self.site.cluster.replicas;
@@ -111,7 +109,6 @@ impl Migration {
         for other in replicas.handles().into_iter().filter(|it| it.id != own) {
             other.update(|status| (status.must_copy, status.row_check) = (true, RowCheck::Due));
         }
-        let names = named.unwrap_or_default();
         let is_stale = |it: &&Arc<Table>| {
             suspension.altered.contains(&it.id)
                 || names.iter().any(|name| it.flat_name() == name.as_str())
@@ -129,11 +126,11 @@ impl Migration {
                 .retain(|id| !stale.contains(&root(&schema, *id)));
             let chosen =
                 Vec::from_iter(&root_names(&schema) | &BTreeSet::from_iter(names.iter().cloned()));
-            definitions = Some(
-                agent
-                    .examine(self.site.scope(&chosen, Arc::new(known))?)
-                    .await,
-            );
+            // An empty list would also choose the managed tables.
+            if !chosen.is_empty() || !self.site.schema()?.is_shared() {
+                let database = self.site.source()?.database;
+                definitions = Some(self.examine_own(&agent, database, &chosen, known).await);
+            }
         }
         agent
             .switch(number, SwitchStep::SetAside(schema.clone()))
@@ -150,7 +147,9 @@ impl Migration {
 
     async fn log_reimport(&mut self, reimport: &Reimport<'_>) -> Result<()> {
         let (agent, mut work) = (self.agent()?, Work::begin(&self.site).await?);
-        let (before, serving) = (work.schema(), work.source.clone());
+        let before = work.schema();
+        // The first source has the mark, whichever source was changed.
+        let serving = before.source.clone().ok_or_else(schema_has_changed)?;
         if before.version != reimport.suspension.schema {
             return Err(schema_has_changed());
         }
@@ -162,9 +161,16 @@ impl Migration {
         work.statements.change(Vec::from(mark)).await?;
         let mut next_key = reimport.suspension.next_key;
         if let Some(definitions) = &reimport.definitions {
+            let mut share = work.source.share.clone();
+            work.source_mut()
+                .share
+                .adopt((before.next_object, u32::MAX));
+            work.store_source().await?;
             work = self
                 .define_again(work, reimport, definitions.clone())
                 .await?;
+            share.adopt((before.next_object, work.schema().next_object));
+            work.source_mut().share = share;
             check_losses(&before, &work.schema(), reimport.named)?;
             let privileges = former_privileges(&before, &work.schema());
             work.statements.change(privileges).await?;
@@ -213,22 +219,27 @@ impl Migration {
         });
         work.statements.skips_checks = true;
         work.source_mut().imported = define::remembered(&definitions);
+        let (agent, mut report) = (self.agent()?, definitions.report.clone());
+        let before = work.schema();
         for id in &reimport.stale {
             if let Some(name) = work.schema().table(*id).map(|it| it.qualified()) {
-                work.statements
-                    .define(&format!("DROP TABLE {name} CASCADE"))
-                    .await?;
+                let sql = format!("DROP TABLE {name} CASCADE");
+                check_dependents(&work, agent.0.engine(), &sql)?;
+                work.statements.define(&sql).await?;
             }
         }
-        let (agent, mut report) = (self.agent()?, definitions.report.clone());
+        if before.is_shared() {
+            carry::keep_new(&work, &mut definitions, &mut report);
+        }
         work = define::create(work, &definitions.before_rows, &mut report).await?;
-        work = Box::pin(carry::complete(
-            work,
-            (&self.site, &agent),
-            &definitions,
-            &mut report,
-        ))
-        .await?;
+        let both = (&self.site, &agent);
+        work = if before.is_shared() {
+            let locale = definitions.locale.clone().or(self.site.declared_locale()?);
+            keep_order(&mut work.statements, &before, locale.as_deref()).await?;
+            Box::pin(carry::complete_more(work, both, &definitions, &mut report)).await?
+        } else {
+            Box::pin(carry::complete(work, both, &definitions, &mut report)).await?
+        };
         self.show_report(report);
         Ok(work)
     }
@@ -255,6 +266,41 @@ fn root(schema: &Schema, table: TableId) -> TableId {
 fn root_names(schema: &Schema) -> BTreeSet<String> {
     let roots = tables(schema).filter(|it| root(schema, it.id) == it.id);
     roots.map(|it| it.flat_name().into_owned()).collect()
+}
+
+/// Fails if the owner has named a managed table.
+fn check_adopted(schema: &Schema, adopted: &Schema, names: &[String]) -> Result<()> {
+    let mut managed = schema
+        .tables
+        .values()
+        .filter(|it| adopted.table(it.id).is_none())
+        .map(|it| it.flat_name().into_owned());
+    managed
+        .find(|it| names.contains(it))
+        .map_or(Ok(()), |name| {
+            Err(Failure::refused(format!(
+                "table {name} does not come from the source that is in sync"
+            )))
+        })
+}
+
+/// Fails if dropping a table would take something with it that the source cannot bring back.
+fn check_dependents(work: &Work, engine: EngineKind, drop: &str) -> Result<()> {
+    let (schema, changes) = (work.schema(), work.statements.plan(drop)?.changes);
+    let lost = changes.iter().find_map(|change| {
+        let is_own_view = engine != EngineKind::Postgres
+            && matches!(change, SchemaChange::DropView(_))
+            && schema.is_of_own_definition(change);
+        schema
+            .subject_of(change)
+            .filter(|it| is_own_view || schema.adopter(*it) != Some(work.source.database))
+    });
+    let found = schema.adoptable().into_iter().find(|it| Some(it.0) == lost);
+    found.map_or(Ok(()), |(_, name)| {
+        Err(Failure::refused(format!(
+            "{name} depends on a table that was altered in the source. Drop that view or foreign key, CALL pyql.reimport(), and create it again"
+        )))
+    })
 }
 
 /// Fails if a table would vanish or a policy would change, and the owner has not asked for that.

@@ -9,7 +9,7 @@ use crate::migration::Migration;
 impl Migration {
     /// Returns notes on what is left out, or `None` if the source was not changed.
     pub(crate) async fn prepare_refill(&self, is_commanded: bool) -> Result<Option<Vec<String>>> {
-        if self.has_only_source_in_sync()? {
+        if self.sole_source()? == Some(self.site.source()?.database) {
             return Ok(None);
         }
         let request = SourceRequest::Refill(Refill {

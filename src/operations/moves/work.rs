@@ -481,7 +481,7 @@ impl Work {
 
     /// Commits and begins anew if clients see no tables. Otherwise they must see all of it at once.
     pub(crate) async fn checkpoint(self) -> Result<Work> {
-        if !self.is_hidden() {
+        if !self.is_hidden() || self.statements.skips_checks {
             return Ok(self);
         }
         let site = self.statements.site.clone();

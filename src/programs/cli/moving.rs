@@ -265,8 +265,11 @@ fn standing(cluster: &str, state: &Json) -> String {
 }
 
 fn databases(state: &Json) -> String {
-    let rows = list(&state["databases"])
-        .map(|it| ["endpoint", "engine", "address", "state", "reason"].map(|name| cell(it, name)));
+    let rows = list(&state["databases"]).map(|it| {
+        let has_own = source_count(state) > 1 && it["error"].is_string();
+        let note = if has_own { "error" } else { "reason" };
+        ["endpoint", "engine", "address", "state", note].map(|name| cell(it, name))
+    });
     table(["ENDPOINT", "ENGINE", "ADDRESS", "STATE", "NOTE"], rows)
 }
 
@@ -330,7 +333,7 @@ fn next(state: &Json) -> &'static str {
         (Some("following"), Some(0)) => "`cutover`, when the application is ready to use pyql.",
         (Some("following"), Some(_)) => "`reimport` the tables that differ, and `verify` again.",
         (Some("standby"), _) => "`cutover` imports the source again, or `remove` gives it back.",
-        (Some("serving"), _) if source_count(state) > 1 => {
+        (Some("serving"), _) if state["is_shared"] == true => {
             "nothing while all sources are in sync. `repair` overwrites the differing rows of all quarantined sources, \
              and `pyql replicas remove` gives a source back."
         }

@@ -88,10 +88,12 @@ async fn show(
             .any(|own| own.endpoint == it.endpoint && own.location.is_remote())
     });
     let joined = joined.map(|it| {
-        json!({"endpoint": it.endpoint, "engine": it.engine, "address": it.address, "state": it.state, "reason": it.reason, "is_source": it.source.is_some()})
+        let error = it.source.as_ref().and_then(|it| it.error.as_ref());
+        json!({"endpoint": it.endpoint, "error": error, "engine": it.engine, "address": it.address, "state": it.state, "reason": it.reason, "is_source": it.source.is_some()})
     });
     Ok(ok(&json!({
         "source": manager.source_view(),
+        "is_shared": cluster.state.schema.is_shared(),
         "databases": Vec::from_iter(joined),
         "verification": Vec::from_iter(verified.flat_map(|it| &it.tables).map(table)),
     })))

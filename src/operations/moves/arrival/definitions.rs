@@ -130,14 +130,18 @@ fn is_new(statements: &Statements, source: Uuid, definition: &Definition) -> Res
     Err(Error::new(SqlState::DUPLICATE_OBJECT, message).into())
 }
 
-/// Gives the texts of the arriving tables the order of their database's locale, if the data cluster
+/// Gives the texts of the new tables the order of their database's locale, if the data cluster
 /// has another. Returns the statement that drops a collation which was created for this.
-pub(super) async fn keep_order(
+pub(crate) async fn keep_order(
     statements: &mut Statements,
+    before: &Schema,
     locale: Option<&collation::Definition>,
 ) -> Result<Option<String>> {
     let order = |locale: Option<&collation::Definition>| locale.and_then(|it| it.collator.clone());
-    let (schema, wanted) = (super::arriving(&statements.schema), order(locale));
+    let schema = statements
+        .schema
+        .with_relations(&|oid| oid >= before.next_object);
+    let wanted = order(locale);
     if wanted == order(schema.locale.as_deref()) {
         return Ok(None);
     }

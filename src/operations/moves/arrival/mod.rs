@@ -18,6 +18,7 @@ use pyql_catalog::source::{CutoverOptions, ImportedObject};
 use pyql_engine::source::message::{SnapshotRequest, SourceError, SwitchStep};
 use pyql_introspection::definitions::{Definitions, Report};
 
+pub(crate) use self::definitions::keep_order;
 use crate::cutover::check_report;
 use crate::define::{self, row_tables};
 use crate::failure::{Failure, Result};
@@ -111,7 +112,7 @@ impl Migration {
         let locale = found.locale.clone().or(self.site.declared_locale()?);
         arrival
             .undo
-            .extend(definitions::keep_order(&mut work.statements, locale.as_deref()).await?);
+            .extend(keep_order(&mut work.statements, &before, locale.as_deref()).await?);
         arrival.oids.1 = work.schema().next_object;
         let share = &mut work.source_mut().share;
         (share.arrival, share.is_defining) = (Some(arrival.clone()), false);

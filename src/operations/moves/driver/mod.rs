@@ -247,12 +247,13 @@ impl Driver {
                 .is_err_and(|it| !it.is_lasting() || self.was_stalled),
         };
         self.was_stalled = is_stalled;
-        if cluster.log.node.catalog().common_format() < Format::V0_5
-            || !self.migration.has_only_source_in_sync()?
-        {
+        let is_known = cluster.log.node.catalog().common_format() >= Format::V0_5;
+        let Some(source) = self.migration.sole_source()?.filter(|_| is_known) else {
             self.acceptance.take_if(|_| is_open);
-        } else if is_stalled || is_open {
-            self.acceptance = Some(match self.migration.accept_direct_changes(None).await {
+            return Ok(());
+        };
+        if is_stalled || is_open {
+            self.acceptance = Some(match self.accept_in(source, None).await {
                 // An agent of version 0.4.0 cannot answer, so no error is shown. The next step asks again.
                 Err(Failure::Source(SourceError::Failed(_)))
                     if self.acceptance.is_none() && !is_stalled =>
@@ -265,10 +266,28 @@ impl Driver {
         Ok(())
     }
 
+    async fn accept_in(&mut self, source: uuid::Uuid, named: Option<&[String]>) -> Result<()> {
+        let schema = self.migration.site.schema()?;
+        if schema.is_shared() && schema.arriving_source().is_none() {
+            self.migration.manager.source.report_on(source);
+        }
+        let mut migration = self.migration.of(source);
+        Box::pin(migration.accept_direct_changes(named)).await
+    }
+
     /// Carries out `pyql.reimport` while the data cluster serves.
     async fn reimport_in_place(&mut self, tables: &[String]) -> Result<Vec<String>> {
+        let Some(source) = self.migration.sole_source()? else {
+            self.migration
+                .site
+                .expect_whole("a new import beside other replicas")
+                .await?;
+            return Err(Failure::refused(
+                "the source is not followed now, and other replicas are in sync. To take its tables, CALL pyql.cutback(discard => true)",
+            ));
+        };
         self.acceptance = None;
-        Box::pin(self.migration.accept_direct_changes(Some(tables))).await?;
+        self.accept_in(source, Some(tables)).await?;
         self.show_error(None);
         Ok(Vec::new())
     }

@@ -25,10 +25,11 @@ impl Driver {
 
     /// The step of a data cluster whose objects do not all come from one source.
     pub(super) async fn step_shared(&mut self) -> Result<Duration> {
+        Box::pin(self.accept_direct_changes()).await?;
         let sources = self.sources()?;
         self.told_counters
             .retain(|id, _| sources.iter().any(|it| it.database == *id));
-        let mut changed = None;
+        let mut changed = self.acceptance.clone().and_then(Result::err);
         for source in &sources {
             if self.migration.replica_state(source)?.is_none() {
                 if source.share.arrival.is_some() {

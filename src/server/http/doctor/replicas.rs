@@ -156,7 +156,7 @@ fn quarantined_source(source: &SourceReport) -> Finding {
         format!("the source of database {database} is quarantined{reason}"),
         "The source database differs from pyql, and receives no more writes.",
         "Decide which side has the right rows. `pyql move repair` keeps the rows of pyql, and \
-         `pyql move cutback --discard` keeps the rows of the source. See docs/guides/move.md.",
+         `pyql move` says how to keep the rows of the source. See docs/guides/move.md.",
     )
 }
 
