@@ -434,6 +434,10 @@ async fn failed_imports() {
         ("type public.mood", "DROP TYPE mood"),
     ] {
         refused(other.join(&moved, &[INIT]).await, object);
+        assert_eq!(
+            direct.run("SELECT to_regnamespace('pyql') IS NULL").await,
+            "t"
+        );
         direct.run(removal).await;
     }
     refused(

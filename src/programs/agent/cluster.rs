@@ -216,6 +216,11 @@ pub(super) async fn join(
         .replica
         .end_join(&joining.cluster, asked.is_ok())
         .await;
+    if asked.as_ref().is_err_and(|it| !it.kind().is_retryable())
+        && let Err(error) = served.replica.undo_identity().await
+    {
+        tracing::warn!(%error, "the endpoint id stays in the database");
+    }
     if joining.replace && asked.is_ok() {
         served.replica.allow_replace().await;
     }

@@ -113,8 +113,8 @@ impl WriteFence for SourceConnection {
             .await?;
         }
         holdings::leave(self).await?;
-        // The schema stays if the user has objects in it.
-        let sql = "DO $$ BEGIN DROP SCHEMA IF EXISTS pyql; \
+        // The schema stays if the user has objects in it, or could not create it again.
+        let sql = "DO $$ BEGIN IF has_database_privilege(current_database(), 'CREATE') THEN DROP SCHEMA IF EXISTS pyql; END IF; \
             EXCEPTION WHEN dependent_objects_still_exist OR insufficient_privilege THEN END $$";
         self.run(sql).await.map(drop)
     }

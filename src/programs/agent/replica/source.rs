@@ -209,6 +209,28 @@ impl AgentReplica {
         }
     }
 
+    /// Removes the endpoint id after a refused join, unless the database may be a replica.
+    pub(crate) async fn undo_identity(&self) -> Result<(), StorageError> {
+        if self.source.claim().await?.is_some()
+            || self.memory.cluster().await.is_some()
+            || self.database.replica_schema(&self.runtime).await?.is_some()
+        {
+            return Ok(());
+        }
+        let mut connection = self.database.source().connect(&self.runtime).await?;
+        let own = connection.syntax().shard;
+        // Another agent has reserved the shard.
+        if holdings::read(&mut *connection)
+            .await?
+            .iter()
+            .any(|it| it.shard == own)
+        {
+            return Ok(());
+        }
+        self.has_left.store(true, Ordering::Relaxed);
+        connection.forget_identity().await
+    }
+
     /// Fails for an emptied source, and if data clusters share the database, since a mirror's own
     /// tables and locks exist only once.
     pub(super) async fn check_may_mirror(&self, cluster: ClusterId) -> Result<(), Fault> {
