@@ -250,17 +250,29 @@ async fn index_builds() {
 }
 
 async fn constraint_takes_over_its_index(client: &Client, source: &mut Direct) {
-    run(
-        client,
-        "BEGIN; ALTER TABLE large ADD CONSTRAINT pair UNIQUE (note, id)",
-    )
-    .await;
-    let built = source
-        .run("SELECT oid FROM pg_class WHERE relname ~ '_pyql_build'")
+    let parent = "CREATE TABLE parent (id int, n int, note text) PARTITION BY RANGE (id);
+        CREATE TABLE small PARTITION OF parent FOR VALUES FROM (-9) TO (-5); ALTER TABLE parent ATTACH PARTITION large DEFAULT";
+    run(client, parent).await;
+    for (table, definition) in [
+        ("large", "UNIQUE (note, id)"),
+        ("large", "UNIQUE (n, id) DEFERRABLE INITIALLY DEFERRED"),
+        ("parent", "UNIQUE (id, n)"),
+    ] {
+        run(
+            client,
+            &format!("BEGIN; ALTER TABLE {table} ADD {definition}"),
+        )
         .await;
-    run(client, "COMMIT").await;
-    let index = "SELECT conindid, contype FROM pg_constraint WHERE conname = 'pair'";
-    assert_eq!(source.run(index).await, format!("{built} u"));
+        let built = source
+            .run("SELECT oid FROM pg_class WHERE relname ~ '_pyql_build'")
+            .await;
+        run(client, "COMMIT").await;
+        let index = format!(
+            "SELECT conindid FROM pg_constraint WHERE conrelid = 'large'::regclass AND pg_get_constraintdef(oid) = '{definition}'"
+        );
+        assert_ne!(built, "", "{definition}");
+        assert_eq!(source.run(&index).await, built, "{definition}");
+    }
 }
 
 /// A row that violates a unique index before that is logged belongs into every replica.

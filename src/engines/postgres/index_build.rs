@@ -79,22 +79,27 @@ pub(crate) fn adopting(table: &Table, name: &str, create: &str, otherwise: &str)
 pub(crate) fn is_attachable(schema: &Schema, table: &Table, index: &Index) -> bool {
     let options = &index.options;
     index.unique
-        && !options.deferrable
         && !options.primary
         && !index.is_exclusion()
         && options.collations.iter().all(Option::is_none)
         && !schema.is_partitioned(table.id)
-        && schema.partition_parent(table.id).is_none()
 }
 
-/// The SQL that makes a unique constraint of the index with this name, unless it is one.
-pub(crate) fn attaching(table: &Table, name: &str) -> String {
-    let index = quote_literal(&table.namespace.qualify(name));
+/// The SQL that makes a unique constraint of an index, if the table has the index without one.
+pub(crate) fn attaching(table: &Table, index: &Index) -> String {
+    let timing = match (index.options.deferrable, index.options.initially_deferred) {
+        (_, true) => "INITIALLY DEFERRED",
+        (true, false) => "DEFERRABLE",
+        (false, false) => "",
+    };
     let block = format!(
-        "BEGIN IF NOT EXISTS (SELECT FROM pg_constraint WHERE conindid = {index}::regclass AND contype = 'u') \
-         THEN ALTER TABLE {} ADD UNIQUE USING INDEX {}; END IF; END",
+        "BEGIN IF EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass({}) AND indrelid = to_regclass({}) \
+         AND NOT EXISTS (SELECT FROM pg_constraint WHERE conindid = indexrelid AND contype = 'u')) \
+         THEN ALTER TABLE {} ADD UNIQUE USING INDEX {} {timing}; END IF; END",
+        quote_literal(&table.namespace.qualify(&index.name)),
+        quote_literal(&table.qualified()),
         table.qualified(),
-        quote(name)
+        quote(&index.name)
     );
     format!("DO {}", quote_literal(&block))
 }

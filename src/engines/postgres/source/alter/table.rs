@@ -287,11 +287,37 @@ impl TableChange<'_> {
             ));
         } else if is_own && is_attachable(self.step.after, table, index) {
             let create = definitions::index(self.context, index.id).unwrap_or_default();
-            self.out
-                .now
-                .extend([adopting(table, name, &create, &add), attaching(table, name)]);
+            self.out.now.extend([
+                adopting(table, name, &create, &add),
+                attaching(table, index),
+            ]);
         } else if is_own {
+            self.attach_in_partitions();
             self.out.now.push(add);
+        }
+    }
+
+    /// Makes constraints of the partitions' finished indexes, which the parent's constraint takes over.
+    fn attach_in_partitions(&mut self) {
+        let step = self.step;
+        let context = constant_context(step.last);
+        for id in step.last.partition_tree(self.new.id) {
+            let Some((old, new)) = step.before.table(id).zip(step.last.table(id)) else {
+                continue;
+            };
+            for index in &new.indexes {
+                if index.constraint
+                    && is_inherited(step, id, index.id)
+                    && is_attachable(step.last, new, index)
+                    && old.indexes.iter().all(|it| it.name != index.name)
+                {
+                    let create = definitions::index(&context, index.id).unwrap_or_default();
+                    self.out.now.extend([
+                        adopting(new, &index.name, &create, ""),
+                        attaching(new, index),
+                    ]);
+                }
+            }
         }
     }
 
