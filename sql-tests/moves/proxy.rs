@@ -375,6 +375,54 @@ async fn growth() {
     assert_eq!(directly(&mirror, file).await, before);
 }
 
+/// The database has 400 MB of rows.
+async fn large_database() {
+    let server = Server::start(Kind::Postgres).await;
+    let (source, mirror) = (server.shop().await, server.create("copy").await);
+    let tables = "CREATE TABLE large (id int PRIMARY KEY, note text);
+        INSERT INTO large SELECT i, repeat(md5(i::text), 300) FROM generate_series(1, 42000) AS i";
+    directly(&source, tables).await;
+    let mut proxy = Proxied::try_start(&source, &[], &["--memory=256MB"])
+        .await
+        .expect("it starts");
+    let (data, mut peak) = (proxy.data(), 0);
+    let watching = async {
+        loop {
+            let (Ok(said) | Err(said)) = output(Command::new("du").arg("-sm").arg(&data));
+            let size = said
+                .split_whitespace()
+                .next()
+                .and_then(|it| it.parse::<u64>().ok());
+            peak = size.expect("du prints a size").max(peak);
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        }
+    };
+    let working = async {
+        proxy.databases.push(format!("--mirror={mirror}"));
+        proxy.restart().await;
+        proxy.await_sync().await;
+        let client = proxy.client().await;
+        run(&client, "CREATE INDEX ON large (left(note, 5))").await;
+        run(&client, "UPDATE large SET note = '' WHERE id % 1000 = 0").await;
+        let count = "SELECT count(*) FROM large WHERE note > ''";
+        assert_eq!(answer(&client, count).await, "41958");
+        proxy.await_sync().await;
+        assert_eq!(directly(&mirror, count).await, "41958");
+    };
+    tokio::select! {
+        () = watching => {}
+        () = working => {}
+    }
+    let memory = proxy.peak_memory();
+    println!("disk: {peak} MiB, memory: {memory:?} MiB");
+    assert!(peak < 100 && memory < Some(256));
+}
+
+tests! {
+    #![ignore = "run by ./test all"]
+    proxy_needs_less_memory_and_disk_than_its_database_nightly: large_database().await,
+}
+
 tests! {
     #![ignore = "run by ./test"]
     proxy_serves_and_releases_postgresql: round_trip(Kind::Postgres).await,

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures::future::BoxFuture;
 use pyql_catalog::schema::Schema;
+use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
 use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::id::{Index, Term};
@@ -65,6 +67,14 @@ impl CopyProgress {
         self.rows.store(rows, Ordering::Relaxed);
         self.of_rows.fetch_max(of_rows, Ordering::Relaxed);
     }
+}
+
+/// A copy whose rows are read from a database server while they are loaded.
+pub struct CopyStream {
+    /// Blocks until `feed` has read the rows, and fails once that is dropped.
+    pub rows: Box<dyn CopyReader>,
+    /// Must run on another thread. It ends when `rows` is dropped.
+    pub feed: BoxFuture<'static, ()>,
 }
 
 /// A copy of a whole replica, in a file on this machine.

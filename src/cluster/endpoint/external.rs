@@ -1,5 +1,7 @@
 //! The calls that only external replicas answer, through the agent beside their database.
 
+use std::sync::Arc;
+
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::{Agent, SequenceValues};
 use pyql_engine::ownership::{Inventory, ObjectName};
@@ -7,7 +9,7 @@ use pyql_engine::source::message::{SourceAnswer, SourceError, SourceRequest};
 use pyql_macros::boxed_async;
 use pyql_types::id::NodeId;
 
-use crate::Endpoint;
+use crate::{Endpoint, LocalEndpoint};
 
 /// A node's connection to the agent of an external replica.
 #[boxed_async]
@@ -19,6 +21,9 @@ pub trait AgentEndpoint: Send + Sync {
     /// the owner of the database, with the positions of the sequences as far as they are
     /// known. Returns `false` after a failure.
     async fn release(&self, sequence_values: SequenceValues) -> bool;
+
+    /// The replica, if an agent in this process has it open.
+    async fn in_process(&self) -> Option<Arc<dyn LocalEndpoint>>;
 
     /// Switches to a new address of the replica's agent.
     fn moved_to(&self, agent: &Agent);

@@ -40,7 +40,7 @@ pub use answer::CallHandler;
 pub use apply::{
     Apply, ApplyEndpoint, ApplyResult, Delivery, DeliveryAttempt, DeliveryContent, ReplicaPosition,
 };
-pub use copy::{CopyEndpoint, CopyProgress, CopySource};
+pub use copy::{CopyEndpoint, CopyProgress, CopySource, CopyStream};
 pub use copy_file::CopyFile;
 pub use external::{AgentEndpoint, rows_of_another};
 pub use fault::Fault;

@@ -7,12 +7,17 @@ use futures::future::BoxFuture;
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::SequenceValues;
+use pyql_catalog::schema::Schema;
+use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
 use pyql_types::id::{ClusterId, Index, Term};
 
 use crate::message::{CallResult, EndpointAnswer, EndpointRequest};
 use crate::pushdown::message::{QueryId, QueryStep};
-use crate::{Apply, ApplyEndpoint, CopyEndpoint, Endpoint, Fault, LeaseEndpoint, VerifyEndpoint};
+use crate::{
+    Apply, ApplyEndpoint, CopyEndpoint, CopyProgress, CopyStream, Endpoint, Fault, LeaseEndpoint,
+    ReplicaPosition, VerifyEndpoint,
+};
 
 /// A replica that this process, a node or an agent, has open and serves to the leader.
 #[boxed_async]
@@ -30,6 +35,26 @@ pub trait LocalEndpoint: ApplyEndpoint + LeaseEndpoint + CopyEndpoint + VerifyEn
     /// [`ApplyEndpoint::speculate`] for a replica that has no thread of its own. `None` discards what
     /// was prepared, in case its leader is gone.
     async fn prepare(&self, _request: Option<Apply>) {}
+
+    /// Opens a snapshot with this schema, from which a replica of the same process can load rows
+    /// without a file. `None` if the replica is in no database server.
+    async fn stream_out(
+        &self,
+        _schema: Arc<Schema>,
+        _progress: Arc<CopyProgress>,
+    ) -> Result<Option<CopyStream>, Fault> {
+        Ok(None)
+    }
+
+    /// Like [`CopyEndpoint::copy_in`], for a replica in a database server. It blocks its thread.
+    async fn stream_in(
+        &self,
+        _rows: Box<dyn CopyReader>,
+        _term: Option<Term>,
+        _progress: Arc<CopyProgress>,
+    ) -> Result<ReplicaPosition, Fault> {
+        Err(Fault::Failed("the replica only loads files".to_owned()))
+    }
 
     /// Finishes the queued work and closes the database.
     async fn close(&self);

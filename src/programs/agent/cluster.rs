@@ -20,11 +20,12 @@ use pyql_base::tls::client::Roots;
 use pyql_catalog::group::Format;
 use pyql_endpoint::channel::{Channel, PROTOCOL};
 use pyql_endpoint::message::{CallResult, EndpointCall, FORMAT_HEADER, PATH};
-use pyql_endpoint::rows_of_another;
+use pyql_endpoint::{LocalEndpoint, rows_of_another};
 use pyql_http::error::Failure;
 use pyql_remote_endpoint::InProcessAgent;
 use pyql_rpc::joining;
 use pyql_rpc::joining::JoinCredentials;
+use pyql_types::id::ClusterId;
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -156,6 +157,17 @@ async fn receive(first: &ServedDatabase, bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 impl InProcessAgent for ServedDatabase {
+    fn replica(
+        &self,
+        cluster: ClusterId,
+        database: uuid::Uuid,
+    ) -> BoxFuture<'_, Option<Arc<dyn LocalEndpoint>>> {
+        Box::pin(async move {
+            let open = self.replica.opened_for(cluster).await?;
+            (database == self.identity.uuid).then_some(open.replica)
+        })
+    }
+
     fn call(&self, call: EndpointCall) -> BoxFuture<'_, CallResult> {
         Box::pin(async move {
             let answer = self.replica.receive_directly(call).await;

@@ -12,6 +12,7 @@ mod blocking;
 mod builds;
 mod query;
 mod source;
+mod stream;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::SequenceValues;
+use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Server;
 use pyql_db_server::pool::ReaderPool;
 use pyql_db_server::snapshot::{IdleReader, ServerSnapshot};
@@ -27,9 +29,9 @@ use pyql_db_server::writer::Writer;
 use pyql_endpoint::apply_batch::{FailureStreak, batch_of, failed, moved_sequences};
 use pyql_endpoint::message::{CallResult, EndpointRequest};
 use pyql_endpoint::{
-    Apply, ApplyEndpoint, ApplyResult, CopyEndpoint, CopyFile, CopyProgress, CopySource, Fault,
-    Gate, HashRequest, HashSubject, LeaseEndpoint, LeaseGrant, LocalEndpoint, ReplicaPosition,
-    Stamp, TableHash, VerifyEndpoint,
+    Apply, ApplyEndpoint, ApplyResult, CopyEndpoint, CopyFile, CopyProgress, CopySource,
+    CopyStream, Fault, Gate, HashRequest, HashSubject, LeaseEndpoint, LeaseGrant, LocalEndpoint,
+    ReplicaPosition, Stamp, TableHash, VerifyEndpoint,
 };
 use pyql_engine::StorageError;
 use pyql_engine::apply::ApplyBatch;
@@ -37,6 +39,7 @@ use pyql_engine::copy::copy_path;
 use pyql_engine::hash::TableChunk;
 use pyql_engine::index_build::{BuildRequest, BuildState};
 use pyql_engine::position::LogPosition;
+use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
 use pyql_sqlite::apply::partial_replica;
 use pyql_sqlite::transfer::{CopyBuilder, TransferSource};
@@ -519,33 +522,13 @@ impl CopyEndpoint for ServerEndpoint {
         source: CopySource,
         copy_progress: Arc<CopyProgress>,
     ) -> Result<ReplicaPosition, Fault> {
-        let mut state = self.state.lock().await;
-        let state = &mut *state;
-        let copied = async {
-            let log_position = copy::inspect(source.file.path()).map_err(failed)?;
-            if (log_position.applied, log_position.checksum) != (source.index, source.checksum) {
-                return Err(Fault::Failed("the copy is not what it says".to_owned()));
-            }
-            let writer = self.open(state).await?;
-            let mut reader = TransferSource::open(source.file.path()).map_err(failed)?;
-            let copied = writer
-                .copy_in(&mut reader, &|rows| copy_progress.set(rows, 0))
-                .await;
-            copied.map_err(failed)?;
-            writer.set_cluster(self.cluster).await.map_err(failed)
-        };
-        let copied = tokio::select! {
-            biased;
-            fault = self.gate.deposed(source.term) => Err(fault),
-            copied = self.ahead_of_readers(copied) => copied,
-        };
-        if matches!(copied, Err(Fault::StaleTerm(_))) {
-            // Closing the connection takes back what was loaded.
-            state.writer = None;
+        let log_position = copy::inspect(source.file.path()).map_err(failed)?;
+        if (log_position.applied, log_position.checksum) != (source.index, source.checksum) {
+            return Err(Fault::Failed("the copy is not what it says".to_owned()));
         }
-        copied?;
-        self.begin_incarnation(state);
-        self.position_in(state).await
+        let rows = TransferSource::open(source.file.path()).map_err(failed)?;
+        self.stream_in(Box::new(rows), source.term, copy_progress)
+            .await
     }
 
     async fn restore_deleted(&self) -> Result<ReplicaPosition, Fault> {
@@ -651,6 +634,44 @@ impl LocalEndpoint for ServerEndpoint {
         state.writer = None;
         self.begin_incarnation(state);
         is_released
+    }
+
+    async fn stream_out(
+        &self,
+        schema: Arc<Schema>,
+        progress: Arc<CopyProgress>,
+    ) -> Result<Option<CopyStream>, Fault> {
+        self.readers.stream(schema, &progress).await.map(Some)
+    }
+
+    async fn stream_in(
+        &self,
+        mut reader: Box<dyn CopyReader>,
+        term: Option<Term>,
+        copy_progress: Arc<CopyProgress>,
+    ) -> Result<ReplicaPosition, Fault> {
+        let mut state = self.state.lock().await;
+        let state = &mut *state;
+        let copied = async {
+            let writer = self.open(state).await?;
+            let copied = writer
+                .copy_in(&mut *reader, &|rows| copy_progress.set(rows, 0))
+                .await;
+            copied.map_err(failed)?;
+            writer.set_cluster(self.cluster).await.map_err(failed)
+        };
+        let copied = tokio::select! {
+            biased;
+            fault = self.gate.deposed(term) => Err(fault),
+            copied = self.ahead_of_readers(copied) => copied,
+        };
+        if matches!(copied, Err(Fault::StaleTerm(_))) {
+            // Closing the connection takes back what was loaded.
+            state.writer = None;
+        }
+        copied?;
+        self.begin_incarnation(state);
+        self.position_in(state).await
     }
 
     async fn prepare(&self, request: Option<Apply>) {

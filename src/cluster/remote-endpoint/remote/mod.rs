@@ -26,8 +26,8 @@ use pyql_endpoint::message::{
 use pyql_endpoint::{
     AgentEndpoint, Apply, ApplyEndpoint, ApplyResult, CopyEndpoint, CopyProgress, CopySource,
     DeliveryContent, Endpoint, Explanation, Fault, FollowerSnapshot, HashRequest, LeaseEndpoint,
-    LeaseGrant, LeasedPosition, QueryMode, QueryRows, Read, ReadEndpoint, ReadError, ReadLevel,
-    ReadNow, ReplicaPosition, SnapshotId, Stamp, TableHash, VerifyEndpoint,
+    LeaseGrant, LeasedPosition, LocalEndpoint, QueryMode, QueryRows, Read, ReadEndpoint, ReadError,
+    ReadLevel, ReadNow, ReplicaPosition, SnapshotId, Stamp, TableHash, VerifyEndpoint,
 };
 use pyql_engine::index_build::{BuildRequest, BuildState};
 use pyql_engine::source::message::{SourceAnswer, SourceError, SourceRequest};
@@ -549,6 +549,16 @@ impl AgentEndpoint for Remote {
         released
             .inspect_err(|fault| tracing::warn!(%fault, "a removed replica was not released"))
             .is_ok()
+    }
+
+    async fn in_process(&self) -> Option<Arc<dyn LocalEndpoint>> {
+        let transport = &self.calls.transport;
+        let agent = transport.in_process()?;
+        let replica = agent
+            .replica(self.calls.cluster, transport.database()?)
+            .await?;
+        replica.admit(self.calls.term?).ok()?;
+        Some(replica)
     }
 
     fn moved_to(&self, to: &Agent) {

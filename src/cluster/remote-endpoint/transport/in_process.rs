@@ -6,7 +6,9 @@ use std::sync::{Arc, LazyLock};
 
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
+use pyql_endpoint::LocalEndpoint;
 use pyql_endpoint::message::{CallResult, EndpointCall};
+use pyql_types::id::ClusterId;
 
 /// The agents by their tokens, so that a caller needs the same secret as over the network.
 static AGENTS: LazyLock<RwLock<HashMap<String, Arc<dyn InProcessAgent>>>> =
@@ -16,6 +18,13 @@ static AGENTS: LazyLock<RwLock<HashMap<String, Arc<dyn InProcessAgent>>>> =
 pub trait InProcessAgent: Send + Sync {
     /// Answers a call. A call that changes something is carried out even if the future is dropped.
     fn call(&self, call: EndpointCall) -> BoxFuture<'_, CallResult>;
+
+    /// The replica, if the agent serves this database and has opened it for this data cluster.
+    fn replica(
+        &self,
+        cluster: ClusterId,
+        database: uuid::Uuid,
+    ) -> BoxFuture<'_, Option<Arc<dyn LocalEndpoint>>>;
 }
 
 /// Sends the calls for the agent with this token directly to `agent`, until the process ends.

@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_base::runtime::Scaled;
-use pyql_catalog::{Replica, ReplicaState};
-use pyql_endpoint::{Fault, ReplicaPosition};
+use pyql_catalog::{EngineKind, Replica, ReplicaState};
+use pyql_endpoint::{CopyStream, Fault, ReplicaPosition};
 use pyql_types::id::Index;
 
 use super::deliver::Sender;
@@ -35,6 +35,10 @@ const NEW_ENTRIES_MAX: u64 = 64;
 
 /// The timeout for a copy; then another source is tried.
 const COPY_MAX: Duration = Duration::from_secs(3600);
+
+/// The number of failures after which a copy goes through a file, for which neither server waits
+/// for the other.
+const DIRECT_COPIES_MAX: u32 = 3;
 
 /// The timeout for comparing a replica's rows; then it is copied again.
 const ROW_CHECK_MAX: Duration = Duration::from_secs(3600);
@@ -242,7 +246,6 @@ impl Repair<'_> {
                 self.reason_of(),
             )
             .await;
-        let told = self.begin_phase(RepairPhase::Copying);
         tracing::info!(database = replicas.log.database(), replica = %handle.id, source = %source.id, "a replica is being copied");
         // The log must keep the entries after this index, which the copy will replay.
         let stood = source.applied();
@@ -250,30 +253,16 @@ impl Repair<'_> {
             status.copying_after = Some(stood);
             status.copied_from = Some(source.id);
         });
-        let copied = replicas.runtime.timeout(COPY_MAX, async {
-            let chunks = source.endpoint.copy_out(told.clone()).await?;
-            // If another program has changed the source, the copy must not be
-            // used.
-            let checked = source.endpoint.check().await;
-            if let Err(Fault::Tampered(_)) = checked {
-                source.update(|it| (it.must_copy, it.save_differences) = (true, true));
-            }
-            let went_back = || Fault::Tampered("the source went back".to_owned());
-            let there = (chunks.index >= stood).then_some(()).ok_or_else(went_back);
-            checked.and(there).and(self.still_leads().await)?;
-            if handle.status().save_differences {
-                self.save_differences(&chunks).await;
-            }
-            let (_, rows) = told.get();
-            let loaded = self.begin_phase(RepairPhase::Loading);
-            loaded.set(0, rows);
-            let position = handle.endpoint.copy_in(chunks, loaded.clone()).await?;
-            loaded.set(rows, rows);
-            Ok(position)
-        });
-        let position = copied
-            .await
-            .map_err(|_| Fault::Failed("the copy took too long".to_owned()))??;
+        let position = if let Some(position) = Box::pin(self.copy_directly(&source, stood)).await? {
+            position
+        } else {
+            let copied = self.copy_by_file(&source, stood);
+            replicas
+                .runtime
+                .timeout(COPY_MAX, copied)
+                .await
+                .map_err(|_| too_long())??
+        };
         self.sender.note_position(position.clone());
         handle.update(|status| {
             status.must_copy = false;
@@ -283,6 +272,96 @@ impl Repair<'_> {
             status.row_check = RowCheck::Due;
         });
         Ok(position)
+    }
+
+    async fn copy_by_file(
+        self,
+        source: &ReplicaHandle,
+        stood: Index,
+    ) -> Result<ReplicaPosition, Fault> {
+        let told = self.begin_phase(RepairPhase::Copying);
+        let chunks = source.endpoint.copy_out(told.clone()).await?;
+        self.check_origin(source, stood, chunks.index).await?;
+        if self.handle.status().save_differences {
+            self.save_differences(&chunks).await;
+        }
+        let (_, rows) = told.get();
+        let loaded = self.begin_phase(RepairPhase::Loading);
+        loaded.set(0, rows);
+        let position = self.handle.endpoint.copy_in(chunks, loaded.clone()).await?;
+        loaded.set(rows, rows);
+        Ok(position)
+    }
+
+    /// Fills a mirror without using the disk, if both databases have their agents in this process.
+    /// Returns `None` if the copy needs a file.
+    async fn copy_directly(
+        self,
+        source: &ReplicaHandle,
+        stood: Index,
+    ) -> Result<Option<ReplicaPosition>, Fault> {
+        let Self {
+            replicas, handle, ..
+        } = self;
+        let (status, runtime) = (handle.status(), &replicas.runtime);
+        let is_plain = !status.save_differences
+            && status.failed_copies < DIRECT_COPIES_MAX
+            && !replicas.is_source(handle.id)
+            && handle.endpoint.engine() != EngineKind::Sqlite;
+        let (true, Some(from), Some(to), Some(definition)) = (
+            is_plain,
+            source.endpoint.agent(),
+            handle.endpoint.agent(),
+            replicas.definition(),
+        ) else {
+            return Ok(None);
+        };
+        let Some((from, to)) = from.in_process().await.zip(to.in_process().await) else {
+            return Ok(None);
+        };
+        let progress = self.begin_phase(RepairPhase::Loading);
+        let opened = runtime.timeout(
+            COPY_MAX,
+            from.stream_out(definition.schema.clone(), progress.clone()),
+        );
+        let Some(CopyStream { rows, feed }) = opened.await.map_err(|_| too_long())?? else {
+            return Ok(None);
+        };
+        let index = rows.log_position().applied;
+        self.check_origin(source, stood, index).await?;
+        let stop = replicas.stopped().child_token();
+        let _end = stop.clone().drop_guard();
+        let _feeding = runtime.spawn_long("read a copy", async move {
+            stop.run_until_cancelled(feed).await
+        });
+        let (term, loaded) = (Some(replicas.log.own_term()), progress.clone());
+        let mut loading = runtime.spawn_long("load a copy", async move {
+            to.stream_in(rows, term, loaded).await
+        });
+        loop {
+            let before = progress.get();
+            match runtime.timeout(COPY_MAX, &mut loading).await {
+                Ok(ended) => return ended.map_err(|it| Fault::Failed(it.to_string()))?.map(Some),
+                Err(_) if progress.get() == before => return Err(too_long()),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Fails if a copy at `index` must not be used, above all if another program has changed its source.
+    async fn check_origin(
+        self,
+        source: &ReplicaHandle,
+        stood: Index,
+        index: Index,
+    ) -> Result<(), Fault> {
+        let checked = source.endpoint.check().await;
+        if let Err(Fault::Tampered(_)) = checked {
+            source.update(|it| (it.must_copy, it.save_differences) = (true, true));
+        }
+        let went_back = || Fault::Tampered("the source went back".to_owned());
+        let there = (index >= stood).then_some(()).ok_or_else(went_back);
+        checked.and(there).and(self.still_leads().await)
     }
 
     /// Fails unless a majority confirms this leader. A deposed leader would mistake its
@@ -513,4 +592,8 @@ impl Repair<'_> {
             .log_state(handle.id, ReplicaState::Quarantined, None, false, reason)
             .await;
     }
+}
+
+fn too_long() -> Fault {
+    Fault::Failed("the copy took too long".to_owned())
 }

@@ -192,12 +192,16 @@ impl AgentReplica {
         Ok(())
     }
 
+    pub(crate) async fn opened_for(&self, cluster: ClusterId) -> Option<OpenReplica> {
+        let (own, open) = self.open.lock().await.clone()?;
+        (own == cluster).then_some(open)
+    }
+
     /// Answers a call that any node may send. It never opens the replica, since a follower may
     /// not know yet that the database has left.
     async fn serve_read(&self, call: EndpointCall) -> CallResult {
         self.check_database(&call)?;
-        let open = self.open.lock().await.clone();
-        let Some((_, open)) = open.filter(|(cluster, _)| *cluster == call.cluster) else {
+        let Some(open) = self.opened_for(call.cluster).await else {
             return Err(Fault::Unreachable("the replica is not open".to_owned()));
         };
         if let Some(term) = call.term {
