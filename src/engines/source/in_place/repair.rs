@@ -1,6 +1,6 @@
 //! Makes the source's rows those of another replica, row by row. Only its owner can ask for that.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use pyql_catalog::schema::Table;
 use pyql_db_server::connection::Result;
@@ -8,99 +8,174 @@ use pyql_engine::StorageError;
 use pyql_engine::hash::key_of;
 use pyql_engine::source::message::KeylessChange;
 use pyql_engine::transfer::CopyReader;
-use pyql_types::Row;
 use pyql_types::encode::{encode_key, row_hash};
 use pyql_types::write::RowHash;
+use pyql_types::{Row, Value};
 
 use super::rows::{self, RowChanges};
 use super::tables::Tables;
+use crate::engine::Connection;
 use crate::keyless;
 use crate::layout::{Layout, is_keyless};
-use crate::ownership;
+use crate::{ownership, state};
 
-/// Repairs a table in the open transaction, and returns its number of rows. It needs memory for a
-/// hash of each row, and for the rows that differ. Without `may_overwrite`, it fails if any do.
+/// The number of rows in a bucket, unless that would need more buckets than the second number.
+const BUCKET_ROWS: usize = 16;
+const BUCKETS_MAX: usize = 1 << 18;
+
+/// The sums of the source's and of the copy's rows, divided by the hashes of the rows.
+struct Buckets(Vec<[u128; 2]>);
+
+impl Buckets {
+    fn of(&mut self, hash: RowHash) -> &mut [u128; 2] {
+        let at = hash.0 as usize % self.0.len();
+        &mut self.0[at]
+    }
+
+    fn add(&mut self, side: usize, row: &[Value]) {
+        let hash = row_hash(row);
+        let sum = &mut self.of(hash)[side];
+        *sum = sum.wrapping_add(hash.0);
+    }
+
+    fn may_differ(&mut self, row: &[Value]) -> bool {
+        let [own, copied] = *self.of(row_hash(row));
+        own != copied
+    }
+}
+
+/// Reads the next rows of a copy. After the last rows, it begins again.
+fn next_rows(
+    copy: &mut dyn CopyReader,
+    table: &Table,
+    after: &mut Option<Row>,
+) -> Result<Option<Vec<Row>>> {
+    let rows = copy.rows(table, after.take())?;
+    *after = rows.last().map(|it| key_of(table, it));
+    Ok(after.is_some().then_some(rows))
+}
+
+/// Repairs a table in the open transaction, and returns its number of rows. Without `may_overwrite`,
+/// it fails if any differ.
 pub(super) async fn table(
     tables: &mut Tables,
     table: &Table,
     copy: &mut dyn CopyReader,
     may_overwrite: bool,
 ) -> Result<u64> {
-    let width = table.visible().count();
-    let has_copies = is_keyless(table);
-    if has_copies {
-        keyless::change(&mut *tables.connection, &[KeylessChange::Clear(table.id)]).await?;
+    let (layout, width) = (tables.layout(table).await?, table.visible().count());
+    let connection = &mut *tables.connection;
+    let mut present = 0;
+    if let Some(layout) = &layout {
+        let sql = format!("SELECT count(*) FROM {}", layout.name);
+        present = state::number(connection, &sql).await?.unwrap_or(0) as usize;
     }
-    let mut wanted: HashMap<RowHash, u64> = HashMap::new();
+    let mut buckets = Buckets(vec![[0; 2]; (present / BUCKET_ROWS).clamp(1, BUCKETS_MAX)]);
+    if is_keyless(table) {
+        keyless::change(connection, &[KeylessChange::Clear(table.id)]).await?;
+    }
     let (mut after, mut count) = (None, 0);
-    while let rows = copy.rows(table, after.take())?
-        && let Some(last) = rows.last()
-    {
-        after = Some(key_of(table, last));
+    while let Some(rows) = next_rows(copy, table, &mut after)? {
         count += rows.len() as u64;
         for row in &rows {
-            *wanted.entry(row_hash(&row[..width])).or_default() += 1;
+            buckets.add(1, &row[..width]);
         }
-        if has_copies {
+        if is_keyless(table) {
             let puts = Vec::from_iter(
                 rows.into_iter()
                     .map(|row| KeylessChange::Put(table.id, row)),
             );
-            keyless::change(&mut *tables.connection, &puts).await?;
+            keyless::change(connection, &puts).await?;
         }
     }
-    let Some(layout) = tables.layout(table).await? else {
+    let Some(layout) = layout else {
         return Ok(count);
     };
-    let surplus = surplus(tables, &layout, &mut wanted).await?;
-    if !(may_overwrite || surplus.is_empty() && wanted.is_empty()) {
+    scan(connection, &layout, &mut |row| buckets.add(0, &row)).await?;
+    ownership::prove_now(connection, table).await?;
+    if buckets.0.iter().all(|it| it[0] == it[1]) {
+        return Ok(count);
+    }
+    if !may_overwrite {
         return Err(StorageError::tampered(format!(
             "its own table {} differs from that of the other replicas",
             table.flat_name()
         )));
     }
-    let mut missing = Vec::new();
-    while !wanted.is_empty()
-        && let rows = copy.rows(table, after.take())?
-        && let Some(last) = rows.last()
-    {
-        after = Some(key_of(table, last));
-        missing.extend(
-            rows.into_iter()
-                .filter(|row| take(&mut wanted, &row[..width])),
-        );
-    }
-    ownership::prove_now(&mut *tables.connection, table).await?;
-    let changes = pair(table, surplus, missing);
-    let differing = changes.deleted.len() + changes.updated.len() + changes.inserted.len();
-    if differing > 0 {
-        tracing::warn!(table = %table.flat_name(), rows = differing, "rows of the source are overwritten, as its owner has asked");
-    }
-    rows::write(&mut *tables.connection, &layout, &changes).await?;
+    let rows = overwrite(connection, &layout, copy, &mut buckets).await?;
+    tracing::warn!(table = %table.flat_name(), rows, "rows of the source are overwritten, as its owner has asked");
     Ok(count)
 }
 
-/// Returns the source's rows that are not wanted, and takes the others out of `wanted`.
-async fn surplus(
-    tables: &mut Tables,
+/// Returns the number of written rows. It needs memory for the source's wrong rows, and for the hashes
+/// of its rows in the buckets that differ.
+async fn overwrite(
+    connection: &mut dyn Connection,
     layout: &Layout,
-    wanted: &mut HashMap<RowHash, u64>,
-) -> Result<Vec<Row>> {
+    copy: &mut dyn CopyReader,
+    buckets: &mut Buckets,
+) -> Result<usize> {
+    let (table, width) = (&*layout.table, layout.columns.len());
+    let mut present: HashMap<RowHash, u64> = HashMap::new();
+    scan(connection, layout, &mut |row| {
+        if buckets.may_differ(&row) {
+            *present.entry(row_hash(&row)).or_default() += 1;
+        }
+    })
+    .await?;
+    let (mut unwanted, mut after) = (present.clone(), None);
+    while let Some(rows) = next_rows(copy, table, &mut after)? {
+        for row in &rows {
+            take(&mut unwanted, &row[..width]);
+        }
+    }
     let mut surplus = Vec::new();
-    tables
-        .connection
-        .open(&layout.select(), &layout.columns)
-        .await?;
-    while let rows = tables.connection.next().await?
+    scan(connection, layout, &mut |row| {
+        surplus.extend(take(&mut unwanted, &row).then_some(row))
+    })
+    .await?;
+    let key = |row: &Row| encode_key(&key_of(table, row));
+    let keys: HashSet<_> = surplus
+        .iter()
+        .filter(|_| !is_keyless(table))
+        .map(key)
+        .collect();
+    let mut updated = Vec::new();
+    while !keys.is_empty()
+        && let Some(rows) = next_rows(copy, table, &mut after)?
+    {
+        updated.extend(rows.into_iter().filter(|it| keys.contains(&key(it))));
+    }
+    let mut written = surplus.len();
+    rows::write(connection, layout, &pair(table, surplus, updated)).await?;
+    while let Some(mut inserted) = next_rows(copy, table, &mut after)? {
+        inserted.retain(|it| {
+            buckets.may_differ(&it[..width])
+                && !take(&mut present, &it[..width])
+                && !keys.contains(&key(it))
+        });
+        written += inserted.len();
+        rows::write(connection, layout, &pair(table, Vec::new(), inserted)).await?;
+    }
+    Ok(written)
+}
+
+async fn scan(
+    connection: &mut dyn Connection,
+    layout: &Layout,
+    visit: &mut (dyn FnMut(Row) + Send),
+) -> Result<()> {
+    connection.open(&layout.select(), &layout.columns).await?;
+    while let rows = connection.next().await?
         && !rows.is_empty()
     {
-        surplus.extend(rows.into_iter().filter(|row| !take(wanted, row)));
+        rows.into_iter().for_each(&mut *visit);
     }
-    Ok(surplus)
+    Ok(())
 }
 
 /// Takes one row out of a multiset, if it is there.
-fn take(rows: &mut HashMap<RowHash, u64>, row: &[pyql_types::Value]) -> bool {
+fn take(rows: &mut HashMap<RowHash, u64>, row: &[Value]) -> bool {
     let hash = row_hash(row);
     match rows.get_mut(&hash) {
         Some(1) => rows.remove(&hash).is_some(),
