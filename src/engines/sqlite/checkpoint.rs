@@ -11,10 +11,10 @@ use rusqlite::Connection;
 use super::file;
 use super::watch::FileWatch;
 
-/// The number of pages written to the log after which it is moved into the
+/// The number of bytes written to the log after which it is moved into the
 /// file. It is so large that a page that is written repeatedly is copied only
 /// once.
-const CHECKPOINT_PAGES: u64 = 8192;
+const CHECKPOINT_BYTES: u64 = 8 << 20;
 
 /// A log smaller than this is not truncated while the disk is nearly full.
 const CUT_BYTES_MIN: u64 = 1 << 20;
@@ -31,13 +31,13 @@ pub fn run_early() {
     ARE_EARLY.get_or_init(|| ());
 }
 
-/// Returns the checkpoint threshold in pages: `pages`, or fewer after `run_early`.
-pub(super) fn threshold(pages: u64) -> u64 {
+/// Returns the checkpoint threshold: `bytes`, or fewer after `run_early`.
+pub(super) fn threshold(bytes: u64) -> u64 {
     #[cfg(any(test, feature = "testing"))]
     if cfg!(test) || ARE_EARLY.get().is_some() {
-        return pages / 64;
+        return bytes / 64;
     }
-    pages
+    bytes
 }
 
 /// A connection that is used only for checkpoints.
@@ -65,7 +65,7 @@ impl Checkpointer {
     /// Runs a checkpoint if the log has grown enough. Readers and the writer
     /// can continue during it.
     pub fn run_if_due(&mut self) -> Result<(), StorageError> {
-        if self.watch.log_pages().unmoved() < threshold(CHECKPOINT_PAGES) {
+        if self.retained_bytes() == 0 {
             return Ok(());
         }
         self.watch.move_pages(&self.connection)
@@ -75,7 +75,7 @@ impl Checkpointer {
     /// are what retains them.
     pub fn retained_bytes(&self) -> u64 {
         let unmoved = self.watch.log_pages().unmoved();
-        unmoved.saturating_sub(threshold(CHECKPOINT_PAGES)) * self.watch.frame_bytes
+        (unmoved * self.watch.frame_bytes).saturating_sub(threshold(CHECKPOINT_BYTES))
     }
 
     /// Frees disk space: ends the log's claim on it, and makes the writer truncate a large log.

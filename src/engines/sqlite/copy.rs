@@ -20,7 +20,7 @@ use super::{file, stored_schema};
 
 /// The number of pages that are copied in one step, which takes a few
 /// milliseconds.
-const STEP_PAGES: i32 = 256;
+const STEP_PAGES: i32 = 128;
 
 /// The number of steps after which the copied pages are synced.
 const SYNC_STEPS: u32 = 8;

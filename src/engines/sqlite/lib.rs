@@ -21,6 +21,7 @@ pub mod existing;
 mod fault_tests;
 pub mod fetch;
 mod file;
+pub mod format;
 pub mod hash;
 mod loose;
 pub mod position;

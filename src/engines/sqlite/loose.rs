@@ -9,7 +9,7 @@
 
 use pyql_catalog::schema::Table;
 use pyql_engine::StorageError;
-use pyql_executor::layout::{index_name, side_table_name};
+use pyql_executor::layout::{index_name, key_index_name, side_table_name};
 use pyql_executor::page::{DEPTH_MAX, Page};
 use pyql_types::id::{ObjectId, TableId};
 use rusqlite::params;
@@ -21,10 +21,10 @@ use crate::definitions;
 pub(crate) const PREFIX: &str = "_pyql_loose_";
 
 /// The number of pages from which work on a whole table is kept out of the way of writes.
-const LARGE_PAGES: u32 = 256;
+const LARGE_PAGES: u32 = 64;
 
 /// The number of pages that one sweep frees, in a few milliseconds.
-const SWEPT_PAGES: usize = 2048;
+const SWEPT_PAGES: usize = 512;
 
 /// Whether a table of an embedded replica is large. This reads a bounded number of its pages.
 pub(crate) fn is_large(database: &ApplyConnection, table: &Table) -> rusqlite::Result<bool> {
@@ -48,7 +48,8 @@ pub(crate) fn create(database: &ApplyConnection, columns: &str) -> rusqlite::Res
 pub(crate) fn empty_table(database: &ApplyConnection, table: &Table) -> rusqlite::Result<()> {
     if is_large(database, table)? {
         let indexes = table.indexes.iter().flat_map(|it| names_of_index(it.id));
-        empty(database, indexes.chain([table.storage_name().into_owned()]))?;
+        let own = [table.storage_name().into_owned(), key_index_name(table)];
+        empty(database, indexes.chain(own))?;
     }
     Ok(())
 }

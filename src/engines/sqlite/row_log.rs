@@ -1,12 +1,13 @@
 //! Records the rows of a table that change while one of its indexes is [built](crate::build).
 //!
 //! A row log is a table in the replica's file, so it follows commits and rollbacks. It has the
-//! columns of the indexed table, and one that tells whether the row was added or removed.
+//! columns of the indexed table, the row number in a heap, and whether the row was added or removed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_catalog::schema::Table;
+use pyql_executor::layout::{Layout, ROW_NUMBER, key_columns, names};
 use pyql_executor::values;
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::name::quote;
@@ -19,6 +20,8 @@ pub(crate) struct Projection {
     pub(crate) table: Arc<Table>,
     /// The needed columns, each with the value that it has while the stored table lacks it.
     pub(crate) needed: BTreeMap<ColumnId, Value>,
+    /// The layout of the stored table.
+    pub(crate) layout: Layout,
 }
 
 impl Projection {
@@ -32,23 +35,33 @@ impl Projection {
         Vec::from_iter(columns.map(|it| value(it.id).unwrap_or(Value::Null)))
     }
 
-    /// The query for all rows of `stored`, with NULL in the columns that are not needed.
-    pub(crate) fn select(&self, stored: &Table) -> String {
-        let columns = stored.columns.iter().map(|column| {
-            if self.needed.contains_key(&column.id) {
-                quote(&column.storage_name())
-            } else {
-                "NULL".to_owned()
-            }
-        });
-        let columns = Vec::from_iter(columns).join(", ");
-        format!("SELECT {columns} FROM {}", quote(&stored.storage_name()))
+    /// The number of a row that is in `stored`; 0 unless that is a heap.
+    fn number_of(
+        &self,
+        connection: &Connection,
+        stored: &Table,
+        row: &Row,
+    ) -> rusqlite::Result<i64> {
+        if self.layout == Layout::Clustered {
+            return Ok(0);
+        }
+        let key = stored.key_positions();
+        let sql = format!(
+            "SELECT {ROW_NUMBER} FROM {} WHERE ({}) = ({})",
+            quote(&stored.storage_name()),
+            names(stored, &key_columns(stored)),
+            vec!["?"; key.len()].join(", ")
+        );
+        let key = params_from_iter(key.iter().map(|at| values::encode(&row[*at])));
+        connection
+            .prepare_cached(&sql)?
+            .query_row(key, |it| it.get(0))
     }
 
     /// The part of CREATE TABLE after the name of a row log.
     pub(crate) fn log_columns(&self) -> String {
         let columns = (0..self.table.columns.len()).map(|at| format!("c{at}, "));
-        format!("({}is_added)", String::from_iter(columns))
+        format!("({}number, is_added)", String::from_iter(columns))
     }
 }
 
@@ -68,7 +81,7 @@ impl RowLogs {
         let placeholders = "?, ".repeat(projection.table.columns.len());
         self.0.push(RowLog {
             name: name.to_owned(),
-            insert: format!("INSERT INTO {name} VALUES ({placeholders}?)"),
+            insert: format!("INSERT INTO {name} VALUES ({placeholders}?, ?)"),
             projection: projection.clone(),
         });
     }
@@ -99,7 +112,7 @@ impl RowLogs {
         self.0.iter().any(|it| it.name == name)
     }
 
-    /// Records the old and the new version of a row of `stored`.
+    /// Records the old and the new version of a row. The last of them must be in `stored`.
     pub(crate) fn append(
         &self,
         connection: &Connection,
@@ -109,13 +122,14 @@ impl RowLogs {
         let logs = self.0.iter();
         for log in logs.filter(|it| it.projection.table.id == stored.id) {
             let [old, new] = versions.map(|row| Some(log.projection.of(stored, row?)));
-            if old == new {
+            let Some(current) = versions[1].or(versions[0]).filter(|_| old != new) else {
                 continue;
-            }
+            };
+            let number = log.projection.number_of(connection, stored, current)?;
             let mut insert = connection.prepare_cached(&log.insert)?;
             for (row, is_added) in [(old, false), (new, true)] {
                 if let Some(mut row) = row {
-                    row.push(Value::Bool(is_added));
+                    row.extend([Value::Int(number), Value::Bool(is_added)]);
                     insert.execute(params_from_iter(row.iter().map(values::encode)))?;
                 }
             }

@@ -10,7 +10,7 @@ use pyql_engine::StorageError;
 use pyql_engine::hash::{TableChunk, key_of};
 use pyql_engine::position::LogPosition;
 use pyql_engine::transfer::{CopyBounds, CopyReader, CopyWriter, READ_BYTES};
-use pyql_executor::layout::{create_index, create_side_table, create_table, has_side_table};
+use pyql_executor::layout::{Layout, all_names, create_index, create_side_table, has_side_table};
 use pyql_executor::sizes::FileSize;
 use pyql_executor::values::stored_row;
 use pyql_executor::{collations, values};
@@ -18,16 +18,16 @@ use pyql_types::id::Index;
 use pyql_types::{Row, row_bytes};
 use rusqlite::{Connection, params, params_from_iter};
 
-use super::apply::{ApplyConnection, StoredEntries, fill_side_table};
+use super::apply::{ApplyConnection, DatabaseKind, StoredEntries, fill_side_table};
+use super::format::{FileFormat, PAGE_BYTES};
 use super::hash::select;
 use super::position;
-use super::writer::PAGE_BYTES;
 use super::{file, stored_schema};
 
 /// The number of values that one statement inserts, unless a single row has more.
 const INSERT_VALUES: usize = 128;
 
-/// Writes a copy of the replica in a user's file, without the user's own tables, to
+/// Writes a [portable](FileFormat::Portable) copy of a replica, without a user's own tables, to
 /// `target`, which must not exist. Its progress is passed to `on_progress`: the rows copied
 /// and the total number of rows.
 pub fn copy_out(
@@ -90,27 +90,39 @@ pub struct CopyBuilder {
 }
 
 impl CopyBuilder {
-    /// Creates the file, which must not exist, with empty tables.
+    /// Creates a [portable](FileFormat::Portable) file, which must not exist, with empty tables.
     pub fn create(
         path: &Path,
         log_position: &LogPosition,
         schema: &Arc<Schema>,
     ) -> Result<CopyBuilder, StorageError> {
+        CopyBuilder::create_as(path, log_position, schema, FileFormat::Portable)
+    }
+
+    /// Like [`CopyBuilder::create`], in any format.
+    pub fn create_as(
+        path: &Path,
+        log_position: &LogPosition,
+        schema: &Arc<Schema>,
+        format: FileFormat,
+    ) -> Result<CopyBuilder, StorageError> {
+        pyql_vfs::register().map_err(StorageError::failed)?;
         let connection = Connection::open(path)?;
+        format.initialize(&connection)?;
         // The file needs no journal, because it is used only once it is
         // complete.
-        connection.execute_batch(&format!(
-            "PRAGMA page_size = {PAGE_BYTES}; PRAGMA journal_mode = OFF; \
-             PRAGMA synchronous = OFF; PRAGMA foreign_keys = OFF;"
-        ))?;
+        connection.execute_batch(
+            "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA foreign_keys = OFF",
+        )?;
         collations::register(&connection)?;
         position::prepare(&connection, log_position.applied, false)?;
         connection.execute_batch("BEGIN")?;
-        let database = ApplyConnection::new(connection);
+        let database = ApplyConnection::of_kind(connection, DatabaseKind::Copy, format);
         position::store(&database, log_position)?;
         stored_schema::store(&database, schema)?;
         for table in schema.tables.values() {
-            database.run(&create_table(table, schema, &table.storage_name(), None))?;
+            let layout = format.layout_for(table);
+            database.run(&layout.create_table(table, schema, &table.storage_name(), None))?;
         }
         Ok(CopyBuilder {
             database,
@@ -124,12 +136,13 @@ impl CopyWriter for CopyBuilder {
     fn add(&mut self, table: &Table, rows: &[Row]) -> Result<(), StorageError> {
         let marks = format!("({})", vec!["?"; table.columns.len()].join(", "));
         let name = pyql_types::name::quote(&table.storage_name());
+        let names = all_names(table);
         let together = (INSERT_VALUES / table.columns.len().max(1)).max(1);
         let (most, rest) = rows.split_at(rows.len() - rows.len() % together);
         for (rows, count) in [(most, together), (rest, 1)] {
             let marks = vec![marks.as_str(); count].join(", ");
             // With OR FAIL, SQLite does not prepare for undoing a statement.
-            let sql = format!("INSERT OR FAIL INTO {name} VALUES {marks}");
+            let sql = format!("INSERT OR FAIL INTO {name} ({names}) VALUES {marks}");
             let mut insert = self.database.prepare(&sql)?;
             for rows in rows.chunks(count) {
                 insert.execute(params_from_iter(rows.iter().flatten().map(values::encode)))?;
@@ -190,6 +203,14 @@ impl TransferSource {
         super::copy::count_rows(&self.connection, schema)
     }
 
+    /// Whether a table is a [heap](Layout::Heap).
+    pub fn has_heaps(&self) -> Result<bool, StorageError> {
+        let mut tables = self.schema.tables.values();
+        tables.try_fold(false, |found, table| {
+            Ok(found || Layout::stored(&self.connection, table)? == Layout::Heap)
+        })
+    }
+
     /// The bytes of the pages that are in use.
     pub fn bytes(&self) -> Result<u64, StorageError> {
         let file = FileSize::of(&self.connection)?;
@@ -219,7 +240,8 @@ impl CopyReader for TransferSource {
             after,
             limit: u64::MAX,
         };
-        let mut statement = self.connection.prepare_cached(&select(table, &chunk))?;
+        let sql = select(table, Layout::stored(&self.connection, table)?, &chunk);
+        let mut statement = self.connection.prepare_cached(&sql)?;
         let after = chunk.after.iter().flatten().map(values::encode);
         let limit = rusqlite::types::ToSqlOutput::from(i64::MAX);
         let mut rows = statement.query(params_from_iter(after.chain([limit])))?;

@@ -13,7 +13,7 @@ const HEADER_BYTES: u64 = 32;
 pub(super) const FRAME_HEADER_BYTES: u64 = 24;
 
 /// The number of new pages after which the claim is updated, which takes system calls.
-const CLAIM_EVERY: u64 = 256;
+const CLAIM_EVERY: u64 = 64;
 
 pub(super) struct WalPages {
     database: PathBuf,

@@ -14,6 +14,7 @@ use pyql_endpoint::Delivery;
 use pyql_engine::StorageError;
 use pyql_engine::position::LogPosition;
 use pyql_engine::transfer::CopyWriter;
+use pyql_sqlite::format::FileFormat;
 use pyql_sqlite::transfer::{CopyBuilder, TransferSource};
 use pyql_types::Row;
 use pyql_types::id::Index;
@@ -90,7 +91,8 @@ impl Stage {
                 schema: schema.version,
                 ..LogPosition::default()
             };
-            self.builder = Some(CopyBuilder::create(&path, &position, schema).map_err(refused)?);
+            let builder = CopyBuilder::create_as(&path, &position, schema, FileFormat::Current);
+            self.builder = Some(builder.map_err(refused)?);
         }
         Ok(())
     }

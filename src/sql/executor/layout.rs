@@ -3,7 +3,7 @@
 //!
 //! Tables and columns have their [storage names](Table::storage_name).
 //! A primary key of one integer column is
-//! the rowid; with any other key, the table is WITHOUT ROWID. Foreign keys are
+//! the rowid; for any other key, see [`Layout`]. Foreign keys are
 //! deferred and have no actions: the log contains the rows that the actions
 //! change, and SQLite only counts violations. CHECK constraints are not
 //! declared, because the planner evaluates them. Neither are foreign keys that
@@ -23,6 +23,96 @@ use pyql_catalog::schema::{Column, ForeignKey, Index, IndexKey, PrimaryKey, Sche
 use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::name::quote;
+use rusqlite::Connection;
+
+/// The rowid column of a [heap](Layout::Heap). Its values differ between replicas, so they must
+/// never reach a hash, a backup or a client.
+pub const ROW_NUMBER: &str = "_pyql_rowid";
+
+/// The longest record that fits in a WITHOUT ROWID table with pages of 4 KiB. Each comparison with a
+/// longer record reads an overflow page, which is mostly empty.
+const INLINE_BYTES_MAX: usize = 1000;
+
+/// The assumed length of a key column of any length. A longer key overflows in either layout.
+const KEY_BYTES: usize = 256;
+
+/// How a file stores the rows of a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// In the order of the primary key: by rowid if the key is one integer, or else WITHOUT ROWID.
+    Clustered,
+    /// In the order of insertion, by [`ROW_NUMBER`], with [an index](key_index_name) on the key.
+    Heap,
+}
+
+impl Layout {
+    /// The layout in which a search by key reads no overflow pages of other rows.
+    pub fn best_for(table: &Table) -> Layout {
+        let key = key_columns(table);
+        if key.is_empty() || key.len() == table.columns.len() || rowid_column(table).is_some() {
+            return Layout::Clustered;
+        }
+        let widths = table.columns.iter().map(|column| {
+            let is_key = key.contains(&column.id);
+            let most = if is_key { KEY_BYTES } else { INLINE_BYTES_MAX };
+            // The header of a record has up to two bytes for each value.
+            2 + stored_bytes_max(&column.ty).min(most)
+        });
+        if widths.sum::<usize>() <= INLINE_BYTES_MAX {
+            Layout::Clustered
+        } else {
+            Layout::Heap
+        }
+    }
+
+    /// The layout that a table has in a file, as of the connection's last statement.
+    pub fn stored(connection: &Connection, table: &Table) -> rusqlite::Result<Layout> {
+        if connection.column_exists(None, &*table.storage_name(), ROW_NUMBER)? {
+            Ok(Layout::Heap)
+        } else {
+            Ok(Layout::Clustered)
+        }
+    }
+
+    /// Like [`create_table`], in this layout.
+    pub fn create_table(
+        self,
+        table: &Table,
+        schema: &Schema,
+        name: &str,
+        filled: Option<&Table>,
+    ) -> String {
+        let columns = table.columns.iter();
+        let mut columns = Vec::from_iter(columns.map(|it| column_definition(table, it, filled)));
+        columns.extend((self == Layout::Heap).then(row_number_definition));
+        create_table_with(table, schema, name, &columns)
+    }
+}
+
+/// The greatest length of a stored value. A numeric without a precision is assumed to be short.
+fn stored_bytes_max(ty: &Type) -> usize {
+    match ty {
+        Type::Varchar(Some(length)) | Type::Char(Some(length)) => 4 * *length as usize,
+        Type::Numeric(Some((digits, scale))) => {
+            3 + usize::from(*digits) + usize::from(scale.unsigned_abs())
+        }
+        Type::Uuid | Type::Numeric(None) | Type::InternalChar => 36,
+        Type::Name | Type::Interval(_) => 80,
+        ty if ty.is_enum() => 80,
+        ty if matches!(storage_type(ty), "INTEGER" | "REAL") => 8,
+        _ => usize::MAX,
+    }
+}
+
+/// The definition of the column that makes a table a heap.
+pub fn row_number_definition() -> String {
+    format!("{ROW_NUMBER} INTEGER PRIMARY KEY")
+}
+
+/// The name that SQLite gives to the index on the key of a heap.
+pub fn key_index_name(table: &Table) -> String {
+    format!("sqlite_autoindex_{}_1", table.storage_name())
+}
 
 /// The declared type of a column, which determines affinity and collation
 /// (`docs/reference/storage.md`).
@@ -120,13 +210,11 @@ fn check_foreign_types(table: &Table, key: &ForeignKey, schema: &Schema) -> Resu
     Ok(())
 }
 
-/// The CREATE TABLE statement for `table` under the name `name`. `filled` is
+/// The CREATE TABLE statement for a clustered `table` under the name `name`. `filled` is
 /// the table from which rows will be copied: columns that it lacks are filled
 /// later and must allow NULL until then.
 pub fn create_table(table: &Table, schema: &Schema, name: &str, filled: Option<&Table>) -> String {
-    let columns = table.columns.iter();
-    let columns = columns.map(|it| column_definition(table, it, filled));
-    create_table_with(table, schema, name, &Vec::from_iter(columns))
+    Layout::Clustered.create_table(table, schema, name, filled)
 }
 
 /// The definition of a column in [`create_table`].
@@ -146,16 +234,19 @@ pub fn column_definition(table: &Table, column: &Column, filled: Option<&Table>)
 /// Like [`create_table`], with these definitions of columns.
 pub fn create_table_with(table: &Table, schema: &Schema, name: &str, columns: &[String]) -> String {
     let key = key_columns(table);
-    let rowid = rowid_column(table);
+    let is_heap = columns.contains(&row_number_definition());
+    let has_rowid = is_heap || key.is_empty() || rowid_column(table).is_some();
     let mut text = format!("CREATE TABLE {} ({}", quote(name), columns.join(", "));
-    if rowid.is_none() && !key.is_empty() {
+    if is_heap {
+        let _ = write!(text, ", UNIQUE ({})", names(table, &key));
+    } else if !has_rowid {
         let _ = write!(text, ", PRIMARY KEY ({})", names(table, &key));
     }
     for foreign in table.valid_foreign_keys() {
         text.push_str(&foreign_key(table, foreign, schema));
     }
     text.push(')');
-    if rowid.is_none() && !key.is_empty() {
+    if !has_rowid {
         text.push_str(" WITHOUT ROWID");
     }
     text

@@ -35,6 +35,17 @@ impl Page {
         matches!(self.kind(), Some(TABLE_INTERIOR | TABLE_LEAF))
     }
 
+    /// The size of each page without its checksum, if this is the first page of a file.
+    pub(crate) fn usable_size(&self) -> Option<usize> {
+        self.0.len().checked_sub((*self.0.get(20)?).into())
+    }
+
+    /// Whether a cell in a leaf of an index continues on an overflow page.
+    pub(crate) fn overflows(&self, cell: u16, usable_size: usize) -> bool {
+        let length = || varint(&mut self.0.get(self.offset(8, cell)?..)?);
+        length().is_some_and(|it| it as usize > local_bytes(usable_size)[1])
+    }
+
     pub(crate) fn size(&self) -> usize {
         self.0.len()
     }
@@ -68,15 +79,14 @@ impl Page {
     }
 
     /// The key in a cell of a leaf; `None` if it continues on an overflow page.
-    pub(crate) fn key(&self, cell: u16, width: usize) -> Option<Vec<SqlValue>> {
+    pub(crate) fn key(&self, cell: u16, width: usize, usable_size: usize) -> Option<Vec<SqlValue>> {
         let mut rest = self.0.get(self.offset(8, cell)?..)?;
         let length = varint(&mut rest)? as usize;
         if self.kind()? == TABLE_LEAF {
             return Some(vec![SqlValue::Integer(varint(&mut rest)? as i64)]);
         }
-        let size = self.0.len();
-        let [least, most] = [32, 64].map(|part| (size - 12) * part / 255 - 23);
-        let spilled = least + length.saturating_sub(least) % (size - 4);
+        let [least, most] = local_bytes(usable_size);
+        let spilled = least + length.saturating_sub(least) % (usable_size - 4);
         let local = [length, spilled, least]
             .into_iter()
             .find(|it| *it <= most)?;
@@ -87,6 +97,11 @@ impl Page {
             .map(|_| field(varint(&mut header)?, &mut body))
             .collect()
     }
+}
+
+/// The least and the greatest part of a record that stays on a page of an index.
+fn local_bytes(usable_size: usize) -> [usize; 2] {
+    [32, 64].map(|part| (usable_size - 12) * part / 255 - 23)
 }
 
 fn varint(bytes: &mut &[u8]) -> Option<u64> {
@@ -133,7 +148,7 @@ mod tests {
                 |at: u64| xxhash_rust::xxh3::xxh3_64_with_seed(&at.to_le_bytes(), seed) as u8;
             let mut page = Page((0..512).map(byte).collect());
             page.0[8] %= 2;
-            let _ = (page.children(), page.key(0, 3));
+            let _ = (page.children(), page.key(0, 3, 512), page.overflows(0, 512));
         }
     }
 }

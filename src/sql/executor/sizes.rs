@@ -12,7 +12,7 @@ use pyql_types::id::TableId;
 use rusqlite::{Connection, OptionalExtension};
 
 use super::connections::Connections;
-use crate::layout::{index_name, side_table_name};
+use crate::layout::{index_name, key_index_name, side_table_name};
 use crate::statistics::pages;
 
 /// The number of pages that an estimate reads on each level of a B-tree.
@@ -91,6 +91,9 @@ pub fn measure(
         }
         Stored::Table(id) => {
             if let Some(table) = schema.table(id) {
+                // The key counts as a part of the table in both layouts.
+                add_pages(connection, &key_index_name(table), &mut size)?;
+                size.rows = 0;
                 add_pages(connection, &table.storage_name(), &mut size)?;
             }
         }
@@ -117,6 +120,12 @@ pub fn estimate_named(connection: &Connection, name: &str) -> Option<SizeEstimat
             _ => {}
         }
     }
+}
+
+/// Estimates the share of a WITHOUT ROWID table's rows that have overflow pages, from a few pages.
+pub fn overflowing_share(connection: &Connection, root: u32) -> Option<f64> {
+    let tree = pages::sample(connection, root, 0, SAMPLED_PAGES / 8)?;
+    Some(tree.overflowing_rows / tree.rows.max(1.0))
 }
 
 fn sample(connection: &Connection, name: &str) -> Result<SizeEstimate> {

@@ -64,6 +64,8 @@ pub struct StoredIndex {
     pub columns: Vec<usize>,
     /// The number of leading columns that identify a row, if any do.
     pub unique_prefix: Option<usize>,
+    /// Whether it has the rows of a table in the order of their insertion, by hidden row numbers.
+    pub is_heap: bool,
 }
 
 /// The values of a column in rows from all over its table.

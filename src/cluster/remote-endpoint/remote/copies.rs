@@ -5,12 +5,15 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pyql_base::limits::{Limits, NodeLimits};
+use pyql_catalog::EngineKind;
+use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::message::{
     CallResult, CopyHead, CopyId, EndpointAnswer, EndpointRequest, PART_BYTES,
 };
 use pyql_endpoint::{CopyFile, CopyProgress, CopySource, Fault, ReplicaPosition};
 use pyql_engine::transfer::CopyBounds;
+use pyql_sqlite::transfer::{self, TransferSource};
 use pyql_sqlite::untrusted;
 
 use crate::calls::{ReplicaClient, SHORT_MAX, unexpected};
@@ -33,6 +36,7 @@ pub(super) struct RemoteCopies {
     /// Set unless the process is a node, whose copies are used as they are.
     pub(super) expectation: Option<Expectation>,
     calls: Arc<ReplicaClient>,
+    engine: EngineKind,
     /// Where copies from the process are stored until another replica has read them.
     directory: PathBuf,
     limits: Arc<NodeLimits>,
@@ -43,12 +47,14 @@ pub(super) struct RemoteCopies {
 impl RemoteCopies {
     pub(super) fn new(
         calls: &Arc<ReplicaClient>,
+        engine: EngineKind,
         directory: PathBuf,
         limits: &Arc<NodeLimits>,
     ) -> RemoteCopies {
         RemoteCopies {
             expectation: None,
             calls: calls.clone(),
+            engine,
             directory,
             limits: limits.clone(),
             sent: Mutex::default(),
@@ -114,9 +120,11 @@ impl RemoteCopies {
             return Ok(head);
         }
         let copy = CopyId(self.calls.runtime.random_u64());
+        let portable = self.portable_copy(source.file.path()).await?;
+        let path = portable.as_ref().unwrap_or(&source.file).path();
         let mut offset = 0;
         loop {
-            let bytes = self.part(source.file.path(), offset).await?;
+            let bytes = self.part(path, offset).await?;
             if bytes.is_empty() {
                 break;
             }
@@ -138,6 +146,40 @@ impl RemoteCopies {
         };
         *self.sent.lock() = Some((source.file.path().to_owned(), head.clone()));
         Ok(head)
+    }
+
+    /// Writes a copy again without heaps, if it has some and the receiver needs that. A user's SQLite
+    /// file takes over the definitions of the copy, and an agent of 0.4 would sort a heap again for
+    /// each page of rows.
+    async fn portable_copy(&self, copy: &Path) -> Result<Option<CopyFile>, Fault> {
+        let failed = |error: &dyn std::fmt::Display| Fault::Failed(format!("a copy: {error}"));
+        let (runtime, path) = (&self.calls.runtime, copy.to_owned());
+        let has_heaps = move || TransferSource::open(&path)?.has_heaps();
+        if self.expectation.is_none()
+            || !runtime
+                .blocking(has_heaps)
+                .await
+                .map_err(|it| failed(&it))?
+            || self.agent_reads_heaps().await
+        {
+            return Ok(None);
+        }
+        let disk = runtime.disk();
+        disk.create_directory(&self.directory)
+            .map_err(|it| failed(&it))?;
+        self.check_room(disk.length(copy).map_err(|it| failed(&it))?)?;
+        let (path, target) = (copy.to_owned(), self.new_file());
+        let write =
+            move || transfer::copy_out(&path, target.path(), &|_, _| {}).map(|_| Some(target));
+        runtime.blocking(write).await.map_err(|it| failed(&it))
+    }
+
+    async fn agent_reads_heaps(&self) -> bool {
+        self.engine != EngineKind::Sqlite
+            && matches!(
+                self.ask(EndpointRequest::Describe).await,
+                Ok(EndpointAnswer::Described(it)) if it.machine.version.format >= Format::V0_5
+            )
     }
 
     async fn part(&self, path: &Path, offset: u64) -> Result<Vec<u8>, Fault> {

@@ -99,7 +99,7 @@ impl Remote {
         });
         Remote {
             reads: RemoteReads::new(&calls, engine, directory.clone(), limits),
-            copies: RemoteCopies::new(&calls, directory, limits),
+            copies: RemoteCopies::new(&calls, engine, directory, limits),
             retained_bytes: AtomicU64::new(0),
             revoked: Notify::new(),
             calls,

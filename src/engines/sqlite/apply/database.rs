@@ -5,9 +5,12 @@
 
 use std::cell::{Cell, RefCell, RefMut};
 
+use pyql_catalog::schema::Table;
+use pyql_executor::layout::Layout;
 use pyql_vfs::work;
 use rusqlite::{CachedStatement, Connection, Params, Row, Statement, ffi};
 
+use crate::format::FileFormat;
 use crate::row_log::RowLogs;
 
 /// The connection on which log entries are applied. Tests can make its
@@ -15,6 +18,7 @@ use crate::row_log::RowLogs;
 pub(crate) struct ApplyConnection {
     connection: Connection,
     kind: DatabaseKind,
+    pub(crate) format: FileFormat,
     row_logs: RefCell<RowLogs>,
     /// Whether the file may have [loose trees](crate::loose) that nothing uses.
     pub(crate) has_garbage: Cell<bool>,
@@ -53,13 +57,18 @@ pub(crate) enum InjectionMode {
 
 impl ApplyConnection {
     pub(crate) fn new(connection: Connection) -> ApplyConnection {
-        ApplyConnection::of_kind(connection, DatabaseKind::Copy)
+        ApplyConnection::of_kind(connection, DatabaseKind::Copy, FileFormat::Portable)
     }
 
-    pub(crate) fn of_kind(connection: Connection, kind: DatabaseKind) -> ApplyConnection {
+    pub(crate) fn of_kind(
+        connection: Connection,
+        kind: DatabaseKind,
+        format: FileFormat,
+    ) -> ApplyConnection {
         ApplyConnection {
             connection,
             kind,
+            format,
             row_logs: RefCell::default(),
             has_garbage: Cell::new(kind == DatabaseKind::Embedded),
             #[cfg(test)]
@@ -73,6 +82,12 @@ impl ApplyConnection {
 
     pub(crate) fn is_embedded(&self) -> bool {
         self.kind == DatabaseKind::Embedded
+    }
+
+    /// Whether a table is clustered, although ALTER TABLE has made it wide enough for a heap.
+    pub(crate) fn has_outgrown_layout(&self, table: &Table) -> rusqlite::Result<bool> {
+        Ok(self.format.layout_for(table) == Layout::Heap
+            && Layout::stored(&self.connection, table)? == Layout::Clustered)
     }
 
     pub(crate) fn row_logs(&self) -> RefMut<'_, RowLogs> {

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use pyql_engine::unique::{StoredUniqueKey, UniquePart};
+use pyql_executor::layout::{key_columns, names};
 use pyql_executor::values::{self, stored_row};
 use pyql_types::id::TableId;
 use pyql_types::name::quote;
@@ -104,11 +105,13 @@ fn check_all(
         .iter()
         .map(|c| quote(&c.storage_name()))
         .collect();
+    let (name, columns) = (quote(&table.table.storage_name()), columns.join(", "));
+    // Equal values may print differently, so all layouts must report the same row.
     let sql = format!(
-        "SELECT {} FROM {} {nulls} GROUP BY {} HAVING count(*) > 1 LIMIT 1",
+        "SELECT {} FROM {name} WHERE ({columns}) IS (SELECT {columns} FROM {name} {nulls} \
+         GROUP BY {columns} HAVING count(*) > 1 LIMIT 1) ORDER BY {} LIMIT 1",
         all.join(", "),
-        quote(&table.table.storage_name()),
-        columns.join(", ")
+        names(&table.table, &key_columns(&table.table))
     );
     let read = |row: &rusqlite::Row<'_>| Ok(stored_row(row, &table.table));
     let found = database.first(&sql, [], read)?;

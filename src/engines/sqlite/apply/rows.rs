@@ -297,6 +297,7 @@ impl<'a> TransactionApplier<'a> {
         }
         self.enter(table, row)?;
         self.note_late(table, row)?;
+        self.log_row(table, [None, Some(row)])?;
         self.note_written(table, None, Some(row))
     }
 
@@ -341,6 +342,7 @@ impl<'a> TransactionApplier<'a> {
         }
         self.enter(table, after)?;
         self.note_late(table, after)?;
+        self.log_row(table, [Some(&before), Some(after)])?;
         self.note_written(table, Some(before), Some(after))
     }
 
@@ -351,6 +353,7 @@ impl<'a> TransactionApplier<'a> {
         before: Row,
     ) -> StepResult<()> {
         self.need(table, Some(&before), None);
+        self.log_row(table, [Some(&before), None])?;
         if table.has_side_tables() {
             side::leave(self.database, table, &before)?;
         }
@@ -406,7 +409,11 @@ impl<'a> TransactionApplier<'a> {
         }
     }
 
-    /// Updates the entry tables and row logs for a written row, and keeps it for the check of foreign keys.
+    fn log_row(&self, table: &StoredTable, versions: [Option<&Row>; 2]) -> rusqlite::Result<()> {
+        (self.database.row_logs()).append(self.database.connection(), &table.table, versions)
+    }
+
+    /// Updates the entry tables for a written row, and keeps it for the check of foreign keys.
     fn note_written(
         &mut self,
         table: &Arc<StoredTable>,
@@ -416,8 +423,6 @@ impl<'a> TransactionApplier<'a> {
         for entries in &table.entry_tables {
             entries.change(self.database, before.as_ref(), after)?;
         }
-        let connection = self.database.connection();
-        (self.database.row_logs()).append(connection, &table.table, [before.as_ref(), after])?;
         if table.has_references() {
             self.touched.push(WrittenRow {
                 table: Arc::clone(table),

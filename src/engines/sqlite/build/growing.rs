@@ -6,6 +6,9 @@ use super::tree::Tree;
 use crate::apply::ApplyConnection;
 use crate::{definitions, loose};
 
+/// The number of values that one statement loads, unless a single record has more.
+const LOADED_VALUES: usize = 256;
+
 /// A loose tree, and the statements that change it through an imposter table.
 pub(super) struct GrowingTree {
     pub(super) tree: Tree,
@@ -34,7 +37,7 @@ impl GrowingTree {
         let unique = condition(tree.unique_columns, "=");
         Ok(GrowingTree {
             name: loose::create(database, &tree.declaration())?,
-            insert: tree.insert_into(&imposter),
+            insert: tree.insert_into(&imposter, 1),
             delete: format!("DELETE FROM {imposter} WHERE {whole}"),
             find: format!("SELECT 1 FROM {imposter} WHERE {unique}"),
             imposter,
@@ -49,18 +52,34 @@ impl GrowingTree {
         definitions::declare_imposter(database, &self.imposter, &self.tree.declaration(), root)
     }
 
-    /// Inserts records, whose values follow each other.
-    pub(super) fn insert(
-        &mut self,
+    /// Appends sorted records, whose values follow each other. The caller counts their duplicates.
+    pub(super) fn load(
+        &self,
         database: &ApplyConnection,
         values: &[impl ToSql],
     ) -> rusqlite::Result<()> {
-        let mut insert = database.prepare(&self.insert)?;
-        for record in values.chunks(self.tree.positions.len()) {
-            self.duplicates += u64::from(self.has_duplicate_of(database, record)?);
-            database.execute_by(&mut insert, params_from_iter(record))?;
+        let width = self.tree.positions.len();
+        // Within one statement, SQLite finds the end of the tree without a search.
+        let together = LOADED_VALUES.div_ceil(width);
+        let (most, rest) = values.split_at(values.len() - values.len() % (together * width));
+        for (values, records) in [(most, together), (rest, 1)] {
+            let mut insert = database.prepare(&self.tree.insert_into(&self.imposter, records))?;
+            for values in values.chunks(records * width) {
+                database.execute_by(&mut insert, params_from_iter(values))?;
+            }
         }
         Ok(())
+    }
+
+    pub(super) fn insert(
+        &mut self,
+        database: &ApplyConnection,
+        record: &[impl ToSql],
+    ) -> rusqlite::Result<()> {
+        self.duplicates += u64::from(self.has_duplicate_of(database, record)?);
+        database
+            .execute(&self.insert, params_from_iter(record))
+            .map(drop)
     }
 
     /// Returns whether the tree had the record.

@@ -19,7 +19,9 @@ mod all;
 mod growing;
 mod one;
 mod parts;
+mod record;
 mod sort;
+mod sorter;
 mod tree;
 
 pub(crate) use all::Builds;

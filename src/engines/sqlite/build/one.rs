@@ -10,6 +10,7 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_engine::StorageError;
 use pyql_engine::index_build::{BuildState, PlannedChange};
+use pyql_executor::layout::Layout;
 use pyql_executor::values::stored_row;
 use pyql_executor::{sizes, values};
 use pyql_types::id::Index;
@@ -18,6 +19,7 @@ use rusqlite::types::ToSqlOutput;
 
 use super::growing::GrowingTree;
 use super::parts::{IndexPart, RowConversion};
+use super::record;
 use super::sort::{Sort, SortOutput, SortProgress};
 use super::tree::Tree;
 use crate::apply::ApplyConnection;
@@ -67,12 +69,22 @@ impl Build {
         planned: &Arc<PlannedChange>,
         serials: &mut u64,
     ) -> Result<Option<Build>, StorageError> {
-        let table = &planned.table;
-        let parts = IndexPart::all(planned, schema).map_err(StorageError::of)?;
-        let Some(stored) = schema.table(table.id).filter(|_| !parts.is_empty()) else {
+        let Some(stored) = schema.table(planned.table.id) else {
             return Ok(None);
         };
-        let projection = Arc::new(projection(planned, &parts));
+        let stored_layout = Layout::stored(database.connection(), stored)?;
+        let (layout, conversion) = match planned.index() {
+            Some(_) => (stored_layout, None),
+            None => (
+                database.format.layout_for(&planned.changed_table),
+                Some(RowConversion::new(planned, schema).map_err(StorageError::of)?),
+            ),
+        };
+        let parts = IndexPart::all(planned, layout, schema).map_err(StorageError::of)?;
+        if parts.is_empty() {
+            return Ok(None);
+        }
+        let projection = Arc::new(projection(planned, &parts, stored_layout));
         let mut trees = Vec::new();
         for tree in parts.iter().flat_map(|it| &it.trees) {
             *serials += 1;
@@ -84,7 +96,7 @@ impl Build {
             path: path.to_owned(),
             stored: (stored.clone(), schema.version),
             projection,
-            conversion: RowConversion::new(planned, schema).map_err(StorageError::of)?,
+            conversion,
             parts: parts.into(),
             row_log: row_log.clone(),
             progress: Arc::default(),
@@ -159,10 +171,12 @@ impl Build {
             return self.replay(database);
         };
         match sort.next.take().transpose()? {
-            Some(SortOutput::Batch(number, values)) => {
-                let growing = &mut self.trees[number];
+            Some(SortOutput::Batch(batch)) => {
+                let values = record::values(&batch.records)?;
+                let growing = &mut self.trees[batch.tree];
                 growing.open(database)?;
-                growing.insert(database, &values)?;
+                growing.load(database, &values)?;
+                growing.duplicates += batch.duplicates;
                 self.loaded_records += (values.len() / growing.tree.positions.len()) as u64;
             }
             Some(SortOutput::End(logged)) => {
@@ -195,7 +209,8 @@ impl Build {
         while records < REPLAYED_RECORDS
             && let Some(change) = changes.next()?
         {
-            let row = stored_row(change, &table).map_err(StorageError::of)?;
+            let mut row = stored_row(change, &table).map_err(StorageError::of)?;
+            row.push(Value::Int(change.get(table.columns.len())?));
             let is_added = change.get(row.len())?;
             records += self.change(database, &row, is_added)?.max(1);
             last = change.get(row.len() + 1)?;
@@ -230,7 +245,7 @@ impl Build {
                 _ if is_added => part.records(row).map(|records| {
                     let has_doubts = &self.progress.has_doubts;
                     has_doubts.fetch_or(records.is_doubtful, Ordering::Relaxed);
-                    records.rows
+                    records.rows.into_owned()
                 }),
                 Some(marker) if change(&marker)? => continue,
                 _ => part.stored_records(row),
@@ -299,7 +314,7 @@ impl Build {
     }
 }
 
-fn projection(planned: &PlannedChange, parts: &[IndexPart]) -> Projection {
+fn projection(planned: &PlannedChange, parts: &[IndexPart], layout: Layout) -> Projection {
     let fill = |id| {
         let found = planned.fills.iter().find(|it| it.0 == id);
         (id, found.map_or(Value::Null, |it| it.1.clone()))
@@ -312,6 +327,7 @@ fn projection(planned: &PlannedChange, parts: &[IndexPart]) -> Projection {
     Projection {
         table: planned.table.clone(),
         needed: used.into_iter().map(fill).collect(),
+        layout,
     }
 }
 

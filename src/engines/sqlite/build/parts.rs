@@ -1,5 +1,6 @@
 //! The trees of a build, and the records that a row has in each.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
@@ -9,7 +10,7 @@ use pyql_catalog::schema::{Index, IndexKey, Schema, Table};
 use pyql_engine::expression::TypeConversion;
 use pyql_engine::index_build::PlannedChange;
 use pyql_engine::unique::SideEntries;
-use pyql_executor::layout::has_side_table;
+use pyql_executor::layout::{Layout, has_side_table};
 use pyql_expression::entry_table::EntryTable;
 use pyql_plan::constraints::entry_size;
 use pyql_types::Row;
@@ -35,8 +36,8 @@ pub(super) struct IndexPart {
 }
 
 /// What a row has in the trees of an [`IndexPart`].
-pub(super) struct Records {
-    pub(super) rows: Vec<Row>,
+pub(super) struct Records<'a> {
+    pub(super) rows: Cow<'a, [Row]>,
     /// Whether the row may violate the index: an expression has failed, or an entry is
     /// [too large](entry_size) for an external replica.
     pub(super) is_doubtful: bool,
@@ -74,34 +75,45 @@ impl RowConversion {
         })
     }
 
+    /// Converts a row, which ends with its number.
     pub(super) fn of(&self, old: &Row) -> Result<Row> {
         let mut new = Vec::from_iter(self.positions.iter().map(|at| old[*at].clone()));
         if let Some((at, conversion)) = &self.converted {
             new[*at] = conversion.of(old)?;
         }
+        new.extend(old.last().cloned());
         Ok(new)
     }
 }
 
 impl IndexPart {
     /// Everything that a change makes. A table comes before its indexes.
-    pub(super) fn all(planned: &PlannedChange, schema: &Arc<Schema>) -> Result<Vec<IndexPart>> {
+    pub(super) fn all(
+        planned: &PlannedChange,
+        layout: Layout,
+        schema: &Arc<Schema>,
+    ) -> Result<Vec<IndexPart>> {
         let table = &planned.changed_table;
         if let Some(index) = planned.index() {
-            return IndexPart::of_index(table, index, schema);
+            return IndexPart::of_index(table, layout, index, schema);
         }
         let mut parts = vec![IndexPart {
             source: RecordSource::Row,
-            trees: vec![Tree::of_table(table, schema)],
+            trees: Tree::of_table(table, layout, schema),
             columns: Vec::new(),
         }];
         for index in &table.indexes {
-            parts.extend(IndexPart::of_index(table, index, schema)?);
+            parts.extend(IndexPart::of_index(table, layout, index, schema)?);
         }
         Ok(parts)
     }
 
-    fn of_index(table: &Arc<Table>, index: &Index, schema: &Arc<Schema>) -> Result<Vec<IndexPart>> {
+    fn of_index(
+        table: &Arc<Table>,
+        layout: Layout,
+        index: &Index,
+        schema: &Arc<Schema>,
+    ) -> Result<Vec<IndexPart>> {
         let mut parts = Vec::new();
         let columns = Vec::from_iter(index.columns.iter().filter_map(|part| match part.key {
             IndexKey::Column(id) if index.is_built() => table.position(id),
@@ -114,7 +126,7 @@ impl IndexPart {
                 columns: columns.clone(),
             })
         };
-        if let Some(tree) = Tree::of_index(table, index) {
+        if let Some(tree) = Tree::of_index(table, layout, index) {
             add(RecordSource::Row, vec![tree]);
         }
         if has_side_table(index) {
@@ -124,9 +136,9 @@ impl IndexPart {
         }
         if let Some(entries) = EntryTable::of(index, table, schema)? {
             let stored = &entries.table;
-            let mut trees = vec![Tree::of_table(stored, schema)];
+            let mut trees = Tree::of_table(stored, Layout::Clustered, schema);
             let sorted = stored.indexes.iter();
-            trees.extend(sorted.filter_map(|it| Tree::of_index(stored, it)));
+            trees.extend(sorted.filter_map(|it| Tree::of_index(stored, Layout::Clustered, it)));
             let entries = Box::new(StoredEntries::new(entries, schema));
             add(RecordSource::Entries(entries), trees);
         }
@@ -135,29 +147,36 @@ impl IndexPart {
 
     /// The columns of `table` on which the records depend.
     pub(super) fn used_columns(&self, table: &Table) -> Vec<ColumnId> {
-        let mut positions = table.key_positions();
+        let mut positions: Vec<usize> = Vec::new();
         match &self.source {
             RecordSource::Row => positions.extend(self.trees.iter().flat_map(|it| &it.positions)),
             // An expression may use the whole row.
             RecordSource::Side(..) => positions.extend(0..table.columns.len()),
-            RecordSource::Entries(entries) => positions.extend(&entries.definition.used),
+            RecordSource::Entries(entries) => {
+                positions.extend(&entries.definition.used);
+                positions.extend(table.key_positions());
+            }
         }
-        Vec::from_iter(positions.into_iter().map(|at| table.columns[at].id))
+        Vec::from_iter(
+            positions
+                .into_iter()
+                .filter_map(|at| Some(table.columns.get(at)?.id)),
+        )
     }
 
-    /// The records to store for a row.
-    pub(super) fn records(&self, row: &Row) -> Result<Records> {
+    /// The records to store for a row, which ends with its number.
+    pub(super) fn records<'a>(&self, row: &'a Row) -> Result<Records<'a>> {
         let (rows, is_sound) = match &self.source {
-            RecordSource::Row => (vec![row.clone()], true),
+            RecordSource::Row => (Cow::Borrowed(std::slice::from_ref(row)), true),
             RecordSource::Side(entries, limits) => match limits.run(|| entries.measured(row))? {
-                Some((record, fits)) => (vec![record], fits),
-                None => (Vec::new(), true),
+                Some((record, fits)) => (Cow::Owned(vec![record]), fits),
+                None => (Cow::Owned(Vec::new()), true),
             },
             RecordSource::Entries(entries) => {
                 let rows = entries.of(row);
                 let is_marker = |it: &Row| it[0] == entries.definition.marker();
                 let has_failed = rows.first().is_some_and(is_marker);
-                (rows, !has_failed)
+                (Cow::Owned(rows), !has_failed)
             }
         };
         let is_doubtful = !is_sound || !entry_size::fits(self.columns.iter().map(|at| &row[*at]));
@@ -177,7 +196,7 @@ impl IndexPart {
         match &self.source {
             RecordSource::Entries(entries) => (entries.computed_before(row))
                 .ok_or_else(|| Error::internal("the entries of a row cannot be computed again")),
-            _ => self.records(row).map(|it| it.rows),
+            _ => self.records(row).map(|it| it.rows.into_owned()),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Computes the records of a build from a snapshot and sorts them, on a thread of its own.
 //!
-//! They pass through a temporary database, so that the snapshot ends before they are loaded.
+//! The snapshot ends before the records are loaded. All trees share one [`Sorter`], whose items
+//! consist of the number of the tree, the sort key, the record, and a [`Trailer`].
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,27 +10,28 @@ use std::sync::mpsc::SyncSender;
 
 use pyql_catalog::schema::Table;
 use pyql_engine::StorageError;
-use pyql_executor::values::stored_row;
-use pyql_executor::{collations, values};
+use pyql_executor::layout::{Layout, ROW_NUMBER};
+use pyql_executor::values;
 use pyql_types::id::SchemaVersion;
-use rusqlite::types::{Value, ValueRef};
-use rusqlite::{Connection, params_from_iter};
+use pyql_types::name::quote;
+use pyql_types::{Row, Value};
+use rusqlite::Connection;
 
 use super::parts::{IndexPart, RowConversion};
+use super::record::{damaged, put_key, put_value};
+use super::sorter::Sorter;
 use super::tree::Tree;
 use crate::row_log::Projection;
 use crate::{file, position};
 
-/// The size of a batch of records, which the writer loads in a few milliseconds. Each value counts
-/// as at least [`VALUE_BYTES`].
+/// The size of a batch of records, which the writer loads in a few milliseconds.
 const BATCH_BYTES: usize = 128 << 10;
-const VALUE_BYTES: usize = 24;
 
-/// The page cache of the temporary database, which also bounds the memory of a sort, in KiB.
-const CACHE_KIB: i64 = 8192;
+/// The memory of a sort.
+const MEMORY_BYTES: usize = 8 << 20;
 
 /// The number of SQLite's steps between two looks at [`SortProgress::is_cancelled`].
-const STEPS_PER_CHECK: i32 = 10_000;
+const STEPS_PER_CHECK: i32 = 1000;
 
 /// The state of a sort that the writer shares.
 #[derive(Default)]
@@ -41,18 +43,31 @@ pub(super) struct SortProgress {
 }
 
 pub(super) enum SortOutput {
-    /// The values of the next records of the tree with this number.
-    Batch(usize, Vec<Value>),
+    Batch(SortedBatch),
     /// All records were sent. They include the row log up to this rowid.
     End(i64),
 }
+
+/// The next records of one tree.
+#[derive(Default)]
+pub(super) struct SortedBatch {
+    pub(super) tree: usize,
+    pub(super) records: Vec<u8>,
+    /// The number of records that have the unique values of their predecessors.
+    pub(super) duplicates: u64,
+}
+
+/// The end of an item: the number of its tree, the length of its part that must be unique (or 0),
+/// and the offset of its record.
+type Trailer = [[u8; 4]; 3];
 
 pub(super) struct Sort {
     pub(super) path: PathBuf,
     /// The table in the file, and the version of its schema.
     pub(super) stored: (Arc<Table>, SchemaVersion),
     pub(super) projection: Arc<Projection>,
-    pub(super) conversion: RowConversion,
+    /// `None` if only an index is built.
+    pub(super) conversion: Option<RowConversion>,
     pub(super) parts: Arc<[IndexPart]>,
     pub(super) row_log: String,
     pub(super) progress: Arc<SortProgress>,
@@ -67,107 +82,148 @@ impl Sort {
 
     fn send_batches(&self) -> Result<i64, StorageError> {
         let mut scratch = Connection::open("")?;
-        collations::register(&scratch)?;
-        scratch.execute_batch(&format!(
-            "PRAGMA journal_mode = OFF; PRAGMA temp_store = FILE; \
-             PRAGMA cache_size = -{CACHE_KIB}; BEGIN"
-        ))?;
         let progress = self.progress.clone();
         let is_cancelled = move || progress.is_cancelled.load(Ordering::Relaxed);
         scratch.progress_handler(STEPS_PER_CHECK, Some(is_cancelled))?;
-        let logged = self.scan(&scratch)?;
-        for (number, tree) in self.trees().enumerate() {
-            self.send_sorted(&scratch, number, tree)?;
-        }
+        let mut sorter = Sorter::new(scratch, MEMORY_BYTES)?;
+        let logged = self.scan(&mut sorter)?;
+        self.send_sorted(sorter)?;
         Ok(logged)
     }
 
-    fn trees(&self) -> impl Iterator<Item = &Tree> {
-        self.parts.iter().flat_map(|it| &it.trees)
-    }
-
-    /// Fills a table of `scratch` for each tree. Returns the snapshot's last rowid in the row log.
-    fn scan(&self, scratch: &Connection) -> Result<i64, StorageError> {
-        let mut inserts = Vec::new();
-        for (number, tree) in self.trees().enumerate() {
-            scratch.execute_batch(&format!("CREATE TABLE t{number} ({})", tree.columns()))?;
-            inserts.push(scratch.prepare(&tree.insert_into(&format!("t{number}")))?);
-        }
-        let (stored, version) = &self.stored;
+    /// Passes all records to the sorter. Returns the snapshot's last rowid in the row log.
+    fn scan(&self, sorter: &mut Sorter) -> Result<i64, StorageError> {
         let losses = pyql_vfs::wal_index::losses();
         let source = file::open_reader(&self.path)?;
         source.execute_batch("BEGIN")?;
-        if position::load(&source)?.schema != *version {
+        if position::load(&source)?.schema != self.stored.1 {
             return Err(StorageError::failed("the schema has changed"));
         }
         let sql = format!("SELECT coalesce(max(rowid), 0) FROM {}", self.row_log);
         let logged = source.query_row(&sql, [], |row| row.get(0))?;
-        let mut select = source.prepare(&self.projection.select(stored))?;
-        let mut rows = select.query([])?;
-        while let Some(row) = rows.next()? {
-            if self.progress.is_cancelled.load(Ordering::Relaxed) {
-                return Err(ended());
-            }
-            let row = stored_row(row, stored).map_err(StorageError::of)?;
-            let row = self.conversion.of(&self.projection.of(stored, &row));
-            self.store(&row.map_err(StorageError::of)?, &mut inserts)?;
-        }
+        let mut item = Vec::new();
+        self.for_each_row(&source, |row| {
+            let converted = self.conversion.as_ref().map(|it| it.of(row)).transpose();
+            let converted = converted.map_err(StorageError::of)?;
+            self.push(converted.as_ref().unwrap_or(row), &mut item, sorter)
+        })?;
         if pyql_vfs::wal_index::losses() != losses {
             return Err(StorageError::failed("the index of its log was truncated"));
         }
         Ok(logged)
     }
 
-    fn store(
+    /// Reads the projection of each row, followed by its number.
+    fn for_each_row(
         &self,
-        row: &pyql_types::Row,
-        inserts: &mut [rusqlite::Statement<'_>],
+        source: &Connection,
+        mut visit: impl FnMut(&Row) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let mut inserts = inserts.iter_mut();
-        let mut count = 0;
+        let (stored, projection) = (&self.stored.0, &self.projection);
+        let needed = projection.needed.keys();
+        let read = Vec::from_iter(
+            needed.filter_map(|id| projection.table.position(*id).zip(stored.column(*id))),
+        );
+        let is_heap = projection.layout == Layout::Heap;
+        let mut names = Vec::from_iter(read.iter().map(|it| quote(&it.1.storage_name())));
+        names.extend(is_heap.then(|| ROW_NUMBER.to_owned()));
+        let table = quote(&stored.storage_name());
+        let mut select = source.prepare(&format!("SELECT {} FROM {table}", names.join(", ")))?;
+        let mut rows = select.query([])?;
+        let mut row = projection.of(stored, &vec![Value::Null; stored.columns.len()]);
+        while let Some(found) = rows.next()? {
+            if self.progress.is_cancelled.load(Ordering::Relaxed) {
+                return Err(ended());
+            }
+            for (from, (to, column)) in read.iter().enumerate() {
+                row[*to] =
+                    values::decode(found.get_ref(from)?, &column.ty).map_err(StorageError::of)?;
+            }
+            let count = self.progress.rows.fetch_add(1, Ordering::Relaxed) + 1;
+            let number = if is_heap {
+                found.get(read.len())?
+            } else {
+                count.cast_signed()
+            };
+            row.push(Value::Int(number));
+            visit(&row)?;
+            row.pop();
+        }
+        Ok(())
+    }
+
+    fn push(&self, row: &Row, item: &mut Vec<u8>, sorter: &mut Sorter) -> Result<(), StorageError> {
+        let (mut number, mut count) = (0, 0);
         for part in &*self.parts {
             let records = part.records(row).map_err(StorageError::of)?;
             if records.is_doubtful {
                 self.progress.has_doubts.store(true, Ordering::Relaxed);
             }
-            for (tree, insert) in part.trees.iter().zip(&mut inserts) {
-                for record in &records.rows {
-                    let values = tree.positions.iter().map(|at| values::encode(&record[*at]));
-                    count += insert.execute(params_from_iter(values))? as u64;
+            for tree in &part.trees {
+                for record in &*records.rows {
+                    encode_item(number, tree, record, item);
+                    sorter.push(item)?;
                 }
+                number += 1;
+                count += records.rows.len() as u64;
             }
         }
         self.progress.records.fetch_add(count, Ordering::Relaxed);
-        self.progress.rows.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
 
-    fn send_sorted(
-        &self,
-        scratch: &Connection,
-        number: usize,
-        tree: &Tree,
-    ) -> Result<(), StorageError> {
-        let send = |batch| self.output.send(Ok(SortOutput::Batch(number, batch)));
-        let sql = format!("SELECT * FROM t{number} ORDER BY {}", tree.order());
-        let mut select = scratch.prepare(&sql)?;
-        let mut rows = select.query([])?;
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        while let Some(row) = rows.next()? {
-            for at in 0..tree.positions.len() {
-                bytes += match row.get_ref(at)? {
-                    ValueRef::Text(it) | ValueRef::Blob(it) => it.len().max(VALUE_BYTES),
-                    _ => VALUE_BYTES,
-                };
-                batch.push(row.get(at)?);
+    fn send_sorted(&self, sorter: Sorter) -> Result<(), StorageError> {
+        let send = |batch| {
+            self.output
+                .send(Ok(SortOutput::Batch(batch)))
+                .map_err(|_| ended())
+        };
+        let trees: usize = self.parts.iter().map(|it| it.trees.len()).sum();
+        let mut batch = SortedBatch::default();
+        let mut last_unique: Vec<u8> = Vec::new();
+        sorter.finish(&mut |item| {
+            let decoded = decode_item(item).filter(|it| it.0 < trees);
+            let (tree, unique, record) = decoded.ok_or_else(damaged)?;
+            if tree != batch.tree || batch.records.len() >= BATCH_BYTES {
+                send(std::mem::take(&mut batch))?;
+                batch.tree = tree;
             }
-            if bytes >= BATCH_BYTES {
-                send(std::mem::take(&mut batch)).map_err(|_| ended())?;
-                bytes = 0;
+            if !unique.is_empty() {
+                batch.duplicates += u64::from(last_unique == unique);
+                unique.clone_into(&mut last_unique);
             }
-        }
-        send(batch).map_err(|_| ended())
+            batch.records.extend_from_slice(record);
+            Ok(())
+        })?;
+        send(batch)
     }
+}
+
+fn encode_item(number: usize, tree: &Tree, record: &Row, item: &mut Vec<u8>) {
+    item.clear();
+    put_key(&Value::Int(number as i64), false, item);
+    let (mut unique_bytes, mut has_null) = (0, false);
+    for (count, (column, descends)) in (1..).zip(&tree.key) {
+        let value = &record[tree.positions[*column]];
+        put_key(value, *descends, item);
+        has_null |= value.is_null();
+        if count == tree.unique_columns && !has_null {
+            unique_bytes = item.len();
+        }
+    }
+    let trailer: Trailer = [number, unique_bytes, item.len()].map(|it| (it as u32).to_le_bytes());
+    for at in &tree.positions {
+        put_value(&record[*at], item);
+    }
+    item.extend_from_slice(trailer.as_flattened());
+}
+
+/// The number of an item's tree, its part that must be unique, and its record.
+fn decode_item(item: &[u8]) -> Option<(usize, &[u8], &[u8])> {
+    let trailer: Trailer = *item.as_rchunks().1.last_chunk()?;
+    let [tree, unique_bytes, offset] = trailer.map(|it| u32::from_le_bytes(it) as usize);
+    let record = item.get(offset..item.len() - size_of::<Trailer>())?;
+    Some((tree, item.get(..unique_bytes)?, record))
 }
 
 fn ended() -> StorageError {

@@ -4,8 +4,8 @@
 
 use pyql_catalog::schema::{Index, IndexKey, Schema, Table};
 use pyql_executor::layout::{
-    create_index, create_side_table, create_table, index_name, rowid_column, side_table_name,
-    storage_type,
+    Layout, create_index, create_side_table, index_name, key_index_name, rowid_column,
+    side_table_name, storage_type,
 };
 
 /// The row of `sqlite_schema` that a finished tree gets.
@@ -14,18 +14,20 @@ pub(super) struct Definition {
     pub(super) kind: &'static str,
     pub(super) name: String,
     pub(super) table: String,
-    pub(super) sql: String,
+    /// `None` for an index that the definition of its table implies.
+    pub(super) sql: Option<String>,
 }
 
 /// The columns of a tree are named `c0`, `c1` and so on.
 #[derive(Clone)]
 pub(super) struct Tree {
     pub(super) definition: Definition,
-    /// For each column, its position in the rows from which the tree is made.
+    /// For each column, its position in the rows from which the tree is made. The row number of
+    /// a heap follows the table's columns.
     pub(super) positions: Vec<usize>,
     types: Vec<&'static str>,
     /// The columns by which it is sorted, each with whether it descends.
-    key: Vec<(usize, bool)>,
+    pub(super) key: Vec<(usize, bool)>,
     has_rowid: bool,
     /// The number of leading columns that must be unique unless one is NULL, or 0.
     pub(super) unique_columns: usize,
@@ -33,50 +35,76 @@ pub(super) struct Tree {
 
 impl Tree {
     /// The tree of an index over columns. `None` if SQLite has none for this index.
-    pub(super) fn of_index(table: &Table, index: &Index) -> Option<Tree> {
+    pub(super) fn of_index(table: &Table, layout: Layout, index: &Index) -> Option<Tree> {
         let sql = create_index(table, index)?;
         let parts = index.columns.iter().map(|part| match part.key {
             IndexKey::Column(id) => Some((table.position(id)?, part.descending)),
             IndexKey::Expression(..) => None,
         });
-        let mut parts = parts.collect::<Option<Vec<_>>>()?;
-        for at in table.key_positions() {
+        let parts = parts.collect::<Option<Vec<_>>>()?;
+        let is_unique = index.unique && index.predicate.is_none() && !index.nulls_not_distinct;
+        let name = index_name(index.id);
+        Some(Tree::over(
+            table,
+            layout,
+            (name, Some(sql)),
+            parts,
+            is_unique,
+        ))
+    }
+
+    fn over(
+        table: &Table,
+        layout: Layout,
+        (name, sql): (String, Option<String>),
+        mut parts: Vec<(usize, bool)>,
+        is_unique: bool,
+    ) -> Tree {
+        let unique_columns = if is_unique { parts.len() } else { 0 };
+        for at in row_address(table, layout) {
             if rowid_column(table).is_some() || parts.iter().all(|it| it.0 != at) {
                 parts.push((at, false));
             }
         }
-        let is_unique = index.unique && index.predicate.is_none() && !index.nulls_not_distinct;
-        Some(Tree {
+        Tree {
             definition: Definition {
                 kind: "index",
-                name: index_name(index.id),
+                name,
                 table: table.storage_name().into_owned(),
                 sql,
             },
             positions: Vec::from_iter(parts.iter().map(|it| it.0)),
-            types: Vec::from_iter(parts.iter().map(|it| storage_type(&table.columns[it.0].ty))),
+            types: Vec::from_iter(parts.iter().map(|it| type_at(table, it.0))),
             key: Vec::from_iter(parts.iter().map(|it| it.1).enumerate()),
             has_rowid: false,
-            unique_columns: if is_unique { index.columns.len() } else { 0 },
-        })
+            unique_columns,
+        }
     }
 
-    /// The tree with the rows of a table.
-    pub(super) fn of_table(table: &Table, schema: &Schema) -> Tree {
+    /// The tree with the rows of a table, and for a heap the index on its key.
+    pub(super) fn of_table(table: &Table, layout: Layout, schema: &Schema) -> Vec<Tree> {
         let name = table.storage_name().into_owned();
-        Tree {
+        let is_heap = layout == Layout::Heap;
+        let positions = 0..table.columns.len() + usize::from(is_heap);
+        let ascending = |key: Vec<usize>| Vec::from_iter(key.into_iter().map(|at| (at, false)));
+        let mut trees = vec![Tree {
             definition: Definition {
                 kind: "table",
-                sql: create_table(table, schema, &name, None),
+                sql: Some(layout.create_table(table, schema, &name, None)),
                 table: name.clone(),
                 name,
             },
-            positions: Vec::from_iter(0..table.columns.len()),
-            types: Vec::from_iter(table.columns.iter().map(|it| storage_type(&it.ty))),
-            key: Vec::from_iter(table.key_positions().into_iter().map(|at| (at, false))),
-            has_rowid: rowid_column(table).is_some(),
+            types: Vec::from_iter(positions.clone().map(|at| type_at(table, at))),
+            positions: Vec::from_iter(positions),
+            key: ascending(row_address(table, layout)),
+            has_rowid: is_heap || rowid_column(table).is_some(),
             unique_columns: 0,
+        }];
+        if is_heap {
+            let (name, key) = (key_index_name(table), ascending(table.key_positions()));
+            trees.push(Tree::over(table, layout, (name, None), key, true));
         }
+        trees
     }
 
     /// The tree of a side table. While it is built, two owners may have the same entry.
@@ -86,7 +114,7 @@ impl Tree {
                 kind: "table",
                 name: side_table_name(index.id),
                 table: side_table_name(index.id),
-                sql: create_side_table(index.id),
+                sql: Some(create_side_table(index.id)),
             },
             positions: vec![0, 1],
             types: vec!["BLOB"; 2],
@@ -104,21 +132,36 @@ impl Tree {
     }
 
     /// The columns with their types.
-    pub(super) fn columns(&self) -> String {
+    fn columns(&self) -> String {
         let columns = self.types.iter().enumerate();
         Vec::from_iter(columns.map(|(at, ty)| format!("c{at} {ty}"))).join(", ")
     }
 
     /// The terms of an ORDER BY that sorts as the tree does.
-    pub(super) fn order(&self) -> String {
+    fn order(&self) -> String {
         let term = |(at, descends): &(usize, bool)| {
             format!("c{at}{}", if *descends { " DESC" } else { "" })
         };
         Vec::from_iter(self.key.iter().map(term)).join(", ")
     }
 
-    pub(super) fn insert_into(&self, name: &str) -> String {
-        let placeholders = vec!["?"; self.types.len()].join(", ");
-        format!("INSERT INTO {name} VALUES ({placeholders})")
+    /// The statement that inserts so many records. With OR FAIL, SQLite does not prepare for undoing it.
+    pub(super) fn insert_into(&self, name: &str, records: usize) -> String {
+        let record = format!("({})", vec!["?"; self.types.len()].join(", "));
+        let records = vec![record; records].join(", ");
+        format!("INSERT OR FAIL INTO {name} VALUES {records}")
     }
+}
+
+/// The positions of the values by which a table is sorted, and by which its indexes refer to a row.
+fn row_address(table: &Table, layout: Layout) -> Vec<usize> {
+    match layout {
+        Layout::Clustered => table.key_positions(),
+        Layout::Heap => vec![table.columns.len()],
+    }
+}
+
+fn type_at(table: &Table, position: usize) -> &'static str {
+    let column = table.columns.get(position);
+    column.map_or("INTEGER", |it| storage_type(&it.ty))
 }

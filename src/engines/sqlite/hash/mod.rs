@@ -16,9 +16,13 @@ use std::sync::Arc;
 use pyql_catalog::schema::{IndexColumn, IndexKey, Schema, Table};
 use pyql_engine::hash::{HashSum, RowHasher, TableChunk};
 use pyql_engine::{Reason, StorageError};
+use pyql_executor::layout::{
+    Layout, ROW_NUMBER, all_names, create_index, index_name, key_index_name,
+};
 use pyql_executor::values::{self, stored_row};
-use pyql_types::Row;
 use pyql_types::id::Index;
+use pyql_types::name::quote;
+use pyql_types::{Row, Value};
 use rusqlite::{Connection, Rows, Statement, ToSql};
 
 use super::apply::{SideLookup, StoredEntries};
@@ -83,9 +87,10 @@ impl HashSnapshot {
             return Ok(None);
         };
         let limit = i64::try_from(chunk.limit).unwrap_or(i64::MAX);
+        let layout = Layout::stored(&self.connection, table).map_err(damage)?;
         let mut statement = self
             .connection
-            .prepare(&select(table, chunk))
+            .prepare(&select(table, layout, chunk))
             .map_err(damage)?;
         let key = chunk.after.iter().flatten().map(values::encode);
         let mut bound: Vec<Box<dyn ToSql + '_>> = Vec::new();
@@ -93,8 +98,10 @@ impl HashSnapshot {
         bound.push(Box::new(limit));
         let bound: Vec<&dyn ToSql> = bound.iter().map(|value| &**value).collect();
         let rows = statement.query(bound.as_slice()).map_err(damage)?;
-        let adder = self.add_up(rows, (table, &schema), chunk.limit)?;
-        let entries = adder.needs_entries().then(|| self.count_entries(table));
+        let adder = self.add_up(rows, (table, &schema), layout, chunk.limit)?;
+        let entries = adder
+            .needs_entries()
+            .then(|| self.count_entries(table, layout));
         Ok(Some(adder.finish(entries.transpose()?)))
     }
 
@@ -102,18 +109,23 @@ impl HashSnapshot {
         &self,
         mut rows: Rows<'_>,
         (table, schema): (&'a Arc<Table>, &Arc<Schema>),
+        layout: Layout,
         limit: u64,
     ) -> Result<RowHasher<'a>, StorageError> {
         let mut adder = RowHasher::new(table, limit, self.index);
-        let mut lookups = self.lookups(table)?;
+        let mut lookups = self.lookups(table, layout)?;
         let mut sides = SideLookup::all(&self.connection, table, schema)?;
         let entry_tables = StoredEntries::all(table, schema).map_err(StorageError::of)?;
-        while let Some(row) = rows.next().map_err(damage)? {
-            let row = stored_row(row, table)
+        while let Some(stored) = rows.next().map_err(damage)? {
+            let mut row = stored_row(stored, table)
                 .map_err(|error| StorageError::Unreadable(error.to_string()))?;
+            if layout == Layout::Heap && !lookups.is_empty() {
+                row.push(Value::Int(stored.get(table.columns.len()).map_err(damage)?));
+            }
             for lookup in &mut lookups {
                 lookup.find(&row)?;
             }
+            row.truncate(table.columns.len());
             for side in &mut sides {
                 if !side.has(&row)? {
                     return Err(lacks_a_row(table));
@@ -139,8 +151,8 @@ impl HashSnapshot {
     /// Counts the entries of a table's indexes. An index over plain columns
     /// must have exactly one entry for each row. The numbers of entries in the
     /// side tables are returned.
-    fn count_entries(&self, table: &Table) -> Result<Vec<i64>, StorageError> {
-        let name = pyql_types::name::quote(&table.storage_name());
+    fn count_entries(&self, table: &Table, layout: Layout) -> Result<Vec<i64>, StorageError> {
+        let name = quote(&table.storage_name());
         // SQLite would run a bare count(*) on the smallest index, even with
         // INDEXED BY.
         let count = |from: &str| {
@@ -150,16 +162,16 @@ impl HashSnapshot {
         };
         let mut rows: Option<i64> = None;
         let mut entries = Vec::new();
+        let mut trees = Vec::from_iter((layout == Layout::Heap).then(|| key_index_name(table)));
         for index in &table.indexes {
             if pyql_executor::layout::has_side_table(index) {
-                let side =
-                    pyql_types::name::quote(&pyql_executor::layout::side_table_name(index.id));
+                let side = quote(&pyql_executor::layout::side_table_name(index.id));
                 entries.push(count(&side)?);
             }
-            if pyql_executor::layout::create_index(table, index).is_none() {
-                continue;
-            }
-            let own = pyql_types::name::quote(&pyql_executor::layout::index_name(index.id));
+            trees.extend(create_index(table, index).map(|_| index_name(index.id)));
+        }
+        for tree in trees {
+            let own = quote(&tree);
             let found: i64 = count(&format!("{name} INDEXED BY {own}"))?;
             let expected = match rows {
                 Some(rows) => rows,
@@ -176,7 +188,11 @@ impl HashSnapshot {
     }
 
     /// Prepares a lookup for each index over plain columns.
-    fn lookups<'a>(&'a self, table: &'a Table) -> Result<Vec<IndexLookup<'a>>, StorageError> {
+    fn lookups<'a>(
+        &'a self,
+        table: &'a Table,
+        layout: Layout,
+    ) -> Result<Vec<IndexLookup<'a>>, StorageError> {
         let mut lookups = Vec::new();
         for index in table.indexes.iter().filter(|it| it.is_plain_tree()) {
             let position = |part: &IndexColumn| match &part.key {
@@ -187,16 +203,20 @@ impl HashSnapshot {
             let Some(mut positions) = positions else {
                 continue;
             };
-            positions.extend(table.key_positions());
+            match layout {
+                Layout::Clustered => positions.extend(table.key_positions()),
+                Layout::Heap => positions.push(table.columns.len()),
+            }
             let conditions = positions.iter().enumerate().map(|(number, position)| {
-                let name = pyql_types::name::quote(&table.columns[*position].storage_name());
+                let name = table.columns.get(*position).map(|it| it.storage_name());
+                let name = quote(name.as_deref().unwrap_or(ROW_NUMBER));
                 format!("{name} IS ?{}", number + 1)
             });
             let conditions: Vec<String> = conditions.collect();
-            let index = pyql_types::name::quote(&pyql_executor::layout::index_name(index.id));
+            let index = quote(&index_name(index.id));
             let sql = format!(
                 "SELECT 1 FROM {} INDEXED BY {index} WHERE {}",
-                pyql_types::name::quote(&table.storage_name()),
+                quote(&table.storage_name()),
                 conditions.join(" AND ")
             );
             lookups.push(IndexLookup {
@@ -212,7 +232,7 @@ impl HashSnapshot {
 /// Looks up rows with an index only.
 struct IndexLookup<'c> {
     statement: Statement<'c>,
-    /// The positions of the index's columns, followed by those of the key.
+    /// The positions of the index's columns, followed by those of the key or the row number.
     positions: Vec<usize>,
     table: &'c Table,
 }
@@ -223,9 +243,8 @@ impl IndexLookup<'_> {
             .positions
             .iter()
             .filter_map(|position| row.get(*position));
-        let bound: Vec<_> = values.map(values::encode).collect();
-        let bound: Vec<&dyn ToSql> = bound.iter().map(|value| value as &dyn ToSql).collect();
-        if self.statement.exists(bound.as_slice()).map_err(damage)? {
+        let bound = rusqlite::params_from_iter(values.map(values::encode));
+        if self.statement.exists(bound).map_err(damage)? {
             Ok(())
         } else {
             Err(lacks_a_row(self.table))
@@ -237,14 +256,18 @@ fn lacks_a_row(table: &Table) -> StorageError {
     StorageError::Unreadable(format!("an index of table \"{}\" lacks a row", table.name))
 }
 
-pub(super) fn select(table: &Table, chunk: &TableChunk) -> String {
+/// The query for the rows of a chunk. Those of a heap end with their row numbers.
+pub(super) fn select(table: &Table, layout: Layout, chunk: &TableChunk) -> String {
     let key = pyql_executor::layout::key_columns(table);
     let names = pyql_executor::layout::names(table, &key);
-    let mut sql = format!(
-        "SELECT {} FROM {} NOT INDEXED",
-        pyql_executor::layout::all_names(table),
-        pyql_types::name::quote(&table.storage_name())
-    );
+    let (columns, name) = (all_names(table), quote(&table.storage_name()));
+    let mut sql = match layout {
+        Layout::Clustered => format!("SELECT {columns} FROM {name} NOT INDEXED"),
+        Layout::Heap => {
+            let index = quote(&key_index_name(table));
+            format!("SELECT {columns}, {ROW_NUMBER} FROM {name} INDEXED BY {index}")
+        }
+    };
     if let Some(after) = &chunk.after {
         let marks = vec!["?"; after.len()].join(", ");
         sql.push_str(&format!(" WHERE ({names}) > ({marks})"));

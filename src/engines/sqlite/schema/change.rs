@@ -14,8 +14,8 @@ use pyql_catalog::schema::{Column, Index, PrimaryKey, Schema, Table};
 use pyql_engine::StorageError;
 use pyql_engine::expression::TypeConversion;
 use pyql_executor::layout::{
-    all_names, create_index, create_side_table, create_table, has_side_table, index_name, names,
-    side_table_name, storage_type,
+    all_names, create_index, create_side_table, has_side_table, index_name, names, side_table_name,
+    storage_type,
 };
 use pyql_executor::values::{self, stored_row};
 use pyql_types::Value;
@@ -55,6 +55,7 @@ pub(crate) fn apply(
         };
         if !step.use_build(change, builds, &mut entries)? {
             step.run(change)?;
+            step.follow_width(change)?;
         }
         if let Some(table) = change.rewritten_table(&schema) {
             database.row_logs().end(table);
@@ -175,6 +176,21 @@ impl FileSchemaChange<'_> {
         }
     }
 
+    /// Makes a heap of a small table that has become wide. A large table waits for the conversion
+    /// of its file.
+    fn follow_width(&self, change: &SchemaChange) -> Result<(), StorageError> {
+        let (SchemaChange::AddColumn { table, .. } | SchemaChange::SetType { table, .. }) = change
+        else {
+            return Ok(());
+        };
+        let new = self.table_after(*table)?;
+        if self.database.has_outgrown_layout(new)? && !loose::is_large(self.database, new)? {
+            let before = self.after;
+            FileSchemaChange { before, ..*self }.rebuild(*table)?;
+        }
+        Ok(())
+    }
+
     fn rename_column(&self, id: TableId, column: ColumnId) -> Result<(), StorageError> {
         let table = self.table_before(id)?;
         let name = &self.column_after(id, column)?.storage_name();
@@ -202,12 +218,8 @@ impl FileSchemaChange<'_> {
 
     fn create(&self, id: TableId) -> Result<(), StorageError> {
         let table = self.table_after(id)?;
-        self.sql(&create_table(
-            table,
-            self.after,
-            &table.storage_name(),
-            None,
-        ))?;
+        let layout = self.database.format.layout_for(table);
+        self.sql(&layout.create_table(table, self.after, &table.storage_name(), None))?;
         self.create_indexes(table)
     }
 
@@ -384,10 +396,13 @@ impl FileSchemaChange<'_> {
     /// The statement that creates a table into which the old rows will be copied.
     fn definition(&self, new: &Table, name: &str) -> String {
         let rows = self.entry.table(new.id).map(Arc::as_ref);
-        create_table(new, self.after, name, rows)
+        let layout = self.database.format.layout_for(new);
+        layout.create_table(new, self.after, name, rows)
     }
 
     fn swap_tables(&self, old: &Arc<Table>, new: &Arc<Table>) -> Result<(), StorageError> {
+        // The rows of a heap have other numbers now.
+        self.database.row_logs().end(old.id);
         self.drop_side_tables(old)?;
         self.sql(&format!("DROP TABLE {}", quote(&old.storage_name())))?;
         if self.replace_if_small(REBUILT, &all_names(new), new.id)? {

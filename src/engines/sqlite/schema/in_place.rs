@@ -4,7 +4,9 @@
 //! written again.
 
 use pyql_catalog::schema::{Schema, Table};
-use pyql_executor::layout::{column_definition, create_table_with};
+use pyql_executor::layout::{
+    ROW_NUMBER, column_definition, create_table_with, row_number_definition,
+};
 
 use crate::apply::ApplyConnection;
 use crate::definitions;
@@ -32,6 +34,7 @@ pub(super) fn redefine(
             .map(|it| it.id);
         let mut definition = match id.and_then(|id| new.column(id)) {
             Some(column) => column_definition(new, column, filled),
+            None if stored == ROW_NUMBER => row_number_definition(),
             None => {
                 dropped += 1;
                 columns.push(format!("_pyql_dropped_{dropped}"));

@@ -45,6 +45,7 @@ impl Replacement<'_> {
             return Ok(false);
         };
         database.run(&format!("DROP TABLE {}; {}", quote(self.from), self.create))?;
+        database.row_logs().end(self.new.id);
         let name = quote(&self.new.storage_name());
         let width = self.new.columns.len();
         let names = all_names(self.new);

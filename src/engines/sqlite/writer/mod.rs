@@ -31,6 +31,7 @@ use rusqlite::{Connection, OpenFlags};
 use super::apply::{self, ApplyConnection, ApplyError, DatabaseKind, StoredTables};
 use super::build::Builds;
 use super::checkpoint::{CUT_WAIT, threshold};
+use super::format::FileFormat;
 use super::position;
 use super::watch::FileWatch;
 use super::{copy, file, stored_schema, user_file};
@@ -42,11 +43,6 @@ const STATEMENT_CACHE: usize = 512;
 /// The largest page cache of the writer, in KiB.
 const CACHE_KIB: i64 = 65_536;
 
-/// The page size of a new file, in bytes. Small pages are better because every
-/// write logs whole pages, three replicas may share a disk, and rows are
-/// usually short.
-pub(super) const PAGE_BYTES: u32 = 1024;
-
 /// The number of instructions of SQLite's virtual machine after which the work
 /// counter increases: about 0.2 ms.
 const STEPS_PER_COUNT: i32 = 10_000;
@@ -56,9 +52,8 @@ const UNITS_PER_COUNT: usize = scope::BRIEF_UNITS / 4;
 /// from its beginning.
 const LOG_BYTES_KEPT: u64 = 16 << 20;
 
-/// The number of pages in the write-ahead log at which the writer itself runs a
-/// checkpoint.
-const MAX_LOG_PAGES: u64 = 32_768;
+/// The size of the write-ahead log at which the writer itself runs a checkpoint.
+const LOG_BYTES_MAX: u64 = 32 << 20;
 
 /// A replica's file, opened for writing.
 pub struct Writer {
@@ -96,13 +91,18 @@ impl Writer {
     /// Opens the file. If there is none, creates it with `born` as its applied
     /// index.
     pub fn open(path: &Path, born: Index) -> Result<Writer, StorageError> {
+        Writer::open_as(path, born, FileFormat::Current)
+    }
+
+    /// Like [`Writer::open`], with the format for a new file.
+    pub fn open_as(path: &Path, born: Index, format: FileFormat) -> Result<Writer, StorageError> {
         copy::clear_broken_replacement(path)?;
-        Writer::start(path, connect(path)?, born, DatabaseKind::Embedded)
+        Writer::start(path, connect(path, format)?, born, DatabaseKind::Embedded)
     }
 
     /// Opens the file of a user, and makes it a replica if it is none.
     pub fn open_user_file(path: &Path, born: Index) -> Result<Writer, StorageError> {
-        let connection = connect(path)?;
+        let connection = connect(path, FileFormat::Portable)?;
         user_file::check_encoding(&connection)?;
         // See `check_foreign_keys`.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false)?;
@@ -120,6 +120,11 @@ impl Writer {
         position::prepare(&connection, born, is_users)?;
         let log_position = position::load(&connection)?;
         let schema = stored_schema::load(&connection)?;
+        let format = if is_users {
+            FileFormat::Portable
+        } else {
+            FileFormat::of(&connection)?
+        };
         let restored = is_users.then(|| user_file::fence::restore(&connection, &schema));
         let refusal = restored.transpose()?.flatten();
         let watch = Arc::new(FileWatch::start(path, &connection)?);
@@ -131,7 +136,7 @@ impl Writer {
         }))?;
         Ok(Writer {
             path: path.to_owned(),
-            database: ApplyConnection::of_kind(connection, kind),
+            database: ApplyConnection::of_kind(connection, kind, format),
             watch,
             log_position,
             tables: StoredTables::new(Arc::clone(&schema)),
@@ -547,7 +552,11 @@ impl Writer {
 
     /// Whether [`Writer::bound_log`] has something to do.
     pub fn must_bound_log(&self) -> bool {
-        self.watch.has_cut_request() || self.watch.log_pages().written() >= threshold(MAX_LOG_PAGES)
+        self.watch.has_cut_request() || self.is_log_long()
+    }
+
+    fn is_log_long(&self) -> bool {
+        self.watch.log_pages().written() * self.watch.frame_bytes >= threshold(LOG_BYTES_MAX)
     }
 
     /// Truncates the write-ahead log if that was requested, and runs a
@@ -560,7 +569,7 @@ impl Writer {
         if self.watch.take_cut_request() {
             return self.cut_log();
         }
-        if self.watch.log_pages().written() < threshold(MAX_LOG_PAGES) {
+        if !self.is_log_long() {
             return Ok(());
         }
         self.watch.move_pages(self.database.connection())
@@ -635,14 +644,15 @@ fn run_length(entries: &[ApplyEntry<'_>]) -> usize {
 
 /// Opens a connection that can write. Automatic checkpoints are off, because
 /// they must run through [`FileWatch::checkpoint`].
-fn connect(path: &Path) -> Result<Connection, StorageError> {
+fn connect(path: &Path, format: FileFormat) -> Result<Connection, StorageError> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE
         | OpenFlags::SQLITE_OPEN_CREATE
         | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     gather::register().map_err(StorageError::failed)?;
     let connection = Connection::open_with_flags_and_vfs(path, flags, gather::NAME)?;
-    // This has no effect on an existing file.
-    connection.execute_batch(&format!("PRAGMA page_size = {PAGE_BYTES}"))?;
+    if path.metadata().is_ok_and(|it| it.len() == 0) {
+        format.initialize(&connection)?;
+    }
     file::prepare(&connection)?;
     connection.execute_batch(gather::PRAGMAS)?;
     connection.execute_batch(&format!(

@@ -18,15 +18,17 @@ use pyql_types::Type;
 use super::aggregate::has_one_form;
 use super::from::rows_call;
 use super::{FunctionSource, Renderer, Schedule, alias, quoted, stored_name};
+use crate::layout::ROW_NUMBER;
 
 /// The least cost that is shared, in about nanoseconds.
 const SHARED_COST_MIN: f64 = 500_000.0;
 
-/// A table that a parallel scan divides into ranges. Its key begins with an integer.
+/// A table that a parallel scan divides into ranges.
 pub(super) struct Divided {
     relation: RelationId,
     table: Arc<Table>,
-    key: usize,
+    /// The integer column with which its order begins; `None` for the row number of a heap.
+    key: Option<usize>,
 }
 
 impl Renderer<'_> {
@@ -55,12 +57,12 @@ impl Renderer<'_> {
         else {
             return None;
         };
-        let key = *tree.columns.first()?;
+        let key = tree.columns.first().copied();
         // SQLite would have to choose between such a condition and the ranges.
         let mut restricts_key = false;
         for term in &first.own {
             visit::columns(term, &mut |of, column| {
-                restricts_key |= (of, column) == (*relation, key)
+                restricts_key |= (of, Some(column)) == (*relation, key)
             });
         }
         // Each thread builds its own hash tables.
@@ -68,8 +70,8 @@ impl Renderer<'_> {
         let is_worth_it =
             plan.presorted == 0 && total.cost - total.startup >= SHARED_COST_MIN.max(total.startup);
         // The ranges lie between the stored keys, and written rows may have others.
-        let has_ranges =
-            table.columns[key].ty.is_integer() && !self.overlaid.contains_key(&table.id);
+        let has_ranges = key.map_or(tree.is_heap, |at| table.columns[at].ty.is_integer())
+            && !self.overlaid.contains_key(&table.id);
         (is_worth_it && has_ranges && !restricts_key).then(|| Divided {
             relation: *relation,
             table: table.clone(),
@@ -89,7 +91,10 @@ impl Renderer<'_> {
         let items = from.strip_prefix(" FROM ");
         let items = items.ok_or_else(|| Error::internal("a scan has no table"))?;
         let condition = filter.strip_prefix(" WHERE ").unwrap_or("1");
-        let key = quoted(&divided.table.columns[divided.key].storage_name());
+        let key = divided
+            .key
+            .map(|at| divided.table.columns[at].storage_name());
+        let key = quoted(key.as_deref().unwrap_or(ROW_NUMBER));
         let table = stored_name(&divided.table);
         let ends = ["min", "max"].map(|end| format!("(SELECT {end}({key}) FROM {table})"));
         let ranges = rows_call(self.out.sources.len(), &ends, 2)?;

@@ -8,7 +8,7 @@ use pyql_optimizer::statistics::StoredIndex;
 use rusqlite::{Connection, Row};
 
 use crate::dialect::quoted;
-use crate::layout::index_name;
+use crate::layout::{Layout, ROW_NUMBER, index_name, key_index_name};
 use crate::values::collation;
 
 /// SQLite's number of the column that is the rowid.
@@ -38,12 +38,7 @@ struct IndexPart {
 }
 
 pub(super) fn read(connection: &Connection, table: &Table) -> Option<TableTrees> {
-    let listed = pragma(
-        connection,
-        "index_list",
-        &table.storage_name(),
-        listed_index,
-    )?;
+    let (listed, is_heap) = list(connection, table)?;
     // The optimizer does not know their conditions, and its plans would forbid them.
     if listed.iter().any(|it| it.is_partial) {
         return None;
@@ -54,9 +49,6 @@ pub(super) fn read(connection: &Connection, table: &Table) -> Option<TableTrees>
         .first()
         .copied()
         .filter(|_| !listed.iter().any(|it| it.is_primary_key));
-    let free_name = ["rowid", "_rowid_", "oid"]
-        .into_iter()
-        .find(|it| position_of(table, it).is_none());
     let key_name = match &table.key {
         PrimaryKey::Declared { name, .. } => name,
         _ => &table.name,
@@ -67,9 +59,10 @@ pub(super) fn read(connection: &Connection, table: &Table) -> Option<TableTrees>
             stored_name: None,
             columns: Vec::from_iter(rowid),
             unique_prefix: Some(1),
+            is_heap,
         }),
         secondary: Vec::new(),
-        key: Vec::from_iter(free_name.map(str::to_owned)),
+        key: Vec::from_iter(rowid_name(table, is_heap).map(str::to_owned)),
     };
     for index in listed {
         let parts = pragma(connection, "index_xinfo", &index.name, index_part)?;
@@ -98,6 +91,7 @@ pub(super) fn read(connection: &Connection, table: &Table) -> Option<TableTrees>
                 .is_unique
                 .then(|| parts.iter().filter(|it| it.is_key).count()),
             stored_name: Some(index.name),
+            is_heap: false,
         });
         if has_rows {
             trees.primary = tree;
@@ -109,6 +103,24 @@ pub(super) fn read(connection: &Connection, table: &Table) -> Option<TableTrees>
         }
     }
     Some(trees)
+}
+
+/// The indexes of a table, and whether it is a heap.
+fn list(connection: &Connection, table: &Table) -> Option<(Vec<ListedIndex>, bool)> {
+    let name = table.storage_name();
+    let mut listed = pragma(connection, "index_list", &name, listed_index)?;
+    let is_heap = Layout::stored(connection, table).ok()? == Layout::Heap;
+    for index in listed.iter_mut().filter(|_| is_heap) {
+        index.is_primary_key = index.name == key_index_name(table);
+    }
+    Some((listed, is_heap))
+}
+
+/// A name of the rowid that no column hides.
+fn rowid_name(table: &Table, is_heap: bool) -> Option<&'static str> {
+    let mut names = ["rowid", "_rowid_", "oid"].into_iter();
+    let free = names.find(|it| position_of(table, it).is_none());
+    is_heap.then_some(ROW_NUMBER).or(free)
 }
 
 fn listed_index(row: &Row<'_>) -> rusqlite::Result<ListedIndex> {

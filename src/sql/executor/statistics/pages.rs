@@ -11,6 +11,8 @@ use crate::page::{DEPTH_MAX, INDEX_INTERIOR, INDEX_LEAF, Page, TABLE_INTERIOR, T
 #[derive(Default)]
 pub(crate) struct TreeSample {
     pub(crate) rows: f64,
+    /// The rows of a WITHOUT ROWID table that have overflow pages.
+    pub(crate) overflowing_rows: f64,
     /// Without the overflow pages of long rows.
     pub(crate) bytes: f64,
     pub(crate) keys: Vec<Vec<SqlValue>>,
@@ -24,6 +26,7 @@ pub(crate) fn sample(
     count: usize,
 ) -> Option<TreeSample> {
     let read = |number| Page::read(connection, number).ok();
+    let usable_size = read(1)?.usable_size()?;
     let mut found = TreeSample::default();
     let mut level = vec![root];
     // The number of pages for which each one of this level stands.
@@ -38,6 +41,10 @@ pub(crate) fn sample(
             if kind != TABLE_INTERIOR {
                 found.rows += weight * f64::from(cells);
             }
+            if kind == INDEX_LEAF {
+                let overflowing = (0..cells).filter(|it| page.overflows(*it, usable_size));
+                found.overflowing_rows += weight * overflowing.count() as f64;
+            }
             match kind {
                 INDEX_LEAF | TABLE_LEAF => rows.extend((0..cells).map(|cell| (number, cell))),
                 INDEX_INTERIOR | TABLE_INTERIOR => children.extend(page.children()?),
@@ -46,7 +53,9 @@ pub(crate) fn sample(
         }
         if children.is_empty() {
             for (number, cell) in spread(&rows, if width > 0 { count } else { 0 }) {
-                found.keys.extend(read(number)?.key(cell, width));
+                found
+                    .keys
+                    .extend(read(number)?.key(cell, width, usable_size));
             }
             return Some(found);
         }

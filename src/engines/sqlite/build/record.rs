@@ -1,0 +1,99 @@
+//! Encodes the records of a build as bytes, so that sorting and loading them needs no allocations.
+
+use pyql_engine::StorageError;
+use pyql_executor::values::encode;
+use pyql_types::{Value, ordered};
+use rusqlite::types::{ToSqlOutput, ValueRef};
+
+const NULL: u8 = 0;
+const INTEGER: u8 = 1;
+const REAL: u8 = 2;
+const TEXT: u8 = 3;
+const BLOB: u8 = 4;
+
+/// Appends bytes that sort as SQLite sorts a column. Equal values have equal bytes.
+pub(super) fn put_key(value: &Value, descends: bool, key: &mut Vec<u8>) {
+    let start = key.len();
+    match value {
+        Value::Null => key.push(0),
+        // Most keys then fit in the prefix that the sorter compares first.
+        Value::Int(number) => {
+            let unused = ((number ^ (number >> 63)).leading_zeros() / 8) as u8;
+            key.push(if *number < 0 { 1 + unused } else { 18 - unused });
+            key.extend_from_slice(&number.to_be_bytes()[usize::from(unused)..]);
+        }
+        other => {
+            key.push(1);
+            ordered::put(other, key);
+        }
+    }
+    if descends {
+        key[start..].iter_mut().for_each(|byte| *byte = !*byte);
+    }
+}
+
+/// Appends the stored form of a value: its kind, a number or a length, and its bytes.
+pub(super) fn put_value(value: &Value, record: &mut Vec<u8>) {
+    let encoded = encode(value);
+    let stored = match &encoded {
+        ToSqlOutput::Borrowed(stored) => *stored,
+        ToSqlOutput::Owned(stored) => stored.into(),
+        _ => ValueRef::Null,
+    };
+    let (kind, number, bytes): (u8, u64, &[u8]) = match stored {
+        ValueRef::Null => (NULL, 0, &[]),
+        ValueRef::Integer(it) => (INTEGER, it.cast_unsigned(), &[]),
+        ValueRef::Real(it) => (REAL, it.to_bits(), &[]),
+        ValueRef::Text(it) => (TEXT, it.len() as u64, it),
+        ValueRef::Blob(it) => (BLOB, it.len() as u64, it),
+    };
+    record.push(kind);
+    record.extend_from_slice(&number.to_le_bytes());
+    record.extend_from_slice(bytes);
+}
+
+/// Decodes all values that [`put_value`] has appended.
+pub(super) fn values(mut bytes: &[u8]) -> Result<Vec<ToSqlOutput<'_>>, StorageError> {
+    let mut values = Vec::new();
+    while !bytes.is_empty() {
+        values.push(ToSqlOutput::Borrowed(take(&mut bytes).ok_or_else(damaged)?));
+    }
+    Ok(values)
+}
+
+fn take<'a>(bytes: &mut &'a [u8]) -> Option<ValueRef<'a>> {
+    let ([kind, number @ ..], rest) = bytes.split_first_chunk::<9>()?;
+    let number = u64::from_le_bytes(*number);
+    *bytes = rest;
+    Some(match *kind {
+        NULL => ValueRef::Null,
+        INTEGER => ValueRef::Integer(number.cast_signed()),
+        REAL => ValueRef::Real(f64::from_bits(number)),
+        TEXT => ValueRef::Text(bytes.split_off(..number as usize)?),
+        BLOB => ValueRef::Blob(bytes.split_off(..number as usize)?),
+        _ => return None,
+    })
+}
+
+pub(super) fn damaged() -> StorageError {
+    StorageError::failed("the temporary file of a sort is damaged")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_sort_null_first_and_integers_by_value() {
+        let numbers = [i64::MIN, -257, -256, -2, -1, 0, 1, 255, 256, i64::MAX];
+        for descends in [false, true] {
+            let values = [Value::Null].into_iter().chain(numbers.map(Value::Int));
+            let keys = values.map(|value| {
+                let mut key = Vec::new();
+                put_key(&value, descends, &mut key);
+                key
+            });
+            assert!(keys.is_sorted_by(|a, b| if descends { a > b } else { a < b }));
+        }
+    }
+}
