@@ -37,6 +37,9 @@ use crate::lock::LockKey;
 /// The approximate size of a chunk.
 const CHUNK_BYTES: usize = 512 << 10;
 
+/// With random keys, each commit of the scratch file writes most pages of its indexes again.
+const CHUNKS_PER_COMMIT: usize = 16;
+
 /// The maximum total size of the chunks of an open transaction.
 const CHUNKS_BYTES_MAX: u64 = 64 << 30;
 
@@ -489,7 +492,9 @@ impl SpilledWrites {
                 "the transaction has written more than may be kept for it",
             ));
         }
-        self.scratch.commit()?;
+        if self.sent.len().is_multiple_of(CHUNKS_PER_COMMIT) {
+            self.scratch.commit()?;
+        }
         let mut from = self.number - self.changes.count();
         for writes in self.changes.take_cut(CHUNK_BYTES) {
             self.await_chunk().await?;

@@ -1,7 +1,9 @@
-//! The first rows of a table in a scratch file, as long as their keys ascend and nobody reads them.
+//! The first rows of a table in a scratch file, as long as nobody reads them.
 //!
-//! Such rows cannot be duplicates, so they are stored in blocks and not one by one. A COPY of a
-//! dump usually ends before they are needed.
+//! A row is no duplicate if its key is the highest so far, or if the hash of its key is new. Such
+//! rows are stored in blocks and not one by one. A load usually ends before they are needed.
+
+use std::collections::HashSet;
 
 use pyql_base::error::{Error, Result};
 use pyql_types::{Row, Value, encode};
@@ -12,6 +14,12 @@ use super::layout::{ScratchLayout, broken};
 /// The size from which rows are written as a block, in bytes. Each table has one in memory.
 const BLOCK_BYTES: usize = 64 << 10;
 
+/// Keys are hashed only for this many changes of a transaction, which take up to 18 MiB.
+const HASHED_MAX: u64 = 1_800_000;
+
+/// After this many ascending keys, the others are expected to ascend too.
+const ASCENDING_HASHED_MAX: usize = 200_000;
+
 pub(super) const CREATE_BLOCKS: &str =
     "CREATE TABLE blocks (table_number INTEGER, first INTEGER, rows BLOB);
     CREATE INDEX blocks_in_order ON blocks (table_number, first);";
@@ -19,7 +27,12 @@ pub(super) const CREATE_BLOCKS: &str =
 /// The rows of one table that are not among its latest versions yet.
 #[derive(Default)]
 pub(super) struct AppendedRows {
-    last_key: Vec<i64>,
+    /// The highest key, if keys consist of integers.
+    highest_key: Vec<i64>,
+    is_unordered: bool,
+    /// The hashes of all keys, unless `lacks_hashes`.
+    hashes: HashSet<u64>,
+    lacks_hashes: bool,
     /// The numbers of the changes that added the first row of `block`, and the last one.
     first: u64,
     pub(super) last: u64,
@@ -30,7 +43,22 @@ pub(super) struct AppendedRows {
 }
 
 impl AppendedRows {
-    /// Adds a row if its key consists of integers and follows all others. Returns whether it does.
+    /// Whether it is certain that no row has this key.
+    pub(super) fn lacks(&self, key: &[Value]) -> bool {
+        self.as_highest(key).is_some() || !self.lacks_hashes && !self.hashes.contains(&hash(key))
+    }
+
+    fn as_highest(&self, key: &[Value]) -> Option<Vec<i64>> {
+        let parts = key.iter().map(|part| match part {
+            Value::Int(part) => Some(*part),
+            _ => None,
+        });
+        parts
+            .collect::<Option<Vec<_>>>()
+            .filter(|it| *it > self.highest_key)
+    }
+
+    /// Adds a row if its key is certainly new. Returns whether it is.
     pub(super) fn append(
         &mut self,
         writer: &Connection,
@@ -38,13 +66,15 @@ impl AppendedRows {
         row: &Row,
         number: u64,
     ) -> Result<bool> {
-        let parts = layout.key.iter().map(|at| match row[*at] {
-            Value::Int(part) => Some(part),
-            _ => None,
-        });
-        match parts.collect::<Option<Vec<_>>>() {
-            Some(key) if key > self.last_key => self.last_key = key,
-            _ => return Ok(false),
+        if number > HASHED_MAX || !self.is_unordered && self.hashes.len() > ASCENDING_HASHED_MAX {
+            (self.hashes, self.lacks_hashes) = (HashSet::new(), true);
+        }
+        let key = Vec::from_iter(layout.key.iter().map(|at| row[*at].clone()));
+        let has_new_hash = !self.lacks_hashes && self.hashes.insert(hash(&key));
+        match self.as_highest(&key) {
+            Some(key) => self.highest_key = key,
+            None if has_new_hash => self.is_unordered = true,
+            None => return Ok(false),
         }
         if self.block.is_empty() {
             self.first = number;
@@ -102,4 +132,8 @@ impl AppendedRows {
             .map(drop)
             .map_err(broken)
     }
+}
+
+fn hash(key: &[Value]) -> u64 {
+    encode::encoded_row_hash(&encode::encode_key(key)).0 as u64
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Table;
-use pyql_executor::layout::storage_type;
+use pyql_executor::layout::{Layout, rowid_column, storage_type};
 use pyql_executor::values::{self, stored_row};
 use pyql_types::name::quote;
 use pyql_types::overlay::KeyRange;
@@ -114,10 +114,13 @@ impl ScratchLayout {
         let latest = self.latest();
         let older = self.older();
         let both = format!("{columns}, _pyql_live INTEGER, _pyql_number INTEGER");
+        let has_rowid =
+            rowid_column(&self.table).is_some() || Layout::best_for(&self.table) == Layout::Heap;
+        let options = if has_rowid { "" } else { "WITHOUT ROWID" };
         let mut sql = format!(
-            "CREATE TABLE {latest} ({both}, PRIMARY KEY ({key})) WITHOUT ROWID;
+            "CREATE TABLE {latest} ({both}, PRIMARY KEY ({key})) {options};
              CREATE TABLE {older} ({both}, _pyql_over INTEGER,
-                 PRIMARY KEY ({key}, _pyql_over)) WITHOUT ROWID;"
+                 PRIMARY KEY ({key}, _pyql_over)) {options};"
         );
         for (number, positions) in searched.iter().enumerate() {
             let names = self.names(positions.iter().copied());

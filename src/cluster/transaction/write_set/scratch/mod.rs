@@ -67,6 +67,8 @@ pub struct Scratch {
     replaced: Vec<(usize, Arc<ScratchLayout>)>,
     /// The number of layouts created so far, which makes their names unique.
     layouts: i64,
+    /// Whether the file has a write-ahead log, which only views need.
+    has_wal: bool,
 }
 
 /// The file, which is deleted with its last user.
@@ -83,7 +85,7 @@ impl Scratch {
         let path = directory.join(name).with_extension(EXTENSION);
         let writer = connect(&path, WRITER_CACHE_KIB).map_err(broken)?;
         let setup = writer.execute_batch(&format!(
-            "PRAGMA journal_mode = WAL; {CREATE_BLOCKS}
+            "PRAGMA journal_mode = OFF; {CREATE_BLOCKS}
              CREATE TABLE uniques (lock BLOB, table_number INTEGER, key BLOB,
                  PRIMARY KEY (lock, table_number, key)) WITHOUT ROWID;",
         ));
@@ -100,6 +102,7 @@ impl Scratch {
             tables: BTreeMap::new(),
             replaced: Vec::new(),
             layouts: 0,
+            has_wal: false,
         })
     }
 
@@ -192,6 +195,14 @@ impl Scratch {
 
     /// The latest version of a row, if it was written in this transaction.
     pub(crate) fn get(&self, table: TableId, key: &[Value]) -> Result<Option<ScratchVersion>> {
+        if self
+            .appended
+            .lock()
+            .get(&table)
+            .is_some_and(|it| it.lacks(key))
+        {
+            return Ok(None);
+        }
         let layout = self.layout(table)?;
         let writer = self.writer.lock();
         let mut statement = writer.prepare_cached(&layout.get).map_err(broken)?;
@@ -368,6 +379,13 @@ impl Scratch {
             .keys()
             .try_for_each(|it| self.unpack(*it, u64::MAX))?;
         self.commit()?;
+        if !self.has_wal {
+            let writer = self.writer.get_mut();
+            writer
+                .execute_batch("PRAGMA journal_mode = WAL; SELECT 1 FROM blocks LIMIT 0")
+                .map_err(broken)?;
+            self.has_wal = true;
+        }
         Ok(Arc::new(ScratchView {
             file: self.file.clone(),
             tables: self.tables.clone(),

@@ -175,3 +175,18 @@ fn appended_rows_are_like_others() {
         assert_eq!(scratch.count_rows(T).unwrap(), (mark + 1).min(9000));
     }
 }
+
+#[test]
+fn unordered_keys_stay_appended_until_an_equal_key_comes() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut scratch = Scratch::create(directory.path(), "one").unwrap();
+    scratch.add_table(&table(), &[]).unwrap();
+    for n in 1..=1000 {
+        let k = (n * 7 % 1000).to_string();
+        assert_eq!(scratch.get(T, &key(&k)).unwrap(), None);
+        assert!(scratch.add(T, &row(&k, 0), n).unwrap());
+    }
+    assert!(scratch.appended.lock().contains_key(&T));
+    assert!(!scratch.add(T, &row("7.00", 0), 1001).unwrap());
+    assert_eq!(scratch.count_rows(T).unwrap(), 1000);
+}
