@@ -27,6 +27,10 @@ pub trait CopyEndpoint: Send + Sync {
         copy_progress: Arc<CopyProgress>,
     ) -> Result<ReplicaPosition, Fault>;
 
+    /// Writes the file of an embedded replica anew if its format or layout is outdated. The replica
+    /// keeps serving, and the caller must keep the log after its applied index.
+    async fn convert_file(&self) -> Result<(), Fault>;
+
     /// Restores a file that was deleted while it was in use, from the connection
     /// that still has it open. The incarnation changes.
     async fn restore_deleted(&self) -> Result<ReplicaPosition, Fault>;

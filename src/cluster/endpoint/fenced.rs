@@ -118,6 +118,10 @@ impl CopyEndpoint for Fenced {
             .await
     }
 
+    async fn convert_file(&self) -> Result<(), Fault> {
+        self.admitted()?.convert_file().await
+    }
+
     async fn restore_deleted(&self) -> Result<ReplicaPosition, Fault> {
         self.admitted()?.restore_deleted().await
     }

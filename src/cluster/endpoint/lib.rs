@@ -46,7 +46,7 @@ pub use external::{AgentEndpoint, rows_of_another};
 pub use fault::Fault;
 pub use fenced::Fenced;
 pub use gate::Gate;
-pub use host::Host;
+pub use host::{Host, HostLink};
 pub use lease::{LeaseEndpoint, LeaseGrant, LeasedPosition, Stamp};
 pub use local::{EmbeddedConfig, EmbeddedEndpoint, LocalEndpoint, OpenEmbedded};
 pub use pyql_types::overlay::{Overlay, OverlayRow, OverlayTable};

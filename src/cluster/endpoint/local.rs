@@ -15,8 +15,8 @@ use pyql_types::id::{ClusterId, Index, Term};
 use crate::message::{CallResult, EndpointAnswer, EndpointRequest};
 use crate::pushdown::message::{QueryId, QueryStep};
 use crate::{
-    Apply, ApplyEndpoint, CopyEndpoint, CopyProgress, CopyStream, Endpoint, Fault, LeaseEndpoint,
-    ReplicaPosition, VerifyEndpoint,
+    Apply, ApplyEndpoint, CopyEndpoint, CopyProgress, CopyStream, Endpoint, Fault, HostLink,
+    LeaseEndpoint, ReplicaPosition, VerifyEndpoint,
 };
 
 /// A replica that this process, a node or an agent, has open and serves to the leader.
@@ -91,6 +91,8 @@ pub struct EmbeddedConfig {
     /// Set if the file is a database of a user, see `pyql_sqlite::user_file`. The
     /// files of copies are then named after this path, otherwise after the replica's file.
     pub user_copies: Option<PathBuf>,
+    /// The node that has the replica; `None` in an agent.
+    pub host: Option<HostLink>,
 }
 
 /// Opens an embedded replica, and creates its file if there is none.

@@ -169,6 +169,8 @@ pub enum EndpointRequest {
     KeepDifferences(CopyHead, ChangedKeys),
     /// Replaces the replica with a copy of which all parts were received.
     CopyIn(CopyHead),
+    /// Converts an outdated file. Only nodes of format 0.5 know this request.
+    ConvertFile,
 }
 
 impl EndpointRequest {

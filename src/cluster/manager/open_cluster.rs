@@ -128,6 +128,7 @@ impl OpenCluster {
         let cluster = self.get()?;
         self.refresh().await?;
         cluster.replicas.verifier().start();
+        cluster.replicas.start_conversions();
         logged_locks::restore(&cluster);
         two_phase::restore(&cluster);
         Ok(cluster)

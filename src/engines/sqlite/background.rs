@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use pyql_base::runtime::Runtime;
 use pyql_engine::StorageError;
 use pyql_executor::slow::SlowThreads;
 use tokio::sync::oneshot;
@@ -15,14 +16,9 @@ use tokio::sync::oneshot;
 pub struct Background(Option<Arc<SlowThreads>>);
 
 impl Background {
-    /// Runs jobs on a pool of low-priority threads.
-    pub fn threads() -> Background {
-        Background(Some(Arc::new(SlowThreads::throttled())))
-    }
-
-    /// Runs jobs on the calling thread.
-    pub fn inline() -> Background {
-        Background(None)
+    /// Starts a pool of its own, unless the runtime is simulated.
+    pub fn on(runtime: &Runtime) -> Background {
+        Background((!runtime.is_simulated()).then(|| Arc::new(SlowThreads::throttled())))
     }
 
     /// Runs a blocking job, and waits for its result.

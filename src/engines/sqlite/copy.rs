@@ -11,6 +11,7 @@ use pyql_catalog::schema::Schema;
 use pyql_engine::StorageError;
 use pyql_engine::copy::{beside, io, remove, remove_log};
 use pyql_engine::position::LogPosition;
+use pyql_executor::connections::FILE_NAMES;
 use pyql_vfs::wal_index;
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::{Connection, OpenFlags};
@@ -111,7 +112,7 @@ pub fn inspect(copy: &Path) -> Result<LogPosition, StorageError> {
 /// database open.
 ///
 /// After a crash there is the old database, the new one, or a marker file by
-/// which [`clear_broken_replacement`] detects that neither is complete.
+/// which `finish_replacement` knows that it has work left.
 pub fn replace(path: &Path, copy: &Path) -> Result<(), StorageError> {
     let incoming = beside(path, ".incoming");
     if std::fs::rename(copy, &incoming).is_err() {
@@ -120,25 +121,30 @@ pub fn replace(path: &Path, copy: &Path) -> Result<(), StorageError> {
         remove(copy)?;
     }
     sync(&incoming)?;
-    let mark = beside(path, ".replacing");
-    std::fs::File::create(&mark).map_err(io)?;
     sync_directory(path)?;
-    remove_log(path)?;
-    std::fs::rename(&incoming, path).map_err(io)?;
+    std::fs::File::create(beside(path, ".replacing")).map_err(io)?;
     sync_directory(path)?;
-    std::fs::remove_file(&mark).map_err(io)?;
-    sync_directory(path)
+    finish_replacement(path)
 }
 
-/// Removes the files of a replacement that was interrupted by a crash.
-pub(crate) fn clear_broken_replacement(path: &Path) -> Result<(), StorageError> {
-    if !beside(path, ".replacing").exists() {
-        return Ok(());
+/// Completes a replacement that has begun, also after a crash. The copy may be the only replica.
+pub(crate) fn finish_replacement(path: &Path) -> Result<(), StorageError> {
+    let [mark, incoming] = [".replacing", ".incoming"].map(|it| beside(path, it));
+    if !mark.try_exists().map_err(io)? {
+        return remove(&incoming);
     }
-    remove_log(path)?;
-    remove(path)?;
-    remove(&beside(path, ".incoming"))?;
-    remove(&beside(path, ".replacing"))
+    // Freeing large files is slow, and must happen after the lock is released.
+    let _old = ["", "-wal"].map(|it| std::fs::File::open(beside(path, it)));
+    {
+        let _names = FILE_NAMES.write();
+        remove_log(path)?;
+        if incoming.try_exists().map_err(io)? {
+            std::fs::rename(&incoming, path).map_err(io)?;
+        }
+    }
+    sync_directory(path)?;
+    remove(&mark)?;
+    sync_directory(path)
 }
 
 /// Renames a file that cannot be opened, so that the operator can examine it.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use pyql_engine::StorageError;
 use pyql_executor::collations;
+use pyql_executor::connections::FILE_NAMES;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags};
 
@@ -33,6 +34,7 @@ pub(super) fn prepare(connection: &Connection) -> Result<(), StorageError> {
 
 /// Opens a replica's file for reading, outside the pool of connections.
 pub(super) fn open_reader(path: &Path) -> Result<Connection, StorageError> {
+    let _names = FILE_NAMES.read();
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(path, flags)?;
     prepare(&connection)?;

@@ -42,7 +42,7 @@ pub fn copy_out(
 
 /// Writes the rows and outcomes of a source to a new file, and builds its indexes.
 pub(super) fn rebuild(
-    mut source: TransferSource,
+    source: TransferSource,
     target: &Path,
     bounds: Option<CopyBounds>,
     on_progress: &dyn Fn(u64, u64),
@@ -55,6 +55,16 @@ pub(super) fn rebuild(
         connection.pragma_update(None, "max_page_count", pages as i64)?;
         builder.limits = Some(limits);
     }
+    fill(builder, source, on_progress)
+}
+
+/// Like [`rebuild`] for a new builder.
+pub(super) fn fill(
+    mut builder: CopyBuilder,
+    mut source: TransferSource,
+    on_progress: &dyn Fn(u64, u64),
+) -> Result<(), StorageError> {
+    let schema = Arc::clone(&source.schema);
     let mut rows = 0;
     let of_rows = source.count(&schema)?;
     for table in schema.tables.values() {
@@ -68,6 +78,11 @@ pub(super) fn rebuild(
             on_progress(rows, of_rows);
         }
     }
+    if rows != of_rows {
+        return Err(StorageError::Unreadable(format!(
+            "only {rows} of {of_rows} rows can be read"
+        )));
+    }
     let mut after = Index(0);
     loop {
         let outcomes = source.outcomes(after)?;
@@ -79,12 +94,14 @@ pub(super) fn rebuild(
             builder.add_outcomes(index.0 as i64, &outcomes)?;
         }
     }
+    // The snapshot would hold back checkpoints while the indexes are built.
+    drop(source);
     builder.finish()
 }
 
 /// A file that is being filled with the rows of another replica.
 pub struct CopyBuilder {
-    database: ApplyConnection,
+    pub(super) database: ApplyConnection,
     schema: Arc<Schema>,
     limits: Option<Limits>,
 }

@@ -13,10 +13,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use pyql_base::limits::caches::{self, SharedCache};
 use pyql_base::limits::scope;
 use pyql_types::id::{Index, SchemaVersion};
+use pyql_vfs::checksum::FileId;
 use pyql_vfs::temporary;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags};
@@ -47,6 +48,10 @@ const CACHE_KIB: i64 = 8_192;
 pub(super) const READ_POSITION: &str =
     "SELECT applied, schema_version FROM main._pyql_position WHERE id = 0";
 
+/// Held for reading while a connection opens a replica's file, and for writing while such a file is
+/// replaced. A connection could otherwise pair the old file with the new write-ahead log.
+pub static FILE_NAMES: RwLock<()> = RwLock::new(());
+
 /// The position in the log that a snapshot contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotPosition {
@@ -59,6 +64,8 @@ pub struct SnapshotPosition {
 /// A SQLite connection for queries, with this crate's functions registered.
 pub struct ReadConnection {
     connection: Connection,
+    /// Tells a converted file from its predecessor, whose rows have other numbers.
+    pub(super) file_id: Option<FileId>,
     bound: Arc<QueryBudget>,
     /// The snapshot that an open transaction keeps for the next read.
     cached_snapshot: Cell<Option<SnapshotPosition>>,
@@ -91,6 +98,7 @@ impl QueryBudget {
 impl ReadConnection {
     /// Opens an existing replica's file for reading.
     pub fn open(path: &Path) -> rusqlite::Result<ReadConnection> {
+        let _names = FILE_NAMES.read();
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut connection = Connection::open_with_flags_and_vfs(path, flags, temporary::name())?;
         connection.busy_timeout(BUSY_TIMEOUT)?;
@@ -112,6 +120,7 @@ impl ReadConnection {
         connection.progress_handler(STEPS_PER_TICK, Some(move || watched.is_spent()))?;
         Ok(ReadConnection {
             connection,
+            file_id: FileId::of(path).ok(),
             bound,
 
             cached_snapshot: Cell::new(None),

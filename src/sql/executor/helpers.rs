@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use pyql_vfs::checksum::FileId;
 use pyql_vfs::read_ahead::ReadAhead;
 
 use super::connections::{Connections, SnapshotPosition};
@@ -19,7 +20,7 @@ const HELPERS_MAX: &str = "max_parallel_workers_per_gather";
 /// Lets the query of this thread have helpers, until the result is dropped.
 pub(super) fn offer(
     connections: &Arc<Connections>,
-    snapshot: SnapshotPosition,
+    snapshot: (Option<FileId>, SnapshotPosition),
     turn: &Arc<ComputePermit>,
 ) -> Helped {
     let connections = connections.clone();
@@ -48,7 +49,7 @@ pub(super) fn offer(
 
 struct Helper {
     connections: Arc<Connections>,
-    snapshot: SnapshotPosition,
+    snapshot: (Option<FileId>, SnapshotPosition),
     scan: Arc<Scan>,
     execution: Arc<Execution>,
     sql: Arc<str>,
@@ -60,7 +61,7 @@ impl Helper {
             return;
         };
         let helped = connection.on_snapshot(|snapshot| {
-            if snapshot != self.snapshot || turn.is_unwanted() {
+            if (connection.file_id, snapshot) != self.snapshot || turn.is_unwanted() {
                 return Ok(());
             }
             let helping = Helping::begin(turn, &self.scan);

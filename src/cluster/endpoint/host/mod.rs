@@ -8,6 +8,7 @@
 //! It keeps no state of a leader, and knows no client.
 
 mod damaged;
+mod link;
 mod queries;
 
 use std::collections::BTreeMap;
@@ -37,6 +38,8 @@ use crate::{
     Apply, Delivery, EmbeddedConfig, EmbeddedEndpoint, Fault, OpenEmbedded, message, replica_files,
 };
 
+pub use link::HostLink;
+
 /// The timeout for this node to reach the leader's position in the log.
 const REACH_MAX: Scaled = Scaled::from_secs(1);
 
@@ -63,6 +66,7 @@ const UNCROWDED_MAX: usize = 256;
 pub struct Host {
     runtime: Runtime,
     logs: Arc<Logs>,
+    link: HostLink,
     directory: PathBuf,
     open_embedded: OpenEmbedded,
     running: RunningCalls,
@@ -92,6 +96,7 @@ impl Host {
         let host = Arc::new(Host {
             files: Mutex::new(files.map(|(cluster, id)| (id, cluster)).collect()),
             runtime: runtime.clone(),
+            link: HostLink::new(&logs),
             logs,
             directory,
             open_embedded,
@@ -196,6 +201,7 @@ impl Host {
                 cluster: cluster.id,
                 born: cluster.created_at,
                 user_copies: None,
+                host: Some(self.link.clone()),
             };
             let opened = (self.open_embedded)(config, &self.runtime).await?;
             self.replicas.insert(replica.id, opened.clone());

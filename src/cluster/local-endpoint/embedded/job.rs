@@ -11,6 +11,8 @@ use pyql_types::id::{Incarnation, Index};
 use pyql_types::write::Write;
 use tokio::sync::oneshot;
 
+use super::conversion::ConvertedFile;
+
 /// The maximum number of rows in a small delivery. Replicas apply more in parallel.
 const SMALL_ROWS: usize = 32;
 
@@ -27,6 +29,10 @@ pub(super) enum WriterJob {
         JobReply<ReplicaPosition>,
     ),
     RestoreDeleted(JobReply<ReplicaPosition>),
+    NeedsConversion(JobReply<bool>),
+    /// Answers whether an index is being built ahead.
+    IsBuilding(JobReply<bool>),
+    Adopt(Box<ConvertedFile>, JobReply<()>),
     Release(JobReply<()>),
 }
 

@@ -11,6 +11,7 @@
 //! the data directory prevents it.
 
 mod awaited;
+mod conversion;
 mod idle;
 mod job;
 mod pace;
@@ -57,6 +58,7 @@ use tokio::sync::oneshot;
 use super::pushdown::service::QueryService;
 use super::reads::ReadService;
 use super::saved_rows::SavedRows;
+use conversion::ConversionState;
 use idle::Idle;
 use job::{JobReply, SnapshotRequest, WriterJob};
 use source::FileSource;
@@ -109,6 +111,7 @@ pub(crate) struct Embedded {
     background: Background,
     saved_rows: Arc<SavedRows>,
     idle: Arc<Idle>,
+    conversion: ConversionState,
 }
 
 impl Embedded {
@@ -123,6 +126,7 @@ impl Embedded {
             let checkpointer = Arc::new(Mutex::new(None));
             let path = config.path.clone();
             let user_copies = config.user_copies.clone();
+            let conversion = ConversionState::new(&config);
             let reader = Arc::new(Reader::new(path.clone(), SlowReads::on(runtime)));
             let recent = Arc::<ChangeHistory>::default();
             let writer = {
@@ -174,11 +178,8 @@ impl Embedded {
                 checkpointer,
                 saved_rows,
                 idle,
-                background: if runtime.is_simulated() {
-                    Background::inline()
-                } else {
-                    Background::threads()
-                },
+                conversion,
+                background: Background::on(runtime),
             };
             // The first job starts the worker's timer.
             let _ = embedded.checkpoints.send(());
@@ -205,6 +206,7 @@ impl Embedded {
     /// Ends both threads after the queued jobs, and moves the write-ahead log
     /// into the file.
     async fn end(&self) {
+        self.conversion.closed.cancel();
         if let Some(queries) = self.sent_queries.get() {
             queries.close().await;
         }
@@ -349,6 +351,7 @@ impl ApplyEndpoint for Embedded {
         if request.upto > request.after && self.idle.end() {
             let _ = self.checkpoints.send(());
         }
+        let _delivering = self.conversion.deliveries.read().await;
         self.ask(|reply| WriterJob::Apply(Box::new(request), reply))
             .await
     }
@@ -428,6 +431,10 @@ impl CopyEndpoint for Embedded {
     ) -> Result<ReplicaPosition, Fault> {
         self.ask(|reply| WriterJob::CopyIn(Box::new(source), copy_progress, reply))
             .await
+    }
+
+    async fn convert_file(&self) -> Result<(), Fault> {
+        self.convert_if_outdated().await
     }
 
     async fn restore_deleted(&self) -> Result<ReplicaPosition, Fault> {

@@ -23,12 +23,14 @@ use pyql_engine::recent::ChangeHistory;
 use pyql_engine::{Reason, StorageError};
 use pyql_executor::read::Reader;
 use pyql_sqlite::checkpoint::Checkpointer;
+use pyql_sqlite::format::FileFormat;
 use pyql_sqlite::hash::HashSnapshot;
 use pyql_sqlite::writer::Writer;
 use pyql_sqlite::{copy, user_file};
 use pyql_types::id::{Index, Term};
 use pyql_types::write::Outcome;
 
+use super::conversion::ConvertedFile;
 use super::job::{JobReply, SnapshotRequest, WriterJob};
 use super::pace::UpkeepPace;
 
@@ -158,6 +160,18 @@ impl WriterThread {
             }
             WriterJob::RestoreDeleted(reply) => {
                 let _ = reply.send(self.restore_deleted());
+            }
+            WriterJob::NeedsConversion(reply) => {
+                let _ = reply.send(
+                    self.writer()
+                        .and_then(|it| it.needs_conversion().map_err(failed)),
+                );
+            }
+            WriterJob::IsBuilding(reply) => {
+                let _ = reply.send(self.writer().map(|it| it.is_building()));
+            }
+            WriterJob::Adopt(new, reply) => {
+                let _ = reply.send(self.adopt(*new));
             }
             WriterJob::Release(reply) => {
                 let _ = reply.send(self.release());
@@ -404,7 +418,14 @@ impl WriterThread {
         for (pin, reply) in self.pins.extract_if(.., |(pin, _)| pin.at <= at) {
             let schema = self.writer.as_ref().map(|it| it.schema().clone());
             let pinned = pin.waiting.pin().map(|it| it.with_schema(schema));
-            let _ = reply.send(pinned.map_err(unreadable));
+            // A connection from before a conversion still reads the old file.
+            let applied = self.writer.as_ref().map(|it| it.log_position().applied);
+            let _ = reply.send(match pinned {
+                Ok(it) if Some(it.index()) < applied => {
+                    Err(Fault::Failed("its file was replaced".to_owned()))
+                }
+                pinned => pinned.map_err(unreadable),
+            });
         }
     }
 
@@ -455,6 +476,27 @@ impl WriterThread {
         replaced.map_err(failed)?;
         self.deleted = None;
         self.position()
+    }
+
+    /// Replaces the file with a converted one, in the same incarnation.
+    fn adopt(&mut self, new: ConvertedFile) -> Result<(), Fault> {
+        self.check()?;
+        let state = |it: LogPosition| (it.applied, it.checksum, it.schema);
+        let own = state(self.writer()?.log_position());
+        if new.incarnation != self.gate.incarnation() || state(new.writer.log_position()) != own {
+            return Err(Fault::Failed("the converted file differs".to_owned()));
+        }
+        new.writer.close_whole().map_err(failed)?;
+        self.checkpointer.lock().take();
+        self.writer = None;
+        self.pins.clear();
+        let path = &self.config.path;
+        let replaced = copy::replace(path, new.file.path());
+        self.reader.connections().file_changed();
+        let opened = replaced.and_then(|()| Writer::open(path, self.config.born));
+        let opened = opened.map_err(failed).and_then(|it| self.attach(it));
+        self.writer = Some(opened.inspect_err(|_| self.close_file())?);
+        Ok(())
     }
 
     /// Restores a user's file that was deleted, for the tables that are not the
@@ -553,6 +595,15 @@ impl WriterThread {
             .ok_or_else(|| Fault::Failed("the file is not open".to_owned()))
     }
 
+    /// Connects a newly opened file with the readers, the checkpoints and the gate.
+    fn attach(&self, mut writer: Writer) -> Result<Writer, Fault> {
+        writer.watch().set_readers(self.reader.connections());
+        let checkpointer = Checkpointer::open(writer.path(), writer.watch()).map_err(failed)?;
+        *self.checkpointer.lock() = Some(checkpointer);
+        writer.count_work(self.gate.work()).map_err(failed)?;
+        Ok(writer)
+    }
+
     fn open_file(&mut self) -> Result<Writer, Fault> {
         if self.released {
             return Err(Fault::Failed("the replica was removed".to_owned()));
@@ -562,10 +613,18 @@ impl WriterThread {
         let is_users = self.config.user_copies.is_some();
         let (open, set_aside): (OpenFile, SetAside) = if is_users {
             (Writer::open_user_file, user_file::set_aside)
+        } else if self
+            .config
+            .host
+            .as_ref()
+            .is_some_and(|it| !it.allows_current_format())
+        {
+            let open: OpenFile = |path, born| Writer::open_as(path, born, FileFormat::Portable);
+            (open, copy::set_aside)
         } else {
             (Writer::open, copy::set_aside)
         };
-        let mut writer = match open(path, born) {
+        let writer = match open(path, born) {
             Ok(writer) => writer,
             Err(error @ StorageError::Unreadable(_)) => {
                 tracing::error!(%error, "a replica's file is unreadable and is set aside");
@@ -577,10 +636,7 @@ impl WriterThread {
         if is_users {
             writer.assign_cluster(self.config.cluster).map_err(failed)?;
         }
-        writer.watch().set_readers(self.reader.connections());
-        let checkpointer = Checkpointer::open(path, writer.watch()).map_err(failed)?;
-        *self.checkpointer.lock() = Some(checkpointer);
-        writer.count_work(self.gate.work()).map_err(failed)?;
+        let writer = self.attach(writer)?;
         let log_position = writer.log_position();
         self.term = log_position.term;
         self.recent.reset(&log_position, log_position.applied);

@@ -531,6 +531,10 @@ impl CopyEndpoint for ServerEndpoint {
             .await
     }
 
+    async fn convert_file(&self) -> Result<(), Fault> {
+        Err(Fault::Failed("a server has no file to convert".to_owned()))
+    }
+
     async fn restore_deleted(&self) -> Result<ReplicaPosition, Fault> {
         Err(Fault::Failed("nothing is left of the file".to_owned()))
     }

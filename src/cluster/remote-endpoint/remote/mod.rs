@@ -383,6 +383,10 @@ impl CopyEndpoint for Remote {
         self.copies.copy_in(source, &copy_progress).await
     }
 
+    async fn convert_file(&self) -> Result<(), Fault> {
+        self.ask(EndpointRequest::ConvertFile).await.map(drop)
+    }
+
     async fn restore_deleted(&self) -> Result<ReplicaPosition, Fault> {
         match self.ask(EndpointRequest::RestoreDeleted).await? {
             EndpointAnswer::Position(position) => Ok(position),

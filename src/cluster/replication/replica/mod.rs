@@ -15,6 +15,7 @@
 mod acks;
 mod agreed;
 mod compare;
+mod conversion;
 pub(crate) mod deciding_source;
 mod deliver;
 mod differences;

@@ -47,6 +47,8 @@ pub struct ReplicaStatus {
     pub last_synced_incarnation: Option<Incarnation>,
     /// The index of a copy in progress, which needs the log entries after it.
     pub copying_after: Option<Index>,
+    /// The same for a conversion of the replica's file.
+    pub converting_after: Option<Index>,
     /// A transaction that the replica cannot apply.
     pub poisoned: Option<(Index, TransactionId)>,
     /// The index since which the source was in sync when this replica last answered a delivery

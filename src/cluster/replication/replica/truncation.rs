@@ -98,7 +98,8 @@ fn needs_after(
             // Any user's agent can say that nothing is durable.
             let is_bounded = can_be_copied && replica.location.is_remote();
             let oldest = if is_bounded { reach.away() } else { Index(0) };
-            Some(position.durable.max(oldest).min(position.applied))
+            let needed = position.durable.max(oldest).min(position.applied);
+            Some(status.converting_after.map_or(needed, |it| it.min(needed)))
         }
         ReplicaState::Copying | ReplicaState::CatchingUp => {
             let stands = status.position.as_ref().map(|position| position.durable);

@@ -5,6 +5,7 @@
 //! have a transaction of their own. After a failure, the transaction is rolled
 //! back and the position is read from the file again.
 
+mod conversion;
 mod speculative;
 mod upkeep;
 
@@ -96,7 +97,7 @@ impl Writer {
 
     /// Like [`Writer::open`], with the format for a new file.
     pub fn open_as(path: &Path, born: Index, format: FileFormat) -> Result<Writer, StorageError> {
-        copy::clear_broken_replacement(path)?;
+        copy::finish_replacement(path)?;
         Writer::start(path, connect(path, format)?, born, DatabaseKind::Embedded)
     }
 

@@ -67,6 +67,7 @@ impl UserDatabase for SqliteFile {
             cluster,
             born: Index(0),
             user_copies: Some(copies.clone()),
+            host: None,
         };
         OpenReplica::in_file(config, &copies, runtime).await
     }

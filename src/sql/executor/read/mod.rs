@@ -439,7 +439,7 @@ impl StreamingQuery {
             let own = turn.clone();
             let limits = &self.execution.context.limits;
             let _long = limits.enter(Some(Box::new(move || own.is_over())));
-            let _helped = helpers::offer(&self.connections, snapshot, turn);
+            let _helped = helpers::offer(&self.connections, (connection.file_id, snapshot), turn);
             (self.admit)(snapshot)?;
             if let Some(opened) = self.opened.take() {
                 // If the receiver no longer exists, sending the first batch

@@ -238,6 +238,7 @@ async fn open(directory: &tempfile::TempDir) -> Embedded {
         cluster: cluster(),
         born: Index(4),
         user_copies: None,
+        host: None,
     };
     Embedded::open(config, &Runtime::real()).await.unwrap()
 }

@@ -270,6 +270,10 @@ impl CopyEndpoint for Fake {
         Ok(position.clone())
     }
 
+    async fn convert_file(&self) -> Result<(), Fault> {
+        Ok(())
+    }
+
     async fn restore_deleted(&self) -> Result<ReplicaPosition, Fault> {
         Err(Fault::Failed("nothing is left of the file".to_owned()))
     }

@@ -1,0 +1,58 @@
+//! What an embedded replica needs of its node to create and to convert its file.
+
+use std::sync::{Arc, Weak};
+
+use pyql_catalog::group::Format;
+use pyql_raft::Logs;
+use pyql_types::id::{ClusterId, Index};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+use super::not_open;
+use crate::delivery::{DELIVERY_BYTES_MAX, delivery};
+use crate::{Delivery, Fault};
+
+/// The link from a replica to the node that hosts it.
+#[derive(Clone, Debug)]
+pub struct HostLink {
+    logs: Weak<Logs>,
+    converting: Arc<Mutex<()>>,
+}
+
+impl HostLink {
+    pub(super) fn new(logs: &Arc<Logs>) -> HostLink {
+        HostLink {
+            logs: Arc::downgrade(logs),
+            converting: Arc::default(),
+        }
+    }
+
+    /// Whether all nodes can write to files of the current format, and none can be downgraded.
+    pub fn allows_current_format(&self) -> bool {
+        let logs = self.logs.upgrade();
+        logs.is_some_and(|it| it.node.catalog().common_format() >= Format::V0_5)
+    }
+
+    /// Returns `None` while the node converts another file. Each conversion takes disk space.
+    pub fn begin_conversion(&self) -> Option<OwnedMutexGuard<()>> {
+        self.converting.clone().try_lock_owned().ok()
+    }
+
+    /// Reads the next entries after `after`, but none beyond `upto`. Also returns the last index read.
+    pub async fn entries(
+        &self,
+        cluster: ClusterId,
+        [after, upto]: [Index; 2],
+    ) -> Result<(Vec<Delivery>, Index), Fault> {
+        let log = self.logs.upgrade().and_then(|it| it.get(cluster));
+        let log = log.ok_or_else(not_open)?;
+        let read = log.entries(Index(after.0 + 1), DELIVERY_BYTES_MAX).await;
+        let mut read = read.map_err(|error| Fault::Failed(error.to_string()))?;
+        read.retain(|it| it.index <= upto);
+        let missing = || Fault::Failed(format!("its node's log ends at entry {after}"));
+        let last = read.last().ok_or_else(missing)?.index;
+        let entries = read
+            .into_iter()
+            .filter_map(|it| delivery(&log, cluster, it));
+        Ok((entries.collect(), last))
+    }
+}
