@@ -137,6 +137,13 @@ async fn refill_security_definer() {
     becomes(&client, STATE, "quarantined").await;
     run(&client, REPAIR).await;
     assert_eq!(direct.run(is_public).await, "0");
+    becomes(&client, STATE, "in_sync").await;
+    direct
+        .run("GRANT ALL ON FUNCTION secret TO PUBLIC; DROP TABLE notes")
+        .await;
+    becomes(&client, STATE, "quarantined").await;
+    run(&client, REPAIR).await;
+    assert_eq!(direct.run(is_public).await, "1");
 }
 
 tests! {

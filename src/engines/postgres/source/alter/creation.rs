@@ -100,7 +100,11 @@ fn other_objects(step: SchemaStep<'_>, context: &Context) -> Vec<String> {
     );
     statements.extend(schema.sequences.values().flat_map(|it| sequence(it, step)));
     let routines = schema.routines.values().filter(|it| !it.is_constructor());
-    statements.extend(routines.map(|it| objects::create_routine(it, None, context)));
+    // A routine that the source still has keeps its body and its grants.
+    statements.extend(
+        routines
+            .map(|it| objects::create_routine(it, None, context).replacen(" OR REPLACE", "", 1)),
+    );
     statements
 }
 
