@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use pyql_catalog::schema::Table;
 use pyql_expression::evaluate::is_evaluable;
 use pyql_expression::evaluate::walk::names_column;
-use pyql_expression::expression::Expression;
+use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{From, RelationId, Select};
 use pyql_parser::keywords::JoinKind;
 
@@ -158,4 +159,19 @@ pub fn all_terms(select: &Select) -> Vec<&Expression> {
         .for_each(|item| of_item(item, &mut found));
     found.extend(select.filter.iter().flat_map(conjuncts));
     found
+}
+
+/// The table and the position, if the expression is a column of a table in FROM.
+pub fn stored_column<'f>(part: &Expression, from: &'f [From]) -> Option<(&'f Table, usize)> {
+    let ExpressionKind::Column { relation, column } = part.kind else {
+        return None;
+    };
+    leaves(from).into_iter().find_map(|item| match item {
+        From::Table {
+            relation: own,
+            table,
+            ..
+        } if *own == relation => Some((&**table, column)),
+        _ => None,
+    })
 }

@@ -23,6 +23,7 @@ pub mod statistics;
 pub mod subquery_order;
 pub mod terms;
 mod unions;
+pub mod unplanned;
 mod values;
 
 use pyql_expression::context::Context;

@@ -34,7 +34,10 @@ pub(crate) const MAX_SOURCE_ARGUMENTS: usize = 32;
 impl Renderer<'_> {
     pub(super) fn items(&mut self, items: &[From]) -> Result<String> {
         let mut beside = BTreeSet::new();
-        let separator = self.sorted_first(items).map_or(", ", |_| " CROSS JOIN ");
+        let separator = self
+            .joins()
+            .sorted_first(items)
+            .map_or(", ", |_| " CROSS JOIN ");
         let mut sql = String::new();
         for item in items {
             let first = sql.is_empty();
@@ -192,7 +195,10 @@ impl Renderer<'_> {
         beside: &mut BTreeSet<RelationId>,
     ) -> Result<String> {
         let sides = [left, right];
-        let keeps_order = self.sorted_first(std::slice::from_ref(left)).is_some();
+        let keeps_order = self
+            .joins()
+            .sorted_first(std::slice::from_ref(left))
+            .is_some();
         let left = self.item(left, beside)?;
         let rendered = self.item(right, beside)?;
         let right = match right {

@@ -12,6 +12,7 @@ use pyql_expression::function::{FunctionBody, Intrinsic};
 use pyql_expression::query::{Body, From, Query, Select, SortBy};
 use pyql_expression::visit;
 use pyql_optimizer::has_effects;
+use pyql_optimizer::join::stored_column;
 use pyql_optimizer::native::aggregate_class;
 use pyql_optimizer::plan::{Access, JoinPlan};
 
@@ -210,7 +211,7 @@ fn leads_outer_loop(key: &Expression, plan: &JoinPlan) -> bool {
 /// Whether SQLite finds the rows sorted by this key. With an index that is worth a search for each
 /// row only if LIMIT ends the query early.
 fn is_read_in_order(key: &Expression, query: &Query, select: &Select) -> bool {
-    let Some((table, column)) = walk::stored_column(key, &select.from) else {
+    let Some((table, column)) = stored_column(key, &select.from) else {
         return false;
     };
     let mut sorted = query.order_by.iter().filter_map(|it| match &it.by {

@@ -22,12 +22,10 @@ mod arithmetic;
 mod compute;
 mod conditions;
 mod endless;
-mod exists;
 mod expression;
 pub(crate) mod from;
 mod guards;
 mod hashed;
-mod joins;
 mod layers;
 mod loops;
 mod months;
@@ -58,6 +56,8 @@ use pyql_expression::visit::any_within;
 use pyql_optimizer::changes_setting;
 use pyql_optimizer::plan::{Optimized, Plans, TableParts};
 use pyql_optimizer::subquery_order::sorted_items;
+use pyql_optimizer::unplanned::joins::{FromColumn, JoinRewrite};
+pub use pyql_optimizer::unplanned::joins::{Overlaid, OverlaidTable};
 use pyql_types::id::TableId;
 use pyql_types::{Type, Value};
 
@@ -72,18 +72,6 @@ const PART_UNITS: usize = 32;
 
 /// The maximum number of queries that may be copied while one is rendered.
 const MAX_COPIES: usize = 100_000;
-
-/// The tables for which the transaction has written rows.
-pub type Overlaid = BTreeMap<TableId, OverlaidTable>;
-
-/// How the overlay holds a table's uncommitted rows, as far as the rendered SQL depends on it.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub struct OverlaidTable {
-    /// Whether the overlay has all rows of the table.
-    pub is_whole: bool,
-    /// Whether they are in a scratch file, which finds them only by their key.
-    pub is_spilled: bool,
-}
 
 /// A query as SQL for SQLite, and the data that its function calls refer to.
 #[derive(Debug, Default)]
@@ -429,14 +417,6 @@ struct Renderer<'a> {
     copied_before: usize,
 }
 
-/// A column of an item of FROM.
-#[derive(Clone)]
-struct FromColumn {
-    ty: Type,
-    /// Whether SQLite can make an index over it.
-    stored: bool,
-}
-
 /// How the columns of an item of FROM are named.
 #[derive(Clone)]
 enum ColumnNaming {
@@ -462,6 +442,19 @@ impl Renderer<'_> {
             return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message));
         }
         Ok(())
+    }
+
+    fn joins(&mut self) -> JoinRewrite<'_> {
+        JoinRewrite {
+            is_optimized: self.plans.is_some(),
+            sorted: &self.sorted,
+            parts: self.parts,
+            overlaid: self.overlaid,
+            common_columns: &self.common_columns,
+            side_by_side: &self.side_by_side,
+            made: &mut self.made,
+            untyped: &mut self.untyped,
+        }
     }
 
     fn bind(&mut self, binding: BoundParameter) -> String {

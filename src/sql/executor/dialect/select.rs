@@ -8,6 +8,7 @@ use pyql_expression::visit;
 use pyql_optimizer::reads_first;
 use pyql_optimizer::terms::all_of;
 use pyql_optimizer::terms::mentioned;
+use pyql_optimizer::unplanned::joins;
 use pyql_parser::keywords::{JoinKind, SetOperator};
 use pyql_types::{Type, Value};
 
@@ -16,7 +17,7 @@ use super::expression::UNPADDED;
 use super::from::names;
 use super::loops::no_offset;
 use super::recursion::is_correlated;
-use super::{ColumnNaming, Renderer, Schedule, joins, walk};
+use super::{ColumnNaming, Renderer, Schedule, walk};
 use crate::layout::storage_type;
 use crate::values::collation;
 
@@ -251,12 +252,12 @@ impl Renderer<'_> {
             return Ok(rendered);
         }
         self.out.has_joins |= is_join;
-        let select = &*self.with_kept_order(select);
+        let select = &*self.joins().with_kept_order(select);
         if let Some((plan, loops)) = self.plan_of(select) {
             return self.planned_join(plan, &loops);
         }
         let select = &*self.with_one_condition(select);
-        let select = &*self.with_stored_items(select);
+        let select = &*self.joins().with_stored_items(select);
         self.note_rescans(select);
         if let [item] = &select.from[..]
             && let Some(join) = self.hashed_full_join(item)?

@@ -9,10 +9,10 @@ use pyql_expression::function::{FunctionRef, Parameter, registry};
 use pyql_expression::query::{Body, Query, RelationId};
 use pyql_expression::visit;
 use pyql_optimizer::terms::mentioned;
+use pyql_optimizer::unplanned::exists::{as_membership, without_values};
 use pyql_types::{Array, Type, Value};
 
 use super::compute::call;
-use super::exists::{as_membership, without_values};
 use super::expression::{UNPADDED, not};
 use super::layers::is_membership;
 use super::{

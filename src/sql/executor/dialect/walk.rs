@@ -56,24 +56,6 @@ pub(super) fn is_aggregate(part: &Expression) -> bool {
     matches!(part.kind, ExpressionKind::Aggregate(_))
 }
 
-/// The table and the position, if the expression is a column of a table in FROM.
-pub(super) fn stored_column<'f>(part: &Expression, from: &'f [From]) -> Option<(&'f Table, usize)> {
-    let ExpressionKind::Column { relation, column } = part.kind else {
-        return None;
-    };
-    Some((from.iter().find_map(|it| table_of(it, relation))?, column))
-}
-
-fn table_of(item: &From, wanted: RelationId) -> Option<&Table> {
-    match item {
-        From::Table {
-            relation, table, ..
-        } => (*relation == wanted).then_some(table.as_ref()),
-        From::Join { left, right, .. } => table_of(left, wanted).or(table_of(right, wanted)),
-        _ => None,
-    }
-}
-
 /// Whether the select list of a query has such a call.
 pub(super) fn columns_call(query: &Query, is_call: fn(&Expression) -> bool) -> bool {
     let has_call = |column| part_within(column, &mut { is_call });

@@ -10,23 +10,26 @@
 use std::collections::BTreeSet;
 
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::{Body, Distinct, From, Query, RelationId};
+use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select};
 use pyql_expression::query_builder::{of_select, plain};
 use pyql_expression::visit;
-use pyql_optimizer::terms::{conjuncts, relations, sides};
 use pyql_types::{Type, Value};
 
-use super::walk;
+use crate::join::stored_column;
+use crate::terms::{conjuncts, relations, sides};
 
 /// An IN test that is equivalent to an EXISTS.
-pub(super) struct Membership {
-    pub(super) operands: Vec<Expression>,
-    pub(super) query: Query,
+pub struct Membership {
+    /// The values of the outer query.
+    pub operands: Vec<Expression>,
+    /// The uncorrelated query among whose rows they are searched.
+    pub query: Query,
     /// Whether SQLite can also find the rows by an index.
-    pub(super) has_index: bool,
+    pub has_index: bool,
 }
 
-pub(super) fn as_membership(query: &Query) -> Option<Membership> {
+/// The SELECT of an EXISTS, if only its FROM and WHERE decide whether it has rows.
+pub(crate) fn tested_select(query: &Query) -> Option<&Select> {
     let Body::Select(select) = &query.body else {
         return None;
     };
@@ -39,10 +42,16 @@ pub(super) fn as_membership(query: &Query) -> Option<Membership> {
         && !select
             .projection
             .iter()
-            .any(|it| walk::any(it, &Expression::is_set_call));
+            .any(|it| visit::any(it, &mut Expression::is_set_call));
+    is_plain.then_some(select)
+}
+
+/// Returns `None` if there is no such test, or if an index makes the EXISTS itself fast.
+pub fn as_membership(query: &Query) -> Option<Membership> {
+    let select = tested_select(query)?;
     let own = visit::relations_of(&select.from);
     let from_alone = of_select(plain(Vec::new(), select.from.clone(), None));
-    if !is_plain || visit::depends_on_outside(&from_alone) {
+    if visit::depends_on_outside(&from_alone) {
         return None;
     }
     let mut outer = Vec::new();
@@ -81,7 +90,7 @@ pub(super) fn as_membership(query: &Query) -> Option<Membership> {
 
 /// Returns the query of an EXISTS with NULL in place of its computed columns, if it has any and
 /// they cannot affect whether it has rows. PostgreSQL does not evaluate them, so they never fail.
-pub(super) fn without_values(query: &Query) -> Option<Query> {
+pub fn without_values(query: &Query) -> Option<Query> {
     let Body::Select(select) = &query.body else {
         return None;
     };
@@ -97,7 +106,7 @@ pub(super) fn without_values(query: &Query) -> Option<Query> {
         || !columns.iter().any(is_computed)
         || columns
             .iter()
-            .any(|it| walk::any(it, &Expression::is_set_call))
+            .any(|it| visit::any(it, &mut Expression::is_set_call))
     {
         return None;
     }
@@ -130,5 +139,5 @@ fn correlated<'e>(
 
 /// Whether SQLite can look up rows by this expression.
 fn is_indexed(side: &Expression, from: &[From]) -> bool {
-    walk::stored_column(side, from).is_some_and(|(table, column)| table.leads_index(column))
+    stored_column(side, from).is_some_and(|(table, column)| table.leads_index(column))
 }

@@ -14,19 +14,60 @@
 //! optimized query such a table becomes a subquery too, and so does a joined one in a scratch file.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select};
+use pyql_expression::expression::{AddedBy, Expression, ExpressionKind};
+use pyql_expression::query::{Body, CommonTableId, Distinct, From, Query, RelationId, Select};
 use pyql_expression::query_builder::{of_select, plain};
 use pyql_expression::visit;
-use pyql_optimizer::join::{all_terms, null_extended, relation_of};
-use pyql_optimizer::subquery_order::first_item;
-use pyql_optimizer::terms::{as_column, conjuncts, nulled_by, relations, sides};
 use pyql_parser::keywords::JoinKind;
+use pyql_types::id::TableId;
 use pyql_types::{Type, Value};
 
-use super::{FromColumn, Renderer, walk};
+use crate::join::{all_terms, null_extended, relation_of, stored_column};
+use crate::plan::TableParts;
+use crate::subquery_order::first_item;
+use crate::terms::{as_column, conjuncts, nulled_by, relations, sides};
+
+/// What the rewrites need to know of the query that is being rendered.
+pub struct JoinRewrite<'a> {
+    /// Whether the query is long, so that storing a table is worth its cost.
+    pub is_optimized: bool,
+    /// The items whose order their joins keep.
+    pub sorted: &'a BTreeSet<RelationId>,
+    /// The relations that read only a part of their table.
+    pub parts: &'a TableParts,
+    /// The tables for which the transaction has written rows.
+    pub overlaid: &'a Overlaid,
+    /// The columns of the CTEs that are in scope.
+    pub common_columns: &'a HashMap<CommonTableId, Vec<FromColumn>>,
+    /// The functions that were moved from a select list into FROM.
+    pub side_by_side: &'a HashMap<RelationId, Vec<Expression>>,
+    /// Counts the added relations.
+    pub made: &'a mut u32,
+    /// Receives the stored items that have written rows or computed keys.
+    pub untyped: &'a mut BTreeSet<RelationId>,
+}
+
+/// The tables for which the transaction has written rows.
+pub type Overlaid = BTreeMap<TableId, OverlaidTable>;
+
+/// How the overlay holds a table's uncommitted rows, as far as the rendered SQL depends on it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub struct OverlaidTable {
+    /// Whether the overlay has all rows of the table.
+    pub is_whole: bool,
+    /// Whether they are in a scratch file, which finds them only by their key.
+    pub is_spilled: bool,
+}
+
+/// A column of an item of FROM.
+#[derive(Clone)]
+pub struct FromColumn {
+    ty: Type,
+    /// Whether SQLite can make an index over it.
+    stored: bool,
+}
 
 /// A FROM item that is not a join.
 struct JoinLeaf {
@@ -47,9 +88,9 @@ struct MaterializedItem {
     keys: Vec<Expression>,
 }
 
-impl Renderer<'_> {
+impl JoinRewrite<'_> {
     /// Rewrites a SELECT so that its joins on computed values use materialized subqueries.
-    pub(super) fn with_stored_items<'s>(&mut self, select: &'s Select) -> Cow<'s, Select> {
+    pub fn with_stored_items<'s>(&mut self, select: &'s Select) -> Cow<'s, Select> {
         if !is_join(select) && !is_correlated(select) {
             return Cow::Borrowed(select);
         }
@@ -68,7 +109,7 @@ impl Renderer<'_> {
             leaf.columns.iter_mut().for_each(|it| it.stored = false);
         }
         let equalities = equalities(&select);
-        if self.plans.is_some() {
+        if self.is_optimized {
             ignore_preserved_columns(&equalities, &mut leaves);
         }
         let slow: Vec<&Expression> = equalities
@@ -81,8 +122,9 @@ impl Renderer<'_> {
             })
             .collect();
         let scanned = self
-            .plans
-            .and_then(|_| scanned_each_time(&select, &equalities, &leaves));
+            .is_optimized
+            .then(|| scanned_each_time(&select, &equalities, &leaves))
+            .flatten();
         let mut scanned = BTreeSet::from_iter(scanned);
         scanned.extend(self.searched_spilled(&select, &equalities, &leaves));
         if slow.is_empty() && scanned.is_empty() {
@@ -106,13 +148,13 @@ impl Renderer<'_> {
     }
 
     /// The first item of a join, if it must be read in its order in the outermost loop.
-    pub(super) fn sorted_first(&self, from: &[From]) -> Option<RelationId> {
+    pub fn sorted_first(&self, from: &[From]) -> Option<RelationId> {
         first_item(from).filter(|it| self.sorted.contains(it))
     }
 
     /// Wraps the sorted first item of a join in a subquery of its own, since SQLite drops the ORDER BY
     /// of a subquery that is joined directly.
-    pub(super) fn with_kept_order<'s>(&mut self, select: &'s Select) -> Cow<'s, Select> {
+    pub fn with_kept_order<'s>(&mut self, select: &'s Select) -> Cow<'s, Select> {
         let Some(relation) = self.sorted_first(&select.from).filter(|_| is_join(select)) else {
             return Cow::Borrowed(select);
         };
@@ -137,7 +179,7 @@ impl Renderer<'_> {
     ) -> BTreeSet<RelationId> {
         let (mut joined, mut by_key) = (BTreeSet::new(), BTreeSet::new());
         for [side, other] in both_ways(equalities) {
-            if let Some((table, position)) = walk::stored_column(side, &select.from)
+            if let Some((table, position)) = stored_column(side, &select.from)
                 && self
                     .overlaid
                     .get(&table.id)
@@ -236,8 +278,8 @@ impl Renderer<'_> {
         let Some(leaf) = leaves.iter().find(|it| is_this(&it.relation)) else {
             return;
         };
-        self.made += 1;
-        let inside = self.last_made();
+        *self.made += 1;
+        let inside = RelationId::added(AddedBy::Dialect, *self.made);
         let moved = |expression: &Expression| {
             let mut moved = expression.clone();
             visit::rename_relation(&mut moved, relation, inside);
@@ -328,7 +370,7 @@ fn scanned_each_time(
     let mut scanned = None;
     for [side, _] in pairs.iter().filter(|it| is_outer(it[1])) {
         let (_, leaf) = leaf_of(side, leaves)?;
-        let (table, position) = walk::stored_column(side, &select.from)?;
+        let (table, position) = stored_column(side, &select.from)?;
         let is_equated = |wanted: usize| {
             pairs.iter().any(|it| matches!(it[0].kind, ExpressionKind::Column { relation, column } if (relation, column) == (leaf.relation, wanted)))
         };
@@ -342,7 +384,7 @@ fn scanned_each_time(
 
 /// The SELECT with LEFT instead of RIGHT JOIN. SQLite makes no index for the right
 /// side of a RIGHT or FULL JOIN.
-pub(super) fn with_left_joins(select: &Select) -> Cow<'_, Select> {
+fn with_left_joins(select: &Select) -> Cow<'_, Select> {
     fn has_right(item: &From) -> bool {
         match item {
             From::Join {
@@ -374,7 +416,7 @@ pub(super) fn with_left_joins(select: &Select) -> Cow<'_, Select> {
 
 /// The columns of a subquery. Unless it is materialized, SQLite may merge it into
 /// the query around it, which then has the expressions instead of the columns.
-pub(super) fn columns_of(query: &Query, materialized: bool) -> Vec<FromColumn> {
+pub fn columns_of(query: &Query, materialized: bool) -> Vec<FromColumn> {
     let merged = match &query.body {
         Body::Select(select)
             if !materialized
