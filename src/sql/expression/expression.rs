@@ -405,6 +405,8 @@ pub enum AddedBy {
     GroupKeys,
     /// The rewrite of comparisons between different types.
     MixedTypes,
+    /// The optimizer's other forms of joins.
+    Alternatives,
 }
 
 impl RelationId {

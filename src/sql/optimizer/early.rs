@@ -5,11 +5,13 @@ use pyql_expression::query::{Body, From, Query, RelationId, Select};
 use pyql_expression::visit;
 
 use crate::join::{leaves, relation_of};
-use crate::terms::{conjuncts, is_correlated};
+use crate::planning::{is_limited, sort_keys};
+use crate::terms::{conjuncts, is_correlated, mentioned};
 
 /// The uncorrelated subqueries in the expressions of a SELECT that run before its first row or never.
-/// EXISTS is left out, since it needs only one row. A set operation whose rows are aggregated counts too.
-pub(crate) fn subqueries(select: &Select) -> Vec<&Query> {
+/// EXISTS is left out, since it needs only one row. A set operation whose rows are aggregated
+/// or sorted counts too.
+pub(crate) fn subqueries<'q>(outer: &Query, select: &'q Select) -> Vec<&'q Query> {
     let clauses = select.filter.iter().chain(&select.having);
     let mut found = Vec::new();
     if select.from.is_empty() || select.grouped && select.group_by.is_empty() {
@@ -19,8 +21,17 @@ pub(crate) fn subqueries(select: &Select) -> Vec<&Query> {
         let terms = clauses.flat_map(conjuncts);
         terms.for_each(|it| collect(it, &evaluates_all_operands, &mut found));
     }
-    if let [From::Subquery { query, .. }] = &select.from[..]
-        && select.grouped
+    // With a LIMIT, SQLite merges operands that have none, and reads only their first rows.
+    let is_sorted = |relation, query| {
+        (outer.limit.is_none() || is_limited(query))
+            && sort_keys(outer, select).any(|it| mentioned(it).contains(&relation))
+    };
+    if let [
+        From::Subquery {
+            relation, query, ..
+        },
+    ] = &select.from[..]
+        && (select.grouped || is_sorted(*relation, query))
         && matches!(query.body, Body::SetOperation { .. })
     {
         found.push(query);

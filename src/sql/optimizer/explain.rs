@@ -27,6 +27,7 @@ pub fn explain(optimized: Optimized, schema: &Schema, measures: Option<&Measures
         parameters,
         parts,
         plans,
+        ..
     } = optimized;
     visit::each_expression_mut(&mut query, &mut |part| {
         if let ExpressionKind::Parameter(index) = part.kind

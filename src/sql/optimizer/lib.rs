@@ -5,11 +5,13 @@
 //! `entries` adds searches in the indexes that SQLite does not know.
 //! `planning` then visits each SELECT, and `cost` finds the cheapest order, join methods and indexes
 //! for it, from [`statistics`]. The result is a [`plan`], which the executor renders as SQL that
-//! leaves SQLite no other choice, and which [`explain()`] prints.
+//! leaves SQLite no other choice, and which [`explain()`] prints. `alternatives` repeats these steps
+//! for other forms of the joins, and [`unplanned`] helps SQLite with the SELECTs that get no plan.
 //!
 //! It never opens a file or writes SQLite's SQL. Statistics change how fast an answer comes, and the
 //! order of its rows where the query leaves that open.
 
+mod alternatives;
 mod cost;
 mod early;
 mod entries;
@@ -61,20 +63,31 @@ pub fn optimize(
     // must keep a form that SQLite accepts.
     let may_reorder = !has_effects(&query) && !has_recursion(&query);
     rewrite::mixed_types::unify(&mut query);
-    let mut parts = TableParts::new();
+    let plan = |mut query: Query, values: &mut KnownValues<'_>| {
+        let mut parts = TableParts::new();
+        if may_reorder {
+            parts = unions::distribute(&mut query, values, statistics);
+        }
+        rewrite::conditions(&mut query, values);
+        let added = entries::add_searches(&mut query, parts, values, statistics);
+        let plans =
+            may_reorder.then(|| planning::plan(&query, values, methods, statistics, &added));
+        Optimized {
+            query,
+            parameters: Vec::new(),
+            parts: added.parts,
+            plans,
+            fallback: None,
+        }
+    };
     if may_reorder {
         rewrite::structure(&mut query);
         rewrite::extremes::separate(&mut query, &mut 0);
-        parts = unions::distribute(&mut query, &mut values, statistics);
     }
-    rewrite::conditions(&mut query, &mut values);
-    let added = entries::add_searches(&mut query, parts, &mut values, statistics);
-    let plans = may_reorder.then(|| planning::plan(&query, &values, methods, statistics, &added));
+    let cheapest = alternatives::cheapest(query, &mut values, plan);
     Some(Optimized {
-        query,
         parameters: values.into_parameters(),
-        parts: added.parts,
-        plans,
+        ..cheapest
     })
 }
 
@@ -95,6 +108,7 @@ pub fn as_written(query: &Query, parameters: &[Value]) -> Option<Optimized> {
         parameters: parameters.to_vec(),
         parts: TableParts::new(),
         plans: None,
+        fallback: None,
     })
 }
 

@@ -40,6 +40,9 @@ pub struct Optimized {
     pub parts: TableParts,
     /// `None` if all choices are left to SQLite.
     pub plans: Option<Plans>,
+    /// The form to run if hash tables grow too large, where `query` was rewritten to rely on them. It
+    /// uses the same `parameters`.
+    pub fallback: Option<Box<Optimized>>,
 }
 
 /// The tables in FROM that stand for only a part of a table that the transaction has written.
@@ -66,6 +69,16 @@ pub struct Plans {
     pub(crate) early: BTreeSet<RelationId>,
     /// Whether the rows of each step are to be counted.
     pub is_measured: bool,
+    pub(crate) work: Work,
+}
+
+/// The estimate for a whole query, by which its forms are compared.
+#[derive(Clone, Copy, Default, PartialEq, PartialOrd)]
+pub(crate) struct Work {
+    /// The number of SELECTs without an estimate.
+    pub(crate) unknown: usize,
+    /// The cost of all other SELECTs.
+    pub(crate) cost: f64,
 }
 
 /// What a run of a query has done.
@@ -167,6 +180,12 @@ pub struct Loop<'p, 's> {
 }
 
 impl Plans {
+    /// Whether a relation is an item of a planned join.
+    pub(crate) fn has_step(&self, relation: RelationId) -> bool {
+        let mut steps = self.joins.values().flat_map(|it| &it.steps);
+        steps.any(|it| it.relation == relation)
+    }
+
     /// Whether a subquery or set operation begins before the first row of the result.
     pub fn is_early(&self, query: &Query) -> bool {
         early::first_relation(query).is_some_and(|it| self.early.contains(&it))

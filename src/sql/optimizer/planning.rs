@@ -16,7 +16,7 @@ use pyql_parser::keywords::SetOperator;
 use pyql_types::Value;
 
 use crate::cost::item::{self, ItemSet};
-use crate::cost::order::{self, Demand};
+use crate::cost::order::{self, Demand, PartialPlan};
 use crate::cost::selectivity::{Estimator, Source};
 use crate::early;
 use crate::entries::AddedRelations;
@@ -25,6 +25,7 @@ use crate::plan::{Estimate, JoinPlan, Methods, Plans, TablePart};
 use crate::statistics::Statistics;
 use crate::subquery_order::sorted_items;
 use crate::terms::{as_column, is_correlated, mentioned, repeats_subquery};
+use crate::unions::select_of;
 use crate::values::KnownValues;
 
 /// The guess for the part of the groups that HAVING keeps.
@@ -37,6 +38,17 @@ const REPEATED_ROW_COST_MAX: f64 = 25.0;
 
 /// The work units charged for planning a join, for each pair of its items.
 const PAIR_UNITS: usize = 10_000;
+
+/// The costs of grouping, for each row and for each group, and of starting a correlated subquery.
+const GROUPED_ROW: f64 = 100.0;
+const GROUP: f64 = 600.0;
+const SUBQUERY_START: f64 = 200.0;
+
+/// How much longer a join or a correlated subquery is assumed to take with SQLite's own plan.
+const UNPLANNED_FACTOR: f64 = 3.0;
+
+/// The relations that a correlated subquery uses, and the cost of one run.
+type RepeatedSubquery = (BTreeSet<RelationId>, f64);
 
 /// When a SELECT runs. The SELECTs in it never come earlier in this list.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,7 +114,11 @@ impl Planning<'_> {
         let limit = wanted.or(count(&query.limit));
         let wanted = limit.map(|it| it + count(&query.offset).unwrap_or(0.0));
         let mut estimate = match &query.body {
-            Body::Select(select) => self.select(query, select, timing, wanted)?,
+            Body::Select(select) => {
+                let estimate = self.select(query, select, timing, wanted);
+                self.plans.work.unknown += usize::from(estimate.is_none());
+                estimate?
+            }
             Body::Values(rows) => of_rows(rows.len() as f64),
             Body::SetOperation {
                 operator,
@@ -156,28 +172,19 @@ impl Planning<'_> {
     ) -> Option<Estimate> {
         let join = Join::of(select).filter(|it| self.can_order(select, it));
         if timing == Timing::First {
-            early::subqueries(select)
+            early::subqueries(query, select)
                 .into_iter()
                 .for_each(|it| self.note_early(it));
         }
+        let (subqueries, repeated) = self.subqueries(query, timing);
         let mut estimator = Estimator {
             values: self.values,
             statistics: self.statistics,
             sources: BTreeMap::new(),
-            subqueries: self.subqueries(query, timing),
+            subqueries,
         };
         for item in leaves(&select.from) {
-            let inner = match item {
-                From::Subquery { lateral: true, .. } => Timing::Merged,
-                From::Subquery {
-                    relation, query, ..
-                } if is_merged(query, *relation, join.as_ref(), wanted) => {
-                    self.plans.merged.insert(*relation);
-                    Timing::Merged
-                }
-                _ if join.is_none() => Timing::Once,
-                _ => Timing::First,
-            };
+            let inner = self.timing_of(item, join.as_ref(), wanted);
             estimator
                 .sources
                 .extend(relation_of(item).zip(self.source(item, timing.max(inner))));
@@ -209,7 +216,17 @@ impl Planning<'_> {
             let rows = estimator.sources[&it.relation].whole.rows;
             it.read.cost <= REPEATED_COST_MAX + rows * REPEATED_ROW_COST_MAX
         });
-        if !best.is_quadratic && (timing <= Timing::Once || timing == Timing::PerRow && searches) {
+        let is_planned =
+            !best.is_quadratic && (timing <= Timing::Once || timing == Timing::PerRow && searches);
+        let mut cost = own_cost(&best, &estimator, &repeated);
+        if !is_planned && (items.len() > 1 || timing == Timing::PerRow) {
+            cost *= UNPLANNED_FACTOR;
+        }
+        if select.grouped {
+            cost += best.read * (estimate.rows * GROUPED_ROW + groups * GROUP);
+        }
+        self.plans.work.cost += cost;
+        if is_planned {
             self.plans.joins.insert(
                 first.relation,
                 JoinPlan {
@@ -225,9 +242,36 @@ impl Planning<'_> {
         })
     }
 
-    /// Plans the subqueries in the expressions of a query, and returns their numbers of rows.
-    fn subqueries(&mut self, query: &Query, timing: Timing) -> HashMap<*const Query, f64> {
-        let mut rows = HashMap::new();
+    /// When an item of FROM runs, if its SELECT runs first.
+    fn timing_of(&mut self, item: &From, join: Option<&Join<'_>>, wanted: Option<f64>) -> Timing {
+        match item {
+            From::Subquery { lateral: true, .. } => Timing::Merged,
+            // No LIMIT reaches a set operation whose rows are all needed first.
+            From::Subquery {
+                relation, query, ..
+            } if is_merged(
+                query,
+                *relation,
+                join,
+                wanted.filter(|_| select_of(query).is_some() || !self.plans.is_early(query)),
+            ) =>
+            {
+                self.plans.merged.insert(*relation);
+                Timing::Merged
+            }
+            _ if join.is_none() => Timing::Once,
+            _ => Timing::First,
+        }
+    }
+
+    /// Plans the subqueries in the expressions of a query. Returns their numbers of rows, and the
+    /// correlated ones, whose cost has not been counted yet.
+    fn subqueries(
+        &mut self,
+        query: &Query,
+        timing: Timing,
+    ) -> (HashMap<*const Query, f64>, Vec<RepeatedSubquery>) {
+        let (mut rows, mut repeated) = (HashMap::new(), Vec::new());
         visit::own_expressions(query, &mut |expression| {
             visit::any(expression, &mut |part| {
                 if let Some(inner) = visit::subquery(part) {
@@ -239,13 +283,18 @@ impl Planning<'_> {
                         Timing::Once
                     };
                     let wanted = matches!(part.kind, ExpressionKind::Exists { .. }).then_some(1.0);
+                    let before = self.plans.work.cost;
                     let estimate = self.query(inner, timing.max(own), wanted);
+                    if own == Timing::PerRow {
+                        let after = std::mem::replace(&mut self.plans.work.cost, before);
+                        repeated.push((mentioned(part), SUBQUERY_START + after - before));
+                    }
                     rows.extend(estimate.map(|it| (std::ptr::from_ref(inner), it.rows)));
                 }
                 false
             });
         });
-        rows
+        (rows, repeated)
     }
 
     fn source(&mut self, item: &From, timing: Timing) -> Option<Source> {
@@ -297,6 +346,21 @@ impl Planning<'_> {
     }
 }
 
+/// The cost of a join with its correlated subqueries, but without the subqueries in its FROM.
+fn own_cost(plan: &PartialPlan, estimator: &Estimator<'_>, repeated: &[RepeatedSubquery]) -> f64 {
+    let all = plan.estimate();
+    let of_items: f64 = estimator.sources.values().map(|it| it.whole.cost).sum();
+    let of_subqueries = repeated.iter().map(|(used, cost)| {
+        let first = plan
+            .steps
+            .iter()
+            .rposition(|it| used.contains(&it.relation));
+        let steps = plan.steps[first.unwrap_or(0)..].iter();
+        cost * steps.map(|it| it.joined.rows).fold(all.rows, f64::min)
+    });
+    all.startup - of_items + (all.cost - all.startup + of_subqueries.sum::<f64>()) * plan.read
+}
+
 fn of_rows(rows: f64) -> Estimate {
     Estimate {
         rows,
@@ -336,7 +400,7 @@ fn is_streamed(query: &Query) -> bool {
 }
 
 /// Whether a query or all operands of its set operation have a LIMIT.
-fn is_limited(query: &Query) -> bool {
+pub(crate) fn is_limited(query: &Query) -> bool {
     query.limit.is_some()
         || matches!(&query.body, Body::SetOperation { left, right, .. } if is_limited(left) && is_limited(right))
 }

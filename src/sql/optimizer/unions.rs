@@ -166,12 +166,7 @@ impl Distribution<'_, '_> {
                 let by = SortBy::Expression(by.clone());
                 wanted.order.push(SortKey { by, ..*key });
             }
-            let count = |clause| match self.values.compute(clause)? {
-                Value::Int(count @ 0..) => Some(count),
-                _ => None,
-            };
-            count(query.limit.as_ref()?)?
-                .checked_add(query.offset.as_ref().map_or(Some(0), count)?)?
+            self.values.rows_needed(query)?
         };
         wanted.limit = Some(Expression::constant(Value::Int(rows), Type::Int8));
         Some(wanted)
@@ -222,7 +217,7 @@ fn is_movable(term: &Expression) -> bool {
     relations(term).is_some() && !visit::contains_aggregate(term)
 }
 
-fn select_of(query: &Query) -> Option<&Select> {
+pub(crate) fn select_of(query: &Query) -> Option<&Select> {
     match &query.body {
         Body::Select(select) => Some(select),
         _ => None,
@@ -266,7 +261,7 @@ fn table_of<'q>(operand: &'q Query, union: &Query) -> Option<&'q Arc<Table>> {
 }
 
 /// The operands of a UNION ALL without more clauses, at all depths. Any other query is its own.
-fn operands(query: &Query) -> Vec<&Query> {
+pub(crate) fn operands(query: &Query) -> Vec<&Query> {
     let has_clauses = !query.with.is_empty()
         || !query.order_by.is_empty()
         || query.limit.is_some()

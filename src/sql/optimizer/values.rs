@@ -3,7 +3,7 @@
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::{RowScope, evaluate, holds, is_known_early};
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::RelationId;
+use pyql_expression::query::{Query, RelationId};
 use pyql_types::{Type, Value};
 
 /// The memory of added values beyond which no more are computed.
@@ -52,6 +52,15 @@ impl<'a> KnownValues<'a> {
     pub(crate) fn compute(&self, expression: &Expression) -> Option<Value> {
         (self.added_bytes < ADDED_BYTES_MAX && is_known_early(expression))
             .then(|| evaluate(expression, &self.parameters[..], self.context).ok())?
+    }
+
+    /// The sum of LIMIT and OFFSET, if a query has a limit and both are known.
+    pub(crate) fn rows_needed(&self, query: &Query) -> Option<i64> {
+        let count = |clause| match self.compute(clause)? {
+            Value::Int(count @ 0..) => Some(count),
+            _ => None,
+        };
+        count(query.limit.as_ref()?)?.checked_add(query.offset.as_ref().map_or(Some(0), count)?)
     }
 
     /// Whether a term is true for a row. An error counts as false.

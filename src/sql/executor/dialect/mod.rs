@@ -239,17 +239,25 @@ pub enum FunctionSource {
 /// Renders a query. `overlaid` contains the tables for which the transaction
 /// has written rows.
 pub fn render(query: &Query, overlaid: &Overlaid) -> Result<Rendered> {
-    render_with(query, overlaid, None, &TableParts::new())
+    with_sorting(|hashes| render_with(query, overlaid, None, &TableParts::new(), hashes))
 }
 
 /// Like [`render`], with the optimizer's plans.
 pub(crate) fn render_optimized(optimized: &Optimized, overlaid: &Overlaid) -> Result<Rendered> {
-    render_with(
-        &optimized.query,
-        overlaid,
-        optimized.plans.as_ref(),
-        &optimized.parts,
-    )
+    with_sorting(|hashes| {
+        let form = optimized
+            .fallback
+            .as_deref()
+            .filter(|_| !hashes)
+            .unwrap_or(optimized);
+        render_with(
+            &form.query,
+            overlaid,
+            form.plans.as_ref(),
+            &form.parts,
+            hashes,
+        )
+    })
 }
 
 fn render_with(
@@ -257,8 +265,9 @@ fn render_with(
     overlaid: &Overlaid,
     plans: Option<&Plans>,
     parts: &TableParts,
+    hashes: bool,
 ) -> Result<Rendered> {
-    let render = |hashes, hashed_columns| {
+    let render = |hashed_columns| {
         render_as(
             query,
             overlaid,
@@ -271,10 +280,14 @@ fn render_with(
         )
     };
     // A hash table is rendered before the uses of its columns.
-    let render = |hashes| match render(hashes, HashMap::new())? {
+    match render(HashMap::new())? {
         (rendered, used) if used.is_empty() => Ok(rendered),
-        (_, used) => render(hashes, used).map(|it| it.0),
-    };
+        (_, used) => render(used).map(|it| it.0),
+    }
+}
+
+/// Renders a query with hash tables, and if it has any, also without them.
+fn with_sorting(render: impl Fn(bool) -> Result<Rendered>) -> Result<Rendered> {
     let mut rendered = render(true)?;
     let is_hashed =
         |it: &FunctionSource| matches!(it, FunctionSource::Groups(_) | FunctionSource::Keys(_));

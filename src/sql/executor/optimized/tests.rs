@@ -365,7 +365,8 @@ impl Dice {
              # + 1 ~ ? | @ + 1 = # | coalesce(#, 1) ~ ? | ARRAY[?] { ARRAY[r0.a, r0.b] | ARRAY[r0.a, r0.b] { ARRAY[?, ?] |
              # IS NOT NULL | coalesce(#, ?) = # | NOT # ~ ? | # IS NOT DISTINCT FROM # | # = ANY (ARRAY[?, ?]) | (#, #) ~ (?, ?) |
              (r0.a = r0.b AND # = ? OR r0.b = r0.a AND # ~ ?) | # IN (SELECT a FROM t1 WHERE b ~ ?) | # NOT IN (SELECT id FROM t2 WHERE a = #) |
-             EXISTS (SELECT FROM t0 WHERE a = # AND b ~ #) | NOT EXISTS (SELECT FROM t2 WHERE b = #) | # ~ (SELECT max(a) FROM t1 WHERE id ~ #) |
+             EXISTS (SELECT FROM t0 WHERE a = # AND b ~ #) | NOT EXISTS (SELECT FROM t2 WHERE b = #) | # ~ (SELECT max(a) FROM t1 WHERE id ~ #) | NOT EXISTS (SELECT FROM t1 WHERE # = b AND # ~ a) | EXISTS (SELECT FROM t0 JOIN t2 USING (b) WHERE t0.a = # AND t2.a + 1 = #)
+            |
              # ~ ANY (SELECT a FROM t2 WHERE b ~ ?) | # ~ (SELECT sum(t0.b) FROM t0 JOIN t1 ON t1.a = t0.b) | # IN (SELECT t2.a FROM t2 JOIN t1 USING (b) GROUP BY 1 HAVING count(*) ~ ?) |
              # ~ (SELECT count(*) FROM t2 WHERE b = # AND a ~ ?) | # = (SELECT t1.b FROM t0, t1 WHERE t0.a = # AND t1.id = t0.b ORDER BY 1 LIMIT 1)",
         );
@@ -385,12 +386,14 @@ impl Dice {
     }
 
     fn query(&self, depth: usize) -> String {
-        let item = |number| match self.below(4) {
+        let item = |number| {
+            match self.below(4) {
             0 if depth > 0 => format!("({}) r{number}", self.query(depth - 1)),
             _ => format!(
                 "{} r{number}",
-                self.pick("t0|t1|t2|t0|t1|t2|c|(TABLE t0 UNION ALL TABLE t2)")
+                self.pick("t0|t1|t2|t0|t1|t2|c|(TABLE t0 UNION ALL TABLE t2)|(SELECT id, 1 a, b + 1 b FROM t1 UNION ALL TABLE t0)")
             ),
+        }
         };
         let last = self.below(2 + 2 * depth);
         let mut from = item(0);

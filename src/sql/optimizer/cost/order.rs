@@ -53,6 +53,8 @@ pub(crate) struct PartialPlan {
     /// Whether a step compares each row with each, although it has an equality. SQLite would
     /// build an index, but cannot be made to.
     pub(crate) is_quadratic: bool,
+    /// The part of the rows that are produced before a LIMIT ends the query.
+    pub(crate) read: f64,
     outer: OuterLoops,
 }
 
@@ -138,7 +140,11 @@ impl OrderSearch<'_> {
             });
             plans = self.best(extended);
         }
-        plans.into_iter().next()
+        let best = plans.into_iter().next()?;
+        Some(PartialPlan {
+            read: (self.needed + self.tied(best.presorted)).min(1.0),
+            ..best
+        })
     }
 
     /// Keeps the cheapest plan for each set of items and each order, the cheapest first.
@@ -157,12 +163,17 @@ impl OrderSearch<'_> {
         kept
     }
 
+    /// The part of the rows that still have to be sorted.
+    fn tied(&self, presorted: usize) -> f64 {
+        let order = &self.demand.order;
+        order[..presorted]
+            .last()
+            .map_or(f64::from(!order.is_empty()), |it| it.1)
+    }
+
     /// The cost of what the query needs of these rows.
     fn price(&self, estimate: Estimate, presorted: usize) -> f64 {
-        let order = &self.demand.order;
-        let tied = order[..presorted]
-            .last()
-            .map_or(f64::from(!order.is_empty()), |it| it.1);
+        let tied = self.tied(presorted);
         let read = (self.needed + tied).min(1.0);
         let sort = if self.needed < 1.0 { SORT_FEW } else { SORT };
         estimate.startup + (estimate.cost - estimate.startup) * read + estimate.rows * tied * sort
@@ -196,6 +207,7 @@ impl OrderSearch<'_> {
             }],
             presorted: path.presorted(keys),
             is_quadratic: false,
+            read: 1.0,
             outer: OuterLoops { items, scanned },
         }
     }

@@ -607,7 +607,7 @@ fn alone(item: &From) -> Query {
     of_select(plain(Vec::new(), vec![item.clone()], None))
 }
 
-fn set_relation(item: &mut From, to: RelationId) {
+pub(crate) fn set_relation(item: &mut From, to: RelationId) {
     match item {
         From::Table { relation, .. }
         | From::Common { relation, .. }
