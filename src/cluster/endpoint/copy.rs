@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
+use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
 use pyql_engine::transfer::CopyReader;
 use pyql_macros::boxed_async;
@@ -97,6 +98,14 @@ pub struct CopySource {
 }
 
 impl CopySource {
+    /// Whether the pages have checksums, which an embedded replica verifies before it takes the file.
+    pub fn has_checksums(&self, runtime: &Runtime) -> bool {
+        /// Where the header of a SQLite file has the number of reserved bytes in each page.
+        const RESERVED_AT: u64 = 20;
+        let reserved = runtime.disk().read_part(self.file.path(), RESERVED_AT, 1);
+        reserved.is_ok_and(|it| it == [8])
+    }
+
     /// The same copy, without the ownership of its file.
     pub(crate) fn borrowed(&self) -> CopySource {
         CopySource {

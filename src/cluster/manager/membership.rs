@@ -213,12 +213,13 @@ impl Membership {
         Ok(are_ready)
     }
 
-    /// Whether a replica is in sync, and after a crash would lack only entries that the log has.
+    /// Whether a replica is in sync and compared, and after a crash would lack only entries that the log has.
     fn is_durable(&self, replica: &Replica) -> bool {
         let member = self.cluster.replicas.handle(replica.id);
         let position = member.and_then(|it| it.status().position);
         let first = self.group.log.first_index();
         replica.state == ReplicaState::InSync
+            && !replica.is_uncompared()
             && position.is_some_and(|it| it.durable.0 + 1 >= first.0)
     }
 

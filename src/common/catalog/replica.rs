@@ -33,6 +33,14 @@ pub struct Replica {
 }
 
 impl Replica {
+    /// The reason of a copy that is in sync before its rows are compared. Logs store this text.
+    pub const UNCOMPARED: &str = "its rows are being compared in the background";
+
+    /// Whether the replica may only repeat the damage of its source, and so has no vote.
+    pub fn is_uncompared(&self) -> bool {
+        self.reason.as_deref() == Some(Replica::UNCOMPARED)
+    }
+
     /// The highest weight.
     pub const WEIGHT_MAX: u32 = 1000;
 

@@ -429,6 +429,13 @@ impl CopyEndpoint for Embedded {
         source: CopySource,
         copy_progress: Arc<CopyProgress>,
     ) -> Result<ReplicaPosition, Fault> {
+        let path = source.file.path().to_owned();
+        let verified = self
+            .runtime
+            .blocking(move || pyql_vfs::checksum::verify_file(&path));
+        verified
+            .await
+            .map_err(|error| Fault::Failed(format!("a copy: {error}")))?;
         self.ask(|reply| WriterJob::CopyIn(Box::new(source), copy_progress, reply))
             .await
     }

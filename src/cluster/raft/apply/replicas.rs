@@ -163,6 +163,10 @@ impl CommandMachine {
             return Err(last_in_sync(*replica));
         }
         if known.state != ReplicaState::InSync && *state == ReplicaState::InSync {
+            // The end of a copy's comparison names no incarnation, and may arrive too late.
+            if incarnation.is_none() {
+                return Err(Error::unavailable("the replica is no longer in sync"));
+            }
             check_stays(cluster, &known.location)?;
         }
         let id = cluster.id;

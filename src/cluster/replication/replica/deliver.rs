@@ -174,10 +174,16 @@ impl Sender {
         let handle = &self.handle;
         let incarnation = Some(position.incarnation);
         let state = ReplicaState::InSync;
+        let is_uncompared = handle.status().row_check == super::RowCheck::Deferred
+            || self
+                .replicas
+                .replica(handle.id)
+                .is_some_and(|it| it.is_uncompared());
+        let reason = is_uncompared.then(|| Replica::UNCOMPARED.to_owned());
         let logged = self
             .replicas
             .in_sync_set()
-            .log_state(handle.id, state, incarnation, false, None)
+            .log_state(handle.id, state, incarnation, false, reason)
             .await;
         if logged {
             handle.damaged.store(false, Ordering::Relaxed);

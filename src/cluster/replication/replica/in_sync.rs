@@ -80,6 +80,14 @@ impl InSyncSet<'_> {
             handle.damaged.store(false, Ordering::Relaxed);
             return false;
         }
+        // The log is about to lose this mark, and such a replica is not to blame for its rows.
+        let is_uncompared = replicas
+            .replica(handle.id)
+            .is_some_and(|it| it.is_uncompared());
+        if is_uncompared {
+            handle.update(|status| status.row_check = super::RowCheck::Due);
+        }
+        let has_diverged = has_diverged && !is_uncompared;
         // A replica that diverges again after each copy would otherwise be copied for ever.
         let quarantined = has_diverged && self.reaches_divergence_limit(handle.id);
         let state = if quarantined {

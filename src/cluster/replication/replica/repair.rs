@@ -3,7 +3,8 @@
 //! If the replica's database contains a correct prefix of the log, the replica
 //! replays the rest. Otherwise it is copied from an in-sync replica. Before it
 //! becomes in sync, its running checksum is compared with that of the others at the
-//! same index. If it was copied, all of its rows are compared too.
+//! same index. If it was copied, all of its rows are compared too. For a large copy of pages with
+//! checksums, that follows once it is in sync, and until then it counts towards no majority.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use pyql_base::runtime::Scaled;
 use pyql_catalog::{EngineKind, Replica, ReplicaState};
-use pyql_endpoint::{CopyStream, Fault, ReplicaPosition};
+use pyql_endpoint::{CopySource, CopyStream, Fault, ReplicaPosition};
 use pyql_types::id::Index;
 
 use super::deliver::Sender;
@@ -32,6 +33,9 @@ const NEAR_TIME: Scaled = Scaled::from_secs(1);
 /// A replica without any rows that lacks more entries than this is copied, because
 /// replaying a large transaction takes longer.
 const NEW_ENTRIES_MAX: u64 = 64;
+
+/// The rows of a smaller copy are always compared first, which takes a moment.
+const DEFERRED_BYTES_MIN: u64 = 8 << 20;
 
 /// The timeout for a copy; then another source is tried.
 const COPY_MAX: Duration = Duration::from_secs(3600);
@@ -101,6 +105,9 @@ impl Repair<'_> {
         let failed_copies = handle.update(|status| {
             status.position = None;
             status.must_copy |= copy;
+            if status.row_check == RowCheck::Deferred {
+                status.row_check = RowCheck::Due;
+            }
             if status.copying_after.take().is_some() && copy {
                 status.failed_copies += 1;
             }
@@ -148,7 +155,7 @@ impl Repair<'_> {
             .with_results(|results| results.forget(handle.id));
         handle.update(|status| {
             // An earlier leader may have found wrong rows, and `must_copy` is not in the log.
-            if status.last_synced_incarnation.is_none() {
+            if status.last_synced_incarnation.is_none() && status.row_check != RowCheck::Deferred {
                 status.row_check = RowCheck::Due;
             }
         });
@@ -253,8 +260,9 @@ impl Repair<'_> {
             status.copying_after = Some(stood);
             status.copied_from = Some(source.id);
         });
-        let position = if let Some(position) = Box::pin(self.copy_directly(&source, stood)).await? {
-            position
+        let direct = Box::pin(self.copy_directly(&source, stood)).await?;
+        let (position, row_check) = if let Some(position) = direct {
+            (position, RowCheck::Due)
         } else {
             let copied = self.copy_by_file(&source, stood);
             replicas
@@ -265,11 +273,11 @@ impl Repair<'_> {
         };
         self.sender.note_position(position.clone());
         handle.update(|status| {
+            status.row_check = row_check;
             status.must_copy = false;
             status.may_overwrite = false;
             status.save_differences = false;
             status.copying_after = None;
-            status.row_check = RowCheck::Due;
         });
         Ok(position)
     }
@@ -278,7 +286,7 @@ impl Repair<'_> {
         self,
         source: &ReplicaHandle,
         stood: Index,
-    ) -> Result<ReplicaPosition, Fault> {
+    ) -> Result<(ReplicaPosition, RowCheck), Fault> {
         let told = self.begin_phase(RepairPhase::Copying);
         let chunks = source.endpoint.copy_out(told.clone()).await?;
         self.check_origin(source, stood, chunks.index).await?;
@@ -288,9 +296,29 @@ impl Repair<'_> {
         let (_, rows) = told.get();
         let loaded = self.begin_phase(RepairPhase::Loading);
         loaded.set(0, rows);
+        let row_check = self.row_check_for(source, &chunks);
         let position = self.handle.endpoint.copy_in(chunks, loaded.clone()).await?;
         loaded.set(rows, rows);
-        Ok(position)
+        Ok((position, row_check))
+    }
+
+    /// Decides whether the rows of a copy must be compared before the replica serves them.
+    fn row_check_for(self, source: &ReplicaHandle, copy: &CopySource) -> RowCheck {
+        let disk = self.replicas.runtime.disk();
+        let compared = source.status().compared_incarnation;
+        let may_wait = self.handle.endpoint.agent().is_none()
+            && compared.is_some()
+            && compared == source.incarnation()
+            && !source.damaged.load(Ordering::Relaxed)
+            && disk
+                .length(copy.file.path())
+                .is_ok_and(|it| it >= DEFERRED_BYTES_MIN)
+            && copy.has_checksums(&self.replicas.runtime);
+        if may_wait {
+            RowCheck::Deferred
+        } else {
+            RowCheck::Due
+        }
     }
 
     /// Fills a mirror without using the disk, if both databases have their agents in this process.
@@ -431,6 +459,9 @@ impl Repair<'_> {
             } else {
                 tracing::info!(database = replicas.log.database(), replica = %handle.id, "a replica is in sync");
             }
+            if handle.status().row_check == RowCheck::Deferred {
+                replicas.verifier().start_urgent_round();
+            }
             handle.update(|status| {
                 status.progress = None;
                 status.row_check = RowCheck::Unneeded;
@@ -457,7 +488,7 @@ impl Repair<'_> {
             check
         });
         match check {
-            RowCheck::Unneeded | RowCheck::Equal => Ok(true),
+            RowCheck::Unneeded | RowCheck::Equal | RowCheck::Deferred => Ok(true),
             RowCheck::UnderWay => Ok(false),
             RowCheck::Due => {
                 let sender = Sender {

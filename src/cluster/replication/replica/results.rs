@@ -29,6 +29,8 @@ pub(crate) struct Reporter {
     pub notices_edits: bool,
     /// The index since which the replica is in sync. The lowest wins other ties.
     pub since: Index,
+    /// Whether the replica counts towards a majority; see [`Replica::is_uncompared`].
+    pub has_vote: bool,
 }
 
 impl Reporter {
@@ -39,6 +41,7 @@ impl Reporter {
             is_source: cluster.schema.is_source(replica.endpoint),
             notices_edits: replica.engine == EngineKind::Sqlite,
             since: replica.since,
+            has_vote: !replica.is_uncompared(),
         }
     }
 }
@@ -213,7 +216,7 @@ pub(super) fn minority<T: ?Sized>(
         let group = || {
             reports
                 .iter()
-                .filter(|(_, other)| same(report, other))
+                .filter(|(reporter, other)| reporter.has_vote && same(report, other))
                 .map(|(reporter, _)| reporter)
         };
         let longest = group()
@@ -263,6 +266,7 @@ mod tests {
             is_source: false,
             notices_edits: true,
             since: Index(10 * (3 - position as u64)),
+            has_vote: true,
         };
         applied.into_iter().enumerate().map(reporter).collect()
     }
@@ -278,6 +282,20 @@ mod tests {
         let reports = [(source, &1), (all[1], &2), (all[2], &2)];
         assert_eq!(minority(&reports[..2], |a, b| a == b), [all[1].replica]);
         assert_eq!(minority(&reports, |a, b| a == b), [source.replica]);
+    }
+
+    #[test]
+    fn an_uncompared_copy_gives_its_source_no_majority() {
+        let all = reporters([5, 5, 5]);
+        let copy = Reporter {
+            has_vote: false,
+            ..all[0]
+        };
+        let reports = [(copy, &1), (all[1], &1), (all[2], &2)];
+        assert_eq!(
+            minority(&reports, |a, b| a == b),
+            [copy.replica, all[1].replica]
+        );
     }
 
     fn outcome(rows: u64) -> Vec<Outcome> {

@@ -69,6 +69,8 @@ pub struct ReplicaStatus {
     pub copied_from: Option<ReplicaId>,
     /// The comparison of the replica's rows before it becomes in sync.
     pub row_check: RowCheck,
+    /// The incarnation that has passed the last complete comparison.
+    pub compared_incarnation: Option<Incarnation>,
     /// The number of successive copies that failed or had wrong rows.
     pub failed_copies: u32,
     /// Whether its deliveries are always slow.
@@ -88,6 +90,9 @@ pub enum RowCheck {
     Unneeded,
     /// A comparison is needed: the replica was copied, or was not in sync under this leader.
     Due,
+    /// The comparison may follow in the background, since the pages come from a compared replica and
+    /// have checksums.
+    Deferred,
     /// A task is comparing the rows.
     UnderWay,
     /// The rows agree, so the replica may become in sync.

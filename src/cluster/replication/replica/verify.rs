@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_base::runtime::Instant;
+use pyql_catalog::{Replica, ReplicaState};
 use pyql_endpoint::HashSubject;
 use pyql_types::id::{ColumnId, Index, TableId};
 use pyql_types::{Row, Type};
@@ -150,8 +151,7 @@ impl Verifier<'_> {
         }
         let mut round = VerificationRound::default();
         let began = replicas.runtime.now();
-        self.compare_all(&mut round).await;
-        self.take_out_divergent(&round);
+        self.run(&mut round).await;
         let outcome = if round.incomplete {
             Err("the last run could not compare everything".to_owned())
         } else {
@@ -170,8 +170,43 @@ impl Verifier<'_> {
             hurries: true,
             ..VerificationRound::default()
         };
-        self.compare_all(&mut round).await;
-        self.take_out_divergent(&round);
+        self.run(&mut round).await;
+    }
+
+    /// Runs [`Verifier::verify_now`] in a task.
+    pub(super) fn start_urgent_round(self) {
+        let replicas = self.replicas.clone();
+        self.replicas.tasks.spawn("compare a copy", async move {
+            let round = replicas.verifier().verify_now();
+            replicas.stopped().run_until_cancelled(round).await;
+        });
+    }
+
+    /// Compares the replicas in sync, and records which have passed. Copies among these get their vote.
+    async fn run(self, round: &mut VerificationRound) {
+        let replicas = self.replicas;
+        let before = replicas.definition();
+        self.compare_all(round).await;
+        self.take_out_divergent(round);
+        if round.incomplete && round.found.is_empty() {
+            return;
+        }
+        for replica in Vec::from_iter(before.iter().flat_map(|it| it.in_sync())) {
+            let has_stayed = |it: &Replica| round.found.is_empty() && it.since == replica.since;
+            let passed = replicas.replica(replica.id).filter(has_stayed);
+            if let Some(handle) = replicas.handle(replica.id) {
+                handle.update(|it| {
+                    it.compared_incarnation = passed.as_ref().and(replica.incarnation)
+                });
+            }
+            if passed.is_some_and(|it| it.is_uncompared()) {
+                tracing::info!(database = replicas.log.database(), replica = %replica.id, "a copy has passed its comparison");
+                let in_sync = replicas.in_sync_set();
+                in_sync
+                    .log_state(replica.id, ReplicaState::InSync, None, false, None)
+                    .await;
+            }
+        }
     }
 
     /// Compares a copied replica with those in sync, and takes damaged ones out of
