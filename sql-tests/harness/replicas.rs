@@ -52,9 +52,10 @@ fn rows(file: &Connection, table: &str) -> Vec<String> {
     let mut select = file
         .prepare(&format!("SELECT * FROM \"{table}\" NOT INDEXED"))
         .expect("a table is readable");
-    // An embedded replica may still have the values of dropped columns.
+    // An embedded replica may still have the values of dropped columns, and has its own rowids.
     let names = select.column_names().enumerate();
-    let names = names.filter(|(_, name)| !name.starts_with("_pyql_dropped_"));
+    let names =
+        names.filter(|(_, name)| !name.starts_with("_pyql_dropped_") && *name != "_pyql_rowid");
     let positions = Vec::from_iter(names.map(|it| it.0));
     let line = |row: &rusqlite::Row<'_>| {
         let values = positions

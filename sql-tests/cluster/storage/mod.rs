@@ -1,6 +1,7 @@
 //! Crashes, full disks and damaged files in a node's data directory.
 
 mod compaction;
+mod conversion;
 mod crash;
 mod damage;
 pub(crate) mod full_disk;

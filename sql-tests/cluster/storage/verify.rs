@@ -165,7 +165,7 @@ pub(crate) async fn silent_damage_is_repaired(data: &Path) -> Vec<String> {
     let edits = [
         "UPDATE facts SET fact = 'other' WHERE id = 'key77'",
         "DELETE FROM facts WHERE id = 'key9000'",
-        "INSERT INTO facts VALUES ('kez', 'made up')",
+        "INSERT INTO facts (id, fact) VALUES ('kez', 'made up')",
     ];
     for (position, statement) in edits.into_iter().enumerate() {
         drop(client);

@@ -10,6 +10,13 @@ use super::*;
 
 const ROWS: i64 = 4000;
 
+/// The keys with which `t` is stored by rowid, WITHOUT ROWID and as a heap.
+const LAYOUTS: [(FileFormat, &[u16]); 3] = [
+    (FileFormat::Current, &[1]),
+    (FileFormat::Portable, &[2, 1]),
+    (FileFormat::Current, &[2, 1]),
+];
+
 fn numbered_row(id: i64) -> Vec<Value> {
     let mut row = row(id, &format!("{id:060}"), &format!("{}.5", id % 97));
     if id % 10 == 0 {
@@ -21,10 +28,16 @@ fn numbered_row(id: i64) -> Vec<Value> {
 impl File {
     /// A file whose table `t` is large, and has these key columns.
     fn large(key: &[u16], rows: i64) -> File {
-        let mut file = File::new();
+        File::large_in(FileFormat::Current, key, rows)
+    }
+
+    pub(super) fn large_in(format: FileFormat, key: &[u16], rows: i64) -> File {
+        let mut file = File::of_format(format);
         let SchemaChange::CreateTable(mut table) = create(TABLE, "t") else {
             unreachable!()
         };
+        // With any other key than `id`, this makes the table wide.
+        table.columns[2].ty = Type::Numeric(Some((1000, 1)));
         if let PrimaryKey::Declared { columns, .. } = &mut table.key {
             *columns = Vec::from_iter(key.iter().copied().map(ColumnId));
         }
@@ -35,7 +48,7 @@ impl File {
         file
     }
 
-    fn table(&self) -> Arc<Table> {
+    pub(super) fn table(&self) -> Arc<Table> {
         self.writer.schema().table(TABLE).unwrap().clone()
     }
 
@@ -86,7 +99,7 @@ impl File {
     }
 
     /// Sweeps all loose trees and checks every page, row and index. Returns the number of steps.
-    fn settle(&mut self) -> usize {
+    pub(super) fn settle(&mut self) -> usize {
         let steps = std::iter::from_fn(|| self.writer.upkeep().unwrap().then_some(())).count();
         assert!(!self.writer.needs_upkeep());
         assert_eq!(self.query("PRAGMA integrity_check"), ["ok"]);
@@ -99,14 +112,14 @@ impl File {
     }
 }
 
-fn add(index: &TableIndex) -> SchemaChange {
+pub(super) fn add(index: &TableIndex) -> SchemaChange {
     SchemaChange::AddIndex {
         table: TABLE,
         index: index.clone(),
     }
 }
 
-fn indexes_of_every_kind() -> Vec<TableIndex> {
+pub(super) fn indexes_of_every_kind() -> Vec<TableIndex> {
     let column = |id| IndexKey::Column(ColumnId(id));
     let computed = |sql, ty| IndexKey::Expression(StoredSql::verbatim(sql), ty);
     let mut descending = index(201, column(3));
@@ -130,8 +143,8 @@ fn indexes_of_every_kind() -> Vec<TableIndex> {
 
 #[test]
 fn an_index_that_is_built_under_writes_equals_one_that_is_built_at_once() {
-    for key in [&[1][..], &[2, 1]] {
-        let mut file = File::large(key, ROWS);
+    for (format, key) in LAYOUTS {
+        let mut file = File::large_in(format, key, ROWS);
         // A slow build takes more writes than there are rows, which then replace the new rows.
         let mut next = 1..;
         let mut write = |file: &mut File| {
@@ -217,8 +230,8 @@ fn a_build_is_used_only_for_the_rows_that_it_was_made_from() {
 
 #[test]
 fn the_pages_of_a_truncated_or_dropped_table_are_freed_later_and_after_a_restart() {
-    for key in [&[1][..], &[2, 1]] {
-        let mut file = File::large(key, 40_000);
+    for (format, key) in LAYOUTS {
+        let mut file = File::large_in(format, key, 40_000);
         file.change(vec![add(&indexes_of_every_kind()[1])]);
         let free_pages = |file: &File| {
             file.query("PRAGMA freelist_count")[0]
@@ -242,18 +255,18 @@ fn the_pages_of_a_truncated_or_dropped_table_are_freed_later_and_after_a_restart
         } else {
             file.change(vec![SchemaChange::DropTable(TABLE)]);
         }
-        assert!(free_pages(&file) < 100);
+        assert!(free_pages(&file) < 25);
         assert!(file.writer.upkeep().unwrap());
         file.writer = Writer::open(&file.directory.path().join("r.db"), Index(0)).unwrap();
         assert!(file.settle() > 1);
-        assert!(free_pages(&file) > 5000);
+        assert!(free_pages(&file) > 1250);
     }
 }
 
 #[test]
 fn constraints_columns_and_wider_types_leave_the_rows_where_they_are() {
-    for key in [&[1][..], &[2, 1]] {
-        let mut file = File::large(key, ROWS);
+    for (format, key) in LAYOUTS {
+        let mut file = File::large_in(format, key, ROWS);
         let root = file.root_of("t");
         let (table, added) = (TABLE, ColumnId(4));
         let add_column = |id, name, fill| SchemaChange::AddColumn {
@@ -289,11 +302,11 @@ fn a_table_that_is_built_anew_equals_one_that_is_converted_at_once() {
     let converted = SchemaChange::SetType {
         table: TABLE,
         column: ColumnId(3),
-        ty: Type::NUMERIC,
+        ty: Type::Numeric(Some((999, 1))),
         using: "amount + id".to_owned(),
     };
-    for is_written in [false, true] {
-        let [mut built, mut plain] = [0, 1].map(|_| File::large(&[1], ROWS));
+    for (key, is_written) in [(&[1][..], false), (&[1], true), (&[2, 1], false)] {
+        let [mut built, mut plain] = [0, 1].map(|_| File::large(key, ROWS));
         let indexes = Vec::from_iter(indexes_of_every_kind().iter().map(add));
         built.change(indexes.clone());
         plain.change(indexes);

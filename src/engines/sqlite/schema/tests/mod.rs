@@ -1,6 +1,7 @@
 //! Tests of schema changes in files that contain rows.
 
 mod large;
+mod layouts;
 
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::index_method::IndexMethod;
@@ -18,6 +19,7 @@ use pyql_types::id::{
 use pyql_types::write::{Assigned, Assignment, Outcome, RowChange, Transaction, Write};
 use pyql_types::{Type, Value};
 
+use crate::format::FileFormat;
 use crate::hash;
 use crate::writer::Writer;
 
@@ -102,10 +104,14 @@ struct File {
 
 impl File {
     fn new() -> File {
+        File::of_format(FileFormat::Current)
+    }
+
+    fn of_format(format: FileFormat) -> File {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("r.db");
         let mut file = File {
-            writer: Writer::open(&path, Index(0)).unwrap(),
+            writer: Writer::open_as(&path, Index(0), format).unwrap(),
             number: 0,
             directory,
         };
@@ -446,10 +452,7 @@ fn keys_may_be_hidden_and_declared() {
             columns: vec![ColumnId(2), ColumnId(1)],
             include: Vec::new(),
         }]);
-        assert_eq!(
-            file.query("SELECT * FROM t ORDER BY 1"),
-            ["3|a|1", "5|b|1", "9|c|1"]
-        );
+        assert_eq!(file.live_rows(), ["3|a|1", "5|b|1", "9|c|1"]);
         assert_eq!(
             file.insert(row(3, "a", "7")),
             "23505 t_key Key (name, id)=(a, 3) already exists."
