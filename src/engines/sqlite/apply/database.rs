@@ -20,8 +20,10 @@ pub(crate) struct ApplyConnection {
     kind: DatabaseKind,
     pub(crate) format: FileFormat,
     row_logs: RefCell<RowLogs>,
-    /// Whether the file may have [loose trees](crate::loose) that nothing uses.
+    /// Whether the file may have [loose trees](crate::loose) that nothing uses, or tombstones.
     pub(crate) has_garbage: Cell<bool>,
+    /// The number of tombstones that were added to entry tables since the file was last found clean.
+    pub(crate) tombstones: Cell<usize>,
     #[cfg(test)]
     pub(crate) injection: RefCell<Option<Injection>>,
 }
@@ -70,6 +72,7 @@ impl ApplyConnection {
             kind,
             format,
             row_logs: RefCell::default(),
+            tombstones: Cell::new(0),
             has_garbage: Cell::new(kind == DatabaseKind::Embedded),
             #[cfg(test)]
             injection: RefCell::new(None),

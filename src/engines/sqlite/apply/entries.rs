@@ -1,6 +1,10 @@
 //! Keeps the [entry tables](pyql_expression::entry_table) of a file in step with their rows.
 //!
 //! Entries decide no outcome, so a database that has only a part of the rows has none.
+//!
+//! A row has entries all over an inverted index. So a large DELETE only adds *tombstones*, which list
+//! the tokens of its rows, and the writer removes these entries between deliveries. Until then they are
+//! harmless, since a search tests the row of each entry that it finds.
 
 use std::sync::Arc;
 
@@ -13,17 +17,29 @@ use pyql_executor::values::{self, stored_row};
 use pyql_expression::context::{Context, constant_context};
 use pyql_expression::entry_table::EntryTable;
 use pyql_types::compare::compare;
+use pyql_types::encode::{decode_row, encode_row};
 use pyql_types::name::quote;
 use pyql_types::{Row, Value};
 use rusqlite::{Connection, params_from_iter};
 
 use super::database::ApplyConnection;
+use super::table::StoredTable;
 
 /// The number of a row's tokens that one verification looks up.
 const VERIFIED_TOKENS: usize = 4;
 
 /// The factor by which the limits are raised for entries that were computed before.
 const REPETITION_FACTOR: usize = 4;
+
+/// The first byte of a tombstone. That of a token is the number of an index key.
+const TOMBSTONE: u8 = u8::MAX;
+
+/// The maximum number of tokens in a tombstone, and of tombstones that one sweep takes.
+const TOMBSTONE_TOKENS: usize = 32;
+const SWEPT_TOMBSTONES: usize = 128;
+
+/// The number of tombstones from which on entries are deleted at once, until all have been swept.
+const TOMBSTONES_MAX: usize = 1 << 20;
 
 /// An entry table with the texts of its statements.
 pub(crate) struct StoredEntries {
@@ -147,10 +163,7 @@ impl StoredEntries {
         {
             return Ok(());
         }
-        let delete = |entry: &Row| {
-            let key = self.key.iter().map(|it| values::encode(&entry[*it]));
-            database.execute(&self.delete, params_from_iter(key))
-        };
+        let delete = |entry: &Row| self.remove(database, entry);
         // In a sorted index this deletes the row's entry, whatever its values.
         let old = match before {
             Some(row)
@@ -162,19 +175,108 @@ impl StoredEntries {
             _ => Vec::new(),
         };
         let new = after.map(|it| self.of(it)).unwrap_or_default();
-        let lacks = |entries: &[Row], entry: &Row| {
-            entries
-                .binary_search_by(|it| compare(&it[0], &entry[0]))
-                .is_err()
-        };
         for entry in old.iter().filter(|it| lacks(&new, it)) {
             delete(entry)?;
         }
         for entry in new.iter().filter(|it| lacks(&old, it)) {
-            database.execute(
-                &self.insert,
-                params_from_iter(entry.iter().map(values::encode)),
-            )?;
+            self.add(database, entry)?;
+        }
+        Ok(())
+    }
+
+    fn add(&self, database: &ApplyConnection, entry: &Row) -> rusqlite::Result<usize> {
+        database.execute(
+            &self.insert,
+            params_from_iter(entry.iter().map(values::encode)),
+        )
+    }
+
+    fn remove(&self, database: &ApplyConnection, entry: &Row) -> rusqlite::Result<usize> {
+        let key = self.key.iter().map(|it| values::encode(&entry[*it]));
+        database.execute(&self.delete, params_from_iter(key))
+    }
+
+    /// Follows one of many deleted rows, if possible with tombstones.
+    pub(super) fn remove_later(
+        &self,
+        database: &ApplyConnection,
+        row: &Row,
+    ) -> rusqlite::Result<()> {
+        if self.definition.classes.is_none()
+            || !database.is_embedded()
+            || database.tombstones.get() >= TOMBSTONES_MAX
+        {
+            return self.change(database, Some(row), None);
+        }
+        let mut entry = self.definition.marker_entry(row);
+        if self.remove(database, &entry)? > 0 {
+            return Ok(());
+        }
+        for entries in self
+            .computed_before(row)
+            .unwrap_or_default()
+            .chunks(TOMBSTONE_TOKENS)
+        {
+            // The growing number puts each tombstone at the end of the tree.
+            let mut packed = vec![TOMBSTONE];
+            packed.extend(database.rows_changed().to_be_bytes());
+            encode_row(
+                &Row::from_iter(entries.iter().map(|it| it[0].clone())),
+                &mut packed,
+            );
+            entry[0] = Value::Bytes(packed.into());
+            self.add(database, &entry)?;
+            database.tombstones.update(|it| it + 1);
+            database.has_garbage.set(true);
+        }
+        Ok(())
+    }
+
+    /// Returns the tombstones for the next sweep.
+    pub(super) fn tombstones(&self, database: &ApplyConnection) -> Result<Vec<Row>, StorageError> {
+        let table = &self.definition.table;
+        if self.definition.classes.is_none() {
+            return Ok(Vec::new());
+        }
+        let token = quote(&table.columns[0].storage_name());
+        let sql = format!(
+            "SELECT {} FROM {} WHERE {token} >= x'{TOMBSTONE:02x}' LIMIT {SWEPT_TOMBSTONES}",
+            all_names(table),
+            self.name
+        );
+        let mut select = database.prepare(&sql)?;
+        let rows =
+            select.query_and_then([], |it| stored_row(it, table).map_err(StorageError::of))?;
+        rows.collect()
+    }
+
+    /// Removes some tombstones and their entries, except those of a new row with the same key.
+    pub(super) fn sweep(
+        &self,
+        database: &ApplyConnection,
+        indexed: &StoredTable,
+    ) -> Result<(), StorageError> {
+        for mut entry in self.tombstones(database)? {
+            self.remove(database, &entry)?;
+            let packed = match &entry[0] {
+                Value::Bytes(bytes) => bytes.get(1 + size_of::<u64>()..),
+                _ => None,
+            };
+            let tokens = decode_row(packed.unwrap_or_default()).map_err(StorageError::of)?;
+            let key = params_from_iter(entry[1..].iter().map(values::encode));
+            let row = database.first(&indexed.select, key, |it| {
+                Ok(stored_row(it, &indexed.table))
+            })?;
+            let row = row.transpose().map_err(StorageError::of)?;
+            let current = row
+                .and_then(|it| self.computed_before(&it))
+                .unwrap_or_default();
+            for token in tokens {
+                entry[0] = token;
+                if lacks(&current, &entry) {
+                    self.remove(database, &entry)?;
+                }
+            }
         }
         Ok(())
     }
@@ -219,4 +321,11 @@ impl StoredEntries {
         let entries = self.definition.entries(row, &self.context).ok();
         entries.filter(|_| scope.ended().is_none())
     }
+}
+
+/// Whether an entry is not among the sorted entries of its row.
+fn lacks(entries: &[Row], entry: &Row) -> bool {
+    entries
+        .binary_search_by(|it| compare(&it[0], &entry[0]))
+        .is_err()
 }

@@ -228,6 +228,8 @@ struct TransactionApplier<'a> {
     /// Written rows of tables with foreign keys, in the order of the writes.
     touched: Vec<WrittenRow>,
     late: deferred::DeferredUniques,
+    /// The number of rows that it has deleted.
+    deleted: usize,
     /// The hash of all new rows.
     hash: Option<Box<Xxh3>>,
     scratch: Vec<u8>,
@@ -239,6 +241,7 @@ impl<'a> TransactionApplier<'a> {
             database,
             tables,
             touched: Vec::new(),
+            deleted: 0,
             late: deferred::DeferredUniques::default(),
             hash: None,
             scratch: Vec::new(),

@@ -26,6 +26,9 @@ use crate::loose;
 /// of a log entry bounds them in the same way.
 const UPDATED_ROW_BYTES_MAX: usize = 8 << 20;
 
+/// The number of a transaction's deleted rows whose index entries are all removed at once.
+const DELETED_AT_ONCE: usize = 64;
+
 /// The statements of one table that stay prepared for all rows of a write.
 #[derive(Default)]
 struct RowStatements<'a> {
@@ -420,8 +423,14 @@ impl<'a> TransactionApplier<'a> {
         before: Option<Row>,
         after: Option<&Row>,
     ) -> StepResult<()> {
+        self.deleted += usize::from(after.is_none());
         for entries in &table.entry_tables {
-            entries.change(self.database, before.as_ref(), after)?;
+            match (&before, after) {
+                (Some(row), None) if self.deleted > DELETED_AT_ONCE => {
+                    entries.remove_later(self.database, row)?
+                }
+                _ => entries.change(self.database, before.as_ref(), after)?,
+            }
         }
         if table.has_references() {
             self.touched.push(WrittenRow {

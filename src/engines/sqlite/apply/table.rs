@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pyql_base::error::Result;
-use pyql_catalog::schema::{Check, ForeignKey, PrimaryKey, Schema, Table};
+use pyql_catalog::index_method::IndexMethod;
+use pyql_catalog::schema::{Check, ForeignKey, Index, PrimaryKey, Schema, Table};
 use pyql_catalog::stored_sql::Semantics;
+use pyql_engine::StorageError;
 use pyql_engine::expression::TableExpression;
 use pyql_engine::unique::{StoredUniqueKey, UniquePart, unique};
 use pyql_executor::layout::{all_names, has_side_table, side_table_name};
@@ -14,6 +16,7 @@ use pyql_expression::stored;
 use pyql_types::id::TableId;
 use pyql_types::name::quote;
 
+use super::database::ApplyConnection;
 use super::entries::StoredEntries;
 use super::searches::Searches;
 
@@ -80,6 +83,44 @@ impl StoredTables {
     /// Returns the recorded searches; `None` if the database has all rows.
     pub(super) fn searches(&mut self) -> Option<(&mut Searches, &Schema)> {
         self.searches.as_mut().map(|it| (it, &*self.schema))
+    }
+
+    /// Finds a table in whose inverted indexes deleted rows have left tombstones.
+    pub(crate) fn with_tombstones(
+        &mut self,
+        database: &ApplyConnection,
+    ) -> Result<Option<TableId>, StorageError> {
+        let schema = self.schema.clone();
+        let is_inverted =
+            |it: &Index| matches!(it.options.method, IndexMethod::Gin | IndexMethod::Gist);
+        for table in schema
+            .tables
+            .values()
+            .filter(|it| it.indexes.iter().any(is_inverted))
+        {
+            let stored = self.get(table.id).map_err(StorageError::of)?;
+            for entries in stored.iter().flat_map(|it| &it.entry_tables) {
+                if !entries.tombstones(database)?.is_empty() {
+                    return Ok(Some(table.id));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Removes some tombstones of a table, and the entries that they list.
+    pub(crate) fn sweep(
+        &mut self,
+        database: &ApplyConnection,
+        id: TableId,
+    ) -> Result<(), StorageError> {
+        let Some(table) = self.get(id).map_err(StorageError::of)? else {
+            return Ok(());
+        };
+        table
+            .entry_tables
+            .iter()
+            .try_for_each(|it| it.sweep(database, &table))
     }
 
     /// Returns the prepared table with this id; `None` if the schema has no such table.

@@ -1,5 +1,6 @@
 //! The work that the writer does between deliveries, in short transactions that change no rows of
-//! a table: it [builds indexes](crate::build) and sweeps [loose trees](crate::loose).
+//! a table: it [builds indexes](crate::build) and sweeps [loose trees](crate::loose) and the
+//! index entries of deleted rows.
 
 use std::sync::Arc;
 
@@ -36,10 +37,19 @@ impl Writer {
         }
         let garbage = loose::find_garbage(&self.database, |it| self.builds.uses(it))?;
         let Some(name) = garbage else {
-            self.database.has_garbage.set(false);
-            return Ok(false);
+            return self.sweep_tombstones();
         };
         self.in_own_transaction(|writer| loose::sweep(&writer.database, &name))?;
+        Ok(true)
+    }
+
+    fn sweep_tombstones(&mut self) -> Result<bool, StorageError> {
+        let Some(table) = self.tables.with_tombstones(&self.database)? else {
+            self.database.has_garbage.set(false);
+            self.database.tombstones.set(0);
+            return Ok(false);
+        };
+        self.in_own_transaction(|writer| writer.tables.sweep(&writer.database, table))?;
         Ok(true)
     }
 

@@ -331,3 +331,32 @@ fn a_table_that_is_built_anew_equals_one_that_is_converted_at_once() {
         }
     }
 }
+
+#[test]
+fn a_large_delete_leaves_its_inverted_entries_to_the_upkeep() {
+    let mut file = File::large(&[1], 400);
+    file.change(vec![add(&indexes_of_every_kind()[4])]);
+    let count = format!(
+        "SELECT count(*) FROM {}",
+        Table::storage_name_by_id(TableId(205))
+    );
+    let changes = Vec::from_iter((1..=400).map(|id| pyql_types::write::RowChange {
+        key: vec![Value::Int(id)],
+        before: Some(pyql_types::encode::row_hash(&numbered_row(id))),
+        after: None,
+    }));
+    assert_eq!(
+        file.write(Write::Rows {
+            table: TABLE,
+            changes
+        }),
+        "ok"
+    );
+    assert_ne!(file.query(&count), ["0"]);
+    // This row has the entries that a tombstone lists.
+    assert_eq!(file.insert(numbered_row(321)), "ok");
+    assert!(file.settle() > 1);
+    let key = vec![Value::Int(321)];
+    assert_eq!(file.write(Write::Delete { table: TABLE, key }), "ok");
+    assert_eq!(file.query(&count), ["0"]);
+}
