@@ -1,6 +1,7 @@
 //! SQL behaviour, compared with recorded answers, with a model, or with a running PostgreSQL.
 
 mod bulk;
+mod by_key;
 pub(crate) mod differential;
 mod isolation;
 mod literals;
