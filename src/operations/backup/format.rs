@@ -152,7 +152,7 @@ impl PartKind {
 impl Header {
     /// Returns the part with this content. Fails with 54000 if it could not be restored.
     pub fn seal(&self, content: &[u8]) -> Result<Vec<u8>> {
-        let mut encoder = DeflateEncoder::new(Vec::new(), Compression::new(3));
+        let mut encoder = DeflateEncoder::new(Vec::new(), Compression::fast());
         let compressed = encoder.write_all(content).and_then(|()| encoder.finish());
         let compressed = compressed.map_err(|error| Error::internal(error.to_string()))?;
         let length = HEADER_BYTES + compressed.len() + CHECKSUM_BYTES;
