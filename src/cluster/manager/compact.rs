@@ -56,6 +56,9 @@ struct LogScan {
     /// The index that idle replicas must pass. A few large entries can fill the disk before a
     /// replica lags by many entries.
     old: Index,
+    /// The first index of the log, and the size of its entries up to the end of `reach`.
+    first: Index,
+    bytes: u64,
 }
 
 /// Decides how much of the log is kept, and removes the rest.
@@ -127,7 +130,11 @@ impl Compactor {
         let truncation_index = lowered.await?;
         let entries = (truncation_index.0 + 1).saturating_sub(log.first_index().0);
         let long = entries >= worthwhile.entries;
-        if long || entries > 0 && log.size_up_to(truncation_index).await? >= worthwhile.bytes {
+        let may_be_large = entries > 0 && last_scan.is_none_or(|it| it.bytes >= worthwhile.bytes);
+        if long
+            || may_be_large
+                && log.size_between(Index(0), truncation_index).await? >= worthwhile.bytes
+        {
             self.progress.advance(0, entries, runtime.now());
             let compacted = log.compact(truncation_index).await;
             let ended = compacted.as_ref().map(|_| runtime.unix_micros());
@@ -143,7 +150,7 @@ impl Compactor {
         share(REMOVABLE_BYTES_MAX, self.group.parts.logs.open_count()).min(WORTHWHILE.bytes)
     }
 
-    /// Reads the lengths of the last entries, unless none was applied since the last scan.
+    /// Adds up the lengths of the new entries. Older lengths are read only if the log is large.
     async fn scan(
         &self,
         state: &ReplicatedState,
@@ -154,21 +161,37 @@ impl Compactor {
             return Ok(last);
         }
         let log = &self.group.log;
+        let first = log.first_index();
+        let bytes = match last_scan.filter(|it| it.first == first) {
+            Some(last) => last.bytes + log.size_between(last.reach.end, end).await?,
+            // A log that is retained may be very long, and counts as large.
+            None if end.0.saturating_sub(first.0) > AWAY_ENTRIES_MAX => AWAY_BYTES_MAX + 1,
+            None => log.size_between(Index(0), end).await?,
+        };
         let bytes_after = if is_bounded(log) {
             let logs = self.group.parts.logs.all();
-            let bytes = share(
+            let kept = share(
                 AWAY_BYTES_MAX,
                 logs.iter().filter(|it| is_bounded(it)).count(),
             );
-            log.bytes_after(bytes, AWAY_ENTRIES_MAX).await?
+            if bytes > kept {
+                log.bytes_after(kept, AWAY_ENTRIES_MAX).await?
+            } else {
+                Index(0)
+            }
         } else {
             Index(0)
         };
         let scan = LogScan {
             reach: LogExtent { end, bytes_after },
-            old: log
-                .bytes_after(self.worthwhile_bytes(), WORTHWHILE.entries)
-                .await?,
+            old: if bytes > self.worthwhile_bytes() {
+                log.bytes_after(self.worthwhile_bytes(), WORTHWHILE.entries)
+                    .await?
+            } else {
+                Index(0)
+            },
+            first,
+            bytes,
         };
         *last_scan = Some(scan);
         Ok(scan)

@@ -369,10 +369,10 @@ impl Log {
         found.map(Index).map_err(fatal)
     }
 
-    /// The size in bytes of the readable entries up to `to`.
-    pub async fn size_up_to(&self, to: Index) -> Result<u64> {
+    /// The size in bytes of the readable entries after `after`, up to `to`.
+    pub async fn size_between(&self, after: Index, to: Index) -> Result<u64> {
         let store = self.machine.store();
-        store.size_up_to(to.0).await.map_err(fatal)
+        store.size_between(after.0, to.0).await.map_err(fatal)
     }
 
     /// Reads applied entries from `from` on, in order and without gaps: up to

@@ -248,9 +248,9 @@ impl Store {
         self.0.file.read(read).await
     }
 
-    /// The size in bytes of the entries up to `to`.
-    pub(super) async fn size_up_to(&self, to: u64) -> Result<u64, String> {
-        let (slot, from) = (self.0.slot, self.first());
+    /// The size in bytes of the entries after `after`, up to `to`.
+    pub(super) async fn size_between(&self, after: u64, to: u64) -> Result<u64, String> {
+        let (slot, from) = (self.0.slot, self.first().max(after + 1));
         let read = move |it: &Connection| database::size(it, slot, from, to);
         self.0.file.read(read).await
     }
