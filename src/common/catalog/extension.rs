@@ -66,6 +66,11 @@ pub const AVAILABLE: &[Available] = &[
         "data type for storing sets of (key, value) pairs",
     ),
     offer(
+        "ltree",
+        "1.3",
+        "data type for hierarchical tree-like structures",
+    ),
+    offer(
         MODDATETIME,
         "1.0",
         "functions for tracking last modification time",
@@ -96,6 +101,11 @@ pub const AVAILABLE: &[Available] = &[
         "uuid-ossp",
         "1.1",
         "generate universally unique identifiers (UUIDs)",
+    ),
+    offer(
+        "vector",
+        "0.8.1",
+        "vector data type and ivfflat and hnsw access methods",
     ),
 ];
 

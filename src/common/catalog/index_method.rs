@@ -27,17 +27,23 @@ pub enum IndexMethod {
     Spgist,
     /// `brin`, the block range index.
     Brin,
+    /// pgvector's graph of neighbours. Only PostgreSQL replicas build it.
+    Hnsw,
+    /// pgvector's lists of neighbours. Only PostgreSQL replicas build it.
+    Ivfflat,
 }
 
 impl IndexMethod {
-    /// All access methods, in the order of their handlers' oids.
-    pub const ALL: [IndexMethod; 6] = [
+    /// All access methods.
+    pub const ALL: [IndexMethod; 8] = [
         Self::Btree,
         Self::Hash,
         Self::Gist,
         Self::Gin,
         Self::Spgist,
         Self::Brin,
+        Self::Hnsw,
+        Self::Ivfflat,
     ];
 
     /// Finds a method by its name in `pg_am`.
@@ -63,6 +69,8 @@ impl IndexMethod {
             Self::Gin => ("gin", 2742),
             Self::Spgist => ("spgist", 4000),
             Self::Brin => ("brin", 3580),
+            Self::Hnsw => ("hnsw", 9090),
+            Self::Ivfflat => ("ivfflat", 9091),
         }
     }
 
@@ -70,6 +78,16 @@ impl IndexMethod {
     /// values.
     pub fn is_built(self) -> bool {
         matches!(self, Self::Btree | Self::Hash | Self::Brin)
+    }
+
+    /// Whether an index of this method may miss some of the nearest vectors.
+    pub fn is_approximate(self) -> bool {
+        matches!(self, Self::Hnsw | Self::Ivfflat)
+    }
+
+    /// The extension that provides the method; `None` if it is always available.
+    pub fn extension(self) -> Option<&'static str> {
+        self.is_approximate().then_some("vector")
     }
 
     /// Finds an operator class of this method.
@@ -80,7 +98,8 @@ impl IndexMethod {
     /// Returns the default operator class of this method for a type.
     pub fn default_class(self, ty: &Type) -> Option<&'static OperatorClass> {
         let input = input_name(ty);
-        OperatorClass::all().find(|it| it.method == self && it.is_default && it.input == input)
+        let mut defaults = OperatorClass::all().filter(|it| it.method == self && it.is_default);
+        defaults.find(|it| it.input == input || it.is_for_paths(ty))
     }
 }
 
@@ -136,10 +155,16 @@ impl OperatorClass {
         let input = input_name(ty);
         // These types are converted without a function.
         self.input == input
+            || self.is_for_paths(ty)
             || matches!(
                 (input.as_str(), self.input),
                 ("text", "bpchar") | ("citext", "text")
             )
+    }
+
+    /// Whether this is the class for `ltree[]`, the only array type that has its own class.
+    fn is_for_paths(&self, ty: &Type) -> bool {
+        self.input == "_ltree" && ty.oid() == Kind::Ltree.array_oid()
     }
 
     fn read(line: &'static str) -> Option<OperatorClass> {

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use pyql_macros::Msgpack;
+use pyql_types::Type;
 use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::ty::Defined;
-use pyql_types::{Type, hstore};
 use serde::{Deserialize, Serialize};
 
-use super::schema::{Column, Namespace, PrimaryKey, Relation, Schema, Table};
+use super::schema::{Column, FIRST_USER_OID, Namespace, PrimaryKey, Relation, Schema, Table};
 use super::stored_sql::StoredSql;
 
 /// A type of `CREATE TYPE` or `CREATE DOMAIN`.
@@ -50,7 +50,7 @@ impl UserType {
 
     /// The type as columns and expressions refer to it.
     pub fn ty(&self) -> Type {
-        Type::Defined(Arc::clone(&self.defined))
+        self.defined.ty()
     }
 
     /// The type of arrays of this type.
@@ -108,11 +108,21 @@ impl Schema {
     /// Like [`Schema::find_type`] for a name in a stored expression.
     pub fn stored_type(&self, path: &[String]) -> Option<Type> {
         match path {
-            [name] if name == hstore::NAME => self.type_with(hstore::OID),
-            [name] => self.find_type(&[Namespace::PgCatalog, Namespace::Public], name),
+            [name] => self
+                .fixed_type(name)
+                .or_else(|| self.find_type(&[Namespace::PgCatalog, Namespace::Public], name)),
             [namespace, name] => self.find_type(&[self.namespace_named(namespace)?], name),
             _ => None,
         }
+    }
+
+    /// Finds one of the [`Defined::fixed`] types, if its extension was created in any namespace.
+    pub fn fixed_type(&self, name: &str) -> Option<Type> {
+        let mut fixed = self
+            .types
+            .values()
+            .take_while(|it| it.id().0 < FIRST_USER_OID);
+        fixed.find(|it| it.defined.name == name).map(|it| it.ty())
     }
 
     /// The built-in or defined type with this oid.

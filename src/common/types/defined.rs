@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 
-use super::hstore::Hstore;
+use super::hstore::{self, Hstore};
 use super::label;
+use super::packed::Kind;
 use crate::ty::{Attribute, Defined, Label, Shape};
 use crate::{Array, Type, Value};
 
@@ -57,7 +58,21 @@ impl Type {
 
     /// Whether this is the type of an extension, such as citext or hstore.
     pub fn is_of_extension(&self) -> bool {
-        self.is_citext() || self.is_hstore()
+        self.extension().is_some()
+    }
+
+    /// The name of the extension that defines this type.
+    pub fn extension(&self) -> Option<&'static str> {
+        match self.shape() {
+            Some(Shape::Citext) => Some("citext"),
+            Some(Shape::Hstore) => Some(hstore::NAME),
+            _ => self.kind()?.extension(),
+        }
+    }
+
+    /// Whether a user or an extension has defined this type, so that other databases may lack it.
+    pub fn is_defined(&self) -> bool {
+        self.shape().is_some() || self.is_of_extension()
     }
 
     /// The fields of a row or composite type, if they are known.
@@ -157,7 +172,7 @@ impl Type {
     pub(super) fn encoded_element(&self) -> &Type {
         match self {
             Type::Defined(_) if self.is_composite() => &Type::Record,
-            Type::Defined(_) => &Type::Unknown,
+            _ if self.is_defined() => &Type::Unknown,
             Type::Varchar(_) => &Type::Text,
             other => other,
         }
@@ -182,6 +197,26 @@ impl Shape {
 }
 
 impl Defined {
+    /// The types of extensions whose oids are the same in all data clusters. Stored expressions use
+    /// their names unqualified, whatever the extension's schema.
+    pub fn fixed() -> impl Iterator<Item = Arc<Defined>> {
+        let packed = Kind::OF_EXTENSIONS.into_iter().map(|kind| Defined {
+            oid: kind.oid(),
+            name: kind.name().to_owned(),
+            stored_name: kind.name().to_owned(),
+            shape: Shape::Packed(kind),
+        });
+        packed.map(Arc::new).chain([hstore::definition()])
+    }
+
+    /// The type as columns and expressions refer to it.
+    pub fn ty(self: &Arc<Self>) -> Type {
+        match self.shape {
+            Shape::Packed(kind) => Type::packed(kind),
+            _ => Type::Defined(Arc::clone(self)),
+        }
+    }
+
     /// The labels of an enum; none for other types.
     pub fn labels(&self) -> &[Label] {
         match &self.shape {

@@ -33,6 +33,10 @@ pub fn fit(value: Value, to: &Type, explicit: bool) -> Result<Value> {
             }
             Ok(Value::Interval(interval))
         }
+        (Value::Packed(..), Type::Packed(kind, Some(length))) if kind.is_vector() => {
+            packed::vector::Vector::of(&value).expect_dimensions(*length as usize)?;
+            Ok(value)
+        }
         (Value::Packed(..), Type::Packed(kind, Some(length))) => {
             packed::bits::fit(value, *kind, *length as usize, explicit)
         }

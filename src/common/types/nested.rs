@@ -79,7 +79,7 @@ fn unpacked_bytes(value: &Value) -> usize {
         _ => 0,
     };
     match value {
-        Value::Packed(Kind::Bit | Kind::Varbit, parts) => {
+        Value::Packed(Kind::Bit | Kind::Varbit | Kind::Vector | Kind::Halfvec, parts) => {
             8 * parts.first().map_or(0, Value::heap_bytes)
         }
         Value::Packed(_, parts) => parts.iter().map(digits).sum(),

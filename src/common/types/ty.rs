@@ -92,7 +92,7 @@ pub enum Type {
     Defined(Arc<Defined>),
     /// `time with time zone`, with the same modifier as `Time`.
     Timetz(Option<u8>),
-    /// One of the types of [`super::packed`], with the length of bit(n) or varbit(n).
+    /// One of the types of [`super::packed`], with the n of `bit(n)` or `vector(n)`.
     Packed(Kind, Option<u32>),
     /// An operator with its operand types.
     Regoperator,
@@ -137,6 +137,9 @@ pub enum Shape {
     Range(Subtype),
     /// The multirange of this range type.
     Multirange(Type),
+    /// A packed type of an extension. It occurs only in the schema's list of types: columns and
+    /// expressions have a [`Type::Packed`].
+    Packed(Kind),
 }
 
 /// A label of an enum.
@@ -622,6 +625,7 @@ impl fmt::Display for Type {
             Type::Packed(Kind::Bit, Some(n)) => write!(f, "bit({n})"),
             Type::Packed(Kind::Varbit, None) => f.write_str("bit varying"),
             Type::Packed(Kind::Varbit, Some(n)) => write!(f, "bit varying({n})"),
+            Type::Packed(kind, Some(n)) => write!(f, "{}({n})", kind.name()),
             Type::InternalChar => f.write_str("\"char\""),
             Type::Array(element) => write!(f, "{element}[]"),
             Type::Defined(defined) => f.write_str(&defined.stored_name),

@@ -15,6 +15,7 @@ use pyql_engine::StorageError;
 use pyql_expression::binding::{Binding, table_expression};
 use pyql_expression::context::constant_context;
 use pyql_expression::expression::Expression;
+use pyql_expression::function::definitions::parameter_list;
 use pyql_expression::query::RelationId;
 use pyql_types::id::{ObjectId, TableId};
 use pyql_types::name::quote;
@@ -26,13 +27,15 @@ use super::values::Parameter;
 use super::{collations, layout, stored, translate};
 
 /// The extensions whose functions are pushed down, or whose operator classes indexes use.
-const EXTENSIONS: [&str; 6] = [
+const EXTENSIONS: [&str; 8] = [
     "btree_gin",
     "btree_gist",
     "hstore",
+    "ltree",
     "pg_trgm",
     "pgcrypto",
     "unaccent",
+    "vector",
 ];
 
 /// The extra indexes of a table: the name, and whether it computes anything from a row.
@@ -146,7 +149,8 @@ pub(super) async fn definition(
     let is_needed = !options.method.is_built()
         || index.computed_expressions().next().is_some()
         || has_own_order && schema.native.is_on();
-    if !is_needed || !are_wanted(schema) {
+    let is_unused = options.method.is_approximate() && !schema.native.is_on();
+    if !is_needed || is_unused || !are_wanted(schema) {
         return Ok(None);
     }
     session.reader.layouts.clear();
@@ -218,6 +222,9 @@ fn translated(
         options.method.name(),
         keys.join(", ")
     );
+    if options.method.is_approximate() {
+        sql += &parameter_list(" WITH", &schema.relation_properties(index.id.0).parameters);
+    }
     if let Some(predicate) = &index.predicate {
         sql += &format!(" WHERE {}", translate(bind(predicate)?)?);
     }

@@ -11,7 +11,7 @@ use tokio_postgres::Row;
 
 use crate::errors::RowFields;
 use crate::session::Session;
-use crate::stored::{is_text, server_type};
+use crate::stored::{is_converted, server_type};
 use crate::values::Parameter;
 
 /// The columns of a table, each with the type below its domains.
@@ -82,7 +82,7 @@ impl ColumnLayout {
             Form::Enum(format!("{schema}.{name}"))
         } else if ty.is_citext() && name == "citext" {
             Form::Citext(schema.to_owned())
-        } else if base == expected || is_text(ty) || matches!(ty, Type::Array(_)) {
+        } else if base == expected || is_converted(ty) || matches!(ty, Type::Array(_)) {
             Form::Cast
         } else if *ty == Type::Text {
             Form::Converted

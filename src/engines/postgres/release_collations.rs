@@ -135,7 +135,7 @@ fn clause(column: &Column, default: &str, schema: &Schema) -> Option<String> {
         _ if definition.is_some_and(|it| it.is_of_mysql()) => Some(DEFAULT.to_owned()),
         None | Some(Collation::Default) if *column.ty.element() == Type::Name => None,
         // The column has got the default collation together with its type.
-        None if default == DEFAULT && stored::is_text(column.declared()) => None,
+        None if default == DEFAULT && stored::is_converted(column.declared()) => None,
         None | Some(Collation::Default) => Some(default.to_owned()),
         named => Some(collate_clause(named, schema)),
     }

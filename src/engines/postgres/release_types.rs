@@ -70,7 +70,7 @@ pub(super) fn statements(context: &Context, own: &[OwnType], found: &Inventory) 
         for column in table
             .columns
             .iter()
-            .filter(|it| stored::is_text(it.declared()) && is_usable(it.declared()))
+            .filter(|it| stored::is_converted(it.declared()) && is_usable(it.declared()))
         {
             let of = table.qualified();
             let name = quote(&column.name);
@@ -156,9 +156,9 @@ pub(crate) fn create(user: &UserType, context: &Context) -> String {
         }
         // The server has created it with its range type.
         Shape::Multirange(_) => format!("SELECT NULL::{ty}"),
-        Shape::Citext | Shape::Hstore => format!(
+        Shape::Citext | Shape::Hstore | Shape::Packed(_) => format!(
             "CREATE EXTENSION IF NOT EXISTS {} SCHEMA {}",
-            user.defined.name,
+            ty.extension().unwrap_or_default(),
             quote(user.namespace.name())
         ),
     }

@@ -13,8 +13,7 @@ use pyql_executor::layout::has_side_table;
 use pyql_expression::function::string::quote_literal;
 use pyql_types::id::{ColumnId, ObjectId};
 use pyql_types::name::{joined, quote};
-use pyql_types::settings::{Io, Settings};
-use pyql_types::{Type, Value, text};
+use pyql_types::{Type, Value};
 
 use super::stored;
 
@@ -44,7 +43,7 @@ pub(super) fn column_type(ty: &Type) -> String {
         Type::Numeric(Some((precision, scale))) if !(0..=*precision as i16).contains(scale) => {
             ty.without_modifier().to_string()
         }
-        Type::Defined(_) => column_type(&stored::server_type(ty)),
+        element if element.is_defined() => column_type(&stored::server_type(ty)),
         element if element.is_string() => format!("{ty} COLLATE \"C\""),
         _ => ty.to_string(),
     }
@@ -176,13 +175,8 @@ pub(super) fn all_names(table: &Table) -> String {
 
 /// Formats a value as an SQL literal of its type.
 pub(super) fn literal(value: &Value, ty: &Type) -> String {
-    let settings = Settings::default();
-    let io = Io {
-        settings: &settings,
-        transaction_time: 0,
-    };
-    let text = text::to_text(value, ty, io);
-    let ty = if stored::is_text(ty) {
+    let text = stored::literal_text(value, ty);
+    let ty = if stored::is_converted(ty) {
         &stored::server_type(ty)
     } else {
         ty

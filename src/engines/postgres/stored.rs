@@ -2,6 +2,7 @@
 //!
 //! Arrays are native. Defined types are stored as text: the server's own enums could not use a
 //! label in the transaction that adds it, and would have other oids in each database.
+//! Vectors are stored as `real[]`, which needs no extension and which pgvector converts quickly.
 
 use std::sync::{Arc, LazyLock};
 
@@ -9,6 +10,8 @@ use pyql_base::error::Result;
 use pyql_catalog::schema::Table;
 use pyql_expression::function::string::quote_literal;
 use pyql_types::name::quote;
+use pyql_types::packed::Kind;
+use pyql_types::packed::vector::Vector;
 use pyql_types::settings::Io;
 use pyql_types::ty::Shape;
 use pyql_types::{Array, Type, Value, binary, cast, label, text, unicode};
@@ -16,15 +19,17 @@ use pyql_types::{Array, Type, Value, binary, cast, label, text, unicode};
 /// The type that the server has for a type, without a modifier.
 pub(super) fn server_type(ty: &Type) -> Type {
     match ty {
-        Type::Defined(_) | Type::Unknown => Type::Text,
+        _ if ty.is_vector() => Type::Array(Box::new(Type::Float4)),
+        _ if ty.is_defined() || *ty == Type::Unknown => Type::Text,
+        Type::Array(element) if element.is_defined() => Type::Array(Box::new(Type::Text)),
         Type::Array(element) => Type::Array(Box::new(server_type(element))),
         other => other.without_modifier(),
     }
 }
 
-/// Whether the values, or the elements of arrays, are stored as their text.
-pub(super) fn is_text(ty: &Type) -> bool {
-    ty.element().shape().is_some()
+/// Whether the values, or the elements of arrays, are stored as another type.
+pub(super) fn is_converted(ty: &Type) -> bool {
+    ty.element().is_defined()
 }
 
 /// Converts a value to its text. NULL stays NULL.
@@ -35,6 +40,21 @@ pub(super) fn printed(value: &Value, ty: &Type) -> Value {
     }
 }
 
+/// Like [`printed`], with the text of the [`server_type`].
+pub(super) fn printed_as_stored(value: &Value, ty: &Type) -> Value {
+    match value {
+        Value::Packed(..) if ty.is_vector() => {
+            printed(&Vector::of(value).to_array(), &server_type(ty))
+        }
+        _ => printed(value, ty),
+    }
+}
+
+/// The text of a literal of the [`server_type`].
+pub(super) fn literal_text(value: &Value, ty: &Type) -> String {
+    text::to_text(&printed_as_stored(value, ty), &Type::Text, Io::stored())
+}
+
 /// Appends a value as the server stores it, with one of the functions of [`binary`].
 pub(super) fn send(
     value: &Value,
@@ -43,7 +63,7 @@ pub(super) fn send(
     out: &mut Vec<u8>,
 ) {
     let stored = match value {
-        _ if !is_text(ty) => return with(value, ty, out),
+        _ if !is_converted(ty) => return with(value, ty, out),
         Value::Array(array) => Value::Array(Arc::new(Array {
             element: Type::Text,
             dimensions: array.dimensions.clone(),
@@ -53,6 +73,7 @@ pub(super) fn send(
                 .map(|it| printed(it, ty.element()))
                 .collect(),
         })),
+        Value::Packed(..) if ty.is_vector() => Vector::of(value).to_array(),
         value => printed(value, ty),
     };
     with(&stored, &server_type(ty), out);
@@ -61,7 +82,7 @@ pub(super) fn send(
 /// Reads a value as the server stores it.
 #[inline]
 pub(super) fn receive(bytes: &[u8], ty: &Type) -> Result<Value> {
-    if !is_text(ty) {
+    if !is_converted(ty) {
         return binary::receive(bytes, ty);
     }
     let stored = server_type(ty);
@@ -76,13 +97,13 @@ pub(super) fn receive(bytes: &[u8], ty: &Type) -> Result<Value> {
 
 /// Whether a list of such values is passed as a list of texts. There are no arrays of arrays.
 pub(super) fn is_listed_as_text(ty: &Type) -> bool {
-    matches!(ty, Type::Array(_) | Type::Defined(_))
+    matches!(ty, Type::Array(_)) || ty.is_defined()
 }
 
 /// The value from the list with this number, in `unnest(…) AS k (k1, k2…)`.
 pub(super) fn listed(number: usize, ty: &Type) -> String {
-    match ty {
-        Type::Array(_) => format!("k.k{number}::{}", server_type(ty)),
+    match server_type(ty) {
+        array @ Type::Array(_) => format!("k.k{number}::{array}"),
         _ => format!("k.k{number}"),
     }
 }
@@ -134,6 +155,10 @@ pub(super) fn equals_listed(quoted: &str, number: usize, ty: &Type) -> String {
 
 /// The expression by which the server sorts the values of a primary key as pyql does.
 pub(super) fn sorted(value: &str, ty: &Type) -> String {
+    if ty.kind() == Some(Kind::Ltree) {
+        // A hyphen in a label would sort before the dot.
+        return format!("(pg_catalog.replace({value}, '.', ' ') COLLATE \"C\")");
+    }
     let Some(Shape::Enum(labels)) = ty.shape() else {
         return by_bytes(value, ty);
     };

@@ -9,6 +9,8 @@ use pyql_base::limits;
 use pyql_expression::evaluate::{RowScope, evaluate};
 use pyql_expression::query::RelationId;
 use pyql_types::numeric::{PRINTED_BYTES, ShortDecimal};
+use pyql_types::packed::Kind;
+use pyql_types::packed::vector::{Metric, Target, Vector};
 use pyql_types::{Type, Value, encode};
 use pyql_vfs::read_ahead;
 use rusqlite::Connection;
@@ -80,6 +82,7 @@ pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
             Ok(true)
         })
     })?;
+    connection.create_scalar_function("pyql_distance", 4, DETERMINISTIC, |call| distance(call))?;
     register_memo(connection)?;
     connection.create_aggregate_function("pyql_single", 1, DETERMINISTIC, Single)
 }
@@ -206,6 +209,38 @@ impl ToSql for Computation {
             Computation::Numeric(text, start) => ValueRef::Text(&text[*start..]),
         }))
     }
+}
+
+/// `pyql_distance(metric, is_half, vector, target)` reads a vector in place. SQLite keeps the decoded
+/// target if it is the same for all rows.
+fn distance(call: &Context<'_>) -> rusqlite::Result<SqliteValue> {
+    let metric = number(call).and_then(|it| Metric::ALL.get(it).copied().ok_or_else(missing));
+    let kind = if call.get::<bool>(1)? {
+        Kind::Halfvec
+    } else {
+        Kind::Vector
+    };
+    let stored = stored_argument(call, 2).map_err(execution::fail)?;
+    let (Some(bytes), Some(target)) = (
+        stored.as_blob_or_null()?,
+        call.get_raw(3).as_blob_or_null()?,
+    ) else {
+        return Ok(SqliteValue(Value::Null));
+    };
+    let target = match call.get_aux::<Target>(3)? {
+        Some(decoded) => decoded,
+        None => call.set_aux(
+            3,
+            Target::new(Vector {
+                kind,
+                bytes: target,
+            }),
+        )?,
+    };
+    let distance = metric.and_then(|it| target.distance(it, Vector { kind, bytes }));
+    Ok(SqliteValue(Value::Float(
+        distance.map_err(execution::fail)?,
+    )))
 }
 
 /// Whether the transaction has written the row with this key.

@@ -123,6 +123,7 @@ pub fn storage_type(ty: &Type) -> &'static str {
         Type::Interval(_) => "TEXT COLLATE pyql_interval",
         Type::Jsonb => "TEXT COLLATE pyql_jsonb",
         Type::Bytea => "BLOB",
+        Type::Packed(kind, _) if kind.is_blob() => "BLOB",
         ty if ty.is_citext() => "TEXT COLLATE pyql_citext",
         ty if matches!(ty, Type::Array(_)) || ty.kind().is_some() || ty.is_composite() => {
             "TEXT COLLATE pyql_value"
@@ -167,7 +168,7 @@ fn check_key_types(table: &Table) -> Result<()> {
     for column in &table.columns {
         let ty = &column.ty;
         let element = column.ty.element();
-        if element.shape().is_none() || ty.is_enum() || ty.is_of_extension() {
+        if !element.is_defined() || ty.is_enum() || ty.is_of_extension() {
             continue;
         }
         let mut uniques = table

@@ -7,6 +7,7 @@
 //! | numeric | TEXT as PostgreSQL prints it, collation `pyql_numeric` |
 //! | text, varchar, char, name, uuid, json | TEXT, byte order |
 //! | bytea | BLOB |
+//! | the types of pgvector and ltree | BLOB: the only part |
 //! | date | INTEGER, days since 2000-01-01 |
 //! | time, timestamp, timestamptz | INTEGER, microseconds since midnight or 2000-01-01 UTC |
 //! | timetz | INTEGER, see [`Timetz`] |
@@ -86,6 +87,9 @@ pub fn encode(value: &Value) -> ToSqlOutput<'_> {
             return ToSqlOutput::Borrowed(ValueRef::Text(t.as_bytes()));
         }
         Value::Bytes(b) => return ToSqlOutput::Borrowed(ValueRef::Blob(b)),
+        Value::Packed(kind, _) if kind.is_blob() => {
+            return ToSqlOutput::Borrowed(ValueRef::Blob(value.bytes_at(0)));
+        }
         Value::Numeric(number) => {
             let mut text = String::with_capacity(24);
             number.write(&mut text);
@@ -128,6 +132,7 @@ pub fn decode(stored: ValueRef<'_>, ty: &Type) -> Result<Value> {
         ValueRef::Text(bytes) => from_text(bytes, ty),
         ValueRef::Blob(bytes) => match ty {
             Type::Bytea => Ok(Value::Bytes(Arc::from(bytes))),
+            Type::Packed(kind, _) if kind.is_blob() => Ok(Value::of_bytes(*kind, bytes)),
             _ => Err(misplaced("a blob", ty)),
         },
     }
@@ -278,7 +283,7 @@ pub fn collation(ty: &Type) -> Option<&'static str> {
         Type::Numeric(_) => Some("pyql_numeric"),
         Type::Interval(_) => Some("pyql_interval"),
         Type::Jsonb => Some("pyql_jsonb"),
-        Type::Packed(..) => Some("pyql_value"),
+        Type::Packed(kind, _) if !kind.is_blob() => Some("pyql_value"),
         Type::Defined(_) if ty.is_citext() => Some("pyql_citext"),
         Type::Defined(_) if ty.is_composite() || ty.kind().is_some() => Some("pyql_value"),
         Type::Array(_) | Type::Record | Type::Row(_) | Type::Int2Vector | Type::OidVector => {

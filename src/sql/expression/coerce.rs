@@ -246,13 +246,22 @@ fn of_packed(from: &Type, to: &Type) -> Option<Strength> {
         (Packed(from, _), Packed(to, _)) => match (from, to) {
             (Cidr, Inet) | (Macaddr, Macaddr8) | (Macaddr8, Macaddr) => Implicit,
             (Bit, Varbit) | (Varbit, Bit) => Implicit,
-            (Inet, Cidr) => Assignment,
+            (Kind::Vector, Kind::Halfvec) => Implicit,
+            (Inet, Cidr) | (Kind::Halfvec, Kind::Vector) => Assignment,
             (Range(from), Multirange(to)) if from == to => Explicit,
             _ => return None,
         },
         // This is how the constructor of a user's range type gives its result that type.
         (Packed(kind @ Range(_), _), Type::Defined(_)) if to.kind() == Some(*kind) => Assignment,
         (Type::Defined(_), Type::Defined(_)) if to.own_range() == Some(from) => Explicit,
+        (Packed(Kind::Vector, _), Type::Array(of)) if **of == Type::Float4 => Implicit,
+        (Packed(Kind::Halfvec, _), Type::Array(of)) if **of == Type::Float4 => Assignment,
+        (Type::Array(of), _)
+            if to.is_vector()
+                && matches!(**of, Int4 | Type::Float4 | Type::Float8 | Numeric(_)) =>
+        {
+            Assignment
+        }
         (Int4 | Int8, Packed(Bit, _)) | (Packed(Bit, _), Int4 | Int8) => Explicit,
         (Int4 | Int8 | Numeric(_), Packed(Money, _)) | (Packed(Money, _), Numeric(_)) => Assignment,
         (Int2 | Int4 | Int8 | Oid, Packed(Regconfig, _)) | (Packed(Regconfig, _), Oid) => Implicit,
@@ -315,7 +324,7 @@ pub fn category(ty: &Type) -> char {
             Shape::Composite { .. } => 'C',
             Shape::Domain(over) => category(over),
             Shape::Citext => STRING,
-            Shape::Hstore => 'U',
+            Shape::Hstore | Shape::Packed(_) => 'U',
             Shape::Range(_) | Shape::Multirange(_) => 'R',
         },
     }

@@ -12,6 +12,7 @@ use pyql_catalog::index_method::OperatorClass;
 use pyql_types::encode::{encode_key, encoded_row_hash};
 use pyql_types::hstore::Hstore;
 use pyql_types::json::{self, Json};
+use pyql_types::packed::ltree::{self, Lquery};
 use pyql_types::packed::tsquery::{Node, Operator, Query};
 use pyql_types::packed::{Kind, tsvector};
 use pyql_types::{Value, unicode};
@@ -24,6 +25,9 @@ const TOKEN_UNITS: usize = 32;
 
 /// The length of a token that is a hash.
 const HASH_BYTES: usize = 6;
+
+/// The token of a path has at most this many of its first bytes.
+const PATH_BYTES_MAX: usize = 256;
 
 /// The bytes that stand for a part of a value.
 pub type Token = Vec<u8>;
@@ -45,6 +49,8 @@ pub enum TokenClass {
     Trigrams,
     /// The value as a whole, as in the extensions btree_gin and btree_gist.
     Scalar,
+    /// An ltree, or each ltree in an array.
+    Paths,
 }
 
 /// A condition on the tokens of a value.
@@ -81,6 +87,7 @@ impl TokenClass {
             ("jsonb", _) if class.is_default => TokenClass::JsonPathsAndKeys,
             ("jsonb", _) => TokenClass::JsonPaths,
             ("hstore", _) => TokenClass::Pairs,
+            (_, Some("ltree")) => TokenClass::Paths,
             (_, Some("pg_trgm")) => TokenClass::Trigrams,
             (_, Some("btree_gin" | "btree_gist")) => TokenClass::Scalar,
             _ => return None,
@@ -101,6 +108,11 @@ impl TokenClass {
                 let mut elements = array.values.iter().filter(|it| !it.is_null());
                 elements.try_for_each(|it| add(scalar(it)))?
             }
+            (TokenClass::Paths, Value::Array(array)) => {
+                let mut paths = array.values.iter();
+                paths.try_for_each(|it| add(of_path(it)))?
+            }
+            (TokenClass::Paths, _) => add(of_path(value))?,
             (TokenClass::Lexemes, _) => {
                 tsvector::lexemes(value).try_for_each(|it| add(it.bytes.to_vec()))?
             }
@@ -151,6 +163,7 @@ impl TokenClass {
                 None => Some(TokenTest::any([])),
             },
             (C::JsonPaths | C::JsonPathsAndKeys, "@>", _) => TokenTest::all(tokens(C::JsonPaths)?),
+            (C::Paths, _, _) => paths(symbol, operand),
             (C::Pairs, "@>", _) => TokenTest::all(tokens(self)?),
             (C::JsonPathsAndKeys | C::Pairs, "?", Value::Text(name)) => {
                 Some(TokenTest::Has(key(name)))
@@ -256,6 +269,33 @@ fn words(node: &Node) -> Option<TokenTest> {
                 TokenTest::all(operands.filter_map(words))
             }
         }
+    }
+}
+
+fn of_path(path: &Value) -> Token {
+    let key = ltree::key(path);
+    key[..key.len().min(PATH_BYTES_MAX)].to_vec()
+}
+
+fn paths(symbol: &str, operand: &Value) -> Option<TokenTest> {
+    match (symbol, operand.kind()?) {
+        ("=", Kind::Ltree) => Some(TokenTest::Has(of_path(operand))),
+        ("<@", Kind::Ltree) => Some(of_path(operand))
+            .filter(|it| !it.is_empty())
+            .map(TokenTest::HasPrefix),
+        ("@>", Kind::Ltree) => {
+            let own = of_path(operand);
+            let ends =
+                (0..=own.len()).filter(|it| *it == 0 || *it == own.len() || own[it - 1] == b' ');
+            Some(TokenTest::any(
+                ends.map(|end| TokenTest::Has(own[..end].to_vec())),
+            ))
+        }
+        ("~", Kind::Lquery) => paths(
+            "<@",
+            &ltree::pack(&Lquery::of(operand).ok()?.prefix()).ok()?,
+        ),
+        _ => None,
     }
 }
 

@@ -93,6 +93,7 @@ pub fn class(ty: &Type) -> Option<StorageClass> {
         Type::Defined(_) if ty.is_citext() => StorageClass::Citext,
         Type::Defined(_) if ty.is_hstore() => StorageClass::Text,
         Type::Defined(_) => StorageClass::Array,
+        Type::Packed(kind, _) if kind.has_order() && kind.is_blob() => StorageClass::Bytes,
         Type::Packed(kind, _) if kind.has_order() => StorageClass::Array,
         Type::Record | Type::Row(_) | Type::Void | Type::Packed(..) => return None,
     })

@@ -59,6 +59,7 @@ pub fn of_type(json: &Json, ty: &Type, io: Io<'_>) -> Result<Value> {
                 )
             }),
         (Json::List(items), Type::Array(element)) => array(items, element, io),
+        (Json::List(_), _) if ty.is_vector() => text::input(&printed(json), ty, io),
         (Json::Object(_), _) if ty.is_composite() => record(json, ty, io),
         (Json::Text(value), _) if ty.shape().is_some() => text::input(value, ty, io),
         (Json::Text(value), _) => text::input(value.trim_ascii(), ty, io),

@@ -83,7 +83,12 @@ pub(crate) fn plain() -> impl Iterator<Item = Type> {
 /// The description of a type.
 pub(crate) fn described(ty: &Type) -> TypeDescription {
     let oid = ty.oid();
-    let Some(shape) = ty.element().shape() else {
+    let packed = ty
+        .element()
+        .kind()
+        .filter(|it| it.extension().is_some())
+        .map(Shape::Packed);
+    let Some(shape) = ty.element().shape().or(packed.as_ref()) else {
         return *TYPES.iter().find(|it| it.oid == oid).unwrap_or(&TYPES[0]);
     };
     // Of a defined type, the name is not filled in.
@@ -124,7 +129,8 @@ pub(crate) fn described(ty: &Type) -> TypeDescription {
         (_, Shape::Range(_)) => described(&Type::packed(Kind::Range(Subtype::Int8))),
         (_, Shape::Multirange(_)) => described(&Type::packed(Kind::Multirange(Subtype::Int8))),
         (_, Shape::Citext) => described(&Type::Text),
-        (_, Shape::Hstore) => TypeDescription {
+        (_, Shape::Hstore | Shape::Packed(_)) => TypeDescription {
+            storage: if ty.is_vector() { 'e' } else { 'x' },
             category: 'U',
             collation: 0,
             ..described(&Type::Text)

@@ -47,6 +47,7 @@ pub(super) fn convert(
             Type::Json
             | Type::Jsonb
             | Type::Packed(Kind::Xml | Kind::Refcursor | Kind::Jsonpath, _)
+            | Type::Packed(Kind::Ltree | Kind::Lquery | Kind::Ltxtquery, _)
             | Type::Name
             | Type::Unknown,
             _,

@@ -6,6 +6,7 @@ use super::bits::Bits;
 use super::configuration::Configuration;
 use super::kind::Kind;
 use super::network::Network;
+use super::vector::{self, Vector};
 use super::{mac, money};
 use crate::{Numeric, Type, Value};
 
@@ -26,6 +27,10 @@ pub(crate) fn cast(value: &Value, to: &Type) -> Result<Option<Value>> {
         (Cidr, Type::Packed(to @ Inet, _))
         | (Bit | Varbit, Type::Packed(to @ (Bit | Varbit), _))
         | (Range(_), Type::Packed(to @ Multirange(_), _)) => Value::Packed(*to, parts.clone()),
+        (Kind::Vector | Kind::Halfvec, Type::Array(_)) => Vector::of(value).to_array(),
+        (Kind::Vector | Kind::Halfvec, Type::Packed(to, _)) if to.is_vector() => {
+            vector::pack(*to, Vector::of(value).elements().map(Ok))?
+        }
         (Bit, Type::Int4 | Type::Int8) => Value::Int(Bits::of(value).integer(to)?),
         (Money, Type::Numeric(_)) => {
             Value::Numeric(Numeric::finite(money::cents(value).into(), 2)?)
@@ -39,6 +44,9 @@ pub(crate) fn cast(value: &Value, to: &Type) -> Result<Option<Value>> {
 
 fn pack(value: &Value, to: &Type) -> Result<Option<Value>> {
     Ok(Some(match (value, to) {
+        (Value::Array(array), Type::Packed(kind, _)) if kind.is_vector() => {
+            vector::of_array(array, *kind)?
+        }
         (Value::Int(number), Type::Packed(Kind::Bit, length)) => {
             Bits::of_integer(*number, length.unwrap_or(1) as usize)?.pack(Kind::Bit)
         }

@@ -12,7 +12,7 @@ use super::point::Point;
 use super::range_format::{self, ReadBound, WriteBound};
 use super::tsquery::Query;
 use super::tsvector::{self, Vector};
-use super::{jsonpath, mac, money, tid, tsquery_text, xml};
+use super::{jsonpath, ltree, mac, money, tid, tsquery_text, vector, xml};
 use crate::Value;
 use crate::reading::{take, take_text};
 use crate::settings::Io;
@@ -38,6 +38,8 @@ pub(crate) fn input(text: &str, kind: Kind, bound: ReadBound<'_, str>) -> Result
         Kind::Refcursor => Ok(Value::cursor(text)),
         Kind::Tid => tid::parse(text),
         Kind::Point => Point::parse(text).map(Point::pack),
+        Kind::Vector | Kind::Halfvec => vector::parse(text, kind),
+        Kind::Ltree | Kind::Lquery | Kind::Ltxtquery => ltree::parse(text, kind),
     }
 }
 
@@ -64,6 +66,8 @@ pub(crate) fn output(
         Kind::Jsonpath => out.push_str(jsonpath::text(value)),
         Kind::Tid => out.push_str(&tid::text(value)),
         Kind::Point => Point::of(value).write(io.settings.extra_float_digits, out),
+        Kind::Vector | Kind::Halfvec => vector::Vector::of(value).write(out),
+        Kind::Ltree | Kind::Lquery | Kind::Ltxtquery => out.push_str(&ltree::to_text(value)),
     }
 }
 
@@ -89,6 +93,8 @@ pub(crate) fn receive(input: &mut &[u8], kind: Kind, bound: ReadBound<'_, [u8]>)
         },
         Kind::Tid => tid::receive(input),
         Kind::Point => Point::receive(input).map(Point::pack),
+        Kind::Vector | Kind::Halfvec => vector::receive(input, kind),
+        Kind::Ltree | Kind::Lquery | Kind::Ltxtquery => ltree::receive(input, kind),
     }
 }
 
@@ -105,6 +111,8 @@ pub(crate) fn send(value: &Value, kind: Kind, bound: WriteBound<'_, Vec<u8>>, ou
         Kind::Bit | Kind::Varbit => Bits::of(value).send(out),
         Kind::Money => out.extend(money::cents(value).to_be_bytes()),
         Kind::Tid => tid::send(value, out),
+        Kind::Vector | Kind::Halfvec => vector::Vector::of(value).send(out),
+        Kind::Ltree | Kind::Lquery | Kind::Ltxtquery => ltree::send(value, out),
         Kind::Xml => out.extend(xml::text(value).as_bytes()),
         Kind::Jsonpath => out.extend(
             [JSONPATH_VERSION]

@@ -40,6 +40,16 @@ pub enum Kind {
     Jsonpath,
     /// A row address, the type of `ctid`.
     Tid,
+    /// pgvector's list of numbers in single precision.
+    Vector,
+    /// pgvector's list of numbers in half precision.
+    Halfvec,
+    /// A path of labels.
+    Ltree,
+    /// A pattern for the labels of a path in their order.
+    Lquery,
+    /// A condition on which labels a path has.
+    Ltxtquery,
 }
 
 /// The type of the bounds of a range.
@@ -79,6 +89,35 @@ impl Subtype {
 }
 
 impl Kind {
+    /// The types that exist only after `CREATE EXTENSION`. Their oids are the same in all data
+    /// clusters, so that signatures can name them.
+    pub const OF_EXTENSIONS: [Kind; 5] = [
+        Kind::Vector,
+        Kind::Halfvec,
+        Kind::Ltree,
+        Kind::Lquery,
+        Kind::Ltxtquery,
+    ];
+
+    /// The extension that defines the type; `None` if it is built in.
+    pub fn extension(self) -> Option<&'static str> {
+        match self {
+            Kind::Vector | Kind::Halfvec => Some("vector"),
+            Kind::Ltree | Kind::Lquery | Kind::Ltxtquery => Some("ltree"),
+            _ => None,
+        }
+    }
+
+    /// Whether this is `vector` or `halfvec`.
+    pub fn is_vector(self) -> bool {
+        matches!(self, Kind::Vector | Kind::Halfvec)
+    }
+
+    /// Whether SQLite stores just the bytes of the only part, which need no collation.
+    pub fn is_blob(self) -> bool {
+        self.extension().is_some()
+    }
+
     /// Every built-in packed type.
     pub fn all() -> impl Iterator<Item = Kind> {
         use Kind::{Bit, Cidr, Inet, Macaddr, Macaddr8, Money, Point, Varbit, Xml};
@@ -106,7 +145,8 @@ impl Kind {
     /// The inverse of [`Kind::oid`]; `None` if no packed type has the oid.
     pub fn from_oid(oid: u32) -> Option<Kind> {
         let Some(number) = oid.checked_sub(FIRST_OWN) else {
-            return Kind::all().find(|it| it.oid() == oid);
+            let mut all = Kind::all().chain(Kind::OF_EXTENSIONS);
+            return all.find(|it| it.oid() == oid);
         };
         let subtype = Subtype::Own((number / 2).try_into().ok()?);
         Some(if number % 2 == 0 {
@@ -145,7 +185,12 @@ impl Kind {
     pub fn has_order(self) -> bool {
         !matches!(
             self,
-            Kind::Xml | Kind::Point | Kind::Refcursor | Kind::Jsonpath
+            Kind::Xml
+                | Kind::Point
+                | Kind::Refcursor
+                | Kind::Jsonpath
+                | Kind::Lquery
+                | Kind::Ltxtquery
         )
     }
 
@@ -203,6 +248,11 @@ impl Kind {
             Kind::Jsonpath => ("jsonpath", 4072, 4073, -1, 'U'),
             Kind::Tid => ("tid", 27, 1010, 6, 'U'),
             Kind::Point => ("point", 600, 1017, 16, 'G'),
+            Kind::Vector => ("vector", 16_360, 16_361, -1, 'U'),
+            Kind::Halfvec => ("halfvec", 16_363, 16_364, -1, 'U'),
+            Kind::Ltree => ("ltree", 16_366, 16_367, -1, 'U'),
+            Kind::Lquery => ("lquery", 16_369, 16_370, -1, 'U'),
+            Kind::Ltxtquery => ("ltxtquery", 16_372, 16_373, -1, 'U'),
         }
     }
 }

@@ -14,6 +14,7 @@ pub mod configuration;
 pub(super) mod format;
 pub mod jsonpath;
 mod kind;
+pub mod ltree;
 pub mod mac;
 pub mod money;
 pub mod network;
@@ -27,6 +28,7 @@ pub mod tid;
 pub mod tsquery;
 pub mod tsquery_text;
 pub mod tsvector;
+pub mod vector;
 pub mod word;
 pub mod xml;
 

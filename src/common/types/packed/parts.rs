@@ -10,6 +10,11 @@ impl Type {
         Type::Packed(kind, None)
     }
 
+    /// Whether this is `vector` or `halfvec`.
+    pub fn is_vector(&self) -> bool {
+        self.kind().is_some_and(Kind::is_vector)
+    }
+
     /// The kind of its values, if they are packed.
     pub fn kind(&self) -> Option<Kind> {
         match (self, self.shape()) {
@@ -36,7 +41,7 @@ impl Value {
     }
 
     /// A packed value whose only part is these bytes.
-    pub(super) fn of_bytes(kind: Kind, bytes: &[u8]) -> Value {
+    pub fn of_bytes(kind: Kind, bytes: &[u8]) -> Value {
         Value::Packed(kind, [Value::Bytes(bytes.into())].into())
     }
 
@@ -57,7 +62,7 @@ impl Value {
     }
 
     /// The part at a position, or nothing unless it consists of bytes.
-    pub(super) fn bytes_at(&self, position: usize) -> &[u8] {
+    pub fn bytes_at(&self, position: usize) -> &[u8] {
         match self.parts().get(position) {
             Some(Value::Bytes(bytes)) => bytes,
             _ => &[],

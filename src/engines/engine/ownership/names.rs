@@ -11,7 +11,6 @@ use pyql_catalog::routine::{Routine, pseudo_type_name};
 use pyql_catalog::schema::{CommentTarget, Namespace, PrimaryKey, Schema, Table};
 use pyql_macros::Msgpack;
 use pyql_types::id::{ObjectId, TableId};
-use pyql_types::ty::Shape;
 use serde::{Deserialize, Serialize};
 
 use crate::StorageError;
@@ -208,8 +207,7 @@ fn name_of_object(schema: &Schema, id: ObjectId) -> Option<ObjectName> {
     }
     if let Some(ty) = schema.types.get(&id) {
         // An extension may be installed already, since that often needs a superuser.
-        let is_of_extension = matches!(ty.defined.shape, Shape::Citext | Shape::Hstore);
-        return (!is_of_extension)
+        return (!ty.ty().is_of_extension())
             .then(|| ObjectName::new(NameClass::Type, ty.namespace, &ty.defined.name));
     }
     let object = schema.objects.get(&id)?;

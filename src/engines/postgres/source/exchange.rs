@@ -96,7 +96,8 @@ async fn conversions(session: &mut Session, target: &Target) -> Result<Vec<Optio
     let rows = session.fetch(&sql, Vec::new()).await?;
     let mut converted = Vec::new();
     for (row, column) in rows.iter().zip(target.columns.iter()) {
-        let is_same = is_binary(&column.ty) && row.field::<u32>(0)? == column.ty.oid();
+        let is_same = is_binary(&column.ty)
+            && row.field::<u32>(0)? == crate::stored::server_type(&column.ty).oid();
         converted.push((!is_same).then_some(row.field::<String>(1)?));
     }
     Ok(converted)
@@ -105,6 +106,7 @@ async fn conversions(session: &mut Session, target: &Target) -> Result<Vec<Optio
 /// Whether values of a type travel as they do for a mirror.
 fn is_binary(ty: &Type) -> bool {
     ty.is_integer()
+        || ty.is_vector()
         || matches!(
             ty,
             Type::Bool

@@ -90,7 +90,7 @@ impl Translator<'_> {
         if self.is_for_index {
             return Ok(format!(
                 "{}::{name}",
-                quote_literal(&to_text(&value, ty, Io::stored()))
+                quote_literal(&stored::literal_text(&value, ty))
             ));
         }
         let mut bytes = Vec::new();

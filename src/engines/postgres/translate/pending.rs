@@ -17,7 +17,7 @@ use super::column::in_collation;
 use super::types::{Translated, is_collatable, refuse, type_name};
 use crate::collations::BYTES;
 use crate::layout::{ColumnLayout, Form};
-use crate::stored::{compared, is_listed_as_text, printed};
+use crate::stored::{compared, is_listed_as_text, printed_as_stored};
 
 impl<'a> Translator<'a> {
     /// The SQL that stands for a table in FROM.
@@ -119,7 +119,7 @@ impl<'a> Translator<'a> {
         let mut values = Vec::with_capacity(rows.len());
         for row in rows {
             values.push(match row.get(at).filter(|it| it.is_of(ty)) {
-                Some(value) if is_text => printed(value, ty),
+                Some(value) if is_text => printed_as_stored(value, ty),
                 Some(value) => value.clone(),
                 None => return refuse("uncommitted rows with other columns"),
             });

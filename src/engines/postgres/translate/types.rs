@@ -68,15 +68,24 @@ pub(super) fn is_sendable(ty: &Type) -> bool {
 
 /// Whether the server has this very type. Rows do not count, since their fields may be stored as text.
 pub(super) fn is_built_in(ty: &Type) -> bool {
-    !stored::is_text(ty) && !ty.element().is_record()
+    !stored::is_converted(ty) && !ty.element().is_record()
 }
 
 /// Whether the server finds the same values equal in native mode.
 pub(super) fn has_equality(ty: &Type) -> bool {
     match ty.element() {
         Type::Row(fields) => fields.iter().all(|it| has_equality(&it.1)),
-        element => is_built_in(element) || element.is_enum(),
+        element => {
+            is_built_in(element)
+                || element.is_enum()
+                || element.is_of_extension() && element.kind().is_some()
+        }
     }
+}
+
+/// Whether a value gets its real type only for the functions of its extension.
+pub(super) fn is_cast_for_calls(ty: &Type) -> bool {
+    ty.element().is_of_extension() && !ty.element().is_citext()
 }
 
 pub(super) fn require_order(ty: &Type) -> Translated<()> {

@@ -23,8 +23,8 @@ use pyql_expression::context::{Context, constant_context};
 use pyql_expression::stored::{self, resolve};
 use pyql_parser::parse::parse;
 use pyql_plan::constraints::Rules;
-use pyql_types::hstore;
 use pyql_types::id::TableId;
+use pyql_types::ty::Defined;
 
 use crate::changes::{after_rows, before_rows};
 use crate::format::{DAMAGED, damaged};
@@ -109,11 +109,11 @@ fn check_ids(schema: &Schema) -> Result<()> {
                 .chain([view.rule.0]),
         );
     }
-    // The type `hstore` has the same id everywhere.
+    // Some types of extensions have the same ids everywhere.
     for ty in schema
         .types
         .values()
-        .filter(|it| it.id().0 != hstore::OID || !it.ty().is_hstore())
+        .filter(|it| Defined::fixed().all(|fixed| fixed != it.defined))
     {
         let labels = ty.defined.labels().iter().map(|it| it.oid);
         ids.extend(

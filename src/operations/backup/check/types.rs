@@ -7,6 +7,7 @@ use pyql_catalog::user_type::UserType;
 use pyql_ddl::is_small_enough;
 use pyql_parser::parse::parse_type;
 use pyql_types::id::ObjectId;
+use pyql_types::packed::vector::DIMENSIONS_MAX;
 use pyql_types::packed::{Kind, Subtype, bits};
 use pyql_types::ty::{Defined, Shape};
 use pyql_types::{Type, label};
@@ -32,7 +33,7 @@ pub(super) fn check_name(name: &str) -> Result<()> {
 
 pub(super) fn check_user_type(ty: &UserType, schema: &Schema) -> Result<()> {
     expect(
-        is_small_enough(&ty.ty()) && is_valid(&ty.ty(), schema),
+        ty.ty().oid() == ty.id().0 && is_small_enough(&ty.ty()) && is_valid(&ty.ty(), schema),
         &ty.defined.name,
         "is no valid type",
     )
@@ -52,6 +53,10 @@ pub(super) fn is_valid(ty: &Type, schema: &Schema) -> bool {
         | Type::Timestamp(Some(digits))
         | Type::Timestamptz(Some(digits)) => *digits <= 6,
         Type::Interval(Some(modifier)) => modifier.is_valid(),
+        Type::Packed(kind, length) if ty.is_of_extension() => {
+            let fits = |it: u32| kind.is_vector() && (1..=DIMENSIONS_MAX).contains(&(it as usize));
+            schema.user_type(ty).is_some() && length.is_none_or(fits)
+        }
         Type::Packed(kind, Some(length)) => {
             matches!(kind, Kind::Bit | Kind::Varbit)
                 && (1..=bits::LENGTH_MAX).contains(&(*length as usize))
@@ -89,6 +94,7 @@ fn is_defined(defined: &Defined, schema: &Schema) -> bool {
                     .all(|it| is_rank(label::rank(&it.value)) && !it.value.contains('\0'))
         }
         Shape::Citext | Shape::Hstore => is_same,
+        Shape::Packed(_) => false,
         Shape::Range(subtype) => is_same && Subtype::own(&subtype.ty()) == Some(*subtype),
         Shape::Multirange(range) => {
             is_same && range.own_range() == Some(range) && is_valid(range, schema)

@@ -456,6 +456,54 @@ static OF_EXTENSIONS: &[SettingDefinition] = &[
         real(SettingUnit::Nothing, 0.0, 1.0),
         "Minimum similarity for the operator <%.",
     ),
+    definition(
+        "pyql.approximate_search",
+        "off",
+        SettingKind::Bool,
+        "Lets replicas use pgvector's indexes in native mode.",
+    ),
+    definition(
+        "hnsw.ef_search",
+        "40",
+        number(SettingUnit::Nothing, 1.0, 1000.0),
+        "For approximate search.",
+    ),
+    definition(
+        "hnsw.iterative_scan",
+        "off",
+        SettingKind::Words(&["off", "relaxed_order", "strict_order"]),
+        "For approximate search.",
+    ),
+    definition(
+        "hnsw.max_scan_tuples",
+        "20000",
+        number(SettingUnit::Nothing, 1.0, INTEGER_MAX),
+        "For approximate search.",
+    ),
+    definition(
+        "hnsw.scan_mem_multiplier",
+        "1",
+        real(SettingUnit::Nothing, 1.0, 1000.0),
+        "For approximate search.",
+    ),
+    definition(
+        "ivfflat.iterative_scan",
+        "off",
+        SettingKind::Words(&["off", "relaxed_order"]),
+        "For approximate search.",
+    ),
+    definition(
+        "ivfflat.max_probes",
+        "32768",
+        number(SettingUnit::Nothing, 1.0, 32_768.0),
+        "For approximate search.",
+    ),
+    definition(
+        "ivfflat.probes",
+        "1",
+        number(SettingUnit::Nothing, 1.0, 32_768.0),
+        "For approximate search.",
+    ),
 ];
 
 /// Returns all settings.

@@ -352,6 +352,7 @@ impl Binder<'_> {
         let compares =
             function.operator.is_some_and(|it| it != "||") || function.is(Intrinsic::ArraySearch);
         if compares
+            && function.extension.is_none()
             && let (Some(Type::Array(element)), Some(location)) =
                 (arguments.first().map(|it| &it.ty), locations.first())
         {

@@ -289,7 +289,12 @@ impl Notes {
             .values()
             .filter_map(|it| named_type(it, schema));
         oids.chain(named.map(|it| it.element().oid()))
-            .filter(|oid| *oid >= FIRST_USER_OID)
+            .filter(|oid| {
+                *oid >= FIRST_USER_OID
+                    || schema
+                        .type_with(*oid)
+                        .is_some_and(|it| it.is_of_extension())
+            })
             .collect()
     }
 }

@@ -4,7 +4,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_parser::syntax::{Name, TypeName};
 use pyql_types::Type;
 use pyql_types::interval::IntervalModifier;
-use pyql_types::packed::{Kind, bits};
+use pyql_types::packed::{Kind, bits, vector};
 
 use crate::Binder;
 
@@ -61,6 +61,10 @@ impl Binder<'_> {
     /// Resolves a type name such as `varchar(10)[]`. A domain is not replaced by its base type.
     pub fn declared_type(&self, name: &TypeName) -> Result<Type> {
         let mut ty = match self.defined_type(&name.path, name.location)? {
+            Some(Type::Packed(kind, _)) if kind.is_vector() => Type::Packed(
+                kind,
+                self.length(name, kind.name(), vector::DIMENSIONS_MAX as i64)?,
+            ),
             Some(ty) if !name.modifiers.is_empty() => {
                 let message = format!("type modifier is not allowed for type \"{ty}\"");
                 return Err(self.error(SqlState::SYNTAX_ERROR, name.location, message));
@@ -162,13 +166,17 @@ impl Binder<'_> {
     }
 
     fn length(&self, name: &TypeName, word: &str, most: i64) -> Result<Option<u32>> {
+        let what = match word {
+            "vector" | "halfvec" => "dimensions",
+            _ => "length",
+        };
         match name.modifiers.as_slice() {
             [] => Ok(None),
             [length] if *length < 1 => {
-                Err(self.invalid(name, format!("length for type {word} must be at least 1")))
+                Err(self.invalid(name, format!("{what} for type {word} must be at least 1")))
             }
             [length] if *length > most => {
-                Err(self.invalid(name, format!("length for type {word} cannot exceed {most}")))
+                Err(self.invalid(name, format!("{what} for type {word} cannot exceed {most}")))
             }
             [length] => Ok(u32::try_from(*length).ok()),
             _ => Err(self.invalid(name, "invalid type modifier".to_owned())),

@@ -9,15 +9,17 @@ use pyql_expression::function::names::type_name;
 use pyql_parser::syntax::{CreateIndex, Path};
 use pyql_types::Type;
 use pyql_types::id::ColumnId;
+use pyql_types::packed::Kind;
 
 use crate::planner::DdlPlanner;
 use crate::table::storage_parameter;
 
 impl DdlPlanner<'_> {
     pub(crate) fn index_method(&self, create: &CreateIndex) -> Result<IndexMethod> {
-        use IndexMethod::{Brin, Btree, Gin, Hash, Spgist};
+        use IndexMethod::{Brin, Btree, Gin, Hash, Hnsw, Ivfflat, Spgist};
         let name = create.method.as_ref().map_or("btree", |name| &name.text);
-        let method = IndexMethod::named(name).ok_or_else(|| {
+        let exists = |it: &IndexMethod| self.schema.namespace_of(it.extension()).is_some();
+        let method = IndexMethod::named(name).filter(exists).ok_or_else(|| {
             let message = format!("access method \"{name}\" does not exist");
             Error::new(SqlState::UNDEFINED_OBJECT, message)
         })?;
@@ -25,8 +27,8 @@ impl DdlPlanner<'_> {
         let lacking = match method {
             Btree => return Ok(method),
             _ if create.unique => "unique indexes",
-            Hash | Gin | Brin if !create.include.is_empty() => "included columns",
-            Hash | Spgist if columns.len() > 1 => "multicolumn indexes",
+            Hash | Gin | Brin | Hnsw | Ivfflat if !create.include.is_empty() => "included columns",
+            Hash | Spgist | Hnsw | Ivfflat if columns.len() > 1 => "multicolumn indexes",
             _ if columns.iter().any(|it| it.descending) => "ASC/DESC options",
             _ if columns.iter().any(|it| it.nulls_first.is_some()) => "NULLS FIRST/LAST options",
             _ => return Ok(method),
@@ -62,6 +64,8 @@ impl DdlPlanner<'_> {
                 }),
             );
         }
+        keys.iter()
+            .try_for_each(|it| check_dimensions(method, &it.ty))?;
         Ok(classes)
     }
 
@@ -87,10 +91,11 @@ impl DdlPlanner<'_> {
         for index in &table.indexes {
             for (at, class) in index.classes(table).enumerate() {
                 match (index.options.classes.get(at), class) {
-                    _ if index.columns[at].key != IndexKey::Column(column) => {}
+                    _ if index.columns[at].key != IndexKey::Column(column) => continue,
                     (Some(Some(_)), Some(class)) => check_accepted(class, ty)?,
                     _ => self.check_default_class(index.options.method, ty)?,
                 }
+                check_dimensions(index.options.method, ty)?;
             }
         }
         Ok(())
@@ -131,6 +136,9 @@ impl DdlPlanner<'_> {
     pub(crate) fn explain_method(&mut self, index: &Index, has_entry_table: bool) {
         let method = index.options.method;
         let what = match method {
+            _ if method.is_approximate() => {
+                "is recorded, but search is exact: it compares all vectors"
+            }
             _ if !has_entry_table && !index.is_plain_tree() => {
                 "is recorded but not built: it makes no query faster"
             }
@@ -143,6 +151,29 @@ impl DdlPlanner<'_> {
             method.name(),
             index.name
         )));
+    }
+}
+
+/// Fails for the keys that pgvector refuses, so that a dump is valid in PostgreSQL too.
+fn check_dimensions(method: IndexMethod, ty: &Type) -> Result<()> {
+    let most = match ty.kind() {
+        _ if !method.is_approximate() => return Ok(()),
+        Some(Kind::Vector) => 2_000,
+        Some(Kind::Halfvec) => 4_000,
+        _ => 64_000,
+    };
+    match ty.modifier() {
+        ..0 => Err(Error::new(
+            SqlState::INVALID_PARAMETER_VALUE,
+            "column does not have dimensions",
+        )),
+        count if count > most => {
+            let name = method.name();
+            let message =
+                format!("column cannot have more than {most} dimensions for {name} index");
+            Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message))
+        }
+        _ => Ok(()),
     }
 }
 

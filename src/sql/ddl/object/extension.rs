@@ -128,8 +128,9 @@ impl DdlPlanner<'_> {
             let query = Analysed::stored(&view.query, &binding);
             query.is_ok_and(|it| visit::any_within(&it.bound, &mut |part| calls(part, name)))
         })?;
-        if let Some(user) = self.extension_type(name) {
-            self.remove_types(&[user.ty()], &what, cascade)?;
+        let types = Vec::from_iter(self.extension_types(name).iter().map(|it| it.ty()));
+        if !types.is_empty() {
+            self.remove_types(&types, &what, cascade)?;
         }
         let mut dropped = self.drop_callers(CallTarget::Extension(name))?;
         if name == UNACCENT {
@@ -170,7 +171,7 @@ impl DdlPlanner<'_> {
             )));
         }
         if let Some(extension) = &state {
-            self.move_extension_type(name, extension.namespace)?;
+            self.move_extension_types(name, extension.namespace)?;
         }
         let name = name.to_owned();
         self.change(SchemaChange::Extension { name, state })

@@ -84,7 +84,7 @@ fn is_member(operator: &str, class: &OperatorClass) -> bool {
         (_, "anyrange" | "anymultirange") => operator != "<>",
         (_, "inet") => true,
         (_, "point") => operator == "~=",
-        (_, "text") => operator == "=",
+        (_, "text" | "ltree") => operator == "=",
         _ => false,
     }
 }

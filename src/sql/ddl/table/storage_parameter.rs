@@ -76,7 +76,7 @@ fn check_value((name, value): &(String, String), values: Option<AllowedValues>) 
 fn of_class(class: &OperatorClass, name: &str) -> Option<AllowedValues> {
     let has_signatures = matches!(
         class.name,
-        "tsvector_ops" | "gist_trgm_ops" | "gist_hstore_ops"
+        "tsvector_ops" | "gist_trgm_ops" | "gist_hstore_ops" | "gist_ltree_ops" | "gist__ltree_ops"
     );
     let is_bloom = class.name.ends_with("_bloom_ops");
     let (min, max) = match name {
@@ -96,7 +96,7 @@ fn of_column(name: &str) -> Option<AllowedValues> {
 
 fn of_index(method: IndexMethod, name: &str) -> Option<AllowedValues> {
     use AllowedValues::{Boolean, BooleanOrAuto, Number};
-    use IndexMethod::{Brin, Btree, Gin, Gist, Hash, Spgist};
+    use IndexMethod::{Brin, Btree, Gin, Gist, Hash, Hnsw, Ivfflat, Spgist};
     Some(match (method, name) {
         (Btree | Hash | Gist | Spgist, "fillfactor") => Number(10.0, 100.0),
         (Btree, "deduplicate_items") | (Gin, "fastupdate") | (Brin, "autosummarize") => Boolean,
@@ -104,6 +104,9 @@ fn of_index(method: IndexMethod, name: &str) -> Option<AllowedValues> {
         (Gist, "buffering") => BooleanOrAuto,
         (Gin, "gin_pending_list_limit") => Number(64.0, INTEGER_MAX),
         (Brin, "pages_per_range") => Number(1.0, 131_072.0),
+        (Hnsw, "m") => Number(2.0, 100.0),
+        (Hnsw, "ef_construction") => Number(4.0, 1000.0),
+        (Ivfflat, "lists") => Number(1.0, 32_768.0),
         _ => return None,
     })
 }

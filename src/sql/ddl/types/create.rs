@@ -6,6 +6,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_binder::dotted;
 use pyql_binder::names::scope::Clause;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::group::Format;
 use pyql_catalog::schema::{CommentTarget, Namespace};
 use pyql_catalog::user_type::UserType;
 use pyql_expression::function::{names, type_names};
@@ -141,34 +142,45 @@ impl DdlPlanner<'_> {
         Ok(new)
     }
 
-    /// The type of an extension, if it has one that is defined in the schema.
-    pub(crate) fn extension_type(&self, extension: &str) -> Option<Arc<UserType>> {
-        self.schema
-            .types
-            .values()
-            .find(|it| it.defined.name == extension && it.ty().is_of_extension())
+    /// The types of an extension that are defined in the schema.
+    pub(crate) fn extension_types(&self, extension: &str) -> Vec<Arc<UserType>> {
+        let all = self.schema.types.values();
+        all.filter(|it| it.ty().extension() == Some(extension))
             .cloned()
+            .collect()
     }
 
-    /// Creates the type of an extension, or moves it with the extension.
-    pub(crate) fn move_extension_type(
+    /// Creates the types of an extension, or moves them with the extension.
+    pub(crate) fn move_extension_types(
         &mut self,
         extension: &str,
         namespace: Namespace,
     ) -> Result<()> {
-        match self.extension_type(extension) {
-            Some(old) => self.move_type(&old, namespace),
-            None if extension == hstore::NAME => {
-                let mut new = self.type_in(namespace, hstore::NAME, Shape::Hstore)?;
-                new.defined = hstore::definition();
-                self.put_types(vec![new])
-            }
-            None if extension == CITEXT => {
-                let new = self.type_in(namespace, CITEXT, Shape::Citext)?;
-                self.put_types(vec![new])
-            }
-            None => Ok(()),
+        let old = self.extension_types(extension);
+        if !old.is_empty() {
+            return old.iter().try_for_each(|it| self.move_type(it, namespace));
         }
+        let mut types = Vec::new();
+        if extension == CITEXT {
+            types.push(self.type_in(namespace, CITEXT, Shape::Citext)?);
+        }
+        for defined in Defined::fixed().filter(|it| it.ty().extension() == Some(extension)) {
+            if matches!(defined.shape, Shape::Packed(_)) {
+                self.binding.context.catalog.require_format(Format::V0_5)?;
+            }
+            // Stored expressions could not tell the two types apart.
+            if self
+                .schema
+                .types
+                .values()
+                .any(|it| it.defined.stored_name == defined.name)
+            {
+                return Err(duplicate_type(&defined.name));
+            }
+            let new = self.type_in(namespace, &defined.name, defined.shape.clone())?;
+            types.push(UserType { defined, ..new });
+        }
+        self.put_types(types)
     }
 
     /// Gives a type a name that must be free in its namespace.
@@ -190,8 +202,10 @@ impl DdlPlanner<'_> {
         let defined = Arc::make_mut(&mut user.defined);
         name.clone_into(&mut defined.name);
         defined.stored_name = match Type::named(name) {
-            _ if defined.shape == Shape::Hstore => name.to_owned(),
-            None if name == hstore::NAME => names::full_name(namespace, name),
+            _ if matches!(defined.shape, Shape::Hstore | Shape::Packed(_)) => name.to_owned(),
+            None if name == hstore::NAME || schema.fixed_type(name).is_some() => {
+                names::full_name(namespace, name)
+            }
             Some(_) => names::full_name(namespace, name),
             // The parser would expect `double precision`.
             None if name == "double" => names::full_name(namespace, name),

@@ -5,8 +5,10 @@ use pyql_base::error::{Error, Result};
 use pyql_expression::evaluate::is_immutable;
 use pyql_expression::evaluate::walk::each_child;
 use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::Intrinsic;
 use pyql_expression::visit::is_volatile_call;
 use pyql_types::Type;
+use pyql_types::packed::Kind;
 
 use super::arithmetic::Arithmetic;
 use super::volatility::has_volatile_subquery;
@@ -24,6 +26,17 @@ impl Renderer<'_> {
             return Ok(self.bind(BoundParameter::Computed(expression.clone())));
         }
         let postponing = self.postponing_argument(expression)?;
+        if let Some((function, left, right)) = expression.as_binary_call()
+            && let (Some(Intrinsic::Distance(metric)), None) = (function.intrinsic, &postponing)
+        {
+            let is_half = u8::from(left.ty.kind() == Some(Kind::Halfvec));
+            let sql = [
+                is_half.to_string(),
+                self.expression(left)?,
+                self.expression(right)?,
+            ];
+            return Ok(call("pyql_distance", metric as usize, &sql));
+        }
         let mut leaves = Leaves::default();
         let mut expression = expression.clone();
         self.over_leaves(&mut expression, &mut leaves)?;
@@ -53,7 +66,12 @@ impl Renderer<'_> {
         leaves: &mut Leaves,
     ) -> Result<()> {
         let is_column = matches!(expression.kind, ExpressionKind::Column { .. });
-        if is_column || walk::needs_engine(expression) {
+        // Parsing a vector for each row would take much longer than its distance.
+        let is_converted_once = self.lazy == 0
+            && expression.ty.is_vector()
+            && matches!(expression.kind, ExpressionKind::Cast { .. })
+            && walk::is_fixed(expression);
+        if is_column || is_converted_once || walk::needs_engine(expression) {
             return self.replace_by_leaf(expression, leaves);
         }
         if expression.is_set_call() {

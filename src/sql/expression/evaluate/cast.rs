@@ -246,6 +246,7 @@ pub(super) fn volatility(from: &Type, to: &Type) -> Volatility {
     let stable = match (from, to) {
         (Array(from), Array(to)) => return volatility(from, to),
         _ if from.element().is_composite() || to.element().is_composite() => true,
+        _ if from.is_vector() || to.is_vector() => false,
         (Array(element), _) | (_, Array(element)) => {
             element.is_reg() || printed_by_settings(element)
         }

@@ -145,6 +145,10 @@ const COMPARED_DATES: &[Definition] = &[
 ];
 
 pub(super) const CITEXT: &[Definition] = &comparisons!("citext_", "", citext, citext, same_family);
+pub(super) const LTREE: &[Definition] = &comparisons!("ltree_", "", ltree, ltree, same_family);
+pub(super) const VECTOR: &[Definition] = &comparisons!("vector_", "", vector, vector, same_family);
+pub(super) const HALFVEC: &[Definition] =
+    &comparisons!("halfvec_", "", halfvec, halfvec, same_family);
 
 /// The operators of text, whose names do not follow the common pattern.
 #[rustfmt::skip]

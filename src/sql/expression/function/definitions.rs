@@ -349,9 +349,8 @@ impl IndexDefinition<'_> {
             .complete_columns()
             .zip(operators)
             .map(|(column, (symbol, ty))| {
-                // The types of extensions have the names of these, and bring their operators.
-                let extension = ty.is_of_extension().then(|| ty.catalog_name());
-                match names::extension_prefix(extension.as_deref(), context).as_str() {
+                // The types of extensions bring their operators.
+                match names::extension_prefix(ty.extension(), context).as_str() {
                     "" => format!("{column} WITH {symbol}"),
                     prefix => format!("{column} WITH OPERATOR({prefix}{symbol})"),
                 }
@@ -485,7 +484,7 @@ fn constraint_of(context: &Context, table: &Table, oid: i64, is_pretty: bool) ->
 }
 
 /// Returns ` (a='1', b=off)` after a word, or an empty text if there are no parameters.
-fn parameter_list(word: &str, parameters: &[(String, String)]) -> String {
+pub fn parameter_list(word: &str, parameters: &[(String, String)]) -> String {
     let shown = |(name, value): &(String, String)| {
         if quote_identifier(value) == *value {
             format!("{}={value}", quote_identifier(name))

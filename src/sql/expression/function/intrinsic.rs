@@ -2,6 +2,8 @@
 //!
 //! A definition declares what it is, so that no other code depends on the name of a function.
 
+use pyql_types::packed::vector::Metric;
+
 use crate::replay::Repetition;
 
 /// What a function means to the code that must recognise it. Overloads and synonyms share a value.
@@ -13,6 +15,8 @@ pub enum Intrinsic {
     Collation(CollationCall),
     /// Runs in the session, as a routine with side effects does.
     LargeObject,
+    /// The distance between two vectors.
+    Distance(Metric),
 
     /// The aggregate `count`.
     Count,

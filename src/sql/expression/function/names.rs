@@ -533,7 +533,7 @@ pub fn with_modifier(ty: Type, modifier: i32) -> Type {
             let scale = ((packed & 0x7ff) as i16 ^ 1024) - 1024;
             ((packed >> 16) as u16, scale)
         })),
-        Type::Packed(kind @ (Kind::Bit | Kind::Varbit), _) => {
+        Type::Packed(kind @ (Kind::Bit | Kind::Varbit | Kind::Vector | Kind::Halfvec), _) => {
             Type::Packed(kind, Some(modifier as u32))
         }
         Type::Time(_) => Type::Time(precision),

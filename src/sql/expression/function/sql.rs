@@ -89,7 +89,9 @@ concrete! {
         macaddr = packed(Kind::Macaddr), macaddr8 = packed(Kind::Macaddr8),
         bit = packed(Kind::Bit), varbit = packed(Kind::Varbit), money = packed(Kind::Money),
         xml = packed(Kind::Xml), point = packed(Kind::Point), jsonpath = packed(Kind::Jsonpath),
-        tid = packed(Kind::Tid),
+        tid = packed(Kind::Tid), vector = packed(Kind::Vector), halfvec = packed(Kind::Halfvec),
+        ltree = packed(Kind::Ltree), lquery = packed(Kind::Lquery),
+        ltxtquery = packed(Kind::Ltxtquery),
         int4range = range(Subtype::Int4), int4multirange = multirange(Subtype::Int4),
         int8range = range(Subtype::Int8), int8multirange = multirange(Subtype::Int8),
         numrange = range(Subtype::Numeric), nummultirange = multirange(Subtype::Numeric),
@@ -147,7 +149,7 @@ outputs! {
         regconfig, inet, cidr, macaddr, macaddr8, bit, varbit, money, xml, point, tid, int4range,
         int4multirange, int8range, int8multirange, numrange, nummultirange, tsrange, tsmultirange,
         tstzrange, tstzmultirange, daterange, datemultirange, anyelement, anyarray, anyrange,
-        anymultirange, anycompatible, anycompatiblearray
+        anymultirange, anycompatible, anycompatiblearray, vector, halfvec, ltree
     ];
 }
 

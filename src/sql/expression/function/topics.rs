@@ -87,6 +87,13 @@ const EXTENSIONS: &[(&str, &[Definition])] = &[
     ("pgcrypto", super::crypt::TABLE),
     ("unaccent", super::unaccent::TABLE),
     ("uuid-ossp", super::uuids::TABLE),
+    ("ltree", super::ltree::TABLE),
+    ("ltree", super::compare::LTREE),
+    ("vector", super::vector::VECTOR),
+    ("vector", super::vector::HALFVEC),
+    ("vector", super::vector::BITS),
+    ("vector", super::compare::VECTOR),
+    ("vector", super::compare::HALFVEC),
 ];
 
 /// Returns all functions. Their order determines the oids of those that PostgreSQL does not have.

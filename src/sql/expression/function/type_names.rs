@@ -15,22 +15,26 @@ pub(super) fn with_oid(oid: i64, context: &Context) -> Option<Type> {
 
 /// Whether a type is found without a qualifier.
 pub(super) fn is_visible(ty: &Type, context: &Context) -> bool {
-    let Type::Defined(defined) = ty.element() else {
+    let element = ty.element();
+    if !element.is_defined() {
         return true;
-    };
-    if let Some(table) = context.schema.table_of_type(defined.oid) {
+    }
+    if let Some(table) = context.schema.table_of_type(element.oid()) {
         return names::is_visible(table.namespace, &table.name, context);
     }
     let found = context
         .schema
-        .find_type(&names::searched(context), &defined.name);
-    found.is_some_and(|it| it.oid() == defined.oid)
+        .find_type(&names::searched(context), &element.catalog_name());
+    found.is_some_and(|it| it.same_base(element))
 }
 
 /// Returns the name of a type with its modifier, and with its schema if it is not visible.
 pub fn display(ty: &Type, context: &Context) -> String {
     match (ty, context.schema.user_type(ty)) {
         (Type::Array(element), _) => format!("{}[]", display(element, context)),
+        (Type::Packed(kind, Some(length)), Some(_)) => {
+            format!("{}({length})", display(&Type::packed(*kind), context))
+        }
         (_, Some(user)) if is_visible(ty, context) => quote_identifier(&user.defined.name),
         (_, Some(user)) => names::full_name(user.namespace, &user.defined.name),
         (_, None) => match context.schema.table_of_type(ty.oid()) {
@@ -43,7 +47,7 @@ pub fn display(ty: &Type, context: &Context) -> String {
 /// Returns the name of a type as regtype prints it.
 pub fn of_oid(oid: i64, context: &Context) -> String {
     match with_oid(oid, context) {
-        Some(ty) if ty.element().shape().is_some() => display(&ty, context),
+        Some(ty) if ty.element().is_defined() => display(&ty, context),
         _ => names::type_name_of(oid),
     }
 }
@@ -52,7 +56,10 @@ pub fn of_oid(oid: i64, context: &Context) -> String {
 pub fn oid(text: &str, context: &Context) -> Result<u32> {
     let defined = || {
         let element = text.trim().trim_end_matches("[]");
-        let ty = match names::split_name(element).ok()?.as_slice() {
+        // A modifier, as in `vector(3)`, is no part of the oid.
+        let modified = element.strip_suffix(')').and_then(|it| it.rsplit_once('('));
+        let name = modified.map_or(element, |it| it.0);
+        let ty = match names::split_name(name).ok()?.as_slice() {
             [name] => context.schema.find_type(&names::searched(context), name)?,
             path => context.schema.stored_type(path)?,
         };

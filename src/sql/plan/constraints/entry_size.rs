@@ -12,6 +12,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::index_method::IndexMethod;
 use pyql_catalog::schema::{IndexKey, PrimaryKey, Table};
 use pyql_types::packed::Kind;
+use pyql_types::packed::vector::Vector;
 use pyql_types::settings::Io;
 use pyql_types::{Row, Type, Value, ordered};
 
@@ -143,6 +144,8 @@ fn size(value: &Value) -> usize {
         }
         // PostgreSQL has a header for each lexeme and operator.
         Value::Packed(Kind::Tsvector | Kind::Tsquery, _) => 3 * ordered::encode([value]).len(),
+        // A PostgreSQL mirror has `real[]`.
+        Value::Packed(kind, _) if kind.is_vector() => 4 * Vector::of(value).dimensions() + 4 * WORD,
         Value::Packed(..) => ordered::encode([value]).len() + 2 * WORD,
         _ => 2 * WORD,
     }

@@ -170,7 +170,7 @@ const CHARACTER_OCTETS: i64 = 4;
 pub(super) fn type_facts(ty: &Type) -> Row {
     let name = match ty {
         Type::Array(_) | Type::Int2Vector | Type::OidVector => "ARRAY".to_owned(),
-        Type::Defined(_) => "USER-DEFINED".to_owned(),
+        _ if ty.is_defined() => "USER-DEFINED".to_owned(),
         _ => names::type_name(ty),
     };
     let of_seconds = |digits: Option<u8>| {
@@ -189,7 +189,9 @@ pub(super) fn type_facts(ty: &Type) -> Row {
             let bits = i64::from(ty.length()) * 8;
             [None, None, Some(bits), Some(2), Some(0), None]
         }
-        Type::Packed(_, Some(n)) => [Some((*n).into()), None, None, None, None, None],
+        Type::Packed(_, Some(n)) if !ty.is_vector() => {
+            [Some((*n).into()), None, None, None, None, None]
+        }
         Type::Float4 => [None, None, Some(24), Some(2), None, None],
         Type::Float8 => [None, None, Some(53), Some(2), None, None],
         Type::Numeric(limits) => {

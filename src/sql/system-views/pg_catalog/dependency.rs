@@ -105,13 +105,13 @@ impl Dependencies<'_> {
 
     /// Records a dependency on a type, unless it is built in.
     fn on_type(&mut self, of: ObjectAddress, ty: u32) {
-        let is_hstore = || {
+        let is_of_extension = || {
             self.view
                 .schema
                 .type_with(ty)
-                .is_some_and(|it| it.element().is_hstore())
+                .is_some_and(|it| it.element().is_of_extension())
         };
-        if ty >= FIRST_USER_OID || is_hstore() {
+        if ty >= FIRST_USER_OID || is_of_extension() {
             self.add(of, (TYPE, ty, 0), NORMAL);
         }
     }
@@ -359,8 +359,11 @@ impl Dependencies<'_> {
             let own = (TYPE, user.defined.oid, 0);
             self.in_namespace(own, user.namespace);
             self.add((TYPE, user.array().oid(), 0), own, INTERNAL);
-            let extension = schema.extensions.get(&user.defined.name);
-            if let Some(extension) = extension.filter(|_| user.ty().is_of_extension()) {
+            if let Some(extension) = user
+                .ty()
+                .extension()
+                .and_then(|it| schema.extensions.get(it))
+            {
                 self.add(own, (EXTENSION, extension.id.0, 0), MEMBER);
             }
             match &user.defined.shape {

@@ -41,7 +41,7 @@ pub(crate) fn classes(view: &CatalogView) -> SparseRows {
         "opckeytype",
     ];
     let rows = present(view).map(|(class, namespace)| {
-        let defined = view.schema.user_type_named(namespace, class.input);
+        let defined = view.schema.find_type(&[namespace], class.input);
         vec![
             oid(class.oid),
             oid(class.method.oid()),
@@ -49,7 +49,7 @@ pub(crate) fn classes(view: &CatalogView) -> SparseRows {
             oid(namespace.oid()),
             oid(SYSTEM_ROLE),
             oid(class.family),
-            oid(defined.map_or_else(|| built_in::type_oid(class.input), |it| it.defined.oid)),
+            oid(defined.map_or_else(|| built_in::type_oid(class.input), |it| it.oid())),
             Value::Bool(class.is_default),
             oid(class.key_type),
         ]

@@ -22,8 +22,13 @@ pub(super) const PLPGSQL_FUNCTIONS: [&str; 3] = [
 
 /// PostgreSQL's names of the access methods. How rows are stored depends on the
 /// replica.
-pub(crate) fn access_methods(_: &CatalogView) -> SparseRows {
-    let methods = IndexMethod::ALL.into_iter().zip(330..);
+pub(crate) fn access_methods(view: &CatalogView) -> SparseRows {
+    // The methods of extensions come last, and have no handlers.
+    let handlers = (330..336).chain(std::iter::repeat(0));
+    let methods = IndexMethod::ALL
+        .into_iter()
+        .zip(handlers)
+        .filter(|it| view.schema.namespace_of(it.0.extension()).is_some());
     let methods = methods.map(|(it, handler)| (it.oid(), it.name(), handler, 'i'));
     let rows = [(2, "heap", 3, 't')].into_iter().chain(methods);
     let row = |(number, name, handler, kind): (u32, &str, u32, char)| {

@@ -14,7 +14,7 @@ use crate::collations::DEFAULT;
 use crate::translate::Translator;
 use crate::translate::call::refuse_function;
 use crate::translate::types::{
-    Translated, has_equality, is_built_in, is_collatable, refuse, type_name,
+    Translated, has_equality, is_built_in, is_cast_for_calls, is_collatable, refuse, type_name,
 };
 
 /// The functions with these prefixes read the catalog or the session, which are not the client's.
@@ -60,8 +60,10 @@ impl Translator<'_> {
         let all = [types, &[result]].concat();
         for ty in &all {
             let is_allowed = match function.extension {
+                _ if matches!(ty, Type::Array(of) if of.is_vector()) => false,
                 Some("citext") => false,
-                Some(_) => is_built_in(ty) || ty.is_hstore(),
+                Some(_) if function.is_aggregate() => false,
+                Some(_) => is_built_in(ty) || is_cast_for_calls(ty),
                 None if compares => has_equality(ty),
                 None => passes || prints_as_stored(ty),
             };
@@ -82,29 +84,44 @@ impl Translator<'_> {
         if let (true, [operand]) = (is_cast, arguments) {
             return self.native_cast(operand, ty, true);
         }
+        let call = self.typed_call(function, arguments, ty)?;
+        let is_distance = function.extension == Some("vector")
+            && function.operator.is_some()
+            && *ty == Type::Float8;
+        Ok(if function.extension.is_some() && is_cast_for_calls(ty) {
+            format!("CAST({call} AS {})", type_name(ty))
+        } else if is_distance && !self.allows_approximation() {
+            // An index serves only the bare operator.
+            format!("({call} * 1)")
+        } else {
+            call
+        })
+    }
+
+    /// Translates a call. The result of an extension's function has its real type.
+    fn typed_call(
+        &mut self,
+        function: &Function,
+        arguments: &[Expression],
+        ty: &Type,
+    ) -> Translated {
         let types = Vec::from_iter(arguments.iter().map(|it| &it.ty));
         let symbol = self.native_operator(function, &types, ty)?;
         let mut sql = Vec::with_capacity(arguments.len());
         for argument in arguments {
             sql.push(match function.extension {
-                Some("hstore") => self.argument(argument)?,
+                Some(_) if is_cast_for_calls(&argument.ty) => self.argument(argument)?,
                 _ if sql.is_empty() => self.first_argument(function, argument)?,
                 _ => self.expression(argument)?,
             });
         }
-        let call = match (symbol, &sql[..]) {
+        Ok(match (symbol, &sql[..]) {
             (Some(symbol), [left, right]) => format!("({left} {symbol} {right})"),
             (Some(symbol), [operand]) => format!("({symbol} {operand})"),
             _ => {
                 let schema = self.schema_of(function.extension)?;
                 format!("{schema}.{}({})", function.name, sql.join(", "))
             }
-        };
-        let is_hstore = ty.is_hstore() && function.extension.is_some();
-        Ok(if is_hstore {
-            format!("CAST({call} AS text)")
-        } else {
-            call
         })
     }
 
@@ -117,7 +134,7 @@ impl Translator<'_> {
         let mut all = Vec::new();
         for call in std::iter::once(first).chain(more) {
             all.push(match &call.kind {
-                _ if call.is_spread() || call.ty.is_hstore() => {
+                _ if call.is_spread() || is_cast_for_calls(&call.ty) => {
                     return refuse(format_args!("a function of type {} in FROM", call.ty));
                 }
                 Kind::Call {
@@ -153,7 +170,7 @@ impl Translator<'_> {
     }
 
     /// The quoted schema of the objects of an extension, or else `pg_catalog`.
-    fn schema_of(&self, extension: Option<&str>) -> Translated {
+    pub(super) fn schema_of(&self, extension: Option<&str>) -> Translated {
         match (extension, self.call.schema.namespace_of(extension)) {
             (None, _) => Ok("pg_catalog".to_owned()),
             (_, Some(namespace)) => Ok(quote(namespace.name())),
@@ -161,19 +178,33 @@ impl Translator<'_> {
         }
     }
 
-    /// Like [`Translator::expression`], but an `hstore` gets its real type.
+    /// Like [`Translator::expression`], but a value that [`is_cast_for_calls`] gets its real type.
     pub(in crate::translate) fn argument(&mut self, value: &Expression) -> Translated {
-        if !value.ty.is_hstore() {
+        if !is_cast_for_calls(&value.ty) {
             return self.expression(value);
         }
-        let sql = match self.stored(value) {
-            Some((relation, stored)) => self.prefix(relation) + &stored.name,
-            None => self.expression(value)?,
+        // Without conversions in between, the expression matches the indexes of a source.
+        let sql = match (self.stored(value), &value.kind) {
+            (Some((relation, stored)), _) => self.prefix(relation) + &stored.name,
+            (
+                _,
+                Kind::Call {
+                    function,
+                    arguments,
+                },
+            ) if function.extension.is_some() => self.typed_call(function, arguments, &value.ty)?,
+            (_, Kind::Cast { operand, .. }) if walk::names_outside(operand) => {
+                self.argument(operand)?
+            }
+            _ => self.expression(value)?,
         };
-        Ok(format!(
-            "CAST({sql} AS {}.hstore)",
-            self.schema_of(Some("hstore"))?
-        ))
+        self.with_real_type(&sql, &value.ty)
+    }
+
+    /// Casts to the type of an extension, or to an array of it.
+    pub(super) fn with_real_type(&self, sql: &str, ty: &Type) -> Translated {
+        let schema = self.schema_of(ty.element().extension())?;
+        Ok(format!("CAST({sql} AS {schema}.{ty})"))
     }
 
     /// Gives a text the default collation if the function asks it about letters. The column may

@@ -4,13 +4,13 @@ use pyql_expression::expression::Expression;
 use pyql_types::Type;
 use pyql_types::packed::Kind;
 
-use crate::stored::is_text;
+use crate::stored::is_converted;
 use crate::translate::Translator;
-use crate::translate::types::{Translated, is_built_in, refuse, type_name};
+use crate::translate::types::{Translated, is_built_in, is_cast_for_calls, refuse, type_name};
 
 /// Whether the text and the JSON of a value are the same as for its declared type.
 pub(super) fn prints_as_stored(ty: &Type) -> bool {
-    !is_text(ty) || ty.element().is_enum() || ty.element().is_citext()
+    !is_converted(ty) || ty.element().is_enum() || ty.element().is_citext()
 }
 
 impl Translator<'_> {
@@ -26,8 +26,8 @@ impl Translator<'_> {
             return self.expression(operand);
         }
         let element = to.element();
-        let is_possible = (prints_as_stored(from) || from.is_hstore())
-            && (is_built_in(to) || element.is_citext())
+        let is_possible = (prints_as_stored(from) || is_cast_for_calls(from))
+            && (is_built_in(to) || element.is_of_extension())
             // A mirror lacks the configurations of users.
             && element.kind() != Some(Kind::Regconfig);
         if !is_possible {
@@ -42,6 +42,10 @@ impl Translator<'_> {
             ))
         };
         match (to, element) {
+            _ if is_cast_for_calls(to) => Ok(format!(
+                "CAST({} AS {name})",
+                self.with_real_type(&sql, to)?
+            )),
             _ if to.without_modifier() == *to => Ok(format!("CAST({sql} AS {name})")),
             (Type::Varchar(Some(length)), _) if !explicit => assigned("varchar", *length),
             (Type::Char(Some(length)), _) if !explicit => assigned("bpchar", *length),

@@ -6,12 +6,12 @@ use pyql_expression::collated::as_server_key;
 use pyql_expression::expression::{Expression, ExpressionKind as Kind};
 use pyql_expression::function::{Function, FunctionRef};
 use pyql_expression::query::Query;
-use pyql_types::{Array, Type, Value};
+use pyql_types::{Array, Type, Value, packed};
 
 use crate::layout::Form;
 use crate::stored::compared;
 use crate::translate::Translator;
-use crate::translate::types::{Translated, is_built_in, refuse, type_name};
+use crate::translate::types::{Translated, is_built_in, is_cast_for_calls, refuse, type_name};
 
 /// The operands of a comparison.
 type Pair<'e> = [&'e Expression; 2];
@@ -106,6 +106,14 @@ impl Translator<'_> {
                         "({own} OPERATOR({schema}.{symbol}) {quantifier}({right}))"
                     ));
                 }
+                Form::Cast if left.ty.kind() == Some(packed::Kind::Ltree) => {
+                    let (own, schema) =
+                        (self.argument(left)?, self.schema_of(left.ty.extension())?);
+                    let right = format!("CAST({right} AS {schema}.ltree{brackets})");
+                    return Ok(format!(
+                        "({own} OPERATOR({schema}.{symbol}) {quantifier}({right}))"
+                    ));
+                }
                 Form::Enum(name) => {
                     let right = format!("CAST({right} AS {name}{brackets})");
                     return Ok(format!("({own}::{name} {symbol} {quantifier}({right}))"));
@@ -147,7 +155,9 @@ impl Translator<'_> {
                 let only = self.expression(only)?;
                 self.equality(operand, symbol, "", &only)
             }
-            ([first, ..], Some(values)) if !matches!(first.ty, Type::Array(_)) => {
+            ([first, ..], Some(values))
+                if !matches!(first.ty, Type::Array(_)) && !first.ty.is_vector() =>
+            {
                 let element = first.ty.without_modifier();
                 let array = Value::Array(Arc::new(Array::one_dimensional(element.clone(), values)));
                 let array = self.parameter(array, &Type::Array(Box::new(element)))?;
@@ -169,6 +179,9 @@ impl Translator<'_> {
         quantifier: &str,
         array: &Expression,
     ) -> Translated {
+        if operand.ty.is_vector() {
+            return refuse("an array of vectors");
+        }
         // Without a cast, a subquery that returns an array would be read as a set.
         let right = format!(
             "CAST({} AS {})",
@@ -212,7 +225,8 @@ impl Translator<'_> {
         right: &Type,
     ) -> Translated<(String, String)> {
         let symbol = self.native_operator(operator, &[&operand.ty, right], &Type::Bool)?;
-        let Some(symbol) = symbol.filter(|_| !operand.ty.is_record() && !operand.ty.is_hstore())
+        let Some(symbol) =
+            symbol.filter(|_| !operand.ty.is_record() && !is_cast_for_calls(&operand.ty))
         else {
             return refuse(format_args!("ANY or ALL over type {}", operand.ty));
         };

@@ -2,8 +2,8 @@
 //! answer. So all built-in types, casts and functions are sent.
 //!
 //! Texts keep the collations of their columns, so that equality finds the indexes. Each operation
-//! that orders texts names its collation. Enums, `citext` and `hstore` travel as text, as they do
-//! outside the mode.
+//! that orders texts names its collation. Enums and the types of extensions travel as a mirror
+//! stores them, as they do outside the mode.
 
 mod call;
 mod cast;
@@ -34,6 +34,10 @@ impl Translator<'_> {
     }
 
     fn operation(&mut self, expression: &Expression) -> Translated {
+        // Its elements would have to be converted from `real[]` to text.
+        if matches!(&expression.ty, Type::Array(of) if of.is_vector()) {
+            return refuse("an array of vectors");
+        }
         if let Some(sql) = self.comparison(expression)? {
             return Ok(sql);
         }

@@ -12,8 +12,8 @@ use pyql_expression::evaluate::walk;
 use pyql_expression::expression::{Expression, ExpressionKind as Kind};
 use pyql_expression::query::{Body, CommonTableId, Distinct, Query, RelationId, SortBy};
 use pyql_expression::visit;
-use pyql_types::Type;
 use pyql_types::name::joined;
+use pyql_types::{Type, packed};
 
 use crate::collations::{self, BYTES, DEFAULT};
 use crate::layout::Form;
@@ -117,6 +117,9 @@ impl Translator<'_> {
         {
             return Ok(self.prefix(relation) + &stored.name);
         }
+        if key.ty.kind() == Some(packed::Kind::Ltree) {
+            return self.argument(key);
+        }
         let collation = self.collation_of(&[key])?;
         self.ordered(key, &collation)
     }
@@ -184,7 +187,7 @@ impl Translator<'_> {
 }
 
 fn sortable(sql: String, ty: &Type, collation: &str) -> Translated {
-    if ty.is_enum() || ty.is_citext() {
+    if ty.is_enum() || ty.is_citext() || ty.is_vector() || ty.kind() == Some(packed::Kind::Ltree) {
         Ok(stored::sorted(&sql, ty))
     } else if !is_built_in(ty) {
         refuse(format_args!("the order of type {ty}"))

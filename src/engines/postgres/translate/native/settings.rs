@@ -1,6 +1,7 @@
 //! The settings of the client that the server needs in native mode, each as `name = value`.
 
 use pyql_expression::function::string::quote_literal;
+use pyql_expression::function::vector::{APPROXIMATE_SEARCH, INDEX_SETTINGS};
 use pyql_expression::function::{Function, Volatility};
 use pyql_types::Type;
 use pyql_types::packed::Kind;
@@ -53,6 +54,22 @@ pub(in crate::translate) fn print_exactly(settings: &Settings) -> bool {
 }
 
 impl Translator<'_> {
+    /// Whether the server may use pgvector's indexes. If so, adds their settings.
+    pub(super) fn allows_approximation(&mut self) -> bool {
+        let variables = &self.call.context.variables;
+        if variables.get(APPROXIMATE_SEARCH).as_deref() != Some("on") {
+            return false;
+        }
+        for name in INDEX_SETTINGS {
+            let setting = variables
+                .get(name)
+                .map(|it| format!("{name} = {}", quote_literal(&it)));
+            let setting = setting.filter(|it| !self.settings.contains(it));
+            self.settings.extend(setting);
+        }
+        true
+    }
+
     /// Adds the settings that only this kind of function reads, so that nothing needs to undo them.
     pub(super) fn add_settings_of(
         &mut self,

@@ -61,7 +61,7 @@ impl Readable {
                 None if engine == EngineKind::Mysql => mysql_type(&column.ty),
                 None => sqlite_type(&column.ty, key.contains(&at)),
             };
-            if schema.native.is_on() && !matches!(ty.element(), Type::Defined(_)) {
+            if schema.native.is_on() && !ty.element().is_defined() {
                 declared = declared.replace(" COLLATE \"C\"", "");
             }
             columns.push(format!("{} {declared}", quote(&column.name)));

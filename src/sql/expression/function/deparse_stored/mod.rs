@@ -447,6 +447,9 @@ impl Printer<'_> {
             .context
             .schema
             .stored_type(&ty.path)
+            .map(|it| {
+                super::names::with_modifier(it, ty.modifiers.first().map_or(-1, |n| *n as i32))
+            })
             .map(|it| match ty.dimensions {
                 0 => it,
                 _ => Type::Array(Box::new(it)),

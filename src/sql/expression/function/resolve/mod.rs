@@ -33,7 +33,7 @@ struct Candidate<F = FunctionRef> {
 
 /// Resolves an operator with one argument (prefix) or two.
 pub fn operator(symbol: &str, arguments: &[Type]) -> Result<Resolved> {
-    let is_defined = arguments.iter().any(|it| it.shape().is_some());
+    let is_defined = arguments.iter().any(Type::is_defined);
     operator_among(symbol, arguments, &|it| {
         is_defined || it.extension.is_none()
     })
