@@ -170,7 +170,10 @@ impl Schema {
                 table,
                 partitioning,
             } => {
-                if partitioning.key.is_some() || partitioning.parent.is_some() {
+                if partitioning.key.is_some()
+                    || partitioning.parent.is_some()
+                    || !partitioning.inheritance.is_unused()
+                {
                     self.partitioning
                         .insert(*table, Arc::new(partitioning.clone()))
                 } else {

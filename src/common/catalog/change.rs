@@ -379,10 +379,10 @@ impl SchemaChange {
         else {
             return Vec::new();
         };
-        let old = before.partition_parent(*table).map(|it| it.0);
-        let new = partitioning.parent.as_ref().map(|it| it.0);
+        let old = before.table_above(*table);
+        let new = partitioning.above();
         let parents = old.into_iter().chain(new).filter(|_| old != new);
-        parents.flat_map(|it| before.lineage(it)).collect()
+        parents.flat_map(|it| before.ancestry(it)).collect()
     }
 
     /// The table that the step creates, changes or drops; `None` for steps on

@@ -26,6 +26,7 @@ mod import_state;
 mod index;
 pub mod index_method;
 mod indexed;
+pub mod inheritance;
 pub mod inlined;
 pub mod joins;
 pub mod key_rotation;

@@ -15,6 +15,7 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::{Type, Value};
 use serde::{Deserialize, Serialize};
 
+use super::inheritance::Inheritance;
 use super::schema::{Column, ForeignKey, PrimaryKey, Schema, Table};
 use super::stored_sql::StoredSql;
 
@@ -28,6 +29,19 @@ pub struct Partitioning {
     /// Maps the table's inherited indexes, foreign keys and triggers to those of the parent.
     /// Columns and checks correspond by name.
     pub inherited: BTreeMap<ObjectId, ObjectId>,
+    /// `INHERITS`, which excludes the other fields. Needs the format of release 0.5.
+    #[serde(default, skip_serializing_if = "Inheritance::is_unused")]
+    pub inheritance: Inheritance,
+}
+
+impl Partitioning {
+    /// The parent of a partition, or the table after `INHERITS`.
+    pub fn above(&self) -> Option<TableId> {
+        self.parent
+            .as_ref()
+            .map(|it| it.0)
+            .or(self.inheritance.parent)
+    }
 }
 
 /// `PARTITION BY strategy (parts)`.
@@ -368,13 +382,15 @@ impl Schema {
             return self.table(table) == other.table(table);
         }
         let is_same = |id| {
-            self.table(id) == other.table(id) && self.partitions_of(id) == other.partitions_of(id)
+            self.table(id) == other.table(id)
+                && self.partitions_of(id) == other.partitions_of(id)
+                && self.inheritors(id) == other.inheritors(id)
         };
         let is_bounded_alike = |id| {
             self.partition_parent(id) == other.partition_parent(id)
                 && self.deciding_bounds(id) == other.deciding_bounds(id)
         };
-        self.partition_tree(table).into_iter().all(is_same)
+        self.table_tree(table).into_iter().all(is_same)
             && self.lineage(table).all(is_bounded_alike)
             && self
                 .keys_to_partitions(table)
@@ -391,7 +407,7 @@ impl Schema {
     /// The tables whose rows or bounds change if `table` becomes a partition of `parent`, or stops
     /// being one.
     pub fn affected_by_partition(&self, table: TableId, parent: TableId) -> Vec<TableId> {
-        let mut affected: Vec<_> = self.lineage(parent).collect();
+        let mut affected: Vec<_> = self.ancestry(parent).collect();
         affected.reverse();
         for top in self.default_partition(parent).into_iter().chain([table]) {
             affected.extend(self.partition_tree(top));

@@ -32,6 +32,9 @@ pub struct Properties {
     pub compression: Option<char>,
     /// The mask of the fields of `interval`, which version 0.3.0 has recorded here and not in the type.
     pub interval_fields: Option<i32>,
+    /// `NO INHERIT` of a check. Needs the format of release 0.5.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_no_inherit: bool,
 }
 
 impl Properties {

@@ -396,7 +396,7 @@ impl Schema {
 
     /// Whether a table and its partitions have the same triggers in another schema.
     pub fn has_same_triggers(&self, other: &Schema, table: TableId) -> bool {
-        let mut tree = self.partition_tree(table).into_iter();
+        let mut tree = self.table_tree(table).into_iter();
         tree.all(|it| self.triggers_of(it) == other.triggers_of(it))
     }
 

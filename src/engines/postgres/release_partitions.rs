@@ -40,9 +40,13 @@ pub(super) fn replacement(table: &Table, context: &Context) -> Option<Vec<String
     Some(statements)
 }
 
-/// Attaches a table if it is a partition. The server finds its indexes and constraints.
+/// Attaches a table to its parent, if any. The server finds its indexes and constraints.
 pub(super) fn attachment(table: &Table, context: &Context) -> Option<String> {
     let schema = &context.schema;
+    if let Some(parent) = schema.inherits_from(table.id) {
+        let (name, parent) = (table.qualified(), schema.table(parent)?.qualified());
+        return Some(format!("ALTER TABLE {name} INHERIT {parent}"));
+    }
     let parent = schema
         .table(schema.partition_parent(table.id)?.0)?
         .qualified();

@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::inheritance::Inheritance;
 use pyql_catalog::named::{NamedObject, ObjectDefinition};
 use pyql_catalog::object_privileges::ObjectPrivileges;
 use pyql_catalog::partition::Partitioning;
@@ -229,6 +230,10 @@ impl Renumbering {
                 .clone()
                 .map(|(table, bound)| (self.table(table), bound)),
             inherited: map(&old.inherited, object, object),
+            inheritance: Inheritance {
+                parent: old.inheritance.parent.map(|it| self.table(it)),
+                ..old.inheritance.clone()
+            },
         }
     }
 

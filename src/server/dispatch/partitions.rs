@@ -21,7 +21,10 @@ pub(super) fn for_replicas(
     context: &Arc<Context>,
 ) -> Result<Arc<Query>> {
     let schema = &context.schema;
-    if schema.partitioning.is_empty() || !tables(query).iter().any(|it| schema.is_partitioned(*it))
+    if schema.partitioning.is_empty()
+        || !tables(query)
+            .iter()
+            .any(|it| schema.is_partitioned(*it) || schema.has_inheritors(*it))
     {
         return Ok(query.clone());
     }

@@ -188,6 +188,12 @@ pub fn written_tables(statement: &Statement, schema: &Schema) -> BTreeSet<TableI
                 .iter()
                 .map(|it| (it.0, has_actions)),
         );
+        due.extend(
+            schema
+                .inheritors(table)
+                .into_iter()
+                .map(|it| (it, has_actions)),
+        );
         let acts = |action| !matches!(action, Action::NoAction | Action::Restrict);
         let children = schema
             .references_to(table)

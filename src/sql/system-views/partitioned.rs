@@ -79,7 +79,10 @@ fn class(schema: &Schema, table: &Table, id: ObjectId, _: &Row) -> Differences {
             Value::Bool(bound.is_some() || origin(schema, table.id, id).is_some()),
         ),
         ("relpartbound", optional(bound.as_deref())),
-        ("relhassubclass", Value::Bool(has_partitions)),
+        (
+            "relhassubclass",
+            Value::Bool(has_partitions || is_table && schema.has_inheritors(table.id)),
+        ),
     ];
     if schema.is_partitioned(table.id) {
         all.extend([
@@ -92,9 +95,20 @@ fn class(schema: &Schema, table: &Table, id: ObjectId, _: &Row) -> Differences {
 }
 
 fn attribute(schema: &Schema, table: &Table, id: ObjectId, row: &Row) -> Differences {
-    let is_column = matches!(&row[1], Value::Text(name) if table.column_named(name).is_some());
-    if id.0 == table.id.0 && is_column && schema.partition_parent(table.id).is_some() {
-        vec![("attislocal", Value::Bool(false)), ("attinhcount", int(1))]
+    let parent = schema.table_above(table.id).and_then(|it| schema.table(it));
+    if let Value::Text(name) = &row[1]
+        && let Some((_, column)) = table.column_named(name)
+        && id.0 == table.id.0
+        && parent.is_some_and(|it| it.column_named(name).is_some())
+    {
+        let is_local = schema
+            .partitioning
+            .get(&table.id)
+            .is_some_and(|it| it.inheritance.merged.contains(&column.id));
+        vec![
+            ("attislocal", Value::Bool(is_local)),
+            ("attinhcount", int(1)),
+        ]
     } else {
         Vec::new()
     }
@@ -103,13 +117,14 @@ fn attribute(schema: &Schema, table: &Table, id: ObjectId, row: &Row) -> Differe
 fn constraint(schema: &Schema, table: &Table, id: ObjectId, _: &Row) -> Differences {
     let origin = origin(schema, table.id, id);
     let check = table.checks.iter().find(|it| it.id == id);
-    let parent = schema
-        .partition_parent(table.id)
-        .and_then(|it| schema.table(it.0));
+    let parent = schema.table_above(table.id).and_then(|it| schema.table(it));
     let is_inherited = origin.is_some()
-        || check
-            .zip(parent)
-            .is_some_and(|(own, parent)| parent.checks.iter().any(|it| it.name == own.name));
+        || check.zip(parent).is_some_and(|(own, parent)| {
+            parent
+                .checks
+                .iter()
+                .any(|it| it.name == own.name && !schema.is_no_inherit(it.id))
+        });
     let is_foreign = table.foreign_keys.iter().any(|it| it.id == id);
     let mut all = vec![
         ("conparentid", oid(origin.unwrap_or(0))),

@@ -54,7 +54,7 @@ pub(super) fn check(schema: &Schema) -> Result<()> {
         )?;
     }
     for id in schema.partitioning.keys() {
-        let is_valid = schema.lineage(*id).nth(LEVELS_MAX).is_none()
+        let is_valid = schema.ancestry(*id).nth(LEVELS_MAX).is_none()
             && schema
                 .table(*id)
                 .is_some_and(|it| is_in_partitions(it, schema));
@@ -160,6 +160,19 @@ fn is_sequence(it: &Sequence, schema: &Schema) -> bool {
 /// as it has these.
 fn is_in_partitions(table: &Table, schema: &Schema) -> bool {
     let own = schema.partition_key(table.id);
+    let has_columns_of = |parent: &Table| {
+        parent.visible().all(|(_, model)| {
+            table
+                .column_named(&model.name)
+                .is_some_and(|it| it.1.ty == model.ty)
+        })
+    };
+    if let Some(parent) = schema.inherits_from(table.id) {
+        let is_plain = |id| !schema.is_partitioned(id) && schema.partition_parent(id).is_none();
+        return is_plain(table.id)
+            && is_plain(parent)
+            && schema.table(parent).is_some_and(|it| has_columns_of(it));
+    }
     if own.is_some_and(|key| key_types(key, table, schema).is_none()) {
         return false;
     }
@@ -169,10 +182,9 @@ fn is_in_partitions(table: &Table, schema: &Schema) -> bool {
     let Some((parent, key)) = schema.table(parent).zip(schema.partition_key(parent)) else {
         return false;
     };
-    let has_column =
-        |name: &str, ty: &Type| table.column_named(name).is_some_and(|it| it.1.ty == *ty);
+
     table.visible().count() == parent.visible().count()
-        && parent.visible().all(|(_, it)| has_column(&it.name, &it.ty))
+        && has_columns_of(parent)
         && key_types(key, parent, schema).is_some_and(|it| is_bound(bound, key.strategy, &it))
 }
 

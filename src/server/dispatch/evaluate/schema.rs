@@ -221,10 +221,10 @@ fn repartitioned(changes: &[SchemaChange], schema: &Schema) -> Vec<TableId> {
             SchemaChange::PutPartitioning {
                 table,
                 partitioning,
-            } => (*table, partitioning.parent.as_ref().map(|it| it.0)),
+            } => (*table, partitioning.above()),
             _ => continue,
         };
-        let old = schema.partition_parent(table).map(|it| it.0);
+        let old = schema.table_above(table);
         if let Some(parent) = old.xor(new).filter(|it| parents.insert(*it)) {
             affected.extend(schema.affected_by_partition(table, parent));
         }

@@ -200,7 +200,7 @@ impl WriteExecutor<'_> {
                 && due.armed.trigger.options.has_transition_tables()
                 && self
                     .schema
-                    .lineage(partition)
+                    .ancestry(partition)
                     .skip(1)
                     .any(|it| it == due.armed.table.id)
         });

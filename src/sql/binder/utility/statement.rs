@@ -75,7 +75,11 @@ impl Binder<'_> {
                 );
                 return Err(error.hint("Omit ONLY, or truncate single partitions."));
             }
-            let mut all = self.binding.schema.partition_tree(table.id);
+            let mut all = if *only {
+                vec![table.id]
+            } else {
+                self.binding.schema.table_tree(table.id)
+            };
             all.retain(|it| !tables.contains(it));
             tables.extend(all);
             self.with_partitions(table);
@@ -319,7 +323,7 @@ impl Binder<'_> {
             format!("cannot copy to {kind} \"{name}\"")
         })?;
         let table = self.written_table(path, Privileges::INSERT)?;
-        let table = self.with_partitions(table);
+        let table = self.with_written_tables(table, true);
         let columns = self.copied_columns(&table, names)?;
         let opened = self.checked.open(table.id);
         let ids = columns.iter().map(|at| table.columns[*at].id);

@@ -22,6 +22,11 @@ impl Binder<'_> {
             let message = "WHERE CURRENT OF on a view is not implemented";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
+        if written.table.includes_inheritors() {
+            return Err(Error::unsupported(
+                "WHERE CURRENT OF on a table from which others inherit",
+            ));
+        }
         self.uses_cursor = true;
         let variable = self.variable(&[&cursor.text]);
         let name = match variable.filter(|it| it.ty.kind() == Some(Kind::Refcursor)) {

@@ -41,7 +41,7 @@ impl Binder<'_> {
         let with = self.with(insert.with.as_ref())?;
         let relation = self.relation();
         let mut written = self.written(
-            &insert.table,
+            (&insert.table, false),
             insert.alias.as_ref(),
             relation,
             "insert into",
@@ -317,7 +317,7 @@ impl Binder<'_> {
             text: "excluded".to_owned(),
             location: conflict.location,
         };
-        let mut proposed = self.written(path, Some(&alias), excluded, "insert into")?;
+        let mut proposed = self.written((path, false), Some(&alias), excluded, "insert into")?;
         proposed.assign(set.iter().flat_map(|it| &it.columns))?;
         self.items().push(proposed.item);
         self.note_relation(excluded);

@@ -90,7 +90,12 @@ impl Binder<'_> {
                 .detail(format!("This operation is not supported for {kind}s.")));
         }
         let relation = self.relation();
-        let written = self.written(&merge.table, merge.alias.as_ref(), relation, "merge into")?;
+        let written = self.written(
+            (&merge.table, false),
+            merge.alias.as_ref(),
+            relation,
+            "merge into",
+        )?;
         // The join reads whole rows.
         let columns = Vec::from_iter(0..written.table.columns.len());
         self.secure(&written, Privileges::SELECT, &columns)?;

@@ -26,7 +26,11 @@ impl Binder<'_> {
     pub(crate) fn update(&mut self, update: &Update) -> Result<(Statement, Vec<OutputColumn>)> {
         let outside = self.commons.len();
         let with = self.with(update.with.as_ref())?;
-        let mut written = self.enter_written(&update.table, update.alias.as_ref(), "update")?;
+        let mut written = self.enter_written(
+            (&update.table, update.only),
+            update.alias.as_ref(),
+            "update",
+        )?;
         written.leave_out_partitions(update.only);
         let table = written.table.clone();
         let relation = written.relation;
@@ -74,8 +78,11 @@ impl Binder<'_> {
     pub(crate) fn delete(&mut self, delete: &Delete) -> Result<(Statement, Vec<OutputColumn>)> {
         let outside = self.commons.len();
         let with = self.with(delete.with.as_ref())?;
-        let mut written =
-            self.enter_written(&delete.table, delete.alias.as_ref(), "delete from")?;
+        let mut written = self.enter_written(
+            (&delete.table, delete.only),
+            delete.alias.as_ref(),
+            "delete from",
+        )?;
         written.leave_out_partitions(delete.only);
         let table = written.table.clone();
         let relation = written.relation;
@@ -111,14 +118,14 @@ impl Binder<'_> {
     /// Opens the scope of a statement that changes rows of a table.
     fn enter_written(
         &mut self,
-        path: &Path,
+        target: (&Path, bool),
         alias: Option<&Name>,
         verb: &'static str,
     ) -> Result<Written> {
         // An action of MERGE sees the same row of the table, and the source beside it.
         let merged = self.scopes.last().and_then(|it| it.merged);
         let relation = merged.unwrap_or_else(|| self.relation());
-        let written = self.written(path, alias, relation, verb)?;
+        let written = self.written(target, alias, relation, verb)?;
         let mut scope = Scope {
             items: vec![written.item.clone()],
             relations: vec![relation],

@@ -54,7 +54,7 @@ impl Binder<'_> {
     /// Resolves the target of a write. The table's row will be `relation`.
     pub(crate) fn written(
         &mut self,
-        path: &Path,
+        (path, only): (&Path, bool),
         alias: Option<&Name>,
         relation: RelationId,
         verb: &'static str,
@@ -65,7 +65,12 @@ impl Binder<'_> {
         let alias = alias.map(|it| it.text.as_str());
         let Some((view, heading)) = self.find_view(path)? else {
             let table = self.changeable_table(path)?;
-            let table = self.with_partitions(table);
+            if verb == "merge into" && self.binding.schema.has_inheritors(table.id) {
+                return Err(Error::unsupported(
+                    "MERGE into a table from which others inherit",
+                ));
+            }
+            let table = self.with_written_tables(table, only || verb == "insert into");
             if self.binding.schema.views.contains_key(&table.id) {
                 self.refuse_view(path, |kind, name| {
                     format!("cannot change {kind} \"{name}\"")
@@ -100,8 +105,12 @@ impl Binder<'_> {
             ] = select.from.as_slice()
         {
             let bind = |binder: &mut Self| {
-                let mut written =
-                    binder.written(path, inner.as_ref().map(|it| &it.name), relation, verb)?;
+                let mut written = binder.written(
+                    (path, *only),
+                    inner.as_ref().map(|it| &it.name),
+                    relation,
+                    verb,
+                )?;
                 written.leave_out_partitions(*only);
                 binder.rename_columns(&mut written.item, inner.as_ref())?;
                 let item = Item::table(heading, relation, alias);
@@ -134,7 +143,7 @@ impl Binder<'_> {
             Some((_, heading)) => heading.clone(),
             None => self
                 .changeable_table(path)
-                .map(|table| self.with_partitions(table))?,
+                .map(|table| self.with_written_tables(table, true))?,
         };
         let named = (relation, alias.map(|name| name.text.as_str()));
         let written = self.written_directly(table.clone(), named, verb);

@@ -122,8 +122,9 @@ impl DdlPlanner<'_> {
             {
                 // It may have gone with another column, or with that of the table's parent.
                 let now = self.schema.table(table.id);
+                let parent = before.table_above(table.id).and_then(|it| before.table(it));
                 if now.is_none_or(|it| it.column(column.id).is_none())
-                    || before.partition_parent(table.id).is_some()
+                    || parent.is_some_and(|it| it.column_named(&column.name).is_some())
                 {
                     continue;
                 }

@@ -22,6 +22,7 @@ impl DdlPlanner<'_> {
         if own.parent.is_some() {
             expect_own(&table, action)?;
         }
+        self.expect_inheritance_kept(&table, action)?;
         self.expect_outside_key(&table, action)?;
         if let (AlterAction::AddConstraint(constraint), Some(_)) = (action, &own.key) {
             match &constraint.kind {
@@ -114,7 +115,14 @@ impl DdlPlanner<'_> {
             AlterAction::AddColumn { definition, .. } if !has(&definition.name) => {
                 self.inherit_column(&*self.current(parent)?, table, &definition.name)
             }
-            AlterAction::DropColumn { name, .. } if !has(name) => Ok(()),
+            AlterAction::AddColumn { definition, .. } => {
+                self.merge_column(&*self.current(parent)?, table, &definition.name)
+            }
+            AlterAction::DropColumn { name, .. }
+                if !self.loses_column(&*self.current(parent)?, table, name) =>
+            {
+                Ok(())
+            }
             AlterAction::DropColumn { .. }
             | AlterAction::RenameColumn { .. }
             | AlterAction::SetDefault { .. }
@@ -155,7 +163,7 @@ impl DdlPlanner<'_> {
 }
 
 /// Fails if an action would change what a partition inherits from its parent.
-fn expect_own(table: &Table, action: &AlterAction) -> Result<()> {
+pub(super) fn expect_own(table: &Table, action: &AlterAction) -> Result<()> {
     let (verb, name) = match action {
         AlterAction::AddColumn { .. } => {
             return Err(Error::new(
@@ -182,7 +190,7 @@ fn expect_own(table: &Table, action: &AlterAction) -> Result<()> {
 }
 
 /// Fails if an action cannot be applied with ONLY, that is, without the partitions.
-fn expect_alone(table: &Table, action: &AlterAction) -> Result<()> {
+pub(super) fn expect_alone(table: &Table, action: &AlterAction) -> Result<()> {
     let is_check = |name: &Name| table.checks.iter().any(|it| it.name == name.text);
     let only =
         |what| format!("cannot {what} from only the partitioned table when partitions exist");

@@ -21,7 +21,7 @@ use crate::table::alter_type::parents_check;
 use crate::table::create::Draft;
 
 /// The maximum number of tables from the topmost one to a partition.
-const LEVELS_MAX: usize = 32;
+pub(super) const LEVELS_MAX: usize = 32;
 
 impl DdlPlanner<'_> {
     /// Gives a new partition the columns, checks and indexes of its parent.
@@ -73,9 +73,12 @@ impl DdlPlanner<'_> {
         Ok(())
     }
 
-    /// Handles PARTITION BY and PARTITION OF for a table that was just created.
+    /// Handles INHERITS, PARTITION BY and PARTITION OF for a table that was just created.
     pub(crate) fn partition_new_table(&mut self, id: TableId, create: &CreateTable) -> Result<()> {
         let table = self.current(id)?;
+        if let Some(path) = &create.inherits {
+            return self.link_inheritor(&*self.existing_table(path)?, &table, create);
+        }
         if let Some(by) = &create.partition_by {
             if id.is_temporary() {
                 return Err(Error::unsupported("a temporary partitioned table"));
@@ -119,6 +122,12 @@ impl DdlPlanner<'_> {
                         SqlState::DUPLICATE_TABLE,
                         "circular inheritance not allowed",
                     ))
+                }
+                table if self.schema.inherits_from(table.id).is_some() => {
+                    wrong("cannot attach inheritance child as partition".to_owned())
+                }
+                table if self.schema.has_inheritors(table.id) => {
+                    wrong("cannot attach inheritance parent as partition".to_owned())
                 }
                 table if table.id.is_temporary() => Err(not_permanent("attach", parent)),
                 table => self.attach(parent, &table, bound),
@@ -273,7 +282,7 @@ impl DdlPlanner<'_> {
         cascade: bool,
     ) -> Result<Vec<TableId>> {
         for named in tables.clone() {
-            let mut below = self.schema.partition_tree(named);
+            let mut below = self.schema.table_tree(named);
             below.retain(|it| !tables.contains(it));
             if !below.is_empty() {
                 let table = self.current(named)?;
@@ -281,6 +290,7 @@ impl DdlPlanner<'_> {
                     "table {}",
                     self.relation_display_name(table.namespace, &table.name)
                 );
+                self.drop_inheritors(&below, &what, cascade)?;
                 self.drop_views_using(&what, cascade, |view| {
                     below.iter().any(|it| view.depends_on(it.0))
                 })?;

@@ -45,7 +45,8 @@ impl DdlPlanner<'_> {
                 .checks
                 .iter()
                 .find(|it| it.name == check.name && !self.is_new(it.id));
-            let Some(constraint) = own.map(|it| it.id) else {
+            let Some(constraint) = own.map(|it| it.id).filter(|_| self.is_passed_on(check.id))
+            else {
                 continue;
             };
             match new.checks.iter().find(|it| it.id == check.id) {
@@ -106,17 +107,26 @@ impl DdlPlanner<'_> {
     pub(super) fn inherit(&mut self, parent: TableId, id: TableId, is_joining: bool) -> Result<()> {
         let parent = self.current(parent)?;
         self.enter(self.current(id)?.namespace);
-        self.inherit_not_null(&parent, &*self.current(id)?)?;
+        let is_partition = self.schema.is_partitioned(parent.id);
+        if is_partition {
+            self.inherit_not_null(&parent, &*self.current(id)?)?;
+        }
         if self.is_only {
             return Ok(());
         }
         for check in &parent.checks {
+            if !self.is_passed_on(check.id) {
+                continue;
+            }
             let table = self.current(id)?;
             let model = Check {
                 expression: table.expression_like(&check.expression, &parent),
                 ..check.clone()
             };
             self.inherit_check(&table, &model)?;
+        }
+        if !is_partition {
+            return self.inherit_new_not_null(&parent, &*self.current(id)?);
         }
         for index in all_indexes(&parent) {
             if (is_joining || self.is_new(index.id)) && self.schema.heir(id, index.id).is_none() {
@@ -161,7 +171,11 @@ impl DdlPlanner<'_> {
 
     fn inherit_check(&mut self, table: &Arc<Table>, model: &Check) -> Result<()> {
         match table.checks.iter().find(|it| it.name == model.name) {
-            Some(own) if self.is_new(model.id) && own.expression != model.expression => {
+            Some(own)
+                if (self.is_new(model.id)
+                    || self.is_new(own.id) && self.schema.inherits_from(table.id).is_some())
+                    && own.expression != model.expression =>
+            {
                 expect_unused(table, &model.name)
             }
             Some(own) if own.not_valid && !model.not_valid => self.validate(table, &model.name),

@@ -3,13 +3,14 @@
 //! `key` and `bound` bind the clauses, and `attach` adds and removes partitions. `alter` repeats
 //! the actions of ALTER TABLE on columns for each partition. `inherit` and `index` give partitions
 //! the constraints, triggers and indexes of their parents, whichever statement has changed those,
-//! and `verify` refuses what would leave them different.
+//! and `verify` refuses what would leave them different. `inheritance` uses them for INHERITS.
 
 mod alter;
 mod attach;
 mod bound;
 mod index;
 mod inherit;
+mod inheritance;
 mod key;
 mod verify;
 
@@ -39,6 +40,7 @@ impl DdlPlanner<'_> {
             self.verify_keys(table)?;
             self.verify_references(table)?;
             self.verify_partition(table)?;
+            self.verify_inheritor(table)?;
         }
         self.verify_key_expressions()
     }
@@ -51,6 +53,7 @@ impl DdlPlanner<'_> {
             .collect()
     }
 
+    /// The partitions or inheritors directly below a table.
     fn partition_ids(&self, table: TableId) -> Vec<TableId> {
         let mut all: Vec<_> = self
             .schema
@@ -58,6 +61,7 @@ impl DdlPlanner<'_> {
             .iter()
             .map(|it| it.0)
             .collect();
+        all.extend(self.schema.inheritors(table));
         all.sort();
         all
     }

@@ -125,21 +125,7 @@ impl DdlPlanner<'_> {
                 "column \"{name}\" is marked NOT NULL in parent table"
             )));
         }
-        if let Some(check) = parent
-            .checks
-            .iter()
-            .find(|it| table.checks.iter().all(|own| own.name != it.name))
-        {
-            let is_renamed = table.checks.len() == old.checks.len();
-            return Err(if is_renamed {
-                invalid(format!(
-                    "cannot rename inherited constraint \"{}\"",
-                    check.name
-                ))
-            } else {
-                inherited_constraint(&check.name, &table)
-            });
-        }
+        self.expect_inherited_checks(&parent, &table)?;
         let remaining = objects_of(&self.schema, id);
         let inherited = self.schema.partitioning_of(id).inherited;
         if let Some((own, of)) = inherited.iter().find(|it| !remaining.contains(it.0)) {
@@ -172,6 +158,30 @@ impl DdlPlanner<'_> {
                 );
                 return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
             }
+        }
+        Ok(())
+    }
+
+    pub(super) fn expect_inherited_checks(&self, parent: &Table, table: &Table) -> Result<()> {
+        if let Some(check) = parent
+            .checks
+            .iter()
+            .filter(|it| self.is_passed_on(it.id))
+            .find(|it| table.checks.iter().all(|own| own.name != it.name))
+        {
+            let is_renamed = self
+                .binding
+                .schema
+                .table(table.id)
+                .is_some_and(|old| table.checks.len() == old.checks.len());
+            return Err(if is_renamed {
+                invalid(format!(
+                    "cannot rename inherited constraint \"{}\"",
+                    check.name
+                ))
+            } else {
+                inherited_constraint(&check.name, table)
+            });
         }
         Ok(())
     }

@@ -49,6 +49,7 @@ impl DdlPlanner<'_> {
             }
             TableConstraintKind::Check(expr) => {
                 let (mut check, condition) = self.check(table, expr, given)?;
+                self.note_no_inherit(check.id, constraint);
                 check.not_valid = constraint.not_valid;
                 if !check.not_valid {
                     self.check_holds(table, &condition, &check.name)?;

@@ -71,6 +71,7 @@ impl DdlPlanner<'_> {
                 let (check, _) = self.seeing_draft(draft, |planner, draft| {
                     planner.check(&draft.table, expr, name)
                 })?;
+                self.note_no_inherit(check.id, constraint);
                 draft.edit().checks.push(check);
             }
             TableConstraintKind::ForeignKey { columns, reference } => {

@@ -63,11 +63,17 @@ impl DdlPlanner<'_> {
         if let Some((parent, _)) = &create.partition_of {
             self.draft_partition(&mut draft, parent)?;
         }
+        if let Some(parent) = &create.inherits {
+            self.draft_inheritor(&mut draft, create, parent)?;
+        }
         expect_distinct_columns(&create.elements)?;
         for element in &create.elements {
             match element {
                 TableElement::Column(definition) if create.partition_of.is_some() => {
                     self.draft_partition_column(&mut draft, definition)?
+                }
+                TableElement::Column(definition) if create.inherits.is_some() => {
+                    self.draft_inheritor_column(&mut draft, definition)?
                 }
                 TableElement::Column(definition) => self.draft_column(&mut draft, definition)?,
                 TableElement::Constraint(constraint) => {
@@ -627,7 +633,7 @@ fn expect_distinct_columns(elements: &[TableElement]) -> Result<()> {
 }
 
 /// Returns the integer type of `serial` and similar types.
-fn serial_type(path: &[String]) -> Option<Type> {
+pub(crate) fn serial_type(path: &[String]) -> Option<Type> {
     let [name] = path else {
         return None;
     };

@@ -139,7 +139,7 @@ impl DdlPlanner<'_> {
             self.drop_triggers_of_column(table, column, &what, cascade)?;
             for sequence in self.owned_sequences(table.id) {
                 if sequence.owner == Some((table.id, column.id)) {
-                    let going = self.schema.partition_tree(table.id);
+                    let going = self.schema.table_tree(table.id);
                     self.drop_defaults(&sequence, &going, &what, cascade)?;
                 }
             }

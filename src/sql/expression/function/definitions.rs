@@ -443,8 +443,13 @@ fn constraint_of(context: &Context, table: &Table, oid: i64, is_pretty: bool) ->
     }
     if let Some(check) = table.checks.iter().find(|check| is(&check.id)) {
         let shown = deparse_stored::definition(&check.expression, Some(table), context, is_pretty);
+        let no_inherit = if context.schema.is_no_inherit(check.id) {
+            " NO INHERIT"
+        } else {
+            ""
+        };
         return Some(format!(
-            "CHECK ({}){}",
+            "CHECK ({}){no_inherit}{}",
             shown.text,
             validity(check.not_valid)
         ));

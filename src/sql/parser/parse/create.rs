@@ -42,8 +42,14 @@ impl Parser<'_> {
             self.list(Self::table_element)?
         };
         self.expect_mark(")")?;
-        if self.is_keyword("inherits") {
-            return self.unsupported("INHERITS");
+        let mut inherits = None;
+        if self.take_keyword("inherits") {
+            self.expect_mark("(")?;
+            inherits = Some(self.path()?);
+            if self.is_mark(",") {
+                return self.unsupported("INHERITS with several parents");
+            }
+            self.expect_mark(")")?;
         }
         let partition_by = self.partition_by()?;
         let options = self.table_options()?;
@@ -52,6 +58,7 @@ impl Parser<'_> {
             options,
             if_not_exists,
             elements,
+            inherits,
             partition_of: None,
             partition_by,
         })))

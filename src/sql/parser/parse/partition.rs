@@ -25,6 +25,7 @@ impl Parser<'_> {
             path,
             if_not_exists,
             elements,
+            inherits: None,
             partition_of: Some((parent, self.partition_bound()?)),
             partition_by: self.partition_by()?,
             options: self.table_options()?,

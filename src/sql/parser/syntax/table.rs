@@ -23,6 +23,8 @@ pub struct CreateTable {
     pub partition_of: Option<(Path, PartitionBound)>,
     /// `PARTITION BY`; `None` if the table is not partitioned.
     pub partition_by: Option<PartitionBy>,
+    /// `INHERITS (parent)`.
+    pub inherits: Option<Path>,
 }
 
 /// One item in the parentheses of `CREATE TABLE`.

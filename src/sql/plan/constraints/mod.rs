@@ -316,7 +316,7 @@ impl Rules {
 
     /// The partition to which a new row belongs. `None` if the table is not partitioned.
     pub fn route(&self, row: &Row, context: &Context) -> Result<Option<&Arc<Leaf>>> {
-        let Some(partitions) = &self.partitions else {
+        let Some(partitions) = self.partitions.as_ref().filter(|it| it.routes_rows()) else {
             return Ok(None);
         };
         self.check_bounds(row, context)?;

@@ -1,4 +1,4 @@
-//! Replaces the partitioned tables in a query by their partitions.
+//! Replaces the partitioned tables in a query by their partitions, and adds the inheritors of tables.
 //!
 //! Not handled: conditions outside the SELECT that names the table, such as those on a view. They
 //! exclude no partition, though the engine may still use them to search each.
@@ -39,6 +39,7 @@ pub fn expand(
     lookup: PartitionLookup<'_>,
 ) -> Result<Expanded> {
     let mut expansion = Expansion {
+        original: query,
         parameters,
         context,
         lookup,
@@ -53,6 +54,7 @@ pub fn expand(
 }
 
 struct Expansion<'a> {
+    original: &'a Query,
     parameters: &'a [Value],
     context: &'a Context,
     lookup: PartitionLookup<'a>,
@@ -98,7 +100,10 @@ impl Expansion<'_> {
                     parameters: self.parameters,
                     context: self.context,
                 };
-                pruning.add_leaves(&partitions.top, terms, &mut leaves);
+                match &partitions.top {
+                    Some(top) => pruning.add_leaves(top, terms, &mut leaves),
+                    None => leaves.extend(partitions.leaves.values().map(|it| &**it)),
+                }
                 if leaves.is_empty() {
                     leaves.push(&partitions.empty);
                 }
@@ -164,6 +169,9 @@ impl Expansion<'_> {
         let columns = whole.columns.iter().enumerate().map(|(at, column)| {
             let ty = column.ty.clone();
             match leaf.position_of(at) {
+                _ if column.hidden && ty == Type::Record => {
+                    self.unshown_values(leaf, own, (relation, at))
+                }
                 Some(position) => Expression::column(own, position, ty),
                 None if at + 1 == leaf.width => {
                     Expression::constant(Value::Int(leaf.table.id.0.into()), ty)
@@ -183,6 +191,24 @@ impl Expansion<'_> {
         });
         let filter = (!terms.is_empty()).then_some(filter);
         of_select(plain(columns, vec![from_table(&leaf.table, own)], filter))
+    }
+
+    /// The [record](Table::with_inheritors) with the rest of a row. Only writes and locks use it.
+    fn unshown_values(
+        &self,
+        leaf: &Leaf,
+        own: RelationId,
+        (relation, column): (RelationId, usize),
+    ) -> Expression {
+        let wanted = ExpressionKind::Column { relation, column };
+        if !visit::any_within(self.original, &mut |it| it.kind == wanted) {
+            return Expression::constant(Value::Int(0), Type::Int8);
+        }
+        let field = |at: usize| Expression::column(own, at, leaf.table.columns[at].ty.clone());
+        Expression {
+            kind: ExpressionKind::Record(leaf.unshown().map(field).collect()),
+            ty: Type::Record,
+        }
     }
 }
 

@@ -13,13 +13,14 @@ use pyql_types::{Row, Value};
 
 use super::router::Router;
 
-/// All levels below a partitioned table. Its methods take rows of that table
+/// All levels below a partitioned table, or a table with its inheritors. Its methods take rows of that table
 /// [with its partitions](Table::with_partitions).
 pub struct Partitions {
-    pub(super) top: Level,
+    /// `None` for inheritance.
+    pub(super) top: Option<Level>,
     /// The table itself, which has no rows.
     pub(super) empty: Leaf,
-    leaves: BTreeMap<TableId, Arc<Leaf>>,
+    pub(super) leaves: BTreeMap<TableId, Arc<Leaf>>,
     /// Whether any of the tables has triggers.
     pub has_triggers: bool,
     /// Whether any of the tables has a constraint that replicas do not check immediately.
@@ -44,7 +45,8 @@ pub(super) enum Member {
 pub struct Leaf {
     /// The table that stores the partition's rows.
     pub table: Arc<Table>,
-    /// For each column of the partition, its position in the root table.
+    /// For each column of the partition, its position in the root table. All columns that the
+    /// root does not show have the position of its first hidden column.
     positions: Vec<usize>,
     /// The number of columns of the root table.
     pub(super) width: usize,
@@ -61,14 +63,24 @@ pub struct PartitionConstraint {
 }
 
 impl Partitions {
-    /// Builds the tree below a table. Returns `None` if the table is not partitioned.
+    /// Builds the tree below a table. Returns `None` if the table has nothing below it.
     pub fn of(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Option<Arc<Partitions>>> {
         let schema = binding.schema;
-        if !schema.is_partitioned(table.id) {
-            return Ok(None);
-        }
         let mut leaves = BTreeMap::new();
-        let top = Level::new(table.id, table, binding, &mut leaves)?;
+        let top = if schema.is_partitioned(table.id) {
+            Some(Level::new(table.id, table, binding, &mut leaves)?)
+        } else if schema.has_inheritors(table.id) {
+            for own in schema
+                .table_tree(table.id)
+                .into_iter()
+                .filter_map(|it| schema.table(it))
+            {
+                leaves.insert(own.id, Arc::new(Leaf::new(own, table, true)?));
+            }
+            None
+        } else {
+            return Ok(None);
+        };
         let is_late = |key: &ForeignKey| key.deferrable || !key.holds_on_replicas();
         let has_late_keys = !schema.disabled_triggers.is_empty()
             || leaves.values().any(|it| {
@@ -78,11 +90,16 @@ impl Partitions {
         let has_triggers = is_watched(&table.id) || leaves.keys().any(is_watched);
         Ok(Some(Arc::new(Partitions {
             top,
-            empty: Leaf::new(table, table)?,
+            empty: Leaf::new(table, table, false)?,
             leaves,
             has_triggers,
             has_late_keys,
         })))
+    }
+
+    /// Whether new rows go to partitions. A table with inheritors keeps its new rows.
+    pub fn routes_rows(&self) -> bool {
+        self.top.is_some()
     }
 
     /// The partition to which a new row belongs.
@@ -97,7 +114,10 @@ impl Partitions {
     }
 
     fn descend(&self, row: &[Value], context: &Context) -> Result<Result<&Arc<Leaf>, Missed<'_>>> {
-        let mut level = &self.top;
+        let mut level = self
+            .top
+            .as_ref()
+            .ok_or_else(|| Error::internal("a table without partitions"))?;
         loop {
             let key = level.router.key_of(row, context)?;
             match level
@@ -134,7 +154,7 @@ impl Level {
         for (id, _) in &partitions {
             members.push(match binding.schema.table(*id) {
                 Some(table) if !binding.schema.is_partitioned(*id) => {
-                    let leaf = Arc::new(Leaf::new(table, whole)?);
+                    let leaf = Arc::new(Leaf::new(table, whole, false)?);
                     leaves.insert(*id, leaf.clone());
                     Member::Leaf(leaf)
                 }
@@ -147,7 +167,7 @@ impl Level {
 }
 
 impl Leaf {
-    fn new(table: &Arc<Table>, whole: &Table) -> Result<Leaf> {
+    fn new(table: &Arc<Table>, whole: &Table, may_have_more: bool) -> Result<Leaf> {
         let visible = whole.visible().count();
         let positions =
             table
@@ -157,7 +177,10 @@ impl Leaf {
                 .map(|(at, column)| match whole.columns.get(at) {
                     _ if column.hidden => Some(visible),
                     Some(same) if same.name == column.name => Some(at),
-                    _ => whole.column_named(&column.name).map(|it| it.0),
+                    _ => whole
+                        .column_named(&column.name)
+                        .map(|it| it.0)
+                        .or(may_have_more.then_some(visible)),
                 });
         let positions = positions.collect::<Option<_>>();
         Ok(Leaf {
@@ -182,7 +205,18 @@ impl Leaf {
 
     /// Converts a row of the root table to one of this partition.
     pub fn narrow(&self, row: &[Value]) -> Row {
-        self.positions.iter().map(|at| row[*at].clone()).collect()
+        let mut own: Row = self.positions.iter().map(|at| row[*at].clone()).collect();
+        if let Some(Value::Record(rest)) = row.get(self.width - 2) {
+            for (at, value) in self.unshown().zip(rest.iter()) {
+                own[at] = value.clone();
+            }
+        }
+        own
+    }
+
+    /// The positions of the columns that the root table does not show.
+    pub(super) fn unshown(&self) -> impl Iterator<Item = usize> {
+        (0..self.positions.len()).filter(|at| self.positions[*at] == self.width - 2)
     }
 
     /// Converts a row of the root table to a new row of this partition, which may need a hidden

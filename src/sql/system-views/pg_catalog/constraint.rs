@@ -71,7 +71,7 @@ pub(super) fn constraints(view: &CatalogView) -> SparseRows {
             let used = used_columns(relation.table, &check.expression);
             let mut row = constraint(relation, check.id.0, &check.name, 'c');
             row[6] = Value::Bool(!check.not_valid);
-            row[14] = Value::Bool(false);
+            row[14] = Value::Bool(view.schema.is_no_inherit(check.id));
             row[15] = numbers(used.iter().map(|id| id.0.into()));
             row[17] = view.node_tree([&check.expression], Some(relation.table));
             rows.push(row);

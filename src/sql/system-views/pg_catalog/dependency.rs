@@ -297,7 +297,9 @@ impl Dependencies<'_> {
         for (id, parent, table) in links(&self.view.schema) {
             let own = (CLASS, id, 0);
             let parent = (CLASS, parent, 0);
-            if id == table {
+            if self.view.schema.inherits_from(TableId(id)).is_some() {
+                self.add(own, parent, NORMAL);
+            } else if id == table {
                 self.add(own, parent, AUTOMATIC);
             } else {
                 self.add(own, parent, INHERITED);

@@ -65,7 +65,7 @@ pub(crate) fn inherits(view: &CatalogView) -> SparseRows {
 pub(super) fn links(schema: &Schema) -> Vec<(u32, u32, u32)> {
     let mut links = Vec::new();
     for (id, own) in &schema.partitioning {
-        links.extend(own.parent.iter().map(|it| (id.0, it.0.0, id.0)));
+        links.extend(own.above().map(|it| (id.0, it.0, id.0)));
         let indexes = schema
             .table(*id)
             .into_iter()
