@@ -39,6 +39,16 @@ pub(crate) fn subqueries<'q>(outer: &Query, select: &'q Select) -> Vec<&'q Query
     found
 }
 
+/// Whether a part is an EXISTS that each row of a SELECT has to pass, or to fail.
+pub(crate) fn is_tested_first(select: &Select, part: &Expression) -> bool {
+    let mut terms = select.filter.iter().flat_map(conjuncts);
+    matches!(part.kind, ExpressionKind::Exists { .. })
+        && terms.any(|term| match &term.kind {
+            ExpressionKind::Not(operand) => **operand == *part,
+            _ => term == part,
+        })
+}
+
 fn collect<'q>(
     part: &'q Expression,
     enters: &dyn Fn(&Expression) -> bool,

@@ -246,7 +246,10 @@ impl PlanTree<'_> {
         } else {
             joined.map(|it| (it, loops.unwrap_or(1)))
         };
-        let after = inner.after.iter().filter(|_| outer.is_none());
+        let after = inner
+            .after
+            .iter()
+            .filter(|_| outer.is_none() && !step.is_hashed);
         let joining = inner.joining.iter().filter(|_| !step.is_hashed);
         let label = match step.access {
             Access::Scan(_) | Access::Derived => "Filter",
@@ -254,16 +257,17 @@ impl PlanTree<'_> {
         };
         read.details
             .extend(self.condition(label, joining.chain(&inner.own).chain(after).copied()));
-        let Some(outer) = outer else {
+        if outer.is_none() && !step.is_hashed {
             return read;
-        };
+        }
         let title = match (step.is_hashed, inner.item.on.is_some()) {
+            _ if outer.is_none() => "Hash Semi Join",
             (true, true) => "Hash Left Join",
             (true, false) => "Hash Join",
             (false, true) => "Nested Loop Left Join",
             (false, false) => "Nested Loop",
         };
-        let mut node = PlanNode::new(title, vec![outer]);
+        let mut node = PlanNode::new(title, Vec::from_iter(outer));
         node.estimate = Some(step.joined);
         node.actual = joined.map(|it| (it, 1));
         if step.is_hashed {

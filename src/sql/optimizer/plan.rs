@@ -12,7 +12,7 @@ use pyql_types::Value;
 use crate::early;
 use crate::join::{Join, JoinItem};
 use crate::statistics::StoredIndex;
-use crate::terms::{as_column, hash_key, mentioned, repeats_subquery};
+use crate::terms::{as_column, hash_key, mentioned, repeats_subquery, uses_only};
 
 /// The maximum number of values in the key of a hash table. Additional equalities are conditions.
 pub const KEYS_MAX: usize = 8;
@@ -232,6 +232,8 @@ impl Plans {
                 loops[plan.narrowest_from(first)].after.push(term);
             } else if loops[first].item.on.is_some() {
                 loops[first].after.push(term);
+            } else if plan.is_semi_join() {
+                loops[first].add(term, uses_only(term, plan.steps[first].relation));
             } else {
                 loops[first].add(term, needed.len() <= 1);
             }
@@ -244,6 +246,11 @@ impl Plans {
 }
 
 impl JoinPlan {
+    /// Whether this is the plan of an EXISTS that probes a hash table with values of the outer query.
+    pub fn is_semi_join(&self) -> bool {
+        matches!(&self.steps[..], [only] if only.is_hashed)
+    }
+
     /// The positions of the steps whose columns a term uses.
     pub fn steps_of(&self, term: &Expression) -> Vec<usize> {
         let used = mentioned(term);

@@ -11,6 +11,7 @@ use pyql_expression::function::Intrinsic;
 use pyql_expression::query::{
     Body, CommonTableId, Distinct, From, Query, RelationId, Select, SortBy,
 };
+use pyql_expression::query_builder::{of_select, plain};
 use pyql_expression::visit;
 use pyql_parser::keywords::SetOperator;
 use pyql_types::Value;
@@ -24,8 +25,11 @@ use crate::join::{Join, leaves, relation_of};
 use crate::plan::{Estimate, JoinPlan, Methods, Plans, TablePart};
 use crate::statistics::Statistics;
 use crate::subquery_order::sorted_items;
-use crate::terms::{as_column, is_correlated, mentioned, repeats_subquery};
+use crate::terms::{
+    all_of, as_column, conjuncts, hash_key, is_correlated, mentioned, repeats_subquery, uses_only,
+};
 use crate::unions::select_of;
+use crate::unplanned::exists::tested_select;
 use crate::values::KnownValues;
 
 /// The guess for the part of the groups that HAVING keeps.
@@ -47,8 +51,8 @@ const SUBQUERY_START: f64 = 200.0;
 /// How much longer a join or a correlated subquery is assumed to take with SQLite's own plan.
 const UNPLANNED_FACTOR: f64 = 3.0;
 
-/// The relations that a correlated subquery uses, and the cost of one run.
-type RepeatedSubquery = (BTreeSet<RelationId>, f64);
+/// A correlated subquery, and the cost of one run.
+type RepeatedSubquery = (Expression, f64);
 
 /// When a SELECT runs. The SELECTs in it never come earlier in this list.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -172,9 +176,9 @@ impl Planning<'_> {
     ) -> Option<Estimate> {
         let join = Join::of(select).filter(|it| self.can_order(select, it));
         if timing == Timing::First {
-            early::subqueries(query, select)
-                .into_iter()
-                .for_each(|it| self.note_early(it));
+            for inner in early::subqueries(query, select) {
+                self.note_early(inner);
+            }
         }
         let (subqueries, repeated) = self.subqueries(query, timing);
         let mut estimator = Estimator {
@@ -218,14 +222,14 @@ impl Planning<'_> {
         });
         let is_planned =
             !best.is_quadratic && (timing <= Timing::Once || timing == Timing::PerRow && searches);
-        let mut cost = own_cost(&best, &estimator, &repeated);
+        let mut cost = own_cost(&best, &estimator);
         if !is_planned && (items.len() > 1 || timing == Timing::PerRow) {
             cost *= UNPLANNED_FACTOR;
         }
         if select.grouped {
             cost += best.read * (estimate.rows * GROUPED_ROW + groups * GROUP);
         }
-        self.plans.work.cost += cost;
+        self.plans.work.cost += cost + self.repeat(select, &repeated, &best, timing);
         if is_planned {
             self.plans.joins.insert(
                 first.relation,
@@ -287,7 +291,7 @@ impl Planning<'_> {
                     let estimate = self.query(inner, timing.max(own), wanted);
                     if own == Timing::PerRow {
                         let after = std::mem::replace(&mut self.plans.work.cost, before);
-                        repeated.push((mentioned(part), SUBQUERY_START + after - before));
+                        repeated.push((part.clone(), after - before));
                     }
                     rows.extend(estimate.map(|it| (std::ptr::from_ref(inner), it.rows)));
                 }
@@ -295,6 +299,73 @@ impl Planning<'_> {
             });
         });
         (rows, repeated)
+    }
+
+    /// Returns the cost of the correlated subqueries of a join, and hashes those for which that is cheaper.
+    fn repeat(
+        &mut self,
+        select: &Select,
+        repeated: &[RepeatedSubquery],
+        plan: &PartialPlan,
+        timing: Timing,
+    ) -> f64 {
+        let costs = repeated.iter().map(|(part, cost)| {
+            let used = mentioned(part);
+            let first = plan
+                .steps
+                .iter()
+                .rposition(|it| used.contains(&it.relation));
+            let rows = plan.steps[first.unwrap_or(0)..]
+                .iter()
+                .map(|it| it.joined.rows);
+            let runs = plan.read * rows.fold(f64::MAX, f64::min);
+            let hashed = visit::subquery(part)
+                .filter(|_| timing == Timing::First && early::is_tested_first(select, part))
+                .and_then(|it| self.hash_exists(it, runs * (cost - order::HASH_PROBE)));
+            runs * SUBQUERY_START + hashed.map_or(runs * cost, |it| it + runs * order::HASH_PROBE)
+        });
+        costs.sum()
+    }
+
+    /// Plans a correlated EXISTS as a hash semi-join: the rows of its only item are hashed once, and
+    /// each run probes them until it finds a match. Returns the cost of the hash table, which must be
+    /// less than `saved` if the subquery has an index.
+    fn hash_exists(&mut self, query: &Query, saved: f64) -> Option<f64> {
+        let select = tested_select(query).filter(|_| self.methods.hash_joins)?;
+        let [From::Table { relation, .. } | From::Common { relation, .. }] = select.from[..] else {
+            return None;
+        };
+        let terms = conjuncts(select.filter.as_ref()?).into_iter();
+        let (own, joining): (Vec<_>, Vec<_>) = terms.partition(|it| uses_only(it, relation));
+        // A term over the outer row alone could put off the hash table until after the first result.
+        if !joining.iter().any(|it| hash_key(it, relation).is_some())
+            || !joining.iter().all(|it| mentioned(it).contains(&relation))
+        {
+            return None;
+        }
+        let filter = (!own.is_empty()).then(|| all_of(own.into_iter().cloned()));
+        let (values, work) = (joining.len(), self.plans.work);
+        let rows = of_select(plain(
+            joining.into_iter().cloned().collect(),
+            select.from.clone(),
+            filter,
+        ));
+        let indexed = self.plans.joins.remove(&relation);
+        let estimate = self.query(&rows, Timing::Once, None);
+        self.plans.work = work;
+        let hashed = self.plans.joins.remove(&relation);
+        let cost =
+            estimate.and_then(|it| Some(it.cost + order::hashing(it.rows, values, self.methods)?));
+        let Some((mut plan, cost)) = hashed
+            .zip(cost)
+            .filter(|it| indexed.is_none() || it.1 < saved)
+        else {
+            self.plans.joins.extend(indexed.map(|it| (relation, it)));
+            return None;
+        };
+        plan.steps[0].is_hashed = true;
+        self.plans.joins.insert(relation, plan);
+        Some(cost)
     }
 
     fn source(&mut self, item: &From, timing: Timing) -> Option<Source> {
@@ -346,19 +417,11 @@ impl Planning<'_> {
     }
 }
 
-/// The cost of a join with its correlated subqueries, but without the subqueries in its FROM.
-fn own_cost(plan: &PartialPlan, estimator: &Estimator<'_>, repeated: &[RepeatedSubquery]) -> f64 {
+/// The cost of a join without that of its subqueries.
+fn own_cost(plan: &PartialPlan, estimator: &Estimator<'_>) -> f64 {
     let all = plan.estimate();
     let of_items: f64 = estimator.sources.values().map(|it| it.whole.cost).sum();
-    let of_subqueries = repeated.iter().map(|(used, cost)| {
-        let first = plan
-            .steps
-            .iter()
-            .rposition(|it| used.contains(&it.relation));
-        let steps = plan.steps[first.unwrap_or(0)..].iter();
-        cost * steps.map(|it| it.joined.rows).fold(all.rows, f64::min)
-    });
-    all.startup - of_items + (all.cost - all.startup + of_subqueries.sum::<f64>()) * plan.read
+    all.startup - of_items + (all.cost - all.startup) * plan.read
 }
 
 fn of_rows(rows: f64) -> Estimate {

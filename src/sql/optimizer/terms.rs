@@ -41,6 +41,11 @@ pub fn mentioned(expression: &Expression) -> BTreeSet<RelationId> {
     found
 }
 
+/// Whether an expression has no columns of other relations.
+pub(crate) fn uses_only(expression: &Expression, relation: RelationId) -> bool {
+    mentioned(expression).iter().all(|it| *it == relation)
+}
+
 /// Whether a comparison of these operands connects different relations.
 pub fn joins(left: &Expression, right: &Expression) -> bool {
     let (left, right) = (mentioned(left), mentioned(right));

@@ -24,6 +24,14 @@ const KEY_COLUMNS_MAX: usize = 16;
 
 impl Renderer<'_> {
     pub(super) fn subquery(&mut self, expression: &Expression) -> Result<String> {
+        if let ExpressionKind::Exists { query, negated } = &expression.kind
+            && let Body::Select(select) = &query.body
+            && let Some((plan, loops)) = self.plan_of(select).filter(|it| it.0.is_semi_join())
+        {
+            let (from, filter) = self.at(Schedule::Later, |it| it.planned_join(plan, &loops))?;
+            // SQLite could turn an EXISTS into a loop of the outer query.
+            return Ok(format!("((SELECT 1{from}{filter}) IS{} 1)", not(*negated)));
+        }
         let schedule =
             visit::subquery(expression).map_or(Schedule::Later, |it| self.schedule_of(it));
         let sql = self.at(schedule, |it| it.subquery_here(expression))?;

@@ -15,7 +15,7 @@ const KEPT_PLANS: usize = 48;
 
 /// The costs of adding a row to a hash table, of looking a key up, and of each stored value.
 const HASH_INSERT: f64 = 200.0;
-const HASH_PROBE: f64 = 110.0;
+pub(crate) const HASH_PROBE: f64 = 110.0;
 const HASH_VALUE: f64 = 25.0;
 
 /// The memory of a hash table for each row, and for each of its values.
@@ -91,6 +91,12 @@ pub(crate) fn cheapest(
         }
         _ => Some(for_all_rows),
     }
+}
+
+/// The cost of filling a hash table; `None` if it would be too large.
+pub(crate) fn hashing(rows: f64, values: usize, methods: Methods) -> Option<f64> {
+    let bytes = rows * (HASH_ROW_BYTES + values as f64 * HASH_VALUE_BYTES);
+    (bytes < methods.hash_bytes as f64).then_some(rows * (HASH_INSERT + values as f64 * HASH_VALUE))
 }
 
 /// A way to join one more item.
@@ -286,10 +292,8 @@ impl OrderSearch<'_> {
             !has_key || it.cost < alone.cost || item.table.is_some() && it.cost < REPEATED_COST_MAX
         });
         let mut methods = Vec::from_iter(paths.iter().map(JoinMethod::nested_loop));
-        let values = item.used.len() as f64;
-        let bytes = item.selected * (HASH_ROW_BYTES + values * HASH_VALUE_BYTES);
-        if has_key && bytes < self.methods.hash_bytes as f64 {
-            let once = alone.cost + item.selected * (HASH_INSERT + values * HASH_VALUE);
+        if has_key && let Some(hashing) = hashing(item.selected, item.used.len(), self.methods) {
+            let once = alone.cost + hashing;
             methods.push(JoinMethod {
                 access: alone.access.clone(),
                 is_hashed: true,
