@@ -118,6 +118,7 @@ pub use neighbours::Neighbours;
 pub use network::{Call, PendingAnswer, Transport, no_transport};
 pub use recovery::{StoppedLog, StoppedLogs};
 pub use start::LogConfig;
+pub use store::prepare_log_file;
 
 /// The number of entries that a closed member may have to replay when it is opened.
 const REPLAYED_MAX: u64 = 32;

@@ -39,6 +39,14 @@ pub(super) fn open_directory(data: &Path, runtime: &Runtime) -> Result<Directory
     Ok(lock)
 }
 
+/// Checks and converts the file of the logs, before they are opened.
+pub(super) async fn prepare_log(data: &Path, runtime: &Runtime) -> Result<()> {
+    let allows_downgrade = stored_format(data, runtime)? < Some(Format::V0_5);
+    let (disk, log) = (runtime.disk(), data.join("log"));
+    let prepare = move || pyql_raft::prepare_log_file(&disk, &log, allows_downgrade);
+    runtime.blocking(prepare).await
+}
+
 /// Sets the scale of the timeouts. If it is lower than at the last start, this first waits for
 /// the end of the longer leases, for which no later leader would.
 pub(super) async fn adopt_timeout_scale(data: &Path, runtime: &Runtime, scale: u32) -> Result<()> {

@@ -384,6 +384,7 @@ async fn open_logs(
     runtime: &Runtime,
     membership: &GroupMembership,
 ) -> Result<Arc<Logs>> {
+    directory::prepare_log(&config.data, runtime).await?;
     let log_config = log_config(config, runtime, membership).await;
     let opening = Logs::open(log_config, runtime.clone());
     if membership.peers.is_none() {

@@ -20,7 +20,7 @@ use pyql_rpc::Peers;
 use pyql_types::id::{Index, NodeId, ReplicaId, Term};
 
 use super::config::refused_certificate;
-use super::directory::{last_timeout_scale, open_directory};
+use super::directory::{last_timeout_scale, open_directory, prepare_log};
 use super::group_file::GroupFile;
 
 /// The effects of a recovery, for its report.
@@ -61,6 +61,7 @@ pub async fn recover(
     if let Some(obstacle) = group_file.obstacle(runtime, data) {
         return Err(refused(obstacle));
     }
+    prepare_log(data, runtime).await?;
     let logs = StoppedLogs::open(runtime, &data.join("log")).await?;
     let survivor = Survivor {
         data,

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
-use pyql_vfs::{gather, wal_index};
+use pyql_vfs::{checksum, gather, wal_index};
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, OpenFlags, OptionalExtension, params};
 
@@ -174,12 +174,13 @@ pub(super) fn connect_existing(path: &Path) -> Result<Connection, String> {
 
 fn connect(path: &Path, extra: OpenFlags) -> Result<Connection, String> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX | extra;
-    gather::register().map_err(|error| format!("the log cannot be opened: {error}"))?;
+    pyql_vfs::register().map_err(|error| format!("the log cannot be opened: {error}"))?;
     let open = || -> rusqlite::Result<Connection> {
         let connection = Connection::open_with_flags_and_vfs(path, flags, gather::NAME)?;
         connection.busy_timeout(BUSY_TIMEOUT)?;
         if connection.pragma_query_value(None, "page_count", |row| row.get::<_, i64>(0))? == 0 {
-            // This can only be chosen before the first page is written.
+            // These can only be chosen before the first page is written.
+            checksum::reserve(&connection)?;
             connection.pragma_update(None, "auto_vacuum", "INCREMENTAL")?;
         }
         connection.pragma_update(None, "journal_mode", "WAL")?;

@@ -27,8 +27,8 @@ use crate::raft::{Entry, Vote};
 /// The name of the database in the log's directory.
 pub(super) const FILE: &str = "log.db";
 
-/// The disk space that a copy of a damaged log must leave free.
-const EXPORT_RESERVE_BYTES: u64 = 256 << 20;
+/// The disk space that a copy of a log must leave free.
+pub(super) const COPY_RESERVE_BYTES: u64 = 256 << 20;
 
 /// Whether a directory contains a log; an empty file does not count. The
 /// database is not opened for this, since that would delete the files beside
@@ -168,7 +168,7 @@ impl LogFile {
             let connection = database::connect_existing(&file.0.path)?;
             let needed = database::size(&connection, slot, 0, u64::MAX).unwrap_or(0);
             let space = file.room().bytes();
-            if space.is_some_and(|[free, _]| free < needed + EXPORT_RESERVE_BYTES) {
+            if space.is_some_and(|[free, _]| free < needed + COPY_RESERVE_BYTES) {
                 return Err("the disk is too full".to_owned());
             }
             database::export(&connection, slot, &target).map_err(|error| error.to_string())

@@ -12,6 +12,7 @@
 
 mod database;
 mod file;
+mod integrity;
 mod invariants;
 mod openraft_storage;
 mod tail;
@@ -29,6 +30,7 @@ use tokio::sync::watch;
 use self::database::{MetaKey, Slot, StoreChange};
 pub(super) use self::file::{Identity, LogFile, LogProgress, StoredMember, exists};
 use self::file::{encode, meta};
+pub use self::integrity::prepare_log_file;
 pub(super) use self::invariants::Step;
 use self::tail::Tail;
 use super::codec;

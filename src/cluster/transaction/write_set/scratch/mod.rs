@@ -83,7 +83,10 @@ impl Scratch {
         std::fs::create_dir_all(directory)
             .map_err(|error| failed(&format!("{}: {error}", directory.display())))?;
         let path = directory.join(name).with_extension(EXTENSION);
+        pyql_vfs::register().map_err(|error| failed(&error))?;
         let writer = connect(&path, WRITER_CACHE_KIB).map_err(broken)?;
+        // A flipped bit in this file would reach all replicas.
+        pyql_vfs::checksum::reserve(&writer).map_err(broken)?;
         let setup = writer.execute_batch(&format!(
             "PRAGMA journal_mode = OFF; {CREATE_BLOCKS}
              CREATE TABLE uniques (lock BLOB, table_number INTEGER, key BLOB,
