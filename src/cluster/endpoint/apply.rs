@@ -53,6 +53,9 @@ pub struct ReplicaPosition {
     pub term: Term,
     /// The version of the schema at `applied`.
     pub schema: SchemaVersion,
+    /// Whether this incarnation has read a page with a wrong checksum.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_damaged: bool,
 }
 
 /// A delivery. It is refused unless the replica's applied index is `after`. If

@@ -218,6 +218,10 @@ impl ReadEndpoint for Fenced {
         self.replica.close_snapshot(snapshot).await;
     }
 
+    fn has_damaged_page(&self) -> bool {
+        self.replica.has_damaged_page()
+    }
+
     fn retained_bytes(&self) -> u64 {
         self.replica.retained_bytes()
     }

@@ -78,6 +78,11 @@ pub trait ReadEndpoint: Send + Sync {
     /// is 0 for an external replica.
     fn retained_bytes(&self) -> u64;
 
+    /// Whether the replica is in this process, and has read a page with a wrong checksum.
+    fn has_damaged_page(&self) -> bool {
+        false
+    }
+
     /// Measures a table or index on the calling thread. `None` unless the replica is in this
     /// process.
     fn measure(&self, schema: &Schema, stored: Stored) -> Option<Result<SizeEstimate>>;

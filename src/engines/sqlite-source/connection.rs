@@ -134,6 +134,7 @@ impl FileConnection {
     ) -> Result<FileConnection> {
         let lock_path =
             pyql_sqlite::user_file::lock_path(path).with_extension(shard.name("pyql-lock"));
+        pyql_vfs::checksum::exempt(path);
         let path = path.to_owned();
         let open = move || -> rusqlite::Result<Connection> {
             let connection = Connection::open_with_flags(

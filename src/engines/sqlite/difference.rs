@@ -38,7 +38,7 @@ pub fn find(
     written: &ChangedKeys,
     noticed: i64,
 ) -> Result<DifferingRows, StorageError> {
-    let own = file::open_reader(own)?;
+    let own = file::open_unchecked(own)?;
     let agreed = file::open_reader(agreed)?;
     own.execute_batch("BEGIN")?;
     let own_schema = stored_schema::load(&own)?;

@@ -6,11 +6,15 @@ use std::time::Duration;
 use pyql_engine::StorageError;
 use pyql_executor::collations;
 use pyql_executor::connections::FILE_NAMES;
+use pyql_vfs::checksum::UNCHECKED_VFS;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags};
 
 /// The time that a connection waits for a lock.
 pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
+
+const READER_FLAGS: OpenFlags =
+    OpenFlags::SQLITE_OPEN_READ_WRITE.union(OpenFlags::SQLITE_OPEN_NO_MUTEX);
 
 /// Applies the settings that every connection to a replica's file needs. Memory
 /// mapping is off, because truncating a mapped file would end the process. No
@@ -35,8 +39,20 @@ pub(super) fn prepare(connection: &Connection) -> Result<(), StorageError> {
 /// Opens a replica's file for reading, outside the pool of connections.
 pub(super) fn open_reader(path: &Path) -> Result<Connection, StorageError> {
     let _names = FILE_NAMES.read();
-    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    let connection = Connection::open_with_flags(path, flags)?;
+    as_reader(Connection::open_with_flags(path, READER_FLAGS)?)
+}
+
+/// Like [`open_reader`], but also reads pages that are damaged, or that another program has changed.
+pub(super) fn open_unchecked(path: &Path) -> Result<Connection, StorageError> {
+    let _names = FILE_NAMES.read();
+    as_reader(Connection::open_with_flags_and_vfs(
+        path,
+        READER_FLAGS,
+        UNCHECKED_VFS,
+    )?)
+}
+
+fn as_reader(connection: Connection) -> Result<Connection, StorageError> {
     prepare(&connection)?;
     connection.execute_batch("PRAGMA query_only = ON")?;
     Ok(connection)

@@ -167,6 +167,9 @@ async fn copy(
     let copying = handle.endpoint.copy_out((request.begin)());
     let copied = cluster.runtime.timeout(COPY_MAX, copying).await;
     let copied = copied.map_err(|_| unusable(&"it takes too long"))?;
+    if copied.is_err() && !cluster.replicas.readers().has_intact() {
+        return Err(pyql_executor::query::damaged_page());
+    }
     let copy = copied.map_err(failed)?;
     handle.endpoint.check().await.map_err(failed)?;
     // The replica may have been ahead of the others, and diverge from them in its last entries.

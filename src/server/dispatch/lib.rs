@@ -14,6 +14,7 @@
 // The futures of statements that run other statements are deeply nested.
 #![recursion_limit = "256"]
 
+mod damage;
 mod evaluate;
 mod explain;
 mod partitions;

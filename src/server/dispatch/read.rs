@@ -8,7 +8,7 @@
 //!
 //! If the session has chosen a replica, only this one is tried.
 //!
-//! Not handled: moving a read that has already sent rows.
+//! A read whose rows are streamed moves to another replica only after [damage](super::damage).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,6 +23,7 @@ use pyql_endpoint::{
     Delegation, Overlay, QueryRows, Read, ReadError, ReadLevel, ReadNow, RowStream, sees_overlay,
 };
 use pyql_executor::dialect::tables;
+use pyql_executor::query::damaged_page;
 use pyql_expression::context::Context;
 use pyql_expression::query::Query;
 use pyql_expression::visit::is_volatile_query;
@@ -36,6 +37,7 @@ use pyql_types::id::{Incarnation, Index, ReplicaId, SchemaVersion, TableId};
 use pyql_types::{Row, Value, row_bytes};
 use tokio_util::sync::CancellationToken;
 
+use super::damage::is_damage;
 use super::partitions::for_replicas;
 use super::route::{Attempt, OwnRead, Route, Routing, is_weighted};
 
@@ -287,6 +289,8 @@ pub(crate) struct ReplicaSearch<'a> {
     reason: Option<String>,
     /// Whether the failure of a database has been logged.
     has_logged: bool,
+    /// Whether a replica has failed at a damaged page.
+    has_met_damage: bool,
 }
 
 impl<'a> ReplicaSearch<'a> {
@@ -300,6 +304,7 @@ impl<'a> ReplicaSearch<'a> {
             behind: false,
             reason: None,
             has_logged: false,
+            has_met_damage: false,
         }
     }
 
@@ -322,6 +327,10 @@ impl<'a> ReplicaSearch<'a> {
         error: ReadError,
     ) -> Result<(), StatementError> {
         match error {
+            ReadError::Statement(ref error) if is_damage(error) => self.has_met_damage = true,
+            ReadError::Failed(_) if handle.endpoint.has_damaged_page() => {
+                self.has_met_damage = true
+            }
             ReadError::Statement(error) => return Err(error.into()),
             ReadError::Schema(has) if has > self.schema => return Err(StatementError::Replan),
             ReadError::Schema(_) => self.behind = true,
@@ -384,7 +393,14 @@ impl<'a> ReplicaSearch<'a> {
         let lost = self.cluster.replicas.health.is_lost();
         // The leader can answer instead of this node.
         let follows = !self.cluster.replicas.leads();
-        if lost || follows || self.cluster.runtime.now() >= self.deadline {
+        let is_late = self.cluster.runtime.now() >= self.deadline;
+        if self.has_met_damage
+            && !follows
+            && (is_late || !self.cluster.replicas.readers().has_intact())
+        {
+            return Err(damaged_page().into());
+        }
+        if lost || follows || is_late {
             let error = self.cluster.replicas.health.unavailable(refused);
             // If the data cluster is lost or stalled, the error says why.
             let is_explained = lost || self.cluster.replicas.health.stall_reason().is_some();

@@ -108,6 +108,7 @@ impl Routing<'_> {
             ));
         }
         let mut own = self.in_sync(&definition, QueryMode::Run);
+        own.retain(|it| !self.cluster.replicas.readers().avoids(&it.handle));
         own.sort_by_cached_key(|it| it.handle.load(it.weight));
         let is_alone = own.len() == definition.replicas.len();
         let mut route = if own.iter().any(|it| it.weight > 0) {

@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::evaluate::{RoutineCaller, WriteExecutor, WriteOutput, WriteStatement};
 use super::read::{self, ClusterReadRequest};
-use super::{Dispatch, point};
+use super::{Dispatch, damage, point};
 use crate::snapshots;
 
 /// An INSERT that returns more values is expected not to fit into an idempotency record.
@@ -52,6 +52,8 @@ pub struct PlanCall<'a> {
     pub replica: Option<ChosenReplica>,
     /// The isolation level of the transaction that an autocommit statement opens.
     pub isolation: Isolation,
+    /// Whether the rows are for a cursor, which must not continue on a later snapshot.
+    pub is_for_cursor: bool,
     /// Whether that transaction may write only temporary tables.
     pub read_only: bool,
     /// Ends waits for locks, on a timeout or when the client cancels.
@@ -174,7 +176,9 @@ impl Dispatch<'_> {
                 Error::unsupported("EXPLAIN ANALYZE with a function that runs statements").into(),
             );
         }
-        write(&call, transaction, Some(caller)).await
+        // Only the executor can undo what routines have done to the session.
+        let written = write(&call, transaction, Some(caller)).await;
+        written.map_err(|it| damage::retry_if_avoidable(&cluster, true, it))
     }
 
     async fn run_plan(
@@ -217,8 +221,13 @@ impl Dispatch<'_> {
             | Statement::Compound(_)
             | Statement::Truncate { .. }
             | Statement::Schema(_) => match transaction {
-                Some(transaction) => write(call, transaction, None).await,
-                None => autocommit(cluster, call).await,
+                Some(transaction) => {
+                    let written = write(call, transaction, None).await;
+                    written.map_err(|it| damage::retry_in(transaction, it))
+                }
+                None => autocommit(cluster, call)
+                    .await
+                    .map_err(|it| damage::retry_if_avoidable(cluster, false, it)),
             },
             _ => Err(Error::internal("the session runs this statement itself").into()),
         }
@@ -263,7 +272,14 @@ pub(super) async fn query_rows(
         executor(call, transaction).note_reads(call.plan);
     }
     let request = query_request(cluster, call, query, transaction).await?;
-    read::read_from_any(cluster, &request).await
+    let found = read::read_from_any(cluster, &request).await;
+    let keeps_snapshot = request.snapshot.is_some();
+    let (replica, mut rows) =
+        found.map_err(|it| damage::retry_if_avoidable(cluster, keeps_snapshot, it))?;
+    if !call.is_for_cursor {
+        rows.stream = damage::resumable(cluster, request, rows.stream);
+    }
+    Ok((replica, rows))
 }
 
 /// The request for a query that locks no rows, which also reads what its transaction has changed.

@@ -120,7 +120,7 @@ impl ReadConnection {
         connection.progress_handler(STEPS_PER_TICK, Some(move || watched.is_spent()))?;
         Ok(ReadConnection {
             connection,
-            file_id: FileId::of(path).ok(),
+            file_id: FileId::of(path),
             bound,
 
             cached_snapshot: Cell::new(None),

@@ -251,6 +251,7 @@ fn failed(error: rusqlite::Error) -> Failure {
     };
     match (code.code, message.as_deref()) {
         (ErrorCode::OperationInterrupted, _) => Failure::Interrupted,
+        (ErrorCode::DatabaseCorrupt, _) => Failure::Statement(damaged_page()),
         (ErrorCode::OutOfMemory, _) => {
             Failure::Statement(Error::new(SqlState::OUT_OF_MEMORY, "out of memory"))
         }
@@ -286,6 +287,13 @@ fn failed(error: rusqlite::Error) -> Failure {
         )),
         _ => Failure::Database(error.to_string()),
     }
+}
+
+/// The error of a statement that needs a damaged page. Another replica may be able to answer.
+pub fn damaged_page() -> Error {
+    Error::new(SqlState::DATA_CORRUPTED, "a page of the database is damaged").hint(
+        "The node's log names the file. Unless another replica is intact, restore the database from a backup.",
+    )
 }
 
 /// PostgreSQL's message for an invalid frame offset, from SQLite's.

@@ -162,6 +162,10 @@ impl ReadEndpoint for Embedded {
         self.reader.close_snapshot(HeldId(id));
     }
 
+    fn has_damaged_page(&self) -> bool {
+        pyql_vfs::checksum::is_damaged(&self.path)
+    }
+
     fn retained_bytes(&self) -> u64 {
         self.retained_bytes.load(Ordering::Relaxed)
     }

@@ -29,6 +29,7 @@ use pyql_sqlite::writer::Writer;
 use pyql_sqlite::{copy, user_file};
 use pyql_types::id::{Index, Term};
 use pyql_types::write::Outcome;
+use pyql_vfs::checksum::{self, WalState};
 
 use super::conversion::ConvertedFile;
 use super::job::{JobReply, SnapshotRequest, WriterJob};
@@ -234,6 +235,7 @@ impl WriterThread {
             checksum: log_position.checksum,
             term: self.term.max(log_position.term),
             schema: log_position.schema,
+            is_damaged: checksum::is_damaged(&self.config.path),
         }
     }
 
@@ -492,6 +494,7 @@ impl WriterThread {
         self.pins.clear();
         let path = &self.config.path;
         let replaced = copy::replace(path, new.file.path());
+        checksum::set_damaged(path, false);
         self.reader.connections().file_changed();
         let opened = replaced.and_then(|()| Writer::open(path, self.config.born));
         let opened = opened.map_err(failed).and_then(|it| self.attach(it));
@@ -540,6 +543,7 @@ impl WriterThread {
         self.gate.begin_incarnation(self.config.born);
         self.reader.file_changed();
         self.checkpointer.lock().take();
+        checksum::set_damaged(&self.config.path, false);
         self.writer = None;
         self.term = Term(0);
         self.failures = FailureStreak::default();
@@ -624,6 +628,12 @@ impl WriterThread {
         } else {
             (Writer::open, copy::set_aside)
         };
+        // If the last checkpoint had passed the break, the file now mixes old and new pages.
+        let has_broken_wal =
+            !is_users && checksum::prepare_wal(path).is_ok_and(|it| it == WalState::Broken);
+        if is_users {
+            checksum::exempt(path);
+        }
         let writer = match open(path, born) {
             Ok(writer) => writer,
             Err(error @ StorageError::Unreadable(_)) => {
@@ -636,6 +646,7 @@ impl WriterThread {
         if is_users {
             writer.assign_cluster(self.config.cluster).map_err(failed)?;
         }
+        checksum::set_damaged(path, has_broken_wal);
         let writer = self.attach(writer)?;
         let log_position = writer.log_position();
         self.term = log_position.term;

@@ -254,6 +254,7 @@ impl ServerEndpoint {
             checksum: log_position.checksum,
             term: state.term.max(log_position.term),
             schema: log_position.schema,
+            is_damaged: false,
         })
     }
 

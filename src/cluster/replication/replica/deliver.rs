@@ -148,6 +148,10 @@ impl Sender {
                 return self.fail_permanently(fault.to_string(), copy).await;
             }
         };
+        // If all replicas are damaged, each may still have pages that the others lack.
+        if position.is_damaged && self.replicas.readers().has_intact() {
+            return self.fail_permanently(DAMAGED.to_owned(), true).await;
+        }
         // The database was reopened since the log put it in sync, and may have lost writes.
         if replica.incarnation != Some(position.incarnation) {
             return self.incarnation_check().run(&position).await;
@@ -673,6 +677,7 @@ pub(super) fn last_entry(request: &Apply) -> Index {
     last.map_or(request.upto, |entry| entry.index)
 }
 
+const DAMAGED: &str = "its file has a wrong checksum";
 const SILENT: &str = "it was silent for too long";
 const LAGS: &str = "it is always much slower than the majority";
 const SKIPPED: &str = "it may have applied a transaction that was skipped";

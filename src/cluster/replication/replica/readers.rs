@@ -23,6 +23,11 @@ impl ReplicaHandle {
         now.elapsed_since_start().as_micros() < u128::from(self.rests_until.load(Ordering::Relaxed))
     }
 
+    /// Whether the replica is known to have a page with a wrong checksum.
+    pub(super) fn has_damaged_page(&self) -> bool {
+        self.endpoint.has_damaged_page() || self.status().position.is_some_and(|it| it.is_damaged)
+    }
+
     /// Returns a number by which a node's own replicas are ordered, the least busy first.
     pub fn load(&self, weight: u32) -> usize {
         let waiting = self.in_flight.load(Ordering::Relaxed) + 1;
@@ -125,6 +130,23 @@ impl Readers<'_> {
             }
             QueryMode::OnItsNode | QueryMode::Refuse => false,
         }
+    }
+
+    /// Whether a replica is in sync of which no damaged page is known.
+    pub fn has_intact(self) -> bool {
+        let is_intact = |it: &Replica| {
+            self.replicas
+                .handle(it.id)
+                .is_none_or(|it| !it.has_damaged_page())
+        };
+        self.replicas
+            .definition()
+            .is_some_and(|it| it.in_sync().any(is_intact))
+    }
+
+    /// Whether a replica of this node has a damaged page, and another replica can take its reads.
+    pub fn avoids(self, handle: &ReplicaHandle) -> bool {
+        handle.endpoint.has_damaged_page() && self.has_intact()
     }
 
     /// The least busy of this node's in-sync replicas that have a weight. The first one wins a tie.

@@ -200,7 +200,9 @@ impl Repair<'_> {
         }
         let status = self.handle.status();
         let is_alone = self.sender.positions().others_are_lost();
-        let trusted = !status.must_copy || !status.ahead && is_alone;
+        let must_copy =
+            status.must_copy || position.is_damaged && self.replicas.readers().has_intact();
+        let trusted = !must_copy || !status.ahead && is_alone;
         let lacks_much = || {
             self.sender
                 .positions()
@@ -232,7 +234,7 @@ impl Repair<'_> {
             .filter(|replica| replica.id != handle.id)
             .filter_map(|replica| Some((replica, replicas.handle(replica.id)?)))
             .max_by_key(|(replica, source)| {
-                let damaged = source.damaged.load(Ordering::Relaxed);
+                let damaged = source.damaged.load(Ordering::Relaxed) || source.has_damaged_page();
                 let differs = Some(source.id) != unlike;
                 // The files of embedded replicas are copied as they are, and come
                 // from a node.

@@ -95,7 +95,14 @@ impl Skipper<'_> {
         message: &str,
     ) -> bool {
         tracing::error!(database = self.replicas.log.database(), %index, %transaction, message, "no replica can apply a transaction, so it is skipped");
-        self.log_skip(index, skip_outcome(transaction, is_locked, message))
+        let state = if is_locked {
+            SqlState::LOCK_NOT_AVAILABLE
+        } else if self.handle.has_damaged_page() {
+            SqlState::DATA_CORRUPTED
+        } else {
+            SqlState::IO_ERROR
+        };
+        self.log_skip(index, skip_outcome(transaction, state, message))
             .await
     }
 
@@ -237,12 +244,7 @@ pub(super) enum FailureScope {
 }
 
 /// The outcome that a client gets for a transaction that no replica can apply.
-fn skip_outcome(id: TransactionId, is_locked: bool, message: &str) -> Outcome {
-    let state = if is_locked {
-        SqlState::LOCK_NOT_AVAILABLE
-    } else {
-        SqlState::IO_ERROR
-    };
+fn skip_outcome(id: TransactionId, state: SqlState, message: &str) -> Outcome {
     Outcome {
         id,
         result: Err(Failure {

@@ -146,6 +146,7 @@ mod tests {
                 checksum: 0,
                 term: Term(1),
                 schema: SchemaVersion(1),
+                is_damaged: false,
             }),
             ..ReplicaStatus::default()
         };

@@ -144,6 +144,7 @@ impl FilePool {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE
             | OpenFlags::SQLITE_OPEN_CREATE
             | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        pyql_vfs::checksum::exempt(&self.path);
         let connection = Connection::open_with_flags(&self.path, flags)?;
         // A quoted name that is not a column must be an error, not a string.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;

@@ -104,6 +104,7 @@ fn load_replica(connection: &Connection) -> Result<Option<(ClusterId, Arc<Schema
 /// Opens the file as other programs do. Fails if it cannot be a replica.
 fn open(path: &Path) -> Result<Connection, StorageError> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    pyql_vfs::checksum::exempt(path);
     let connection = Connection::open_with_flags(path, flags)?;
     connection.busy_timeout(BUSY_TIMEOUT)?;
     connection.pragma_update(None, "fullfsync", true)?;

@@ -83,7 +83,7 @@ impl<T: FileLayer> Checked<T> {
 
     fn decide(&mut self, first: &[u8]) {
         self.mode = if reserves_sum(first) && !EXEMPT.lock().contains(&self.path) {
-            Mode::On(FileId::of(&self.path).ok())
+            Mode::On(FileId::of(&self.path))
         } else {
             Mode::Off
         };
@@ -206,8 +206,7 @@ impl<T: FileLayer> FileLayer for Checked<T> {
         if read.is_err_and(|it| it != ffi::SQLITE_IOERR_SHORT_READ) || is_guess || is_sealed(page) {
             return read;
         }
-        if let Some(file) = file.filter(|it| !it.is_damaged()) {
-            file.set_damaged(true);
+        if file.is_some_and(|it| it.set_damaged(true)) {
             let (path, in_wal) = (self.path.display(), self.frames.is_some());
             tracing::error!(%path, in_wal, offset, "a page has a wrong checksum: check the disk");
         }

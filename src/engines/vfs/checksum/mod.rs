@@ -3,7 +3,7 @@
 //! A database has checksums if it [reserves](reserve) the last eight bytes of each page. A page is
 //! *sealed* with its checksum when it is written to the file or to the write-ahead log. Reading a
 //! page that does not match fails with `SQLITE_CORRUPT`, and marks the file as
-//! [damaged](FileId::is_damaged).
+//! [damaged](is_damaged).
 //!
 //! Other programs can read such a database and run its checkpoints. Pages that they change count as
 //! damaged.
@@ -20,6 +20,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use rusqlite::{Connection, ffi};
@@ -34,28 +35,42 @@ pub const UNCHECKED_VFS: &CStr = c"unix";
 static DAMAGED: Mutex<BTreeSet<FileId>> = Mutex::new(BTreeSet::new());
 static EXEMPT: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
+/// Whether `DAMAGED` has an entry, so that reads need not lock it.
+static HAS_DAMAGED: AtomicBool = AtomicBool::new(false);
+
 /// Identifies a database file, also after another file has taken its path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FileId(u64, u64);
 
 impl FileId {
     /// Identifies the file that has this path now.
-    pub fn of(path: &Path) -> io::Result<FileId> {
-        path.metadata().map(|it| FileId(it.dev(), it.ino()))
+    pub fn of(path: &Path) -> Option<FileId> {
+        path.metadata().ok().map(|it| FileId(it.dev(), it.ino()))
     }
 
-    /// Whether any connection of this process has read a damaged page of the database.
-    pub fn is_damaged(self) -> bool {
-        DAMAGED.lock().contains(&self)
-    }
-
-    /// Sets the mark. Whoever relies on it must do that first, since ids of deleted files are reused.
-    pub fn set_damaged(self, is_damaged: bool) {
-        if is_damaged {
-            DAMAGED.lock().insert(self);
+    /// Returns whether the mark has changed.
+    fn set_damaged(self, is_damaged: bool) -> bool {
+        let mut damaged = DAMAGED.lock();
+        let has_changed = if is_damaged {
+            damaged.insert(self)
         } else {
-            DAMAGED.lock().remove(&self);
-        }
+            damaged.remove(&self)
+        };
+        HAS_DAMAGED.store(!damaged.is_empty(), Ordering::Release);
+        has_changed
+    }
+}
+
+/// Whether any connection of this process has read a damaged page of the database at this path.
+pub fn is_damaged(path: &Path) -> bool {
+    HAS_DAMAGED.load(Ordering::Acquire)
+        && FileId::of(path).is_some_and(|it| DAMAGED.lock().contains(&it))
+}
+
+/// Sets or removes the mark. A new file needs this, since it may have the inode of a damaged file.
+pub fn set_damaged(path: &Path, is_damaged: bool) {
+    if let Some(file) = FileId::of(path) {
+        file.set_damaged(is_damaged);
     }
 }
 

@@ -60,13 +60,12 @@ fn count(path: &Path, vfs: &CStr) -> Result<usize, Option<ErrorCode>> {
 fn damaged_overflow_page_fails_before_and_after_its_checkpoint() {
     let (_directory, path, writer) = create(gather::NAME);
     writer.execute_batch(FILL).unwrap();
-    let file = FileId::of(&path).unwrap();
     change(&wal(&path), flip_row);
     for _ in 0..2 {
         for vfs in [gather::NAME, temporary::name(), crate::DEFAULT_NAME] {
-            file.set_damaged(false);
+            set_damaged(&path, false);
             assert_eq!(count(&path, vfs), Err(Some(ErrorCode::DatabaseCorrupt)));
-            assert!(file.is_damaged());
+            assert!(is_damaged(&path));
         }
         writer
             .execute_batch("PRAGMA wal_checkpoint(TRUNCATE)")

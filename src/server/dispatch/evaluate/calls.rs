@@ -148,6 +148,7 @@ impl WriteExecutor<'_> {
             }
             None => self.rows_locked(query).await,
         };
+        let rows = rows.map_err(|it| crate::damage::retry_in(self.transaction, it));
         if let Err(refused) = &rows {
             self.transaction.return_to(&undo_point);
             self.rewind_caller(mark.as_ref(), matches!(refused, StatementError::Replan));

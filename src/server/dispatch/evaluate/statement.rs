@@ -14,7 +14,7 @@ use pyql_types::id::TableId;
 use super::executor::{ATTEMPTS_MAX, EvaluationResult, Interrupted, WriteExecutor, WriteOutput};
 use super::snapshot::StatementSnapshot;
 use super::writing::WriteStatement;
-use crate::snapshots;
+use crate::{damage, snapshots};
 
 /// The number of failed evaluations after which a statement locks its whole
 /// table.
@@ -43,6 +43,7 @@ impl WriteExecutor<'_> {
             match outcome {
                 // An error on an outdated snapshot may not occur on current rows, so it is retried.
                 Err(Interrupted::Refused(refused)) if snapshot.is_none_or(|it| !it.outdated) => {
+                    let refused = damage::retry_in(self.transaction, refused);
                     self.rewind_caller(mark.as_ref(), matches!(refused, StatementError::Replan));
                     return Err(refused);
                 }

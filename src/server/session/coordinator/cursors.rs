@@ -58,7 +58,10 @@ impl Session {
         let reply = if plan.has_effects() {
             Box::pin(self.run_with_effects(plan, parameters)).await?
         } else {
-            self.run(plan, parameters).await?
+            self.cursors.is_opening = true;
+            let ran = self.run(plan, parameters).await;
+            self.cursors.is_opening = false;
+            ran?
         };
         match reply {
             Reply::Rows { rows, .. } => Ok(rows),

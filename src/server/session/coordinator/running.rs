@@ -235,6 +235,7 @@ impl Session {
             level: self.env.level().await?,
             replica: self.env.settings.parsed().replica,
             isolation: self.env.block.isolation(self.env.settings.parsed()),
+            is_for_cursor: self.cursors.is_opening,
             read_only: self.env.is_read_only(),
             wait_limits: self.env.wait_limits(),
             used_sequence: self.env.database.used_sequence().clone(),

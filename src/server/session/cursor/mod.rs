@@ -51,6 +51,8 @@ pub struct Cursors {
     /// The number of cursors that the session has ever opened.
     opened: u64,
     budget: CursorMemory,
+    /// Whether the query of a new cursor is being started.
+    pub(crate) is_opening: bool,
 }
 
 /// The options of a DECLARE statement, or of a script's OPEN.
@@ -97,6 +99,7 @@ struct Cursor {
 impl Cursors {
     pub(crate) fn new(limits: &Arc<Limits>) -> Cursors {
         Cursors {
+            is_opening: false,
             open: HashMap::new(),
             opened: 0,
             budget: CursorMemory::new(limits),

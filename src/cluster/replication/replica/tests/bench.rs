@@ -83,6 +83,7 @@ impl Fake {
             checksum: 0,
             term: Term(0),
             schema: SchemaVersion(0),
+            is_damaged: false,
         };
         Arc::new(Fake {
             runtime: runtime.clone(),
