@@ -490,7 +490,8 @@ pub fn check_user_name(name: &str) -> Result<()> {
     }
 }
 
-fn check_cluster_name(name: &str) -> Result<()> {
+/// Fails unless a user may give a data cluster this name.
+pub fn check_cluster_name(name: &str) -> Result<()> {
     if name.is_empty() || name.contains('/') {
         Err(Error::new(
             SqlState::INVALID_NAME,

@@ -4,19 +4,18 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result};
-use pyql_catalog::Cluster;
 use pyql_raft::command::Command;
 use pyql_replication::cluster::DataCluster;
 use pyql_transaction::error::dropped;
 
-use super::admin::CatalogAdmin;
 use super::archive::ArchiveProgress;
+use super::clones::RunningClones;
 use super::compact::Compactor;
 use super::group::GroupHandle;
 use super::joining::JoinManager;
 use super::membership::Membership;
 use super::open_cluster::OpenCluster;
-use super::restoring::is_restoring;
+use super::restoring::drop_if_abandoned;
 use super::source::SourceLink;
 use super::{budget, hibernation, indirect_route, leadership_transfer};
 
@@ -31,6 +30,8 @@ pub struct ClusterManager {
     pub source: SourceLink,
     /// Removes the log entries that are no longer needed.
     pub compactor: Arc<Compactor>,
+    /// The clones that are being made of this data cluster.
+    pub clones: RunningClones,
 }
 
 impl ClusterManager {
@@ -56,6 +57,7 @@ impl ClusterManager {
                 joins: JoinManager::new(open),
                 source: SourceLink::default(),
                 compactor: Arc::new(Compactor::new(group, Some(replicas.clone()))),
+                clones: RunningClones::default(),
                 cluster: cluster.clone(),
             });
             group.keep_proving(replicas.clone());
@@ -78,9 +80,7 @@ impl ClusterManager {
                 "close",
                 hibernation::run(group.clone(), cluster.clone(), compactor),
             );
-            if !is_first {
-                drop_if_unfinished(group, &*cluster.entry()?);
-            }
+            drop_if_abandoned(group, &*cluster.entry()?, is_first);
             Ok(manager)
         })
     }
@@ -103,16 +103,4 @@ async fn found(group: &GroupHandle) -> Result<()> {
         assignment: entry.group.assignment.clone(),
     };
     group.agree(command).await
-}
-
-/// Drops the data cluster of a term if an earlier leader was restoring it.
-fn drop_if_unfinished(group: &Arc<GroupHandle>, entry: &Cluster) {
-    if is_restoring(&entry.name) {
-        let (id, admin) = (entry.id, CatalogAdmin::new(group));
-        group.spawn("drop an unfinished restore", async move {
-            if let Err(error) = admin.drop_cluster(id).await {
-                tracing::warn!(cluster = %id, %error, "an unfinished restore is not dropped");
-            }
-        });
-    }
 }

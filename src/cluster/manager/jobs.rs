@@ -32,6 +32,7 @@ impl ClusterManager {
             jobs.extend([backup, log].map(of_cluster));
         }
         jobs.extend(self.cluster.schema_job.view(now).map(of_cluster));
+        jobs.extend(self.clones.views().into_iter().map(of_cluster));
         if entry.group.is_moving() {
             let (members, assigned) = (self.group.log.members(), &entry.group.assignment.members);
             let added = assigned

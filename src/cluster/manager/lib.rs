@@ -24,6 +24,7 @@ pub mod archive;
 mod balancer;
 pub mod budget;
 mod call;
+pub mod clones;
 mod cluster;
 mod compact;
 mod drain;

@@ -2,7 +2,7 @@
 //! [`NodeServices`] for what all groups on the node share.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::admin::CatalogAdmin;
+use crate::clones::Cloner;
 use crate::monitoring::registry::SessionRegistry;
 use crate::monitoring::report::Gathered;
 use crate::{ClusterManager, GroupHandle, NodeParts, OpenCluster, SystemManager};
@@ -67,6 +68,8 @@ pub struct NodeServices {
     pub(crate) reads: Arc<SessionRegistry>,
     leading: watch::Sender<BTreeMap<GroupId, Weak<GroupServices>>>,
     pub(crate) following: Mutex<BTreeMap<GroupId, Weak<GroupServices>>>,
+    /// Set when the node has started.
+    pub cloner: OnceLock<Cloner>,
 }
 
 impl NodeServices {
@@ -79,6 +82,7 @@ impl NodeServices {
             reads: Arc::new(SessionRegistry::new(since)),
             leading: watch::Sender::default(),
             following: Mutex::default(),
+            cloner: OnceLock::new(),
         })
     }
 

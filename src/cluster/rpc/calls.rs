@@ -43,10 +43,12 @@ pub enum Service {
     Indirect = 7,
     /// A node asks whether another one runs a backup or a restore.
     Jobs = 8,
+    /// A session has the leader of a template clone it.
+    Clones = 9,
 }
 
 impl Service {
-    const ALL: [Service; 8] = [
+    const ALL: [Service; 9] = [
         Service::Log,
         Service::Replica,
         Service::Catalog,
@@ -55,6 +57,7 @@ impl Service {
         Service::Report,
         Service::Indirect,
         Service::Jobs,
+        Service::Clones,
     ];
 }
 

@@ -112,10 +112,11 @@ pub struct Export {
     /// The schema, roles and settings that the second part holds.
     pub definitions: Definitions,
     tables: Vec<Arc<Table>>,
-    source: TransferSource,
+    pub(super) source: TransferSource,
     /// Where the parts with rows begin, up to the first one that was not read yet.
     starts: Vec<PartStart>,
-    _file: CopyFile,
+    /// The file that `source` reads, which is deleted with this.
+    pub(super) file: CopyFile,
 }
 
 #[derive(Clone, Default)]
@@ -159,7 +160,7 @@ impl Export {
             definitions,
             source,
             starts: vec![PartStart::default()],
-            _file: file,
+            file,
         })
     }
 

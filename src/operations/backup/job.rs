@@ -125,8 +125,7 @@ impl Job {
     /// Returns the job's user as currently stored in the catalog.
     pub(super) fn user(&self) -> Result<Arc<User>> {
         let user = self.services.catalog().users.get(&self.user).cloned();
-        let state = SqlState::INVALID_AUTHORIZATION_SPECIFICATION;
-        user.ok_or_else(|| Error::new(state, "the user was dropped"))
+        user.ok_or_else(user_dropped)
     }
 
     pub(super) fn touch(&self) {
@@ -216,6 +215,13 @@ impl Job {
         };
         self.services.runtime().blocking(limited).await
     }
+}
+
+pub(super) fn user_dropped() -> Error {
+    Error::new(
+        SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+        "the user was dropped",
+    )
 }
 
 pub(super) fn no_job() -> Error {

@@ -9,6 +9,8 @@
 //! kept log ([`history`]). Then one transaction replaces the contents of a data cluster
 //! (`load`). Replicas apply it like any other that creates and fills tables.
 //!
+//! A `clone` takes the snapshot of a backup, and loads it like a restore.
+//!
 //! The users of another group and their access are restored by [`catalog`].
 //!
 //! Backups and restores are each a [`job`] that outlasts its client for a while, so that another one can resume it.
@@ -22,6 +24,7 @@
 pub mod catalog;
 mod changes;
 mod check;
+mod clone;
 pub mod export;
 pub mod format;
 pub mod history;
@@ -134,6 +137,7 @@ impl Backups {
                 let _lead = own.services.group.pin_leadership();
                 match &own.request {
                     JobRequest::Backup { cluster } => export::run(&own, cluster, &mut calls).await,
+                    JobRequest::Clone(order) => Box::pin(clone::run(&own, order)).await,
                     JobRequest::Restore(restore) => import::run(&own, restore, &mut calls).await,
                 }
             };
@@ -165,6 +169,7 @@ impl Backups {
 fn audit_entry(user: &User, client: Option<SocketAddr>, request: &JobRequest) -> AuditEntry {
     let (action, cluster) = match request {
         JobRequest::Backup { cluster } => ("backup", cluster),
+        JobRequest::Clone(order) => ("clone", &order.name),
         JobRequest::Restore(restore) if restore.replace => ("restore in place", &restore.cluster),
         JobRequest::Restore(restore) => ("restore", &restore.cluster),
     };

@@ -15,7 +15,7 @@ use pyql_catalog::{ClusterState, EngineKind, ReplicaState, SequenceValue};
 use pyql_engine::transfer::CopyReader;
 use pyql_expression::context::constant_context;
 use pyql_manager::budget;
-use pyql_manager::restoring::restoring_name;
+use pyql_manager::restoring::{drop_unfinished, restoring_name};
 use pyql_parser::command::Isolation;
 use pyql_raft::command::{CatalogCommand, ChunkList, SchemaEntry};
 use pyql_replication::cluster::DataCluster;
@@ -74,7 +74,14 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -
         (&user, target.owner()),
         restore,
     )?;
-    let replace = |cluster| Box::pin(replace(job, (restore, &target), cluster, (staged, &schema)));
+    let replace = |cluster| {
+        Box::pin(replace(
+            job,
+            Some((restore, &target)),
+            cluster,
+            (staged, &schema),
+        ))
+    };
     match &target {
         RestoreTarget::Existing { id, .. } => {
             let cluster = services.group.parts.led(*id).ok_or_else(no_job)?;
@@ -99,11 +106,8 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -
                 admin.rename_cluster(id, name).await
             };
             let filled = filled.await;
-            let now = services.catalog();
-            if let Some(left) = now.clusters.values().find(|it| it.name == hidden) {
-                // If this fails too, the next leader drops it.
-                let _ = services.admin().drop_cluster(left.id).await;
-            }
+            // If this fails too, its leader drops it.
+            let _ = drop_unfinished(&services.group, &hidden).await;
             filled?;
             notes.extend(access_notes(&staged.definitions, name));
         }
@@ -161,9 +165,10 @@ async fn set_defaults(job: &Job, id: ClusterId, definitions: &Definitions) -> Re
     Ok(notes)
 }
 
-async fn replace(
+/// Replaces the contents, if the request of a restore still means the same target at the end.
+pub(super) async fn replace(
     job: &Job,
-    (restore, target): (&Restore, &RestoreTarget),
+    requested: Option<(&Restore, &RestoreTarget)>,
     cluster: Arc<DataCluster>,
     (staged, schema): (&StagedRestore, &Schema),
 ) -> Result<()> {
@@ -204,12 +209,13 @@ async fn replace(
         }
         job.confirm_client().await?;
         // Privileges and names may have changed in the meantime.
-        if RestoreTarget::find(&job.services.catalog(), &*job.user()?, restore)? == *target {
-            Ok(chunks)
-        } else {
+        if let Some((restore, target)) = requested
+            && RestoreTarget::find(&job.services.catalog(), &*job.user()?, restore)? != *target
+        {
             let message = "the data cluster was changed during the restore";
-            Err(Error::unavailable(message))
+            return Err(Error::unavailable(message));
         }
+        Ok(chunks)
     };
     match prepared.await {
         Ok(chunks) => entry.chunks = Some(chunks).filter(|it| !it.chunks.is_empty()),

@@ -3,6 +3,7 @@
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::{Catalog, Cluster};
 use pyql_macros::Msgpack;
+use pyql_manager::clones::CloneOrder;
 use pyql_types::id::ClusterId;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +23,9 @@ pub enum JobRequest {
     },
     /// Loads the parts that the client then sends.
     Restore(Restore),
+    /// Clones a data cluster. Only a session can ask for this, after it has checked the privileges.
+    #[serde(skip_deserializing)]
+    Clone(CloneOrder),
 }
 
 /// Where a backup is restored, and up to which point in time.

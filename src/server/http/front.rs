@@ -16,6 +16,7 @@ use hyper::Request;
 use hyper::body::Incoming;
 use pyql_base::error::Result;
 use pyql_listener::logins::Logins;
+use pyql_manager::clones::Cloner;
 use pyql_manager::{GroupServices, Leader, LeaderFinder, Leaders, NodeParts, Quorum};
 use pyql_rpc::keys::Key;
 use pyql_types::id::{ClusterId, NodeId};
@@ -55,9 +56,18 @@ impl Front {
         origins: AllowedOrigins,
         pg: SocketAddr,
     ) -> Arc<Front> {
+        let node = NodeState::new(logins, pg);
+        let jobs = node.clone();
+        // Clones share the limits of backups and restores.
+        leaders.groups.node_services.cloner.get_or_init(|| Cloner {
+            leaders: Arc::downgrade(&leaders),
+            take_step: Box::new(move |services, order, step| {
+                jobs.backups.take_clone_step(services, order, step)
+            }),
+        });
         Arc::new(Front {
             leaders,
-            node: NodeState::new(logins, pg),
+            node,
             routes: router(),
             origins,
         })

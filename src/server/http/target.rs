@@ -44,6 +44,7 @@ pub(super) fn cluster(catalog: &Catalog, parts: &Parts, body: Option<&[u8]>) -> 
         let user = claimed_user(catalog, parts)?;
         return match request {
             JobRequest::Backup { cluster } => named(catalog, &cluster, user),
+            JobRequest::Clone(order) => Some(order.template),
             JobRequest::Restore(restore) => {
                 let replaced = named(catalog, &restore.cluster, user).filter(|_| restore.replace);
                 replaced.or(restore.source.filter(|it| catalog.cluster(*it).is_some()))

@@ -17,6 +17,10 @@ pub enum AdminStatement {
         owner: Option<String>,
         /// `None` stands for `C`.
         locale: Option<Arc<Definition>>,
+        /// Whether the statement has an option for the locale.
+        sets_locale: bool,
+        /// The database to clone; `None` for an empty database.
+        template: Option<String>,
     },
     /// `DROP DATABASE`.
     DropDatabase {

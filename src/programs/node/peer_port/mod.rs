@@ -302,6 +302,7 @@ impl PeerServer {
             Service::Outcome => self.outcome(bytes).await,
             Service::Report => self.groups.node_services.answer_node(bytes).await,
             Service::Indirect => self.indirect_routes.pass_on(parts, bytes).await,
+            Service::Clones => self.groups.node_services.answer_clone_call(bytes),
             Service::Jobs => self.http.has_job(bytes),
         };
         answer.ok_or(CallRefusal::Invalid)

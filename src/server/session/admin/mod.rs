@@ -4,6 +4,7 @@
 //! of its authors could.
 
 mod arguments;
+mod clone;
 pub(crate) mod defaults;
 mod names;
 pub(crate) mod ownership;
@@ -30,6 +31,7 @@ use crate::settings::variables::AUTHORIZATION;
 pub(crate) struct Administration<'a> {
     env: &'a mut Environment,
     admin: CatalogAdmin,
+    relayed: Option<Relayed>,
     /// The catalog at the start of the statement, with the changes of the open transaction.
     seen: Arc<Catalog>,
 }
@@ -39,7 +41,12 @@ impl<'a> Administration<'a> {
     pub(crate) fn new(env: &'a mut Environment, relayed: Option<Relayed>) -> Self {
         let admin = env.catalog_admin().for_request(relayed);
         let seen = env.catalog();
-        Administration { env, admin, seen }
+        Administration {
+            env,
+            admin,
+            relayed,
+            seen,
+        }
     }
 
     /// Changes the catalog. [`Administration::object_changes`] must have been applied before.
@@ -60,8 +67,11 @@ impl<'a> Administration<'a> {
                 name,
                 owner,
                 locale,
+                sets_locale,
+                template,
             } => {
-                self.create_database(name, owner.as_deref(), locale.clone())
+                let template = template.as_deref().map(|it| (it, *sets_locale));
+                self.create_database(name, owner.as_deref(), locale.clone(), template)
                     .await
             }
             A::DropDatabase {

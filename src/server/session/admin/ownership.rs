@@ -35,7 +35,7 @@ const SESSIONS_POLL: Duration = Duration::from_millis(100);
 impl Administration<'_> {
     /// Resolves the name of a data cluster. Fails with 42501 if the session's user may not drop
     /// and share it.
-    fn administered<'a>(
+    pub(super) fn administered<'a>(
         &self,
         catalog: &'a Catalog,
         name: &str,
@@ -192,11 +192,13 @@ impl Administration<'_> {
             .await
     }
 
+    /// A `template` has its name, and whether the statement sets the locale.
     pub(super) async fn create_database(
         &mut self,
         name: &str,
         owner: Option<&str>,
         locale: Option<Arc<Definition>>,
+        template: Option<(&str, bool)>,
     ) -> Result<()> {
         let owner = self.role(owner.unwrap_or("current_user"))?;
         self.need_admin_unless(owner)?;
@@ -204,7 +206,13 @@ impl Administration<'_> {
             .identity
             .current_user()?
             .check_creates_databases()?;
-        let id = self.admin.create_cluster(name, owner, None, locale).await?;
+        let id = match template {
+            Some((template, sets_locale)) => {
+                Box::pin(self.clone_database(name, owner, template, sets_locale.then_some(&locale)))
+                    .await?
+            }
+            None => self.admin.create_cluster(name, owner, None, locale).await?,
+        };
         self.warn_of_strangers(&[owner]);
         self.reuse_name(id).await
     }

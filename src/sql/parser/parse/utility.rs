@@ -12,10 +12,11 @@ use crate::command::{ChannelStatement, SessionStatement, SettingValue};
 use crate::keywords::ExplainFormat;
 use crate::syntax::{DropKind, Statement};
 
-/// The option values that CREATE DATABASE accepts. They are the only ones that
-/// this system supports.
+/// The names of the only encoding that CREATE DATABASE accepts.
 const UTF8: &[&str] = &["utf8", "utf-8", "unicode", "6", "default"];
-const TEMPLATES: &[&str] = &["template0", "template1", "default"];
+
+/// The templates that stand for an empty database.
+const EMPTY_TEMPLATES: &[&str] = &["template0", "template1"];
 
 impl Parser<'_> {
     pub(super) fn statement_as_written(&mut self) -> Result<Statement> {
@@ -317,6 +318,7 @@ impl Parser<'_> {
     fn create_database(&mut self) -> Result<Statement> {
         let name = self.name()?.text;
         let mut owner = None;
+        let mut template = None;
         let mut locale = Vec::new();
         self.take_keyword("with");
         while !self.at_end() {
@@ -330,7 +332,10 @@ impl Parser<'_> {
                         locale.push((option, self.option_value()?));
                     }
                 }
-                "template" => self.fixed_option(TEMPLATES, "a template")?,
+                "template" => {
+                    let is_named = !self.take_keyword("default");
+                    template = is_named.then(|| self.option_value()).transpose()?;
+                }
                 "tablespace" | "allow_connections" | "is_template" | "strategy" => {
                     self.advance();
                 }
@@ -349,6 +354,8 @@ impl Parser<'_> {
             name,
             owner,
             locale: Definition::of_database(&locale)?.map(Arc::new),
+            sets_locale: !locale.is_empty(),
+            template: template.filter(|it| !EMPTY_TEMPLATES.contains(&it.as_str())),
         }))
     }
 

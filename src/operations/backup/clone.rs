@@ -1,0 +1,121 @@
+//! Clones a data cluster: takes a snapshot as a backup does, and loads it as a restore does.
+//!
+//! The client of the job is a session; see [`pyql_manager::clones`].
+
+use std::sync::Arc;
+
+use pyql_base::error::Result;
+use pyql_catalog::schema::Schema;
+use pyql_manager::GroupServices;
+use pyql_manager::clones::{CloneOrder, CloneProgress, CloneStep, JobView, leader_lost};
+use pyql_types::id::UserId;
+
+use super::Backups;
+use super::export::Export;
+use super::job::{Job, user_dropped};
+use super::load::{StagedRestore, replace};
+use super::message::{JobRequest, JobStatus};
+use super::snapshot::{self, SnapshotRequest};
+
+impl Backups {
+    /// Answers a session on the leader of its template. Returns whether the clone is complete.
+    pub fn take_clone_step(
+        &self,
+        services: &Arc<GroupServices>,
+        order: &CloneOrder,
+        step: CloneStep,
+    ) -> Result<bool> {
+        let catalog = services.catalog();
+        let user = catalog.users.get(&order.user).ok_or_else(user_dropped)?;
+        let job = match step {
+            CloneStep::Begin => self.begin(
+                services,
+                user,
+                None,
+                order.id,
+                JobRequest::Clone(order.clone()),
+            )?,
+            CloneStep::Poll | CloneStep::End => {
+                self.find(user, order.id).map_err(|_| leader_lost())?
+            }
+        };
+        if matches!(step, CloneStep::End) {
+            job.cancel.cancel();
+        }
+        let progress = job.progress();
+        let is_complete = progress.is_waiting();
+        progress
+            .failure
+            .map_or(Ok(is_complete), |it| Err(it.into()))
+    }
+}
+
+/// Fills a new data cluster, and keeps it from being dropped until the session has gone.
+pub(super) async fn run(job: &Arc<Job>, order: &CloneOrder) -> Result<()> {
+    let services = &job.services;
+    let shown = progress_of(job.clone(), order.name.clone());
+    services.manager()?.clones.show(&shown);
+    let template = services.cluster.get()?;
+    let request = SnapshotRequest {
+        services,
+        cluster: &template,
+        cancel: &job.cancel,
+        begin: &|| job.begin("copying", "rows"),
+    };
+    let snapshot = snapshot::take(&request).await?;
+    let (id, owner, catalog, entry) = (job.id, order.owner, services.catalog(), template.entry()?);
+    let opened = job.work(move || {
+        let export = Export::open(id, snapshot, &catalog, &entry)?;
+        let mut schema = Schema::clone(&export.definitions.schema);
+        if owner != entry.owner {
+            add_author(&mut schema, entry.owner);
+        }
+        Ok((
+            StagedRestore::new(export.source, export.definitions)?,
+            schema,
+            export.file,
+        ))
+    });
+    let (staged, schema, _file) = opened.await?;
+    job.check_client()?;
+    let (admin, name) = (
+        services.admin().on_behalf_of(vec![job.user]),
+        order.temporary_name(),
+    );
+    let created =
+        admin.create_unchecked(&name, owner, Some(services.node()), schema.locale.clone());
+    let first = services.node_services.first_term(created.await?).await?;
+    let _lead = first.group.pin_leadership();
+    Box::pin(replace(job, None, first.cluster.get()?, (&staged, &schema))).await?;
+    job.update(|it| it.state = JobStatus::Waiting);
+    while job.confirm_client().await.is_ok() {}
+    job.cancel.cancel();
+    Ok(())
+}
+
+/// Keeps stored code within the privileges of the template's owner, whose objects change hands.
+fn add_author(schema: &mut Schema, former_owner: UserId) {
+    for oid in Vec::from_iter(schema.stored_objects()) {
+        let mut authors = schema.recorded_authors(oid);
+        if !authors.is_empty() && schema.owner_of(oid).is_none() {
+            authors.extend([former_owner]);
+            schema.authors.insert(oid, authors);
+        }
+    }
+}
+
+fn progress_of(job: Arc<Job>, name: String) -> Arc<CloneProgress> {
+    Arc::new(move || {
+        let progress = job.progress();
+        let counts = !progress.unit.is_empty();
+        JobView {
+            kind: "clone".into(),
+            state: "running".into(),
+            done: counts.then_some(progress.done),
+            total: counts.then_some(progress.total),
+            unit: counts.then(|| "rows".into()),
+            note: Some(format!("{name}: {}", progress.phase)),
+            ..JobView::default()
+        }
+    })
+}
