@@ -3,6 +3,7 @@
 
 pub(crate) mod archive;
 mod clocks;
+mod clones;
 mod hostile;
 mod mistakes;
 mod old;

@@ -9,6 +9,7 @@ use super::labelled::Nodes;
 use super::monitoring::metric_becomes;
 use super::values;
 use crate::harness::group::PASSWORD;
+use crate::harness::replicas::open_sealing;
 use crate::harness::sandbox::{Sandbox, has_logged};
 use crate::harness::wait::REACH_MAX;
 
@@ -42,7 +43,7 @@ const DAMAGES: [(&str, &str); 7] = [
 const WRITE_AND_COUNT: &str = "INSERT INTO t SELECT 0, count(*) FROM t; SELECT count(*) FROM t";
 
 fn damage(node: &Sandbox, slot: i64, statement: &str) {
-    let log = rusqlite::Connection::open(node.data().join("log/log.db")).expect("the log opens");
+    let log = open_sealing(&node.data().join("log/log.db"));
     assert!(
         log.execute(statement, [slot]).expect("it runs") > 0,
         "{statement}"
@@ -111,7 +112,7 @@ async fn members_that_are_damaged_at_the_start_are_rebuilt() {
         damage(&nodes.all[2], slot, statement);
     }
     let flip = "UPDATE _pyql_position SET applied = applied | (1 << 30)";
-    let flipped = rusqlite::Connection::open(ahead).and_then(|it| it.execute(flip, []));
+    let flipped = open_sealing(&ahead).execute(flip, []);
     assert_eq!(flipped, Ok(1));
 
     nodes.all[2].restart();

@@ -2,6 +2,7 @@
 //! know them.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -20,6 +21,55 @@ pub(crate) fn file(data: &Path, replica: usize) -> PathBuf {
         .collect();
     paths.sort_unstable();
     paths.swap_remove(replica)
+}
+
+/// Opens a replica or a log for changes that its page checksums do not reveal.
+pub(crate) fn open_sealing(path: &Path) -> Connection {
+    pyql_vfs::register().expect("SQLite takes the VFS");
+    Connection::open(path).expect("the file opens")
+}
+
+/// Flips a bit in each copy of a text in a replica and its WAL, and counts the changed pages.
+pub(crate) fn flip_bits(replica: &Path, text: &[u8]) -> usize {
+    change_pages(replica, text, |page, at| page[at] ^= 1)
+}
+
+/// Passes each page with a text, and the text's offset, to `change`. Keeps the modification time.
+pub(crate) fn change_pages(
+    replica: &Path,
+    text: &[u8],
+    change: impl Fn(&mut [u8], usize),
+) -> usize {
+    const PAGE_BYTES: usize = 4096;
+    let mut changed = 0;
+    for (path, first, gap) in [
+        (replica.to_owned(), 0, 0),
+        (replica.with_extension("db-wal"), 56, 24),
+    ] {
+        let opened = std::fs::File::options().write(true).open(&path);
+        let (Ok(file), Ok(bytes)) = (opened, std::fs::read(&path)) else {
+            continue;
+        };
+        let pages = bytes.windows(PAGE_BYTES).enumerate().skip(first);
+        for (start, old) in pages.step_by(PAGE_BYTES + gap) {
+            let mut new = old.to_vec();
+            memchr::memmem::find_iter(old, text).for_each(|at| change(&mut new, at));
+            if new == old {
+                continue;
+            }
+            let modified = file.metadata().and_then(|it| it.modified());
+            // The node may have written the page meanwhile, which must not be undone.
+            for at in (0..PAGE_BYTES).filter(|at| new[*at] != old[*at]) {
+                file.write_all_at(&new[at..=at], (start + at) as u64)
+                    .expect("it can be written");
+            }
+            modified
+                .and_then(|it| file.set_modified(it))
+                .expect("a time can be set");
+            changed += 1;
+        }
+    }
+    changed
 }
 
 /// The content of a replica: its running checksum, and the sorted rows of each table.

@@ -91,6 +91,7 @@ faults! {
     full_disk: FullDisk,
     kill_all: KillAll,
     power_loss: PowerLoss,
+    flipped_bits: FlippedBits,
     hidden_endpoint: HiddenEndpoint,
     rolling_restart: RollingRestart,
 }

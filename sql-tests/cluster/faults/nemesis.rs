@@ -1,5 +1,6 @@
 //! The faults. Each lasts until the nodes that it spares have served all their clients.
 
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, SystemTime};
@@ -39,6 +40,7 @@ pub(super) enum Fault {
     FullDisk,
     KillAll,
     PowerLoss,
+    FlippedBits,
     HiddenEndpoint,
     RollingRestart,
     Upgrade,
@@ -88,6 +90,35 @@ async fn take_out_replicas(nodes: [usize; 2]) -> Result<Vec<rusqlite::Connection
     })
     .await?;
     locks.map_err(|error| error.to_string())
+}
+
+/// Damages a row in the replicas of a node, and reads it there until the damage is gone.
+async fn flip_bits(node: usize) -> Result<(), String> {
+    let create =
+        "DROP TABLE IF EXISTS flipped; CREATE TABLE flipped AS SELECT repeat('ab', 9) AS v";
+    until("a row is written", async || {
+        ask(node, DATABASE, create).await
+    })
+    .await?;
+    let files = || {
+        let all = stage::disk(node)
+            .join("data/replicas")
+            .read_dir()
+            .into_iter()
+            .flatten();
+        let paths = all.flatten().map(|it| it.path());
+        paths.filter(|it| it.extension().is_some_and(|it| it == "db"))
+    };
+    let text = "ab".repeat(9);
+    let inode = |path: &std::path::Path| path.metadata().map(|it| it.ino()).ok();
+    let mut damaged = Vec::from_iter(files().map(|it| (inode(&it), it)));
+    damaged.retain(|it| crate::harness::replicas::flip_bits(&it.1, text.as_bytes()) > 0);
+    until("the damaged replica is replaced", async || {
+        let read = ask(node, DATABASE, "TABLE flipped").await?;
+        assert_eq!(read.concat(), text);
+        require(damaged.iter().all(|it| inode(&it.1) != it.0), &damaged)
+    })
+    .await
 }
 
 impl<'a> Nemesis<'a> {
@@ -209,6 +240,7 @@ impl<'a> Nemesis<'a> {
                 self.start_in_any_order().await
             }
             (Fault::PowerLoss, _) => self.lose_power().await,
+            (Fault::FlippedBits, _) => flip_bits(victim).await,
             (Fault::HiddenEndpoint, _) => {
                 let blind = [leader, GUEST, if variant == 1 { next } else { last }];
                 self.endure(&blind.map(|it| from(it) + &to(ENDPOINT)), &NODES)

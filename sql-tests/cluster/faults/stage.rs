@@ -305,11 +305,16 @@ impl Stage {
         Ok(())
     }
 
-    /// Fails if a repair has kept rows: no fault here damages a replica.
+    /// Fails if a repair has kept rows other than the row whose bits are flipped on purpose.
     pub(super) async fn has_no_differences(&self) -> Result<(), String> {
         self.is_whole().await?;
         let kept = until("the differences are read", async || {
-            ask(0, "pyql", "SELECT d::text FROM pyql.differences d").await
+            ask(
+                0,
+                "pyql",
+                "SELECT d::text FROM pyql.differences d WHERE table_name <> 'flipped'",
+            )
+            .await
         })
         .await?;
         require(kept.is_empty(), kept)

@@ -1,5 +1,6 @@
 //! Crashes, full disks and damaged files in a node's data directory.
 
+mod checksums;
 mod compaction;
 mod conversion;
 mod crash;

@@ -1,13 +1,12 @@
-//! Damage that can only be seen in the bytes: a change that preserves the size
-//! and modification time, or one made while the program was not running. The
+//! Damage that can only be seen in the bytes: a change that preserves the size,
+//! modification time and checksum, or one made while the program was not running. The
 //! comparison of table hashes must detect it.
 
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use rusqlite::Connection;
 use tokio_postgres::Client;
 
 use super::heal::Load;
@@ -65,34 +64,15 @@ fn flip(file: &Path, fact: u32) {
 /// Returns the number of copies of the row.
 fn flip_all(file: &Path, fact: u32) -> usize {
     let wanted = format!("fact-{fact}-xxxx").into_bytes();
-    let mut log = file.as_os_str().to_owned();
-    log.push("-wal");
-    let mut found = 0;
-    for path in [file.to_owned(), PathBuf::from(log)] {
-        let Ok(bytes) = std::fs::read(&path) else {
-            continue;
-        };
-        let offsets: Vec<usize> = memchr::memmem::find_iter(&bytes, &wanted).collect();
-        found += offsets.len();
-        if offsets.is_empty() {
-            continue;
-        }
-        let opened = std::fs::OpenOptions::new().write(true).open(&path);
-        let opened = opened.expect("a replica's file opens");
-        let before = opened.metadata().and_then(|it| it.modified());
-        for at in offsets {
-            let written = opened.write_all_at(b"e", at as u64 + 3);
-            written.expect("a byte can be written");
-        }
-        let kept = opened.set_modified(before.expect("a file has a time"));
-        kept.expect("a time can be set");
-    }
-    found
+    replicas::change_pages(file, &wanted, |page, at| {
+        page[at + 3] = b'e';
+        pyql_vfs::checksum::seal(page);
+    })
 }
 
-/// Changes a row with SQLite, as an operator could with a shell.
+/// Changes a row with SQLite.
 fn edit(file: &Path, statement: &str) {
-    let file = Connection::open(file).expect("a replica's file opens");
+    let file = replicas::open_sealing(file);
     let changed = file.execute(statement, []);
     assert!(changed.expect("it can be written") > 0);
 }

@@ -58,6 +58,8 @@ impl Checkpointer {
     /// Makes all commits so far survive a power loss. Only the file of the log
     /// has to be synced, because a checkpoint syncs the pages that it moves.
     pub fn make_durable(&self) -> Result<(), StorageError> {
+        #[cfg(any(test, feature = "testing"))]
+        pyql_vfs::power::note_sync(self.watch.log_path());
         let synced = std::fs::File::open(self.watch.log_path()).and_then(|log| log.sync_data());
         synced.map_err(|error| StorageError::failed(format!("sync: {error}")))
     }

@@ -8,6 +8,7 @@
 #![recursion_limit = "256"]
 
 mod client;
+mod disks;
 mod history;
 mod impaired;
 mod network;
@@ -49,6 +50,7 @@ where
     pyql_sqlite::checkpoint::run_early();
     let run = move || {
         let _logging = show_logs();
+        pyql_vfs::power::record();
         without.into_iter().for_each(Rule::switch_off);
         let runtime = Runtime::simulated(seed);
         let directory = directory();

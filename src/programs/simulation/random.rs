@@ -34,6 +34,8 @@ enum Fault {
     Crash,
     Restart,
     RestartAll,
+    PowerLoss,
+    PowerLossOfAll,
     Pause,
     Hang(&'static str),
     Isolate,
@@ -70,6 +72,8 @@ fn choose(world: &World, compacts: bool) -> Fault {
         Restart,
         Restart,
         RestartAll,
+        PowerLoss,
+        PowerLossOfAll,
         Pause,
         hang,
         hang,
@@ -112,6 +116,13 @@ async fn inject(world: &Arc<World>, shard: &Arc<World>, fault: Fault, at: u64) {
             world.machines().into_iter().for_each(|it| world.crash(it));
             world.start(at).await;
             world.sleep(world.below(300)).await;
+            world.calm().await;
+        }
+        Fault::PowerLoss => _ = world.lose_power(at),
+        Fault::PowerLossOfAll => {
+            for machine in world.machines() {
+                world.lose_power(machine);
+            }
             world.calm().await;
         }
         Fault::Pause => pid.hold(None),

@@ -147,6 +147,7 @@ fn a_byte_changed_in_a_row_or_in_an_index_is_seen() {
         let mut damaged = bytes.clone();
         damaged[at + 2] = b'X';
         std::fs::write(&path, damaged).unwrap();
+        pyql_vfs::checksum::seal_file(&path).unwrap();
         seen.push(match sum() {
             Err(StorageError::Unreadable(_)) => "unreadable",
             Ok(Some(other)) if other != right => "another sum",

@@ -27,7 +27,8 @@ use rusqlite::{Connection, ffi};
 
 pub(crate) use layer::Checked;
 pub use recovery::{WalState, prepare_wal};
-use sum::{HEADER_BYTES, SUM_BYTES, is_sealed, page_bytes, reserves_sum, seal};
+pub use sum::seal;
+use sum::{HEADER_BYTES, SUM_BYTES, is_sealed, page_bytes, reserves_sum};
 
 /// The name of a VFS that neither verifies nor writes checksums.
 pub const UNCHECKED_VFS: &CStr = c"unix";

@@ -68,7 +68,8 @@ pub(super) fn content(page: &[u8]) -> &[u8] {
     &page[..page.len() - SUM_BYTES]
 }
 
-pub(super) fn seal(page: &mut [u8]) {
+/// Stores the checksum of a page in its last bytes.
+pub fn seal(page: &mut [u8]) {
     let (content, sum) = page.split_at_mut(page.len() - SUM_BYTES);
     sum.copy_from_slice(&Sum::default().over(content).for_page());
 }

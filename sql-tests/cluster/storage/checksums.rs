@@ -1,0 +1,187 @@
+//! Flipped bits, which the checksums of pages detect.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::Command;
+
+use pyql_vfs::checksum::{UNCHECKED_VFS, is_enabled, verify_file};
+use rusqlite::{Connection, OpenFlags};
+use tokio_postgres::Client;
+
+use crate::backup::Tool;
+use crate::harness::group::Group;
+use crate::harness::query::{answer, becomes, run, values};
+use crate::harness::replicas::{self, flip_bits};
+use crate::harness::sandbox::{Sandbox, has_logged};
+use crate::harness::wait::eventually;
+
+/// The row that is damaged comes after the first batches of a result, and ends on an overflow page.
+const FACTS: &str =
+    "CREATE TABLE facts (id int PRIMARY KEY, fact text); CREATE TABLE other (n int);
+    INSERT INTO facts SELECT g, CASE g WHEN 2900 THEN repeat('x', 9000) || 'needle' ELSE 'hay' END
+    FROM generate_series(1, 3000) g";
+const COUNT: &str = "SELECT count(*) FROM facts WHERE fact LIKE '%needle'";
+const POINT_WRITE: &str = "UPDATE facts SET fact = 'y' || fact WHERE id = 2900";
+
+/// Statements that read the damaged row, and a part of their answer.
+const STATEMENTS: [(&str, &str); 7] = [
+    (
+        "SELECT id, right(fact, 6) FROM facts",
+        "2899 hay 2900 needle 2901 hay",
+    ),
+    (
+        "INSERT INTO other SELECT id FROM facts WHERE fact LIKE '%needle' RETURNING n",
+        "2900",
+    ),
+    ("SELECT fact FROM facts WHERE id = 2900", "needle"),
+    (
+        "SELECT max(right(fact, 6)) FROM facts, generate_series(1, 20)",
+        "needle",
+    ),
+    (
+        "UPDATE facts SET fact = 'y' || fact WHERE id = 2900 RETURNING right(fact, 6)",
+        "needle",
+    ),
+    ("CREATE INDEX ON facts (md5(fact)); SELECT 'done'", "done"),
+    ("CREATE DATABASE copy TEMPLATE company", ""),
+];
+
+/// Damages a replica, runs a statement, and waits until a copy has replaced the file.
+async fn survives(client: &Client, file: &Path, (sql, expected): (&str, &str)) {
+    let inode = || file.metadata().map(|it| it.ino()).ok();
+    // A commit empties the caches of the readers.
+    run(client, "INSERT INTO other VALUES (0)").await;
+    let damaged = inode();
+    assert!(flip_bits(file, b"needle") > 0);
+    let rows = values(client.simple_query(sql).await.expect(sql));
+    assert!(
+        rows.concat().join(" ").contains(expected),
+        "{sql}: {rows:?}"
+    );
+    assert!([0, 1, 3000].contains(&rows.len()), "{sql}");
+    eventually(sql, async || inode() != damaged).await;
+    becomes(
+        client,
+        "SELECT bool_and(state = 'in_sync') FROM pyql.replicas",
+        "t",
+    )
+    .await;
+    assert_eq!(answer(client, COUNT).await, "1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test"]
+async fn flipped_bit_costs_a_retry_and_a_repair() {
+    let data = crate::directory();
+    let sandbox = Sandbox::on(data.path());
+    let client = sandbox.client().await;
+    run(&client, FACTS).await;
+    let file = replicas::file(data.path(), 0);
+    for statement in STATEMENTS {
+        survives(&client, &file, statement).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test all"]
+async fn flipped_bit_on_a_follower_or_the_leader_is_repaired_nightly() {
+    let group = Group::start(3).await;
+    run(&group.nodes[0].client().await, FACTS).await;
+    for (node, statements) in [(1, [0, 2, 3, 4]), (0, [0, 2, 3, 1])] {
+        let node = &group.nodes[node];
+        let (client, file) = (node.client().await, replicas::file(node.data(), 0));
+        for number in statements {
+            survives(&client, &file, STATEMENTS[number]).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test"]
+async fn lone_damaged_replica_fails_only_what_needs_the_page() {
+    let data = crate::directory();
+    let mut sandbox = Sandbox::with(data.path(), &["--replicas=1".to_owned()]);
+    run(&sandbox.client().await, FACTS).await;
+    assert!(sandbox.terminate());
+    assert!(flip_bits(&replicas::file(data.path(), 0), b"needle") > 0);
+    sandbox.restart();
+    let client = sandbox.client().await;
+    for sql in STATEMENTS.map(|it| it.0).into_iter().chain([POINT_WRITE]) {
+        assert_eq!(answer(&client, sql).await, "XX001", "{sql}");
+    }
+    Tool::new(&sandbox, "demo", "demo1234").fails("backup --cluster company --to here", "damaged");
+    let intact =
+        "INSERT INTO other VALUES (1); SELECT fact FROM facts JOIN other ON id = n WHERE id = 1";
+    assert_eq!(answer(&client, intact).await, "hay");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test"]
+async fn damage_in_the_wal_of_the_log_loses_no_write() {
+    let data = crate::directory();
+    let mut sandbox = Sandbox::on(data.path());
+    run(&sandbox.client().await, "CREATE TABLE kept AS SELECT 7").await;
+    sandbox.kill();
+    // Only the log knows of the table now.
+    std::fs::remove_dir_all(data.path().join("replicas")).expect("it exists");
+    let wal = data.path().join("log/log.db-wal");
+    let intact = std::fs::read(&wal).expect("it exists");
+    let flip = |at: usize| {
+        let mut bytes = intact.clone();
+        bytes[at] ^= 1;
+        std::fs::write(&wal, bytes).expect("it can be written");
+    };
+    // This is the page number of the first frame.
+    flip(35);
+    let mut start = Command::new(crate::program());
+    start.args([
+        "sandbox",
+        "--pg=127.0.0.1:0",
+        "--http=127.0.0.1:0",
+        "--data",
+    ]);
+    let refused = start.arg(data.path()).output().expect("it starts");
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(said.contains("log.db-wal is damaged"), "{said}");
+    // A later frame replaces this page.
+    flip(1000);
+    sandbox.restart();
+    becomes(&sandbox.client().await, "TABLE kept", "7").await;
+    assert!(has_logged("wrong checksum"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test"]
+async fn log_without_checksums_is_converted_and_survives_a_downgrade() {
+    let data = crate::directory();
+    let mut sandbox = Sandbox::on(data.path());
+    assert!(sandbox.terminate());
+    let [log, new] = ["log/log.db", "new.db"].map(|it| data.path().join(it));
+    let open = || {
+        Connection::open_with_flags_and_vfs(&log, OpenFlags::default(), UNCHECKED_VFS)
+            .expect("it opens")
+    };
+    open()
+        .execute_batch("PRAGMA wal_checkpoint(TRUNCATE)")
+        .expect("it runs");
+    std::fs::rename(&log, &new).expect("it exists");
+    let older = format!(
+        "PRAGMA application_id = 0x7079716c; PRAGMA user_version = 2; ATTACH '{}' AS new;
+        CREATE TABLE entries (idx INTEGER PRIMARY KEY, progress, data);
+        CREATE TABLE meta (slot, name, data, PRIMARY KEY (slot, name)) WITHOUT ROWID;
+        CREATE TABLE snapshot (slot INTEGER PRIMARY KEY, meta, state);
+        INSERT INTO entries SELECT * FROM new.entries; INSERT INTO meta SELECT * FROM new.meta;
+        INSERT INTO snapshot SELECT * FROM new.snapshot",
+        new.display()
+    );
+    for written_by_0_4 in [&*older, "UPDATE entries SET progress = progress + 1"] {
+        open().execute_batch(written_by_0_4).expect("it runs");
+        let format = pyql_catalog::group::Format::OLDEST.to_string();
+        std::fs::write(data.path().join("format"), format).expect("it can be written");
+        sandbox.restart();
+        run(&sandbox.client().await, "UPDATE stocks SET qty = qty + 1").await;
+        assert!(sandbox.terminate());
+        assert_eq!(is_enabled(&open()), Ok(true));
+        verify_file(&log).expect("all pages are sealed");
+    }
+}
