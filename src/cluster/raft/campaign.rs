@@ -6,12 +6,16 @@
 //! leader either and would vote for it (the pre-vote of Raft, section 9.6 of Ongaro's dissertation).
 //! So a node that has lost its connections does not disturb the others when it returns, and members
 //! that cannot win do not take turns at holding up the one that can.
+//!
+//! A leader cannot continue its term after a restart, since it may have sent entries that its own
+//! disk has lost. It campaigns at once instead, if the pre-vote shows that nobody has replaced it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::{OptionFuture, join_all};
+use openraft::raft::TransferLeaderRequest;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::placement::MemberId;
@@ -19,9 +23,10 @@ use pyql_types::id::{NodeId, Term};
 
 use super::Log;
 use super::connectivity::lacks_majority;
-use super::election::{PreVote, ProofId, SUPPORT};
+use super::election::{PreVote, ProofId, SUPPORT, is_incumbent};
 use super::message::Pulse;
 use super::neighbours::NodeMark;
+use super::raft::raft_id;
 
 /// The maximum random delay of a campaign, which makes split votes rare. It is also the minimum
 /// pause between two campaigns.
@@ -38,8 +43,11 @@ const UNREACHABLE_MAX: Scaled = Scaled::from_millis(200);
 /// those of all others, which then cannot win until it has led and replicated its entries.
 const VACANCY_MAX: Scaled = Scaled::from_secs(3);
 
-/// The interval at which a candidate checks whether openraft has ignored its campaign.
+/// The interval at which a candidate checks whether openraft still runs.
 const CAMPAIGN_CHECK_EVERY: Duration = Duration::from_millis(200);
+
+/// The interval at which a restarted leader polls at first, while the other members are being opened.
+const RESUME_POLL: Duration = Duration::from_millis(10);
 
 /// The timeout for a follower to catch up with its leader on request.
 const CATCH_UP_MAX: Scaled = Scaled::from_secs(5);
@@ -80,26 +88,39 @@ impl Log {
         });
     }
 
-    /// Starts an election, unless this member supports a leader beyond the `released` proofs.
+    /// Starts an election, unless this member supports a leader. In a leadership transfer, that
+    /// leader has `released` its proofs.
     pub(super) async fn campaign(&self, released: Option<ProofId>) {
-        let Some(voting) = self.election.begin_voting(released) else {
+        let (store, id) = (self.machine.store(), raft_id(self.member));
+        let last = store.last();
+        let Some(voting) = self.election.begin_voting(released, is_incumbent(id, last)) else {
             return;
         };
-        let mut vote = self.machine.store().watch_vote();
-        if self.raft.trigger().elect().await.is_err() {
-            return;
+        let mut stored = store.watch_vote();
+        // To openraft, a member that has abandoned its term still leads. It lets a leader campaign
+        // only through a transfer to itself.
+        let abandoned = *self.election.abandoned.borrow();
+        let predecessor = store.vote().filter(|it| {
+            released.is_some()
+                || it.leader_id.node_id == id && abandoned == Some(Term(it.leader_id.term))
+        });
+        // These fail only if the group has been shut down, or the transfer is outdated.
+        match predecessor {
+            Some(leader) => {
+                let request = TransferLeaderRequest::new(leader, id, None);
+                drop(self.raft.handle_transfer_leader(request).await);
+            }
+            None => drop(self.raft.trigger().elect(false).await),
         }
         // No proof may be confirmed until the new vote is stored, however long that takes.
-        while self
-            .runtime
-            .timeout(CAMPAIGN_CHECK_EVERY, vote.changed())
-            .await
-            .is_err()
-            && !self.is_leader()
-            && self.is_voter()
-        {}
-        // The change may have been an earlier one. openraft answers this after the campaign's write.
-        drop(self.raft.is_initialized().await);
+        while let Ok(vote) = self.raft.with_raft_state(|it| *it.vote_ref()).await
+            && vote.leader_id.term > store.vote().map_or(0, |it| it.leader_id.term)
+        {
+            let _ = self
+                .runtime
+                .timeout(CAMPAIGN_CHECK_EVERY, stored.changed())
+                .await;
+        }
         voting.stored();
     }
 
@@ -189,11 +210,10 @@ impl Watcher {
             self.inform_followers().await;
             return None;
         }
+        self.marks.clear();
         // A leadership transfer skips the pre-vote, which the voters would refuse while they
         // support the old leader.
         if requests.take_over.swap(false, Ordering::AcqRel) {
-            // openraft refuses votes within a millisecond of the leader's last message.
-            log.runtime.sleep(Duration::from_millis(2)).await;
             log.campaign(log.election.released()).await;
             self.campaign_at = Some(log.runtime.now() + SPREAD.get());
             return Some(SPREAD.get());
@@ -222,7 +242,10 @@ impl Watcher {
         // this can serve, even if it reaches no majority itself.
         self.publish_connectivity(minority.clone().filter(|_| !is_known).or(unreachable));
         if found.is_none() {
-            return Some(self.consider_campaign(&poll).await);
+            return Some(match self.resume(&poll).await {
+                Some(pause) => pause,
+                None => self.consider_campaign(&poll).await,
+            });
         }
         (self.campaign_at, self.vacant_since) = (None, None);
         // In both cases only the next poll can show whether the leader is still there.
@@ -274,6 +297,36 @@ impl Watcher {
             .into_iter()
             .flatten()
             .collect()
+    }
+
+    /// Campaigns without delay if this member was the last leader, and a majority knows no later
+    /// one. Returns the time until the next tick; `None` if the usual rules apply.
+    async fn resume(&mut self, poll: &Poll) -> Option<Duration> {
+        let log = &self.log;
+        let own = log.election.pre_vote();
+        let leader = own.last_entry?.leader_id;
+        let is_able = leader.node_id == raft_id(log.member)
+            && log.machine.store().vote()?.leader_id == leader
+            && log.is_voter()
+            && !own.is_electing
+            && !log.is_retired()
+            && !log.is_stuck()
+            && !log.node.witness.is_barred(log.member.number);
+        if !is_able {
+            return None;
+        }
+        let is_in_favour = |(pulse, other): &(Pulse, PreVote)| {
+            let has_other_leader = matches!(pulse, Pulse::Reaches(it) if *it != log.node());
+            !has_other_leader && !other.is_electing && other.last_entry <= own.last_entry
+        };
+        let is_against = |it| it != log.node() && !poll.get(&it).is_some_and(is_in_favour);
+        if lacks_majority(log.node(), &log.voter_sets(), is_against).is_none() {
+            log.campaign(None).await;
+            self.campaign_at = Some(log.runtime.now() + SPREAD.get());
+            return Some(SPREAD.get());
+        }
+        let now = log.runtime.now();
+        (now.since(*self.vacant_since.get_or_insert(now)) < SUPPORT.get()).then_some(RESUME_POLL)
     }
 
     /// Campaigns if that is due and enough voters are in favour. Returns the time until the next

@@ -3,20 +3,18 @@
 //! The follower passes the notice to openraft as the message without entries that its leader would
 //! have sent. That is safe by Raft's Log Matching Property: if the follower's last entry and the
 //! committed one are of the same leader, the shorter of the two logs is a prefix of the other.
-//! Nothing is applied before it is on disk here, because openraft takes no message during an append.
-//! The store checks that at each commit.
+//! The entries may still be on their way to this disk, for which the state machine then waits.
 
-use openraft::CommittedLeaderId;
 use openraft::raft::AppendEntriesRequest;
 use pyql_types::id::{EntryId, Index, Term};
 
 use super::Log;
-use super::raft::{Group, LogId, Vote};
+use super::raft::{Group, LogId, Vote, log_id, raft_id};
 
 impl Log {
-    /// The last entry that this member knows to be committed.
+    /// The last entry that this member has applied, and that followers may therefore apply.
     pub fn committed(&self) -> Option<EntryId> {
-        let id = self.machine.store().committed()?;
+        let id = self.machine.last_applied()?;
         Some(EntryId {
             term: Term(id.leader_id.term),
             leader: id.leader_id.node_id,
@@ -33,7 +31,9 @@ impl Log {
             .committed()
             .is_none_or(|it| it.index < committed.index.0);
         // A notice bypasses `Logs::receive`, which keeps all other messages from barred members.
-        let follows = !self.is_leader() && !self.node.witness.is_barred(self.member.number);
+        // A delayed notice of its own would make a former leader continue its term.
+        let follows = committed.leader != raft_id(self.member)
+            && !self.node.witness.is_barred(self.member.number);
         if is_news
             && follows
             && let Some((vote, last)) = store.vote().zip(store.last())
@@ -47,8 +47,12 @@ impl Log {
 
 /// The message for a follower with this vote and last entry, if its log is known to match.
 fn heartbeat(vote: Vote, last: LogId, committed: EntryId) -> Option<AppendEntriesRequest<Group>> {
-    let leader = CommittedLeaderId::new(committed.term.0, committed.leader);
-    let common = Some(LogId::new(leader, last.index.min(committed.index.0)));
+    let common = log_id(
+        committed.term.0,
+        committed.leader,
+        last.index.min(committed.index.0),
+    );
+    let (leader, common) = (common.leader_id, Some(common));
     (vote.committed && vote.leader_id == leader && last.leader_id == leader).then(|| {
         AppendEntriesRequest {
             vote,
@@ -71,7 +75,7 @@ mod tests {
             index: Index(10),
         };
         let commits = |voted, (term, leader, index)| {
-            let last = LogId::new(CommittedLeaderId::new(term, leader), index);
+            let last = log_id(term, leader, index);
             let request = heartbeat(Vote::new_committed(5, voted), last, committed)?;
             Some(request.leader_commit?.index)
         };

@@ -6,6 +6,10 @@
 //! A leader that transfers its leadership waits until its proofs are that old, and then releases the voters
 //! from their support of these proofs.
 //!
+//! Support does not bind against an *incumbent*: a candidate that has itself appended the last entry
+//! of its log, such as a leader that wakes from hibernation. By Raft's Leader Completeness it can
+//! only win if no leader since has committed an entry, and a leader completes no proof before that.
+//!
 //! When a member campaigns is decided in [`super::campaign`].
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,7 +17,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_base::runtime::{Instant, Runtime, Scaled};
-use pyql_types::id::Boot;
+use pyql_types::id::{Boot, Term};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
@@ -68,6 +72,8 @@ pub(super) struct ElectionState {
     pub(super) follows: AtomicBool,
     /// The vote of the latest leader that has called this member while its disk was slow.
     pub(super) announced: watch::Sender<Option<Vote>>,
+    /// The last term that this member has closed for a transfer, which is over or has failed.
+    pub(super) abandoned: watch::Sender<Option<Term>>,
     /// What the task that watches the group is to do next.
     pub(super) requests: WatchRequests,
 }
@@ -90,7 +96,7 @@ struct Promises {
     voted: Option<Instant>,
     /// Until when it leaves the leadership to another member, and does not campaign.
     yields_until: Option<Instant>,
-    /// The proofs that the previous leader has released for this member's campaign.
+    /// The proofs that were released for the last transfer from or to this member.
     released: Option<ProofId>,
     /// A later vote of another member, which openraft has not heard of yet.
     later_vote: Option<Vote>,
@@ -139,6 +145,7 @@ impl ElectionState {
             is_resigned: AtomicBool::new(false),
             follows: AtomicBool::new(false),
             announced: watch::Sender::default(),
+            abandoned: watch::Sender::default(),
             requests: WatchRequests::default(),
         }
     }
@@ -176,8 +183,12 @@ impl ElectionState {
     }
 
     /// Begins to vote or to campaign; `None` while this member supports a leader. That support does
-    /// not count if it is for proofs up to `released`.
-    pub(super) fn begin_voting(&self, released: Option<ProofId>) -> Option<Voting<'_>> {
+    /// not count if it is for proofs up to `released`, or if the candidate [`is_incumbent`].
+    pub(super) fn begin_voting(
+        &self,
+        released: Option<ProofId>,
+        is_incumbent: bool,
+    ) -> Option<Voting<'_>> {
         let mut promises = self.promises.lock();
         let covers =
             |(own, last): (ProofId, ProofId)| own.boot == last.boot && own.number <= last.number;
@@ -187,7 +198,7 @@ impl ElectionState {
         } else {
             promises.supported
         };
-        let is_free = self.since(binding) >= SUPPORT.get();
+        let is_free = is_incumbent || self.since(binding) >= SUPPORT.get();
         #[cfg(any(test, feature = "testing"))]
         let is_free = is_free || pyql_base::runtime::Rule::Support.is_off();
         promises.voting += u32::from(is_free);
@@ -261,8 +272,13 @@ impl ElectionState {
 
     /// Lets this member campaign at once, since the leader has ended its proofs up to `released`.
     pub(super) fn take_over(&self, released: ProofId) {
-        self.promises.lock().released = Some(released);
+        self.release(released);
         self.requests.ask(&self.requests.take_over);
+    }
+
+    /// Records that the proofs up to this one have expired.
+    pub(super) fn release(&self, proof: ProofId) {
+        self.promises.lock().released = Some(proof);
     }
 
     pub(super) fn released(&self) -> Option<ProofId> {
@@ -286,6 +302,11 @@ impl ElectionState {
         const NEVER: Duration = Duration::from_secs(3600);
         instant.map_or(NEVER, |it| self.runtime.now().since(it))
     }
+}
+
+/// Whether the candidate with this Raft id has itself appended the last entry of its log.
+pub(super) fn is_incumbent(candidate: u64, last_entry: Option<LogId>) -> bool {
+    last_entry.is_some_and(|it| it.leader_id.node_id == candidate)
 }
 
 impl Voting<'_> {

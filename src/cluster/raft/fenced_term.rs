@@ -137,14 +137,17 @@ impl Log {
     }
 
     /// Confirms with a majority that this node is the leader. Returns a time at which it was; it
-    /// has applied all entries that were committed by then.
+    /// has applied all entries that any node had applied by then.
     pub fn prove_leadership(&self) -> BoxFuture<'_, Result<Instant>> {
         Box::pin(async move {
             let asked = self.runtime.now();
             let store = self.machine.store();
             // Without a fencing entry, any entry of the log may have been committed.
             let committed = match &self.fenced_term {
-                Some(_) => store.committed().map_or(0, |it| it.index),
+                // No node applies an entry before it is on this disk, so a proof waits for no sync.
+                Some(_) => store
+                    .committed()
+                    .map_or(0, |it| it.index.min(store.durable())),
                 None => store.end().saturating_sub(1),
             };
             let proof = async {
@@ -163,8 +166,7 @@ impl Log {
         })
     }
 
-    /// Waits until a majority accepts this node as the leader. One that restarts continues its term
-    /// without an election; if it was rolled back, it would give new entries the ids of old ones.
+    /// Waits until a majority accepts this node as the leader.
     pub(super) async fn confirm_election(&self) -> Result<()> {
         while !matches!(
             self.runtime

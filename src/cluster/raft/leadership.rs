@@ -2,12 +2,12 @@
 
 use std::sync::atomic::AtomicBool;
 
+use openraft::ServerState;
 use openraft::metrics::RaftServerMetrics;
-use openraft::{EmptyNode, ServerState};
 use pyql_base::runtime::Instant;
 use pyql_types::id::{Index, NodeId, Term};
 
-use super::raft::{Vote, member_of};
+use super::raft::{Group, Vote, member_of};
 
 /// The leader as this node knows it, which may be outdated. See
 /// [`super::Log::prove_leadership`].
@@ -21,10 +21,12 @@ pub struct Leadership {
     pub leads: bool,
 }
 
-/// The leader according to openraft, unless a later leader has `announced` itself.
+/// The leader according to openraft, unless a later leader has `announced` itself. A leader that
+/// has `abandoned` its term counts as none.
 pub(super) fn read_leadership(
-    metrics: &RaftServerMetrics<u64, EmptyNode>,
+    metrics: &RaftServerMetrics<Group>,
     announced: Option<Vote>,
+    abandoned: Option<Term>,
 ) -> Leadership {
     if let Some(later) = announced.filter(|it| *it > metrics.vote) {
         return Leadership {
@@ -33,10 +35,14 @@ pub(super) fn read_leadership(
             leads: false,
         };
     }
+    let term = Term(metrics.vote.leader_id.term);
+    let is_leader = metrics.state == ServerState::Leader;
+    let is_vacant = is_leader && abandoned == Some(term);
+    let leader = metrics.current_leader.filter(|_| !is_vacant);
     Leadership {
-        term: Term(metrics.vote.leader_id.term),
-        leader: metrics.current_leader.map(|id| member_of(id).node),
-        leads: metrics.state == ServerState::Leader,
+        term,
+        leader: leader.map(|id| member_of(id).node),
+        leads: is_leader && !is_vacant,
     }
 }
 

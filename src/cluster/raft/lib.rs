@@ -8,7 +8,10 @@
 //! has applied it. [`Log::state`] is the replicated state on this node.
 //! Replication senders watch [`Log::applied`] and read entries with [`Log::entries`].
 //! Each proposal is one entry; the sequencer combines transactions into
-//! batches. Several proposals may be in progress at the same time.
+//! batches. [`Log::submit`] starts several proposals in a fixed order.
+//!
+//! The leader sends an entry while it syncs it, so a majority may have the entry first. But no node
+//! applies an entry before it is on its own disk, and no follower before the leader has applied it.
 //!
 //! Entries remain readable until [`Log::compact`] raises the truncation index, which
 //! is itself set by a log entry, so that all nodes delete the same entries.
@@ -16,7 +19,7 @@
 //! Where to look:
 //! - `campaign` starts elections, `election` keeps a voter's promises, and `fenced_term` proves
 //!   leadership; `health` and `transfer` move the leadership to a better node;
-//! - `sender`, `network` and `receive` carry messages, and `liveness` polls the other nodes;
+//! - `sender`, `append_stream`, `network` and `receive` carry messages, and `liveness` polls nodes;
 //! - `store` keeps entries on disk and checks Raft's invariants, and `apply` is the state machine;
 //! - `damage`, `witness` and `recovery` handle damaged logs, rolled-back nodes and lost majorities.
 //!
@@ -30,6 +33,7 @@ pub mod fuzz;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
+mod append_stream;
 mod apply;
 mod bounds;
 mod budget;
@@ -60,13 +64,16 @@ mod neighbours;
 mod network;
 mod open;
 mod openraft_machine;
+mod openraft_runtime;
 mod probes;
+mod propose;
 mod raft;
 mod receive;
 mod recovery;
 mod rollback;
 mod sender;
 mod snapshot;
+mod snapshot_chunks;
 mod start;
 mod state_machine;
 mod store;
@@ -77,26 +84,24 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use openraft::error::{ClientWriteError, RaftError};
-use openraft::{EmptyNode, Raft};
+use openraft::async_runtime::WatchReceiver;
+use openraft::{Raft, RaftMetrics};
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Runtime, Scaled, TaskSet};
 use pyql_catalog::ClusterState;
-use pyql_catalog::group::Format;
 use pyql_catalog::placement::MemberId;
 use pyql_types::chunk::ChunkReader;
 use pyql_types::id::{ClusterId, Index, NodeId, Term, TransactionId};
-use pyql_types::idempotency::Relayed;
 use tokio::sync::watch::{Receiver, Sender};
 
 use self::chunks::LogChunks;
-use self::command::{Answer, ChunkList, Command};
+use self::command::{ChunkList, Command};
 use self::election::ElectionState;
 use self::leadership::FencedTerm;
 use self::network::Network;
-use self::raft::{Group, Proposal, member_of};
+use self::raft::Group;
+use self::snapshot_chunks::PartialSnapshot;
 use self::state_machine::StateMachine;
 
 pub use apply::{FencingEntry, LoggedRecord, ReplicatedState, Signals, preview, preview_checked};
@@ -116,6 +121,7 @@ pub use membership::Follower;
 pub use message::LogPosition;
 pub use neighbours::Neighbours;
 pub use network::{Call, PendingAnswer, Transport, no_transport};
+pub use propose::{PendingProposal, Proposed};
 pub use recovery::{StoppedLog, StoppedLogs};
 pub use start::LogConfig;
 pub use store::prepare_log_file;
@@ -141,7 +147,7 @@ pub struct Log {
     /// `None` in the system group.
     cluster_id: Option<ClusterId>,
     member: MemberId,
-    raft: Raft<Group>,
+    raft: Raft<Group, StateMachine>,
     machine: StateMachine,
     found_end: Index,
     leadership: Receiver<Leadership>,
@@ -151,20 +157,10 @@ pub struct Log {
     oldest_work: Arc<Mutex<Duration>>,
     /// Held from the check of a command until it is applied, so that the next check counts it.
     budget: Arc<tokio::sync::Mutex<()>>,
+    partial_snapshot: Arc<Mutex<PartialSnapshot>>,
     /// The fenced term under which this handle proposes.
     fenced_term: Option<Arc<FencedTerm>>,
     tasks: TaskSet,
-}
-
-/// The result of a proposal that is committed and applied on this node.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Proposed {
-    /// The position of the entry in its group's log.
-    pub index: Index,
-    /// The term of the leader that appended the entry.
-    pub term: Term,
-    /// Says whether the state machine has refused the command.
-    pub answer: Answer,
 }
 
 /// A committed entry, for replication senders.
@@ -211,84 +207,6 @@ impl Log {
     /// The data cluster whose log this is; `None` for the system group.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.cluster_id
-    }
-
-    /// Adds a command to the log and waits until this node has applied it.
-    ///
-    /// After an error of kind `Unavailable` the command has no effect; after
-    /// `OutcomeUnknown` (08007) it may still take effect. A command that is too
-    /// large fails with 54000, and one for which the disk has no space with
-    /// 53100, both without effect. A refusal is not an error here: see
-    /// [`Answer`]. Dropping the future does not cancel the proposal.
-    pub async fn propose(&self, command: Command) -> Result<Proposed> {
-        self.propose_for(command, None).await
-    }
-
-    /// Like [`Log::propose`], with an idempotency record for the request unless the command is
-    /// refused.
-    pub fn propose_for(
-        &self,
-        command: Command,
-        request: Option<Relayed>,
-    ) -> BoxFuture<'_, Result<Proposed>> {
-        Box::pin(async move {
-            self.check_leading()?;
-            // During a rolling upgrade, an older node could not apply the entry.
-            if command.format() > Format::OLDEST {
-                self.node.catalog().require_format(command.format())?;
-            }
-            let time = Some(self.node.clock.stamp());
-            let proposal = Proposal::new(command, self.fencing_index(), request, time);
-            let proposal = proposal.map_err(|error| Error::internal(error.to_string()))?;
-            bounds::check(&proposal.command, proposal.size())?;
-            let mut alone = None;
-            if budget::concerns(&proposal.command) {
-                alone = Some(self.budget.lock().await);
-                self.check_leading()?;
-                self.check_budget(&proposal.command).await?;
-            }
-            // Other commands may use the disk's reserve: elections and compaction must work on a
-            // full disk.
-            if proposal.command.adds_data() {
-                self.check_other_disks()?;
-                self.node.file.room().take(proposal.size())?;
-            }
-            let appended = proposal.appended.clone();
-            let written = tokio::select! {
-                biased;
-                written = self.raft.client_write(proposal) => written,
-                // openraft would wait for a majority for ever. The entry may still commit later.
-                reason = self.cut_off() => return Err(outcome_unknown(reason.message())),
-            };
-            if let Some(cluster) = self.cluster_id.filter(|_| alone.is_some()) {
-                let version = self.with_state(|it| it.cluster.as_ref().map(|it| it.schema.version));
-                self.node.schema_sizes.lock().settle(cluster, version);
-            }
-            match written.inspect_err(|_| self.end_fenced_term()) {
-                Ok(done) => Ok(Proposed {
-                    index: Index(done.log_id.index),
-                    term: Term(done.log_id.leader_id.term),
-                    answer: done.data,
-                }),
-                // Other nodes may have received an entry that was appended here,
-                // even if this node has removed it again.
-                Err(error) if appended.get() => Err(outcome_unknown(&client_message(&error))),
-                Err(error) => Err(Error::unavailable(client_message(&error))),
-            }
-        })
-    }
-
-    async fn check_budget(&self, command: &Command) -> Result<()> {
-        let catalog = self.node.catalog();
-        if let Command::Catalog(change) = command {
-            let change = change.clone();
-            let check = move || catalog_budget::check(&catalog, &change);
-            return self.runtime.blocking(check).await;
-        }
-        let states = self.node.clusters.read();
-        let state = |id| states.get(&id)?.with_state(|it| it.cluster.clone());
-        let mut sizes = self.node.schema_sizes.lock();
-        sizes.check(&catalog, state, command)
     }
 
     /// The state of the data cluster; `None` in the system group, before the data cluster is
@@ -515,16 +433,21 @@ impl Log {
         self.forget(self.state().truncation_index).await
     }
 
+    /// Waits until openraft's state meets a condition, and returns that state.
+    async fn wait_for_metrics(
+        &self,
+        condition: impl Fn(&RaftMetrics<Group>) -> bool + Send,
+    ) -> Result<RaftMetrics<Group>> {
+        let met = self.raft.metrics().wait_until(condition).await;
+        met.map_err(|_| Error::unavailable("the log is shut down"))
+    }
+
     /// Stores a snapshot of the applied state, unless the stored one reaches an index.
     async fn snapshot_up_to(&self, index: Index) -> Result<()> {
-        let mut metrics = self.raft.metrics();
-        let covered = |metrics: &openraft::RaftMetrics<u64, EmptyNode>| {
-            metrics.snapshot.is_some_and(|id| id.index >= index.0)
-        };
-        if !covered(&metrics.borrow()) {
+        let covered = |it: &RaftMetrics<Group>| it.snapshot.is_some_and(|id| id.index >= index.0);
+        if !covered(&self.raft.metrics().borrow_watched()) {
             self.raft.trigger().snapshot().await.map_err(fatal)?;
-            let built = metrics.wait_for(covered).await;
-            built.map_err(|_| Error::unavailable("the log is shut down"))?;
+            self.wait_for_metrics(covered).await?;
         }
         Ok(())
     }
@@ -551,22 +474,6 @@ impl Log {
             .forget_before(truncation_index.0 + 1)
             .await
             .map_err(fatal)
-    }
-}
-
-/// The message for the client whose proposal failed.
-fn client_message(error: &RaftError<u64, ClientWriteError<u64, EmptyNode>>) -> String {
-    match error {
-        RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
-            match forward.leader_id {
-                Some(leader) => format!(
-                    "this node is not the leader, node {} is",
-                    member_of(leader).node
-                ),
-                None => "no leader is known".to_owned(),
-            }
-        }
-        other => other.to_string(),
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::StreamExt;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
-use openraft::{EmptyNode, EntryPayload};
+use openraft::EntryPayload;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Runtime, Scaled};
 use pyql_catalog::placement::{Founder, MemberId};
@@ -21,7 +21,7 @@ use super::demand::Demand;
 use super::local::LocalNode;
 use super::message::{LogPosition, Pulse, Question, ShortAnswer};
 use super::network::Network;
-use super::raft::{Entry, LogId, raft_id};
+use super::raft::{Entry, log_id, only_voters};
 use super::start::{LogConfig, identify};
 use super::state_machine::StateMachine;
 use super::store::{self, LogFile, Store, StoredMember};
@@ -276,11 +276,9 @@ impl Logs {
 
 /// The entry with the first voters of a group. All of them begin with the same one.
 fn first_entry(founders: &[Founder]) -> Entry {
-    let ids = founders.iter().map(|it| raft_id(it.member));
-    let nodes: BTreeMap<_, _> = ids.clone().map(|id| (id, EmptyNode::new())).collect();
     Entry {
-        log_id: LogId::default(),
-        payload: EntryPayload::Membership(openraft::Membership::new(vec![ids.collect()], nodes)),
+        log_id: log_id(0, 0, 0),
+        payload: EntryPayload::Membership(only_voters(founders.iter().map(|it| it.member))),
     }
 }
 

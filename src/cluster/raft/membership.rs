@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use openraft::async_runtime::WatchReceiver;
 use openraft::{ChangeMembers, EmptyNode};
 use pyql_base::error::{Error, Result};
 use pyql_base::invariant;
@@ -14,7 +15,7 @@ use pyql_types::id::NodeId;
 
 use super::Log;
 use super::message::{Question, ShortAnswer};
-use super::raft::{Membership, member_of, raft_id};
+use super::raft::{LogId, Membership, member_of, only_voters, raft_id};
 
 /// A learner is promoted once it needs less than this time to receive the entries that were added
 /// since the previous check.
@@ -33,7 +34,7 @@ impl Log {
     fn membership(&self) -> Arc<Membership> {
         self.raft
             .server_metrics()
-            .borrow()
+            .borrow_watched()
             .membership_config
             .clone()
     }
@@ -41,7 +42,7 @@ impl Log {
     /// The voters and the learners, according to the last entry of the log.
     pub fn members(&self) -> BTreeMap<MemberId, MemberRole> {
         let stored = self.membership();
-        let learners = stored.membership().learner_ids();
+        let learners = stored.membership().non_write_voter_ids();
         let learners = learners.map(|id| (member_of(id), MemberRole::ReadReplica));
         let voters = stored
             .voter_ids()
@@ -87,9 +88,9 @@ impl Log {
     /// The members to which this one sends the log; none unless it leads.
     pub fn followers(&self) -> BTreeMap<MemberId, Follower> {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let end = metrics.last_log_index.unwrap_or_default();
-        let follower = |(id, reached): (&u64, &Option<openraft::LogId<u64>>)| {
+        let follower = |(id, reached): (&u64, &Option<LogId>)| {
             let member = member_of(*id);
             let follower = Follower {
                 behind: reached.map(|reached| end.saturating_sub(reached.index)),
@@ -104,8 +105,7 @@ impl Log {
     /// Forms a new system group of these nodes. Each must have been opened with
     /// the same group id. Called once, on one of them.
     pub async fn form(&self, nodes: impl IntoIterator<Item = NodeId>) -> Result<()> {
-        let ids = nodes.into_iter().map(MemberId::of_system).map(raft_id);
-        let members: BTreeSet<u64> = ids.collect();
+        let members = only_voters(nodes.into_iter().map(MemberId::of_system));
         let formed = self.raft.initialize(members).await;
         formed.map_err(|error| {
             Error::unavailable(format!("the Raft group could not be formed: {error}"))
@@ -174,6 +174,7 @@ impl Log {
     fn change(&self, change: ChangeMembers<u64, EmptyNode>) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             self.check_leading()?;
+            self.wait_for_first_commit().await?;
             let changed = self.raft.change_membership(change, true).await;
             changed.map(|_| ()).map_err(|error| {
                 Error::unavailable(format!(
@@ -187,19 +188,17 @@ impl Log {
     /// long once it is a voter. openraft does not wait, since it never considers a
     /// member to lag (see [`super::start::raft_config`]).
     pub async fn caught_up(&self, member: MemberId) -> Result<()> {
-        let mut metrics = self.raft.metrics();
         let id = raft_id(member);
         loop {
             let began = self.runtime.now();
-            let end = metrics.borrow().last_log_index;
-            let has_reached = metrics.wait_for(|metrics| {
+            let end = self.raft.metrics().borrow_watched().last_log_index;
+            let has_reached = self.wait_for_metrics(|metrics| {
                 let reached = metrics.replication.as_ref().and_then(|it| it.get(&id));
                 let reached = reached.copied().flatten().map(|reached| reached.index);
                 // Only a leader knows how far others are.
                 metrics.replication.is_none() || reached >= end
             });
-            let ended = |_| Error::unavailable("the log is shut down");
-            if has_reached.await.map_err(ended)?.replication.is_none() {
+            if has_reached.await?.replication.is_none() {
                 return Err(Error::unavailable("this node no longer leads"));
             }
             if self.runtime.now().since(began) < CAUGHT_UP_MAX.get() {

@@ -8,10 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use openraft::error::{InstallSnapshotError, RaftError};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotResponse, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, VoteRequest, VoteResponse};
 use pyql_macros::Msgpack;
 use pyql_types::id::{Boot, Index, NodeId};
 use serde::{Deserialize, Serialize};
@@ -20,7 +17,7 @@ use super::apply::FencingEntry;
 use super::clock::ClockReport;
 use super::election::{PreVote, ProofId};
 use super::neighbours::{HealthReport, NodeMark};
-use super::raft::{Group, SnapshotMeta, Vote};
+use super::raft::{Group, LogId, Membership, Vote};
 use super::witness::ProgressReport;
 
 #[derive(Serialize, Deserialize)]
@@ -42,22 +39,30 @@ pub(super) struct Envelope {
 pub(super) enum Request {
     Append(u64, AppendEntriesRequest<Group>),
     /// A request for a vote, with the proofs that the previous leader has released.
-    Vote(u64, VoteRequest<u64>, Option<ProofId>),
+    Vote(u64, VoteRequest<Group>, Option<ProofId>),
     Snapshot(u64, SnapshotChunk),
     /// The questions of any number of groups. Without any, it only shows that the node is alive.
     Questions(Vec<(u64, Question)>),
 }
 
-/// A part of a snapshot. openraft's own type would encode every byte as a
-/// number.
+/// A part of a snapshot.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SnapshotChunk {
     pub(super) vote: Vote,
-    pub(super) meta: SnapshotMeta,
+    pub(super) meta: ChunkMeta,
     pub(super) offset: u64,
     #[serde(with = "serde_bytes")]
     pub(super) data: Vec<u8>,
     pub(super) done: bool,
+}
+
+/// Describes the snapshot to which a chunk belongs.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct ChunkMeta {
+    pub(super) last_log_id: Option<LogId>,
+    pub(super) last_membership: Membership,
+    /// Tells transfers apart.
+    pub(super) snapshot_id: String,
 }
 
 /// A request that a member answers at once, without its disk.
@@ -95,18 +100,31 @@ pub(super) struct Reply {
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Response {
-    Append(Result<AppendEntriesResponse<u64>, RaftError<u64>>),
+    Append(Result<AppendAnswer, MemberFailure>),
     /// A vote, and the time since the voter last supported a leader.
-    Vote(Result<VoteResponse<u64>, RaftError<u64>>, Duration),
-    Snapshot(Result<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>>),
+    Vote(Result<VoteResponse<Group>, MemberFailure>, Duration),
+    Snapshot(Result<SnapshotResponse<Group>, MemberFailure>),
     /// An answer to each question; `None` if the member is not there.
     Answers(Vec<Option<ShortAnswer>>),
-    /// The member is not there, or supports a leader and so does not vote.
+    /// The member is not there, has failed, or supports a leader and so does not vote.
     Declined,
     /// The call was for another node or for another boot of this one, or one of the two nodes is
     /// rolled back.
     Misdirected,
 }
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum AppendAnswer {
+    /// The entries are on disk.
+    Success,
+    /// The member lacks the entry before them.
+    Conflict,
+    HigherVote(Vote),
+}
+
+/// An error of a node of version 0.4, whose content is skipped. Later versions decline instead.
+#[derive(Serialize, Deserialize)]
+pub(super) struct MemberFailure {}
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) enum ShortAnswer {

@@ -64,9 +64,6 @@ pub(super) struct Network {
 
 type QueuedQuestion = ((u64, Question), oneshot::Sender<(ShortAnswer, PreVote)>);
 
-/// The pending answer to a request. It fails if there is none. Dropping it does not cancel the call.
-pub(super) type PendingResponse = oneshot::Receiver<Response>;
-
 impl Network {
     pub(super) fn new(node: &Arc<LocalNode>, transport: Transport) -> Arc<Network> {
         Arc::new(Network {
@@ -133,20 +130,6 @@ impl Network {
         }
     }
 
-    /// Sends a request. If its sender stops waiting, it is still sent, and a
-    /// connection that is being opened can be used by the next request. Otherwise a
-    /// node that needs longer than the sender's timeout would never be reached.
-    pub(super) fn send(self: &Arc<Self>, target: NodeId, request: Request) -> PendingResponse {
-        let (sender, receiver) = oneshot::channel();
-        let network = self.clone();
-        self.spawn(async move {
-            if let Some(response) = network.call(target, request).await {
-                let _ = sender.send(response);
-            }
-        });
-        receiver
-    }
-
     /// Runs calls in the background until they end or the node stops.
     pub(super) fn spawn(&self, calls: impl Future<Output = ()> + Send + 'static) {
         let stop = self.tasks.token().clone();
@@ -155,9 +138,17 @@ impl Network {
         });
     }
 
-    /// Returns the response of a node; `None` if there is none in time, or the call is refused.
+    /// Returns the response of a node; `None` if there is none in time, the call is refused, or
+    /// this node stops.
     pub(super) async fn call(&self, target: NodeId, request: Request) -> Option<Response> {
-        Some(self.exchange(target, request, 0).await?.response)
+        let reply = self.exchange(target, request, 0);
+        Some(
+            self.tasks
+                .token()
+                .run_until_cancelled(reply)
+                .await??
+                .response,
+        )
     }
 
     /// Asks a node in the background whether it is alive and healthy, and probes the link if that

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::Raft;
+use openraft::async_runtime::WatchReceiver;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::TaskSet;
 use pyql_catalog::placement::MemberId;
@@ -40,7 +41,7 @@ impl Log {
             election: election.clone(),
             machine: machine.clone(),
         };
-        store.enforce_invariants();
+        store.join_group(raft_id(member));
         machine.replay().await.map_err(fatal)?;
         let settings = Arc::new(raft_config());
         let raft = Raft::new(raft_id(member), settings, senders, store, machine.clone());
@@ -48,8 +49,11 @@ impl Log {
         machine.set_running();
         // openraft publishes its members and its leader before it takes its first request.
         raft.is_initialized().await.map_err(fatal)?;
-        let (leaders, leadership) =
-            watch::channel(read_leadership(&raft.server_metrics().borrow(), None));
+        let (leaders, leadership) = watch::channel(read_leadership(
+            &raft.server_metrics().borrow_watched(),
+            None,
+            None,
+        ));
         let log = Arc::new(Log {
             runtime: node.runtime.clone(),
             tasks: TaskSet::new(&node.runtime),
@@ -65,6 +69,7 @@ impl Log {
             connectivity: Default::default(),
             oldest_work: Arc::default(),
             budget: Arc::default(),
+            partial_snapshot: Arc::default(),
             fenced_term: None,
         });
         if log.is_alone() {
@@ -103,6 +108,7 @@ impl Log {
                 "the only node did not become the leader",
             ));
         }
+        self.confirm_election().await?;
         self.prove_leadership().await.map(|_| ())
     }
 
@@ -112,11 +118,15 @@ impl Log {
         self.tasks.spawn("log-leadership", async move {
             let mut metrics = log.raft.server_metrics();
             let mut announced = log.election.announced.subscribe();
+            let mut abandoned = log.election.abandoned.subscribe();
+            let mut members = None;
             let following = async {
                 loop {
+                    let current = metrics.borrow_and_update().clone();
                     let now = read_leadership(
-                        &metrics.borrow_and_update(),
+                        &current,
                         *announced.borrow_and_update(),
+                        *abandoned.borrow_and_update(),
                     );
                     let before = *leaders.borrow();
                     leaders.send_if_modified(|known| std::mem::replace(known, now) != now);
@@ -125,15 +135,26 @@ impl Log {
                     if before.leads && !now.leads && log.check_willing().is_ok() {
                         log.node.note_resignation();
                     }
-                    log.election.requests.wake.notify_one();
+                    // On a follower, the metrics also change with each message of the leader.
+                    let changed_at = *current.membership_config.log_id();
+                    if members.replace(changed_at) != Some(changed_at) || before != now {
+                        log.election.requests.wake.notify_one();
+                    }
                     tokio::select! {
                         biased;
                         // These close when openraft ends.
                         changed = metrics.changed() => if changed.is_err() { break },
                         Ok(()) = announced.changed() => {}
+                        Ok(()) = abandoned.changed() => {}
                     }
                 }
-                let reason = log.raft.metrics().borrow().running_state.clone().err();
+                let reason = log
+                    .raft
+                    .metrics()
+                    .borrow_watched()
+                    .running_state
+                    .clone()
+                    .err();
                 let reason = reason.map_or("it has ended".to_owned(), |it| it.to_string());
                 format!("the log has failed: {reason}")
             };

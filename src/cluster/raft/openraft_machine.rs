@@ -1,52 +1,56 @@
 //! Implements openraft's interface to the state machine.
 
-use openraft::storage::RaftStateMachine;
-use openraft::{AnyError, OptionalSend, Snapshot, StorageIOError};
+use std::io;
 
-use super::command::Answer;
-use super::raft::{Entry, Group, LogId, Membership, SnapshotMeta, StorageError};
+use futures::{Stream, TryStreamExt};
+use openraft::OptionalSend;
+use openraft::storage::{EntryResponder, RaftStateMachine};
+
+use super::raft::{Group, LogId, Membership, Snapshot, SnapshotMeta};
 use super::snapshot;
 use super::state_machine::StateMachine;
 
-fn failed(message: String) -> StorageError {
-    StorageIOError::read_state_machine(AnyError::error(message)).into()
-}
-
 impl RaftStateMachine<Group> for StateMachine {
+    type SnapshotData = Vec<u8>;
     type SnapshotBuilder = snapshot::Builder;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
         Ok(self.position())
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Answer>, StorageError>
+    /// openraft passes committed entries on before they are on this disk. A replica that applied
+    /// them could be ahead of its log after a power failure, which counts as damage.
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Group>>> + Unpin + OptionalSend,
     {
-        self.apply_entries(entries).map_err(|it| failed(it.into()))
+        let mut waiting: Vec<_> = entries.try_collect().await?;
+        while let Some(next) = waiting.first().map(|it| it.0.log_id.index) {
+            let synced = self.store().synced(next).await;
+            let durable = synced.map_err(io::Error::other)?.max(next);
+            let count = waiting.partition_point(|it| it.0.log_id.index <= durable);
+            let (entries, responders): (Vec<_>, Vec<_>) = waiting.drain(..count).unzip();
+            let answers = self.apply_entries(entries);
+            let answers = answers.map_err(|it| io::Error::other(String::from(it)))?;
+            for (responder, answer) in responders.into_iter().zip(answers) {
+                if let Some(responder) = responder {
+                    responder.send(answer);
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> snapshot::Builder {
         snapshot::Builder::new(self.clone())
     }
 
-    async fn begin_receiving_snapshot(
-        &mut self,
-    ) -> Result<Box<std::io::Cursor<Vec<u8>>>, StorageError> {
-        Ok(Box::default())
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Vec<u8>) -> io::Result<()> {
+        let installed = snapshot::install(self, meta, data).await;
+        installed.map_err(io::Error::other)
     }
 
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        data: Box<std::io::Cursor<Vec<u8>>>,
-    ) -> Result<(), StorageError> {
-        let installed = snapshot::install(self, meta, data.into_inner()).await;
-        installed.map_err(failed)
-    }
-
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Group>>, StorageError> {
-        snapshot::current(self).await.map_err(failed)
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        snapshot::current(self).await.map_err(io::Error::other)
     }
 }

@@ -1,18 +1,9 @@
-//! The configuration of openraft: its types, and its runtime on top of
-//! [`Runtime`].
+//! The types with which openraft is configured.
 
-use std::fmt::Debug;
-use std::future::Future;
-use std::io::Cursor;
-use std::ops::{Add, AddAssign, Sub, SubAssign};
+use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::Map;
-use openraft::{AsyncRuntime, EmptyNode, EntryPayload, OptionalSend};
-use pyql_base::runtime::{Elapsed, Instant, Runtime, Sleep};
+use openraft::{EmptyNode, EntryPayload, alias};
 use pyql_catalog::placement::MemberId;
 use pyql_types::id::{Index, NodeId};
 use pyql_types::idempotency::Relayed;
@@ -20,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::codec::{self, CodecError};
 use super::command::{Answer, Command};
+use super::openraft_runtime::RaftRuntime;
 
 openraft::declare_raft_types!(
     /// The types of all Raft groups.
@@ -28,17 +20,16 @@ openraft::declare_raft_types!(
         R = Answer,
         NodeId = u64,
         Node = EmptyNode,
-        Entry = openraft::Entry<Group>,
-        SnapshotData = Cursor<Vec<u8>>,
         AsyncRuntime = RaftRuntime,
 );
 
-pub(super) type Entry = openraft::Entry<Group>;
-pub(super) type LogId = openraft::LogId<u64>;
-pub(super) type Vote = openraft::Vote<u64>;
-pub(super) type Membership = openraft::StoredMembership<u64, EmptyNode>;
-pub(super) type SnapshotMeta = openraft::SnapshotMeta<u64, EmptyNode>;
-pub(super) type StorageError = openraft::StorageError<u64>;
+pub(super) type Entry = alias::EntryOf<Group>;
+pub(super) type LeaderId = alias::LeaderIdOf<Group>;
+pub(super) type LogId = alias::LogIdOf<Group>;
+pub(super) type Vote = alias::VoteOf<Group>;
+pub(super) type Membership = alias::StoredMembershipOf<Group>;
+pub(super) type SnapshotMeta = alias::SnapshotMetaOf<Group>;
+pub(super) type Snapshot = alias::SnapshotOf<Group, Vec<u8>>;
 
 /// The number of bits for the node in the Raft id of a member. The other bits are its number.
 const NODE_BITS: u32 = 24;
@@ -52,6 +43,19 @@ pub(super) fn member_of(raft_id: u64) -> MemberId {
         node: NodeId(raft_id & ((1 << NODE_BITS) - 1)),
         number: raft_id >> NODE_BITS,
     }
+}
+
+/// The id of an entry that the member with the Raft id `node_id` has appended as the leader.
+pub(super) fn log_id(term: u64, node_id: u64, index: u64) -> LogId {
+    LogId::new(LeaderId { term, node_id }, index)
+}
+
+/// A membership of these voters, without learners.
+pub(super) fn only_voters(
+    voters: impl IntoIterator<Item = MemberId>,
+) -> alias::MembershipOf<Group> {
+    let ids = voters.into_iter().map(raft_id).collect();
+    openraft::Membership::new_with_defaults(vec![ids], [])
 }
 
 /// A command to be added to the log. It is encoded once, by the proposer; the
@@ -68,9 +72,6 @@ pub(super) struct Proposal {
     /// When the command was proposed. Only fenced commands have a time.
     pub(super) time: Option<i64>,
     encoded: Arc<[u8]>,
-    /// Set as soon as an entry may exist. After a failure the proposal may then
-    /// still take effect.
-    pub(super) appended: Appended,
 }
 
 impl Proposal {
@@ -96,7 +97,6 @@ impl Proposal {
             request: fencing_index.and(request),
             time: fencing_index.and(time),
             encoded: encoded.into(),
-            appended: Appended::default(),
         })
     }
 
@@ -131,169 +131,13 @@ impl<'de> Deserialize<'de> for Proposal {
             request,
             time,
             encoded: encoded.into(),
-            appended: Appended::default(),
         })
     }
 }
 
-/// Whether a proposal was appended. All copies of the proposal in this process
-/// share it.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Appended(Arc<AtomicBool>);
-
-impl Appended {
-    pub(super) fn set(&self) {
-        self.0.store(true, Ordering::Release);
-    }
-
-    pub(super) fn get(&self) -> bool {
-        self.0.load(Ordering::Acquire)
-    }
-}
-
-/// The runtime for openraft, which forwards all calls to the [`Runtime`] of the
-/// thread.
-///
-/// It ignores openraft's timeouts, which are those of its own elections and heartbeats. Each
-/// call to another node has a limit that grows with its size; see [`super::network`].
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct RaftRuntime;
-
-type Unlimited<R, F> = Map<F, fn(R) -> Result<R, Elapsed>>;
-
-impl AsyncRuntime for RaftRuntime {
-    type JoinError = tokio::task::JoinError;
-    type JoinHandle<T: OptionalSend + 'static> = tokio::task::JoinHandle<T>;
-    type Sleep = Sleep;
-    type Instant = RaftInstant;
-    type TimeoutError = Elapsed;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = Unlimited<R, T>;
-    type ThreadLocalRng = RaftRng;
-    type OneshotSender<T: OptionalSend> = OneshotSender<T>;
-    type OneshotReceiverError = tokio::sync::oneshot::error::RecvError;
-    type OneshotReceiver<T: OptionalSend> = tokio::sync::oneshot::Receiver<T>;
-
-    #[allow(clippy::disallowed_methods)] // openraft owns its tasks and joins them at shutdown
-    fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
-    where
-        T: Future + OptionalSend + 'static,
-        T::Output: OptionalSend + 'static,
-    {
-        #[cfg(any(test, feature = "testing"))]
-        let future = pyql_base::runtime::scheduler::scheduled("openraft", Box::pin(future));
-        tokio::spawn(future)
-    }
-
-    fn sleep(duration: Duration) -> Sleep {
-        Runtime::current().sleep(duration)
-    }
-
-    fn sleep_until(deadline: RaftInstant) -> Sleep {
-        Runtime::current().sleep_until(deadline.0)
-    }
-
-    fn timeout<R, F: Future<Output = R> + OptionalSend>(_: Duration, future: F) -> Unlimited<R, F> {
-        future.map(Ok)
-    }
-
-    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
-        _: RaftInstant,
-        future: F,
-    ) -> Unlimited<R, F> {
-        future.map(Ok)
-    }
-
-    fn is_panic(join_error: &Self::JoinError) -> bool {
-        join_error.is_panic()
-    }
-
-    fn thread_rng() -> RaftRng {
-        RaftRng(Runtime::current())
-    }
-
-    fn oneshot<T: OptionalSend>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>) {
-        let (sender, receiver) = tokio::sync::oneshot::channel();
-        (OneshotSender(sender), receiver)
-    }
-}
-
-/// The runtime's clock, with the operators that openraft requires.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct RaftInstant(Instant);
-
-impl openraft::Instant for RaftInstant {
-    fn now() -> RaftInstant {
-        RaftInstant(Instant::current())
-    }
-}
-
-impl Add<Duration> for RaftInstant {
-    type Output = RaftInstant;
-    fn add(self, duration: Duration) -> RaftInstant {
-        RaftInstant(self.0 + duration)
-    }
-}
-
-impl AddAssign<Duration> for RaftInstant {
-    fn add_assign(&mut self, duration: Duration) {
-        self.0 += duration;
-    }
-}
-
-impl Sub<Duration> for RaftInstant {
-    type Output = RaftInstant;
-    fn sub(self, duration: Duration) -> RaftInstant {
-        RaftInstant(self.0 - duration)
-    }
-}
-
-impl SubAssign<Duration> for RaftInstant {
-    fn sub_assign(&mut self, duration: Duration) {
-        self.0 -= duration;
-    }
-}
-
-impl Sub for RaftInstant {
-    type Output = Duration;
-    fn sub(self, earlier: RaftInstant) -> Duration {
-        self.0.since(earlier.0)
-    }
-}
-
-/// Random numbers for election time-outs. Implements the version of `RngCore`
-/// that openraft requires.
-pub(super) struct RaftRng(Runtime);
-
-impl rand_core_06::RngCore for RaftRng {
-    fn next_u32(&mut self) -> u32 {
-        self.0.random_u64() as u32
-    }
-
-    fn next_u64(&mut self) -> u64 {
-        self.0.random_u64()
-    }
-
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
-        self.0.random_bytes(bytes);
-    }
-
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), rand_core_06::Error> {
-        self.0.random_bytes(bytes);
-        Ok(())
-    }
-}
-
-pub(super) struct OneshotSender<T>(tokio::sync::oneshot::Sender<T>);
-
-impl<T> Debug for OneshotSender<T> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("OneshotSender")
-    }
-}
-
-impl<T: OptionalSend> openraft::async_runtime::AsyncOneshotSendExt<T> for OneshotSender<T> {
-    fn send(self, value: T) -> Result<(), T> {
-        self.0.send(value)
+impl fmt::Display for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a command of {} bytes", self.size())
     }
 }
 

@@ -2,20 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
-use openraft::raft::{InstallSnapshotRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest};
 use pyql_base::runtime::Scaled;
 
-use super::election::{PreVote, ProofId};
+use super::election::{PreVote, ProofId, is_incumbent};
 use super::health::SLOW_DISK;
 use super::logs::Logs;
-use super::message::{Envelope, Question, Reply, Request, Response, ShortAnswer, SnapshotChunk};
-use super::raft::Vote;
+use super::message::{AppendAnswer, Envelope, Question, Reply, Request, Response, ShortAnswer};
+use super::raft::{Group, Vote};
 use super::{Log, codec};
 
 /// The time for which a call waits for its member, which this node may be about to create.
 const CREATION_MAX: Scaled = Scaled::from_millis(500);
+
+/// The time for which entries wait for the entries before them, whose call they have overtaken.
+const OVERTAKEN_MAX: Duration = Duration::from_millis(10);
 
 impl Logs {
     /// Handles a call from another node, received through its [`Transport`](crate::Transport).
@@ -62,13 +66,12 @@ impl Logs {
 
     async fn answer(&self, request: Request) -> Option<Response> {
         Some(match request {
-            Request::Append(number, request) => Response::Append(
+            Request::Append(number, request) => {
                 self.addressed(number, request.vote)
                     .await?
-                    .raft
-                    .append_entries(request)
-                    .await,
-            ),
+                    .append(request)
+                    .await?
+            }
             Request::Vote(number, request, released) => {
                 self.addressed(number, request.vote)
                     .await?
@@ -78,8 +81,8 @@ impl Logs {
             Request::Snapshot(number, chunk) => {
                 self.addressed(number, chunk.vote)
                     .await?
-                    .install(chunk)
-                    .await
+                    .receive_chunk(chunk)
+                    .await?
             }
             Request::Questions(questions) => {
                 let answer = |(number, question)| self.member(number)?.answer(question);
@@ -159,34 +162,47 @@ impl Log {
         }
     }
 
-    async fn vote(&self, request: VoteRequest<u64>, released: Option<ProofId>) -> Option<Response> {
+    async fn append(&self, request: AppendEntriesRequest<Group>) -> Option<Response> {
+        if let Some((before, last)) = request.prev_log_id.zip(self.machine.store().last())
+            && last.leader_id == request.vote.leader_id
+            && last.index < before.index
+        {
+            let mut appended = self.appended();
+            let arrived = appended.wait_for(|it| *it >= before.index);
+            drop(self.runtime.timeout(OVERTAKEN_MAX, arrived).await);
+        }
+        let answer = match self.raft.append_entries(request).await.ok()? {
+            Ok(_) => AppendAnswer::Success,
+            Err(AppendError::Conflict { .. }) => AppendAnswer::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendAnswer::HigherVote(vote),
+        };
+        Some(Response::Append(Ok(answer)))
+    }
+
+    async fn vote(
+        &self,
+        mut request: VoteRequest<Group>,
+        released: Option<ProofId>,
+    ) -> Option<Response> {
         // While this member supports a leader, openraft must not even see the request: it could
         // grant the vote, and a second leader would exist while a proof is valid.
-        let voting = self.election.begin_voting(released)?;
-        let answer = self.raft.vote(request).await;
+        let is_incumbent = is_incumbent(request.vote.leader_id.node_id, request.last_log_id);
+        let voting = self.election.begin_voting(released, is_incumbent)?;
+        // That check takes the place of openraft's endless lease, which only a transfer overrides.
+        request.leadership_transfer_from = self.machine.store().vote();
+        let answer = self.raft.vote(request).await.ok()?;
         let since_support = self.election.since_support();
-        if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
+        if answer.vote_granted {
             self.election.note_vote();
             voting.stored();
         }
         #[cfg(any(test, feature = "testing"))]
         let since_support = if pyql_base::runtime::Rule::SupportInVotes.is_off() {
-            std::time::Duration::from_secs(3600)
+            Duration::from_secs(3600)
         } else {
             since_support
         };
-        Some(Response::Vote(answer, since_support))
-    }
-
-    async fn install(&self, chunk: SnapshotChunk) -> Response {
-        let request = InstallSnapshotRequest {
-            vote: chunk.vote,
-            meta: chunk.meta,
-            offset: chunk.offset,
-            data: chunk.data,
-            done: chunk.done,
-        };
-        Response::Snapshot(self.raft.install_snapshot(request).await)
+        Some(Response::Vote(Ok(answer), since_support))
     }
 
     fn answer(&self, question: Question) -> Option<ShortAnswer> {

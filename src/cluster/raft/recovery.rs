@@ -1,12 +1,10 @@
 //! Makes a stopped member the only one of its group, without the consent of the others.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use openraft::storage::RaftStateMachine;
-use openraft::{CommittedLeaderId, EmptyNode, EntryPayload, Membership};
+use openraft::EntryPayload;
 use pyql_base::error::Result;
 use pyql_base::runtime::Runtime;
 use pyql_catalog::Catalog;
@@ -15,7 +13,7 @@ use pyql_types::id::{Index, NodeId, Term};
 
 use super::apply::ReplicatedState;
 use super::command::Command;
-use super::raft::{Entry, LogId, Proposal, Vote, member_of, raft_id};
+use super::raft::{Entry, Proposal, Vote, log_id, member_of, only_voters, raft_id};
 use super::state_machine::StateMachine;
 use super::store::{Identity, LogFile, Store};
 use super::witness::WitnessRecord;
@@ -62,7 +60,7 @@ impl Log {
 
     /// The term and the index of the last entry, committed or not.
     pub fn end(&self) -> (Term, Index) {
-        let last = self.machine.store().last().unwrap_or_default();
+        let last = self.machine.store().last().unwrap_or(log_id(0, 0, 0));
         (Term(last.leader_id.term), Index(last.index))
     }
 }
@@ -92,7 +90,7 @@ impl StoppedLogs {
     pub fn load(&self, number: u64) -> BoxFuture<'_, Result<StoppedLog>> {
         Box::pin(async move {
             let store = Store::open(&self.file, number).await.map_err(fatal)?;
-            let mut machine = StateMachine::load(&self.runtime, &store)
+            let machine = StateMachine::load(&self.runtime, &store)
                 .await
                 .map_err(fatal)?;
             let mut next = machine.contents().applied.map_or(0, |it| it.index + 1);
@@ -100,7 +98,7 @@ impl StoppedLogs {
                 let entries = store.entries(next, store.end() - 1, READ_BYTES).await;
                 let entries = entries.map_err(fatal)?;
                 next += entries.len() as u64;
-                machine.apply(entries).await.map_err(fatal)?;
+                machine.apply_entries(entries)?;
             }
             let node = self.node;
             let member = MemberId { node, number };
@@ -166,15 +164,13 @@ impl StoppedLog {
             let id = raft_id(self.member);
             let term = (state.term.0 / EPOCH_TERMS + 2) * EPOCH_TERMS;
             let entry = |offset: u64, payload| Entry {
-                log_id: LogId::new(CommittedLeaderId::new(term, id), state.applied.0 + offset),
+                log_id: log_id(term, id, state.applied.0 + offset),
                 payload,
             };
             let proposal = Proposal::new(command, None, None, None).map_err(fatal)?;
-            let alone =
-                Membership::new(vec![[id].into()], BTreeMap::from([(id, EmptyNode::new())]));
             let entries = [
                 entry(1, EntryPayload::Normal(proposal)),
-                entry(2, EntryPayload::Membership(alone)),
+                entry(2, EntryPayload::Membership(only_voters([self.member]))),
             ];
             let store = self.machine.store();
             store

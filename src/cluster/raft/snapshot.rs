@@ -9,13 +9,13 @@
 //!
 //! Not handled: a snapshot that does not fit in memory.
 
-use std::io::Cursor;
+use std::io;
 
-use openraft::{AnyError, RaftSnapshotBuilder, Snapshot, StorageIOError};
+use openraft::RaftSnapshotBuilder;
 use serde::{Deserialize, Serialize};
 
 use super::codec;
-use super::raft::{Entry, Group, SnapshotMeta, StorageError};
+use super::raft::{Entry, Group, Snapshot, SnapshotMeta};
 use super::state_machine::{MachineContents, StateMachine};
 
 /// The size of the entries that are read from the store at once.
@@ -41,13 +41,12 @@ impl Builder {
         Builder(machine)
     }
 
-    async fn build(&self) -> Result<Snapshot<Group>, String> {
+    async fn build(&self) -> Result<Snapshot, String> {
         let contents = self.0.contents();
         let runtime = self.0.runtime();
         let meta = SnapshotMeta {
             last_log_id: contents.applied,
             last_membership: contents.membership,
-            snapshot_id: format!("{:016x}", runtime.random_u64()),
         };
         let machine = contents.machine;
         let encoded = runtime.blocking(move || codec::encode(&machine)).await;
@@ -62,20 +61,21 @@ impl Builder {
 }
 
 impl RaftSnapshotBuilder<Group> for Builder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Group>, StorageError> {
-        let built = self.build().await;
-        built.map_err(|error| StorageIOError::write_snapshot(None, AnyError::error(error)).into())
+    type SnapshotData = Vec<u8>;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        self.build().await.map_err(io::Error::other)
     }
 }
 
 /// The stored snapshot in the form for another node.
-pub(super) async fn current(machine: &StateMachine) -> Result<Option<Snapshot<Group>>, String> {
+pub(super) async fn current(machine: &StateMachine) -> Result<Option<Snapshot>, String> {
     let store = machine.store();
     let Some((meta, state)) = store.snapshot().await? else {
         return Ok(None);
     };
     if !machine.is_running() {
-        let snapshot = Box::default();
+        let snapshot = Vec::new();
         return Ok(Some(Snapshot { meta, snapshot }));
     }
     let mut entries = Vec::new();
@@ -128,7 +128,7 @@ fn encode_snapshot(
     state: Vec<u8>,
     first: u64,
     entries: Vec<Entry>,
-) -> Result<Snapshot<Group>, String> {
+) -> Result<Snapshot, String> {
     let sent = SentSnapshot {
         state,
         first,
@@ -137,6 +137,6 @@ fn encode_snapshot(
     let bytes = codec::encode(&sent).map_err(|error| error.to_string())?;
     Ok(Snapshot {
         meta,
-        snapshot: Box::new(Cursor::new(bytes)),
+        snapshot: bytes,
     })
 }

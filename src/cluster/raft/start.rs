@@ -3,18 +3,17 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use openraft::{Config, SnapshotPolicy};
+use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 use pyql_types::id::{ClusterId, Index, NodeId};
 
 use super::network::Transport;
 use super::store::Identity;
 
-/// The interval of openraft's timer in milliseconds. Its heartbeats are off, so the timer would
-/// only wake idle groups.
-const TICK_MILLIS: u64 = 3_600_000;
+/// The duration of openraft's leader lease in milliseconds: a century.
+const ENDLESS_LEASE_MILLIS: u64 = 100 * 365 * 24 * 3_600_000;
 
-/// The size of one part of a snapshot in bytes.
-const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
+/// The milliseconds after a leadership transfer for which openraft keeps the leader from campaigning.
+const TRANSFER_MILLIS: u64 = 100;
 
 /// The configuration of a node's log.
 #[derive(Clone)]
@@ -78,15 +77,19 @@ pub(super) fn identify(
 /// The settings of openraft, without its own elections and heartbeats; see [`super::campaign`].
 pub(super) fn raft_config() -> Config {
     Config {
-        heartbeat_interval: TICK_MILLIS,
-        // The maximum is also the time after a leader's message for which openraft refuses votes.
-        // Here that is decided by `election`, so that a leader can transfer its leadership at once.
-        election_timeout_min: 0,
-        election_timeout_max: 1,
+        election_timeout_min: TRANSFER_MILLIS,
+        // This is also the lease. openraft refuses writes without a lease, which an idle group does
+        // not renew. It also refuses votes during a lease, which `Log::vote` overrides.
+        election_timeout_max: ENDLESS_LEASE_MILLIS,
         enable_tick: false,
         enable_heartbeat: false,
         enable_elect: false,
-        snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
+        // A restarted leader would campaign without a pre-vote, and could depose its successor.
+        enable_leader_restore: Some(false),
+        // Followers apply only what the leader has applied, on which `Log::prove_leadership` relies.
+        enable_relaxed_read: Some(true),
+        // A leader never removes itself.
+        removed_leader_step_down: StepDownPolicy::Never,
         // Snapshots and purges depend on our own truncation index instead.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,

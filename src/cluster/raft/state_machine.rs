@@ -82,7 +82,7 @@ impl StateMachine {
     pub(super) async fn replay(&self) -> Result<(), String> {
         let store = self.store();
         let end = store.committed().map_or(0, |it| it.index + 1);
-        let mut next = self.position().0.map_or(0, |it| it.index + 1);
+        let mut next = self.last_applied().map_or(0, |it| it.index + 1);
         while next < end {
             let entries = store.entries(next, end - 1, REPLAY_BYTES).await?;
             next += entries.len() as u64;
@@ -157,6 +157,10 @@ impl StateMachine {
     pub(super) fn replace(&self, contents: MachineContents) {
         *self.0.contents.lock() = contents;
         self.publish();
+    }
+
+    pub(super) fn last_applied(&self) -> Option<LogId> {
+        self.0.contents.lock().applied
     }
 
     /// The last applied entry, and the membership after it.

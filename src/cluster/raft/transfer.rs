@@ -1,15 +1,18 @@
 //! Transfers the leadership of a group to another voter (section 3.10 of Ongaro's dissertation).
+//!
+//! This module ends the leader's proofs and chooses the successor. openraft then closes the log to
+//! new entries for the rest of the term, and has the successor campaign.
 
 use std::sync::atomic::Ordering;
 
 use pyql_base::runtime::Scaled;
 use pyql_catalog::placement::{MemberId, has_majority};
-use pyql_types::id::NodeId;
+use pyql_types::id::{NodeId, Term};
 
 use super::Log;
 use super::election::PROOF_AGE_MAX;
 use super::health::{GroupKind, Weakness};
-use super::message::Question;
+use super::raft::raft_id;
 
 /// The time for the chosen voter to take over. After that, any voter may campaign.
 const SUCCESSOR_MAX: Scaled = Scaled::from_secs(1);
@@ -27,12 +30,24 @@ impl Log {
         let mut leadership = self.watch_leadership();
         let term = self.term();
         self.election.is_resigned.store(true, Ordering::SeqCst);
-        let _resigned = Resigned(self);
+        let mut resigned = Resigned {
+            log: self,
+            closed_term: None,
+        };
         let offer = async {
-            let _ = self
-                .runtime
-                .timeout(SUCCESSOR_MAX.get(), self.offer_leadership(preferred))
-                .await;
+            let offered = async {
+                if let Some(successor) = self.prepare_transfer(preferred).await {
+                    resigned.closed_term = Some(term);
+                    // This fails only if the group has been shut down.
+                    let _ = self
+                        .raft
+                        .trigger()
+                        .transfer_leader(raft_id(successor))
+                        .await;
+                    std::future::pending().await
+                }
+            };
+            let _ = self.runtime.timeout(SUCCESSOR_MAX.get(), offered).await;
             // The chosen voter has not taken over. Make all followers poll, so that any of them
             // campaigns.
             self.node.note_resignation();
@@ -46,10 +61,18 @@ impl Log {
             _ = self.cut_off() => {}
             () = offer => tracing::warn!("no other node was elected"),
         }
+        if resigned.closed_term.is_some() {
+            drop(resigned);
+            drop(
+                leadership
+                    .wait_for(|now| !now.leads || now.term != term)
+                    .await,
+            );
+        }
     }
 
-    /// Asks a voter to take over, and then waits for ever. Returns if there is none.
-    async fn offer_leadership(&self, preferred: Option<NodeId>) {
+    /// Releases this leader's proofs, and returns a voter that is ready to take over.
+    async fn prepare_transfer(&self, preferred: Option<NodeId>) -> Option<MemberId> {
         // This id is above those of all proofs so far, and later proofs fail because of the
         // resignation. The voters may be released only when the last proof has expired.
         let released = self.election.new_proof();
@@ -59,17 +82,10 @@ impl Log {
         self.runtime
             .sleep(valid.saturating_sub(self.election.since_support()))
             .await;
+        self.election.release(released);
         // The successor needs the whole log first, or voters with longer logs would refuse it.
-        if let Some(successor) = self.successor(preferred)
-            && self.caught_up(successor).await.is_ok()
-            && self
-                .network
-                .ask(successor, Question::TakeOver(released))
-                .await
-                .is_some()
-        {
-            std::future::pending().await
-        }
+        let successor = self.successor(preferred)?;
+        self.caught_up(successor).await.ok().map(|()| successor)
     }
 
     /// The voter that can best take over. Among equal ones it is random, so that the groups of a
@@ -147,10 +163,18 @@ impl Log {
 }
 
 /// Withdraws the member's resignation when dropped, so that it may lead again.
-struct Resigned<'a>(&'a Log);
+struct Resigned<'a> {
+    log: &'a Log,
+    /// The term in which openraft accepts no more entries. The member needs a new election then.
+    closed_term: Option<Term>,
+}
 
 impl Drop for Resigned<'_> {
     fn drop(&mut self) {
-        self.0.election.is_resigned.store(false, Ordering::SeqCst);
+        let election = &self.log.election;
+        if self.closed_term.is_some() {
+            election.abandoned.send_replace(self.closed_term);
+        }
+        election.is_resigned.store(false, Ordering::SeqCst);
     }
 }

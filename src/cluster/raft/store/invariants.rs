@@ -2,8 +2,6 @@
 //!
 //! A violation becomes a storage error. openraft then stops, and the member counts as damaged.
 
-use std::sync::atomic::Ordering;
-
 use pyql_base::invariant;
 use pyql_base::invariant::Violation;
 
@@ -19,7 +17,7 @@ pub(crate) enum Step {
         next: LogId,
     },
     /// Deletes this entry and all later entries.
-    Truncate(LogId),
+    Truncate(u64),
     Commit(Option<LogId>),
     /// `after` is the last applied entry.
     Apply {
@@ -31,13 +29,13 @@ pub(crate) enum Step {
 impl Store {
     /// Turns the checks on, for a member that takes part in its group. A recovery applies
     /// uncommitted entries on purpose, and openraft's test suite builds logs with gaps.
-    pub(crate) fn enforce_invariants(&self) {
-        self.0.enforces_invariants.store(true, Ordering::Relaxed);
+    pub(crate) fn join_group(&self, raft_id: u64) {
+        self.0.member.get_or_init(|| raft_id);
     }
 
     /// Fails if Raft does not allow the step in the current state.
     pub(crate) fn check(&self, step: Step) -> Result<(), Violation> {
-        if !self.0.enforces_invariants.load(Ordering::Relaxed) {
+        if self.0.member.get().is_none() {
             return Ok(());
         }
         let committed = || self.committed().map(|it| it.index);
@@ -58,7 +56,7 @@ impl Store {
             }
             Step::Truncate(since) => {
                 invariant!(
-                    committed() < Some(since.index),
+                    committed() < Some(since),
                     "committed entry {since} is deleted"
                 )
             }
@@ -67,18 +65,17 @@ impl Store {
                 invariant!(
                     committed() <= index,
                     "the commit index goes back to {index:?}"
-                )?;
-                // Raft does not require this, but `commit_notice` relies on it.
-                let durable = self.0.tail.lock().durable();
-                invariant!(
-                    index <= Some(durable),
-                    "entry {index:?} is committed before it is on disk"
                 )
             }
             Step::Apply { after, next } => {
                 invariant!(
                     follows(after, next),
                     "entry {next} is applied after {after:?}"
+                )?;
+                // Raft does not require this, but no replica may be ahead of its node's log.
+                invariant!(
+                    next.index <= self.durable(),
+                    "entry {next} is applied before it is on disk"
                 )?;
                 invariant!(
                     Some(next.index) <= committed(),

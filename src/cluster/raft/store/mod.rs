@@ -18,8 +18,7 @@ mod openraft_storage;
 mod tail;
 mod writer;
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use pyql_base::invariant;
@@ -53,10 +52,13 @@ struct StoreInner {
     vote: watch::Sender<Option<Vote>>,
     /// The index of the last appended entry, on disk or not.
     appended: watch::Sender<u64>,
+    /// The index up to which the appended entries are on disk, or why an append has failed.
+    durable: watch::Sender<Result<u64, String>>,
     last_membership: Mutex<Option<LogId>>,
     /// The last failure to read an applied entry, other than those that openraft has met.
     unreadable: watch::Sender<String>,
-    enforces_invariants: AtomicBool,
+    /// The Raft id of the member, once it takes part in its group.
+    member: OnceLock<u64>,
 }
 
 /// The positions of the log.
@@ -110,9 +112,10 @@ impl Store {
             marks: Mutex::new(marks),
             vote: watch::Sender::new(vote),
             appended: watch::Sender::new(last),
+            durable: watch::Sender::new(Ok(last)),
             last_membership: Mutex::default(),
             unreadable: watch::Sender::default(),
-            enforces_invariants: AtomicBool::new(false),
+            member: OnceLock::new(),
         }));
         store.0.update_removal();
         Ok(store)
@@ -263,6 +266,20 @@ impl Store {
         self.0.appended.subscribe()
     }
 
+    /// The index up to which the appended entries are known to be on disk.
+    pub(super) fn durable(&self) -> u64 {
+        self.0.tail.lock().durable()
+    }
+
+    /// Waits until the entries up to `index` are on disk, as far as they have been appended.
+    /// Returns [`Store::durable`].
+    pub(super) async fn synced(&self, index: u64) -> Result<u64, String> {
+        let index = index.min(*self.0.appended.borrow());
+        let mut durable = self.0.durable.subscribe();
+        let ended = durable.wait_for(|it| !matches!(it, Ok(last) if *last < index));
+        ended.await.map_err(|error| error.to_string())?.clone()
+    }
+
     /// The entries from `from` on that are in memory, committed or not.
     pub(super) fn recent(&self, from: u64, limit: usize) -> Vec<Entry> {
         let tail = self.0.tail.lock();
@@ -362,10 +379,14 @@ impl Store {
 
     /// Stores the committed position, so that the next start can apply all entries by itself.
     pub(super) async fn close(&self) {
+        // The next opening must find all entries. After a failed append, it must expect none.
+        let is_complete = self.synced(u64::MAX).await.is_ok();
         let moved = {
             let marks = self.0.marks.lock();
             let stored = marks.committed_stored;
-            marks.committed.filter(|id| id.index > stored)
+            marks
+                .committed
+                .filter(|id| is_complete && id.index > stored)
         };
         if let Some(committed) = moved
             && let Ok(change) = meta(MetaKey::Committed, &committed)

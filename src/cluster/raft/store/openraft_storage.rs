@@ -1,11 +1,12 @@
 //! Implements openraft's log storage. All writes go through one queue, in
-//! order.
+//! order. An append returns at once, and reports later that its entries are on disk.
 
 use std::fmt::Debug;
+use std::io;
 use std::ops::{Bound, RangeBounds};
 
-use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
-use openraft::{AnyError, EntryPayload, OptionalSend, RaftLogReader, StorageIOError};
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use pyql_base::invariant::Violation;
 
 use super::database::{MetaKey, StoreChange};
@@ -13,27 +14,19 @@ use super::file::{encode, meta};
 use super::tail::KeptEntry;
 use super::writer::{JobCompletion, WriteJob};
 use super::{Step, Store};
-use crate::raft::{Entry, Group, LogId, StorageError, Vote};
+use crate::raft::{Entry, Group, LogId, Vote};
 
 /// The maximum size of the entries in one message to a follower; a single entry
 /// may be larger.
 const REPLICATION_BYTES: usize = 4 << 20;
 
-fn read_failed(message: String) -> StorageError {
-    StorageIOError::read_logs(AnyError::error(message)).into()
-}
-
-fn write_failed(message: String) -> StorageError {
-    StorageIOError::write_logs(AnyError::error(message)).into()
-}
-
-fn violated(violation: Violation) -> StorageError {
-    write_failed(violation.into())
+fn violated(violation: Violation) -> io::Error {
+    io::Error::other(String::from(violation))
 }
 
 impl Store {
     /// Reads the entries of a range that openraft may see, up to `limit` bytes.
-    async fn visible(&self, from: u64, end: u64, limit: usize) -> Result<Vec<Entry>, StorageError> {
+    async fn visible(&self, from: u64, end: u64, limit: usize) -> io::Result<Vec<Entry>> {
         let (first, last) = {
             let marks = self.0.marks.lock();
             let first = marks.purged.map_or(0, |purged| purged.index + 1);
@@ -46,7 +39,10 @@ impl Store {
         let to = end.saturating_sub(1).min(last);
         let mut found = Vec::new();
         while end > 0 && from <= to {
-            let some = self.entries(from, to, limit).await.map_err(read_failed)?;
+            let some = self
+                .entries(from, to, limit)
+                .await
+                .map_err(io::Error::other)?;
             from = some.last().map_or(from, |entry| entry.log_id.index + 1);
             found.extend(some);
             if limit < usize::MAX {
@@ -61,7 +57,7 @@ impl RaftLogReader<Group> for Store {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: R,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let from = match range.start_bound() {
             Bound::Included(index) => *index,
             Bound::Excluded(index) => index.saturating_add(1),
@@ -75,11 +71,11 @@ impl RaftLogReader<Group> for Store {
         self.visible(from, end, usize::MAX).await
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry>, StorageError> {
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.vote())
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         self.visible(start, end, REPLICATION_BYTES).await
     }
 }
@@ -87,7 +83,7 @@ impl RaftLogReader<Group> for Store {
 impl RaftLogStorage<Group> for Store {
     type LogReader = Store;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Group>, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<Group>> {
         let marks = self.0.marks.lock();
         Ok(LogState {
             last_purged_log_id: marks.purged,
@@ -99,37 +95,33 @@ impl RaftLogStorage<Group> for Store {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let failed = |message: String| {
-            StorageError::from(StorageIOError::write_vote(AnyError::error(message)))
-        };
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.check(Step::Vote(*vote)).map_err(violated)?;
-        let change = meta(MetaKey::Vote, vote).map_err(failed)?;
-        self.write(vec![change]).await.map_err(failed)?;
+        // The winner of an election has stored its vote as a candidate. If the disk also said that it
+        // has won, version 0.4 would continue the term after a downgrade, and reuse the ids of
+        // entries that were sent but not synced.
+        let has_won = self.0.member.get() == Some(&vote.leader_id.node_id)
+            && self.vote().is_some_and(|it| it.leader_id == vote.leader_id);
+        if !has_won {
+            let change = meta(MetaKey::Vote, vote).map_err(io::Error::other)?;
+            self.write(vec![change]).await.map_err(io::Error::other)?;
+        }
         self.0.vote.send_replace(Some(*vote));
         Ok(())
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.vote())
-    }
-
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.check(Step::Commit(committed)).map_err(violated)?;
         let mut marks = self.0.marks.lock();
         marks.committed = committed;
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         Ok(self.0.marks.lock().committed)
     }
 
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<Group>,
-    ) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Group>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -139,18 +131,16 @@ impl RaftLogStorage<Group> for Store {
         for entry in entries {
             let (after, next) = (appended.last().map(KeptEntry::log_id), entry.log_id);
             self.check(Step::Append { after, next }).map_err(violated)?;
-            match &entry.payload {
-                EntryPayload::Normal(proposal) => proposal.appended.set(),
-                EntryPayload::Membership(_) => *self.0.last_membership.lock() = Some(entry.log_id),
-                EntryPayload::Blank => {}
+            if let EntryPayload::Membership(_) = entry.payload {
+                *self.0.last_membership.lock() = Some(entry.log_id);
             }
-            let bytes = encode(&entry).map_err(write_failed)?;
+            let bytes = encode(&entry).map_err(io::Error::other)?;
             let index = entry.log_id.index;
             appended.push(KeptEntry::new(entry, bytes.len()));
             changes.push(StoreChange::Put { index, bytes });
         }
         let Some(last) = appended.last().map(KeptEntry::log_id) else {
-            callback.log_io_completed(Ok(()));
+            callback.io_completed(Ok(()));
             return Ok(());
         };
         {
@@ -163,12 +153,12 @@ impl RaftLogStorage<Group> for Store {
             // here.
             if marks.end != next {
                 marks.first = next;
-                changes.push(meta(MetaKey::First, &next).map_err(write_failed)?);
+                changes.push(meta(MetaKey::First, &next).map_err(io::Error::other)?);
             }
             marks.end = last.index + 1;
             marks.last = Some(last);
             if let Some(committed) = marks.committed_to_save() {
-                changes.push(meta(MetaKey::Committed, &committed).map_err(write_failed)?);
+                changes.push(meta(MetaKey::Committed, &committed).map_err(io::Error::other)?);
                 marks.committed_stored = committed.index;
             }
         }
@@ -181,6 +171,7 @@ impl RaftLogStorage<Group> for Store {
         let done = JobCompletion::Appended {
             flushed: callback,
             tail: self.0.tail.clone(),
+            durable: self.0.durable.clone(),
             last,
         };
         let slot = self.0.slot;
@@ -189,43 +180,45 @@ impl RaftLogStorage<Group> for Store {
             changes,
             done,
         };
-        self.0.file.send(job).map_err(write_failed)?;
+        self.0.file.send(job).map_err(io::Error::other)?;
         self.0.appended.send_replace(last.index);
         Ok(())
     }
 
-    async fn truncate(&mut self, since: LogId) -> Result<(), StorageError> {
+    async fn truncate_after(&mut self, kept: Option<LogId>) -> io::Result<()> {
+        let since = kept.map_or(0, |it| it.index + 1);
         self.check(Step::Truncate(since)).map_err(violated)?;
-        let before = match since.index.checked_sub(1) {
-            Some(before) => self.visible(before, since.index, usize::MAX).await?.pop(),
-            None => None,
-        };
+        if since >= self.end() {
+            return Ok(());
+        }
+        // An append that completed later would mark the entries that replace it as durable.
+        self.synced(u64::MAX).await.map_err(io::Error::other)?;
         {
             let mut marks = self.0.marks.lock();
-            marks.last = before.map(|entry| entry.log_id).or(marks.purged);
-            marks.end = since.index;
+            marks.last = kept.or(marks.purged);
+            marks.end = since;
         }
-        self.0.tail.lock().truncate(since.index).map_err(violated)?;
-        let last = since.index.saturating_sub(1);
+        self.0.tail.lock().truncate(since).map_err(violated)?;
+        let last = since.saturating_sub(1);
         self.0.appended.send_replace(last);
-        let change = StoreChange::Truncate { since: since.index };
-        self.write(vec![change]).await.map_err(write_failed)
+        self.0.durable.send_modify(|it| *it = Ok(last));
+        let change = StoreChange::Truncate { since };
+        self.write(vec![change]).await.map_err(io::Error::other)
     }
 
-    async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let purged = {
             let mut marks = self.0.marks.lock();
             marks.purged = marks.purged.max(Some(upto));
             marks.last = marks.last.max(marks.purged);
-            // openraft does not wait for a snapshot that is being installed. After a crash in between,
-            // the log would seem to have lost its snapshot, so the installation stores both at once.
+            // After a crash, the log would seem to have lost its snapshot.
             if marks.covered < marks.purged {
                 return Ok(());
             }
             marks.purged
         };
-        let change = meta(MetaKey::Purged, &purged).map_err(write_failed)?;
-        self.write(vec![change]).await.map_err(write_failed)?;
+        let change = meta(MetaKey::Purged, &purged).map_err(io::Error::other)?;
+        self.write(vec![change]).await.map_err(io::Error::other)?;
         self.0.update_removal();
         Ok(())
     }

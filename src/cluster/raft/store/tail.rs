@@ -212,10 +212,7 @@ mod tests {
         let (all_bytes, proposal) = (Arc::<AtomicUsize>::default(), wide_insert());
         let mut tail = Tail::new(0, all_bytes.clone());
         for index in 1..=100 {
-            let log_id = LogId {
-                index,
-                ..LogId::default()
-            };
+            let log_id = crate::raft::log_id(0, 0, index);
             let payload = openraft::EntryPayload::Normal(proposal.clone());
             tail.push(KeptEntry::new(Entry { log_id, payload }, proposal.size()));
         }

@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
-use openraft::testing::{StoreBuilder, Suite, blank_ent};
+use openraft::testing::log::{StoreBuilder, Suite};
 use pyql_base::runtime::Runtime;
 use rusqlite::Connection;
 
 use super::file::FILE;
 use super::*;
+use crate::raft::{Group, log_id};
 use crate::state_machine::StateMachine;
 
 const IDENTITY: Identity = Identity {
@@ -23,10 +24,10 @@ fn any(stored: Option<Identity>) -> Result<Identity, String> {
 
 struct Builder;
 
-impl StoreBuilder<crate::raft::Group, Store, StateMachine, tempfile::TempDir> for Builder {
+impl StoreBuilder<Group, Store, StateMachine, tempfile::TempDir> for Builder {
     async fn build(
         &self,
-    ) -> Result<(tempfile::TempDir, Store, StateMachine), crate::raft::StorageError> {
+    ) -> Result<(tempfile::TempDir, Store, StateMachine), openraft::StorageError<Group>> {
         let directory = tempfile::tempdir().expect("temporary directories can be made");
         let runtime = Runtime::real();
         let store = open(&runtime, directory.path())
@@ -42,9 +43,13 @@ impl StoreBuilder<crate::raft::Group, Store, StateMachine, tempfile::TempDir> fo
 
 #[test]
 fn store_passes_the_openraft_test_suite() {
-    if let Err(error) = Suite::test_all(Builder) {
+    if let Err(error) = Runtime::real().block_on(Suite::test_all(Builder)).unwrap() {
         panic!("{error}");
     }
+}
+
+fn blank_ent(term: u64, leader: u64, index: u64) -> Entry {
+    openraft::testing::blank_ent::<Group>(term, leader, index)
 }
 
 fn rows(path: &Path) -> i64 {
@@ -170,7 +175,7 @@ fn log_opens_after_a_crash_during_the_installation_of_a_snapshot() {
     let test = async {
         let mut store = open(&runtime, directory.path()).await.unwrap();
         append(&mut store, 0, 9).await;
-        let snapshot_end = openraft::testing::log_id(1, 1, 50);
+        let snapshot_end = log_id(1, 1, 50);
         store.purge(snapshot_end).await.unwrap();
         close(&store).await;
         drop(store);
@@ -267,34 +272,32 @@ fn damage_is_reported_at_opening_or_reading() {
 
 #[test]
 fn changes_that_raft_forbids_are_refused() {
-    use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
-    use openraft::testing::log_id;
+    use openraft::storage::{IOFlushed, RaftLogStorage, RaftLogStorageExt};
     let directory = tempfile::tempdir().unwrap();
     let runtime = Runtime::simulated(1);
     let test = async {
         let mut store = open(&runtime, directory.path()).await.unwrap();
-        store.enforce_invariants();
+        store.join_group(1);
         store.save_vote(&Vote::new(2, 1)).await.unwrap();
         append(&mut store, 0, 9).await;
         store.save_committed(Some(log_id(1, 1, 5))).await.unwrap();
         for (result, expected) in [
             (store.save_vote(&Vote::new(1, 1)).await, "follows term 2"),
             (
-                store.blocking_append([blank_ent(1, 1, 11)]).await,
+                store.append([blank_ent(1, 1, 11)], IOFlushed::noop()).await,
                 "appended after",
             ),
             (
-                store.blocking_append([blank_ent(0, 1, 10)]).await,
+                store.append([blank_ent(0, 1, 10)], IOFlushed::noop()).await,
                 "appended after",
             ),
-            (store.truncate(log_id(1, 1, 5)).await, "is deleted"),
+            (
+                store.truncate_after(Some(log_id(1, 1, 4))).await,
+                "is deleted",
+            ),
             (
                 store.save_committed(Some(log_id(1, 1, 4))).await,
                 "goes back",
-            ),
-            (
-                store.save_committed(Some(log_id(1, 1, 10))).await,
-                "on disk",
             ),
         ] {
             let message = result.unwrap_err().to_string();
@@ -308,7 +311,7 @@ fn changes_that_raft_forbids_are_refused() {
         }
 
         // A new leader replaces entries, and its successor sends a snapshot.
-        store.truncate(log_id(1, 1, 6)).await.unwrap();
+        store.truncate_after(Some(log_id(1, 1, 5))).await.unwrap();
         store.blocking_append([blank_ent(2, 1, 6)]).await.unwrap();
         store.purge(log_id(1, 1, 20)).await.unwrap();
         append(&mut store, 21, 22).await;

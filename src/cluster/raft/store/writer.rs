@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use openraft::storage::LogFlushed;
+use openraft::storage::IOFlushed;
 use parking_lot::Mutex;
 use pyql_base::runtime::{DirectoryLock, Instant, Next, Runtime, Worker};
 use rusqlite::Connection;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::database::{self, Checkpoint, FileChanges, MetaKey, Slot, StoreChange};
 use super::tail::Tail;
@@ -66,10 +66,11 @@ pub(super) struct WriteJob {
 /// The recipient of the result of a job.
 pub(super) enum JobCompletion {
     Nobody,
-    /// Notifies openraft, and lets the tail drop entries up to `last`.
+    /// Notifies openraft and the store, and lets the tail drop entries up to `last`.
     Appended {
-        flushed: LogFlushed<Group>,
+        flushed: IOFlushed<Group>,
         tail: Arc<Mutex<Tail>>,
+        durable: watch::Sender<Result<u64, String>>,
         last: LogId,
     },
     Reply(oneshot::Sender<Result<(), String>>),
@@ -82,12 +83,15 @@ impl JobCompletion {
             JobCompletion::Appended {
                 flushed,
                 tail,
+                durable,
                 last,
             } => {
                 if result.is_ok() {
                     tail.lock().flushed(last.index);
                 }
-                flushed.log_io_completed(result.clone().map_err(std::io::Error::other));
+                // A later append may succeed after a failure, but leaves a gap.
+                durable.send_modify(|it| *it = it.clone().and(result.clone()).and(Ok(last.index)));
+                flushed.io_completed(result.clone().map_err(std::io::Error::other));
             }
             // The receiver may have been dropped.
             JobCompletion::Reply(reply) => drop(reply.send(result.clone())),

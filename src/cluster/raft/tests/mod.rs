@@ -1,6 +1,7 @@
 //! Tests of complete logs: one node on the real runtime, groups of three in
 //! simulations.
 
+mod compatibility;
 mod group;
 mod single;
 

@@ -36,7 +36,7 @@ fn a_single_node_leads_and_restores_its_state() {
         let boot = log.node.boot();
         let done = log.propose(Command::Fence { node, boot }).await;
         let done = done.expect("it leads");
-        assert_eq!(done.answer, Answer::default());
+        assert_eq!(done.answer, command::Answer::default());
         assert_eq!(*log.applied().borrow(), done.index);
         assert!(log.prove_leadership().await.expect("it leads") > begun);
         let second = Logs::open(LogConfig::alone(&path), runtime.clone())

@@ -157,7 +157,7 @@ fn group_survives_leader_loss_during_a_demotion() {
     assert_prompt_election(5, Work::Demotion);
 }
 
-/// It continues its term, but has forgotten that the entry which added the learner is committed.
+/// It has forgotten that the entry which added the learner is committed.
 #[test]
 fn group_survives_leader_crash_after_a_promotion() {
     simulate_scheduled(1, async |mut group| {
@@ -172,6 +172,79 @@ fn group_survives_leader_crash_after_a_promotion() {
         make_cluster(&*group.leader().await)
             .await
             .expect("it leads");
+        group.end().await;
+    });
+}
+
+/// It may have sent entries that it has lost, so it must not continue its term.
+#[test]
+fn restarted_leader_is_elected_again_without_waiting_for_its_own_proofs() {
+    simulate(1, async |mut group| {
+        let old = group.leader().await.leadership();
+        let node = old.leader.unwrap().0;
+        group.stop(node).await;
+        group.start(node).await;
+        let stored = group.logs[&node].machine.store().vote().unwrap();
+        assert!(!stored.committed, "version 0.4 would continue the term");
+        group.runtime.sleep(PROOF_AGE_MAX.get() / 2).await;
+        let new = group.logs[&node].leadership();
+        assert!(new.leads && new.term > old.term, "{new:?}");
+        group.end().await;
+    });
+}
+
+#[test]
+fn replaced_leader_neither_disturbs_its_successor_nor_wins_during_a_proof() {
+    simulate(2, async |mut group| {
+        let old = group.leader().await.node().0;
+        group.stop(old).await;
+        let new = group.leader().await;
+        let term = new.term();
+        // The former leader hears answers, but no call.
+        group.links.lock().delays = [(old, Duration::from_secs(2))].into();
+        group.start(old).await;
+        group.runtime.sleep(Duration::from_secs(1)).await;
+        assert!(group.logs[&old].term() < term);
+        new.prove_leadership().await.unwrap();
+        for _ in 0..3 {
+            group.logs[&old].campaign(None).await;
+            group.runtime.sleep(PROOF_AGE_MAX.get() / 4).await;
+            assert!(!group.logs[&old].is_leader());
+        }
+        drop(new);
+        group.end().await;
+    });
+}
+
+#[test]
+fn leader_accepts_writes_again_after_a_transfer_that_nobody_takes() {
+    simulate(3, async |group| {
+        let leader = group.leader().await;
+        // A late proof would end the yielding.
+        group.runtime.sleep(PROOF_AGE_MAX.get()).await;
+        for other in group.logs.values().filter(|it| !it.is_leader()) {
+            other.node.retire();
+            other.election.yield_for(Duration::from_secs(60));
+        }
+        leader.transfer_leadership(None).await;
+        group.runtime.sleep(PROOF_AGE_MAX.get()).await;
+        leader.propose(write(1)).await.unwrap();
+        drop(leader);
+        group.end().await;
+    });
+}
+
+/// openraft's own lease would have expired.
+#[test]
+fn idle_group_sends_no_heartbeats_and_accepts_the_next_write() {
+    simulate(4, async |group| {
+        let leader = group.leader().await;
+        group.runtime.sleep(Duration::from_secs(1)).await;
+        group.links.lock().lost_announcements = Some(0);
+        group.runtime.sleep(Duration::from_secs(10)).await;
+        assert_eq!(group.links.lock().lost_announcements.take(), Some(0));
+        leader.propose(write(1)).await.unwrap();
+        drop(leader);
         group.end().await;
     });
 }

@@ -2,6 +2,7 @@
 //! snapshots.
 
 mod elections;
+mod pipeline;
 mod probes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -201,17 +202,17 @@ async fn add_voter(leader: &Log, node: u64) -> Result<()> {
 
 /// Forms a group in a simulation with this seed, creates the data cluster, and
 /// runs a test.
-fn simulate<F: Future<Output = ()>>(seed: u64, test: impl FnOnce(Group) -> F) {
-    let runtime = Runtime::simulated(seed);
-    let mut group = Group::new(&runtime);
-    let run = async {
+fn simulate<F>(seed: u64, test: impl FnOnce(Group) -> F + Send + 'static)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    simulate_scheduled(seed, move |mut group| async move {
         group.form().await;
         make_cluster(&*group.leader().await)
             .await
             .expect("it leads");
         test(group).await;
-    };
-    runtime.block_on(run).expect("simulations start");
+    });
 }
 
 /// Runs a test whose tasks take their turns in a random order. The group is not formed yet.
@@ -347,10 +348,10 @@ fn stopping_nodes_replicate_their_entries_to_the_remaining_node() {
 #[test]
 fn nobody_is_elected_while_a_proof_is_valid() {
     for has_rule in [true, false] {
-        if !has_rule {
-            pyql_base::runtime::Rule::Support.switch_off();
-        }
-        simulate(5, async |group| {
+        simulate(5, move |group| async move {
+            if !has_rule {
+                pyql_base::runtime::Rule::Support.switch_off();
+            }
             let leader = group.leader().await;
             let other = group
                 .logs
@@ -380,9 +381,9 @@ fn an_isolated_leader_has_no_proof_and_its_proposal_is_unknown() {
         let proposing = async move { proposer.propose(write(1)).await };
         let mut proposing = group.runtime.spawn("proposer", proposing);
         assert!(old.prove_leadership().await.is_err());
-        let elsewhere = |log: &&Arc<Log>| log.is_leader() && log.node() != old.node();
         let new = loop {
-            if let Some(log) = group.logs.values().find(elsewhere) {
+            let mut logs = group.logs.values();
+            if let Some(log) = logs.find(|log| log.is_leader() && log.node() != old.node()) {
                 break log.clone();
             }
             group.runtime.sleep(Duration::from_millis(50)).await;
@@ -408,7 +409,9 @@ fn an_isolated_leader_has_no_proof_and_its_proposal_is_unknown() {
 #[test]
 fn a_leader_that_was_replaced_and_elected_again_cannot_complete_old_writes() {
     simulate(8, async |group| {
-        let open = async |log: &Log| log.begin_term().await.expect("it leads");
+        async fn open(log: &Log) -> Log {
+            log.begin_term().await.expect("it leads")
+        }
         let old = group.leader().await;
         let early = open(&old).await;
         let done = early.propose(write(1)).await.expect("it leads");
@@ -422,9 +425,7 @@ fn a_leader_that_was_replaced_and_elected_again_cannot_complete_old_writes() {
         }
         open(&leader).await;
         while leader.node() != old.node() {
-            let others = group.logs.keys().filter(|node| **node != old.node().0);
-            let isolated = others.copied().filter(|node| *node == leader.node().0);
-            group.links.lock().isolated = isolated.collect();
+            group.links.lock().isolated = [leader.node().0].into();
             group.runtime.sleep(Duration::from_secs(1)).await;
             leader = group.leader().await;
         }
@@ -462,6 +463,8 @@ fn a_node_that_needs_deleted_entries_receives_a_snapshot() {
             leader.propose(write(number)).await.expect("it leads");
         }
         let applied = leader.state().applied;
+        // openraft keeps the entries until the attempt that is to send them has failed.
+        group.runtime.sleep(sender::RETRY_PAUSE.get() * 2).await;
         group.start(away).await;
         group.wait_for(away, applied).await;
         let log = group.logs[&away].clone();
@@ -513,7 +516,7 @@ fn entries_reach_all_nodes_over_a_slow_network() {
     simulate(11, async |mut group| {
         let leader = group.leader().await;
         let term = leader.term();
-        // An entry takes 1.5 s, and openraft waits for 0.1 s.
+        // An entry takes 1.5 s.
         group.links.lock().per_byte = Duration::from_micros(1);
         let mut last = Index(0);
         for number in 0..4 {
@@ -550,7 +553,7 @@ fn a_simulated_group_is_deterministic() {
     let events_of = |seed| {
         let events = Arc::new(Mutex::new(Vec::new()));
         let sink = events.clone();
-        simulate(seed, async move |mut group| {
+        simulate(seed, move |mut group| async move {
             for number in 0..12 {
                 let leader = group.leader().await;
                 let done = leader.propose(write(number)).await.expect("it leads");
@@ -614,7 +617,7 @@ async fn random_failure(group: &mut Group) {
 #[test]
 fn after_random_failures_each_transaction_is_applied_once_on_all_nodes() {
     for seed in 100..104 {
-        simulate(seed, async |mut group| {
+        simulate(seed, move |mut group| async move {
             let count = 60;
             for number in 0..count {
                 random_failure(&mut group).await;

@@ -6,7 +6,7 @@ use super::*;
 #[test]
 fn a_leader_whose_large_calls_are_lost_finds_a_successor_that_can_write() {
     for limit in [1400, 30_000] {
-        simulate(1, async |group| {
+        simulate(1, move |group| async move {
             let old = group.leader().await;
             group.links.lock().size_limit = Some((old.node().0, limit));
             let lost = old.propose(large(1, 50_000));
