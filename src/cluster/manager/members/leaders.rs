@@ -149,8 +149,7 @@ impl LeaderFinder {
     /// Like [`LeaderFinder::leading`], but waits briefly if the data cluster is being opened.
     pub async fn leading_once_open(&self) -> Option<Arc<GroupServices>> {
         let leading = self.leading();
-        let is_closed = |catalog: &Catalog| catalog.cluster(self.group?)?.group.closure().map(drop);
-        if leading.is_some() || self.node().with_catalog(|it| is_closed(it)).is_none() {
+        if leading.is_some() || !self.hibernates() {
             return leading;
         }
         drop(
@@ -268,12 +267,17 @@ impl LeaderFinder {
         let is_lost = |_: &()| member.is_none() && node.neighbours.is_missing(leader);
         tokio::select! {
             biased;
-            Some(()) = OptionFuture::from(member.as_ref().map(|it| it.replaced(leader))) => {}
+            Some(()) = OptionFuture::from(member.as_ref().map(|it| it.replaced(leader, self.hibernates()))) => {}
             true = async { applied.wait_for(|_| self.reported().is_some_and(is_later)).await.is_ok() } => {}
             true = async { neighbours.wait_for(is_lost).await.is_ok() } => {}
             else => std::future::pending().await,
         }
         self.hint.lock().leader.take_if(|it| *it == leader);
+    }
+
+    fn hibernates(&self) -> bool {
+        let is_closed = |catalog: &Catalog| catalog.cluster(self.group?)?.group.closure().map(drop);
+        self.node().with_catalog(|it| is_closed(it)).is_some()
     }
 
     fn damage(&self) -> Option<DamageSummary> {

@@ -97,14 +97,15 @@ impl Serving {
     }
 
     /// Completes when there is a later leader than `leader`, or this node is cut off. A
-    /// connection to a node that is lost may stay open.
-    pub(crate) async fn replaced(&self, leader: NodeId) {
+    /// connection to a node that is lost may stay open. A leader that `hibernates` wakes in the
+    /// next term, and then serves the requests that have waited for it.
+    pub(crate) async fn replaced(&self, leader: NodeId, hibernates: bool) {
         let mut role = self.role.subscribe();
         let log = &self.log;
-        let term = log.term();
+        let last_term = log.term().0 + u64::from(hibernates);
         let replaced = role.wait_for(|role| match role {
             NodeRole::Leads(services) => services.node() != leader,
-            NodeRole::Follows(other) => *other != leader || log.term() != term,
+            NodeRole::Follows(other) => *other != leader || log.term().0 > last_term,
             NodeRole::CutOff(_) => true,
             NodeRole::Unknown | NodeRole::Failed(_) => false,
         });
