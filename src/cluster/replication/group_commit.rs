@@ -10,8 +10,8 @@
 //! trip. The sequencer then waits for the clients of the entry before the last, which would
 //! otherwise just miss the next one.
 //!
-//! In external replicas an entry costs far more than its rows. If there are no other replicas, a few
-//! clients are served sooner by one entry at a time than by small entries that overlap.
+//! In external replicas and on other nodes, an entry costs far more than its rows. A few clients are
+//! then served sooner by one entry at a time than by small entries that overlap.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -30,7 +30,7 @@ const DISTANT_PART: u32 = 4;
 /// The limit for that wait, since a large entry takes long anywhere.
 const DISTANT_MAX: Duration = Duration::from_millis(20);
 
-/// The maximum time for which an entry is held back while external replicas apply the one before.
+/// The maximum time for which an entry is held back while such replicas apply the one before.
 const APPLYING_MAX: Duration = Duration::from_millis(20);
 
 /// The part of such an entry's time for which the sequencer then waits for its clients.

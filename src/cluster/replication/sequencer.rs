@@ -4,14 +4,18 @@
 //! prepares the next while replicas apply it. It adds changed sequence values
 //! to the entry. It also makes the checks that depend on the order: of the
 //! schema version and of the rows that a serializable transaction has read.
+//!
+//! An entry costs an fsync on each node and two calls to each follower, whatever its size. So the
+//! next entry joins the [`Pipeline`] before the last is committed only if it is well filled. A
+//! transaction waits for its own fsync, and at most for the one that was running when it came.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::invariant;
 use pyql_base::runtime::{Instant, TaskSet};
+use pyql_catalog::ReplicaLocation;
 use pyql_catalog::change::SchemaChange;
 use pyql_raft::Log;
 use pyql_raft::command::{Batch, ChunkList, Command, SchemaEntry};
@@ -21,13 +25,14 @@ use pyql_transaction::error::{StatementError, cancelled, dropped, no_access};
 use pyql_transaction::recent_writes::{RecentWrites, Watchers};
 use pyql_transaction::sequence::SequenceAllocator;
 use pyql_transaction::storage::Storage;
-use pyql_types::id::{ClusterId, Index, TableId, TransactionId};
+use pyql_types::id::{ClusterId, Index, TableId};
 use pyql_types::idempotency::IdempotencyRecord;
 use pyql_types::write::{Transaction, Write};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::group_commit::GroupCommitDelay;
+use super::pipeline::{Pipeline, Refusal};
 use crate::replica::deciding_source::{has_several_sources, source_of};
 use crate::replica::{Decided, Replicas};
 
@@ -42,11 +47,20 @@ const BATCH_TRANSACTIONS_MAX: usize = 512;
 /// It is low so that waiting transactions are combined into larger entries.
 const UNAPPLIED_MAX: u64 = 1;
 
+/// The number of waiting transactions, or their size, from which an entry overlaps those in flight.
+const OVERLAP_TRANSACTIONS_MIN: usize = 64;
+const OVERLAP_BYTES_MIN: usize = 64 << 10;
+
+/// The number of overlapping entries after which the pipeline is drained, for which the storage
+/// quota and [`Sequencer::pause`] wait.
+const OVERLAPS_MAX: usize = 64;
+
 /// A transaction that waits for the sequencer.
 struct Submission {
     order: CommitRequest,
-    /// Receives the reason if the transaction is not logged.
-    refused: oneshot::Sender<StatementError>,
+    /// The size that the transaction adds to a batch; 0 if it gets an entry of its own.
+    bytes: usize,
+    refused: Refusal,
     submitted: Instant,
     /// Set by the sequencer when it accepts the transaction, or by the client
     /// when it cancels it, whichever comes first.
@@ -78,16 +92,15 @@ impl Sequencer {
         let storage = Arc::<Storage>::default();
         let watchers = Watchers::default();
         let ordering = Arc::<tokio::sync::Mutex<()>>::default();
+        let recent = RecentWrites::new(watchers.clone());
         let worker = SequencerTask {
+            pipeline: Pipeline::new(replicas.clone(), allocator.clone(), recent),
             ordering: ordering.clone(),
             storage: storage.clone(),
             log,
             replicas: replicas.clone(),
             allocator,
             cluster,
-            last_entry: Index(0),
-            dropped: Vec::new(),
-            recent: RecentWrites::new(watchers.clone()),
         };
         tasks.spawn("sequence", worker.run(receiver, stop));
         Sequencer {
@@ -128,7 +141,15 @@ impl Sequencer {
         let mut decided = self.replicas.acks.register(id, submitted);
         let (refused, mut refusal) = oneshot::channel();
         let taken = Arc::new(AtomicBool::new(false));
+        let record = order.idempotency_record.as_deref();
+        let bytes = match &order.content {
+            CommitContent::Writes(writes) => {
+                chunks::size_of(writes) + record.map_or(0, IdempotencyRecord::bytes)
+            }
+            CommitContent::Chunked(_) | CommitContent::Schema { .. } => 0,
+        };
         let submission = Submission {
+            bytes,
             order,
             refused,
             submitted,
@@ -174,31 +195,22 @@ impl Sequencer {
     }
 }
 
-fn outcome_unknown() -> Error {
+pub(super) fn outcome_unknown() -> Error {
     Error::new(
         SqlState::OUTCOME_UNKNOWN,
         "the outcome of the transaction is unknown",
     )
 }
 
-/// The error for a transaction id that is so old that the log could not detect
-/// a repetition.
-fn too_old() -> Error {
-    outcome_unknown().detail("The log no longer remembers transactions of that age.")
-}
-
 struct SequencerTask {
-    /// Held while entries are formed and proposed.
+    /// Held while entries are formed and in flight.
     ordering: Arc<tokio::sync::Mutex<()>>,
     storage: Arc<Storage>,
     log: Arc<Log>,
     replicas: Arc<Replicas>,
     allocator: Arc<SequenceAllocator>,
     cluster: ClusterId,
-    last_entry: Index,
-    /// The transactions of the last entry that had no effect.
-    dropped: Vec<TransactionId>,
-    recent: RecentWrites,
+    pipeline: Pipeline,
 }
 
 impl SequencerTask {
@@ -221,20 +233,21 @@ impl SequencerTask {
             self.wait_for_replicas(&stop).await;
             (delay.collect(&runtime, &mut queue, &mut waiting, BATCH_TRANSACTIONS_MAX)).await;
             let turn = ordering.lock().await;
-            let count = waiting.len();
-            let began = runtime.now();
-            for (source, submissions) in self.by_source(std::mem::take(&mut waiting)) {
-                if let Some(endpoint) = source {
-                    self.wait_until_applied(self.last_write()).await;
-                    self.replicas.deciding_source.pass_to(endpoint);
+            let mut overlaps = 0..OVERLAPS_MAX;
+            let (count, began) = loop {
+                let round = (waiting.len(), runtime.now());
+                self.order_by_source(std::mem::take(&mut waiting)).await;
+                if overlaps.next().is_none() || !self.fill_entry(&mut queue, &mut waiting).await {
+                    break round;
                 }
-                self.order(submissions).await;
-            }
+            };
+            self.pipeline.drain().await;
             self.storage.note_logged(|| self.last_write());
-            delay.logged(count, queue.len(), began..runtime.now());
+            let queued = waiting.len() + queue.len();
+            delay.logged(count, queued, began..runtime.now());
             drop(turn);
-            if self.has_only_external_replicas() {
-                let applied = self.wait_until_applied(self.last_entry);
+            if self.has_costly_entries(count + queued) {
+                let applied = self.wait_until_applied(self.pipeline.last_entry);
                 delay
                     .hold_until(applied, (&runtime, began), &mut queue, &mut waiting)
                     .await;
@@ -242,9 +255,49 @@ impl SequencerTask {
         }
     }
 
-    fn has_only_external_replicas(&self) -> bool {
-        let definition = self.replicas.definition();
-        definition.is_some_and(|it| it.in_sync().all(|replica| replica.location.is_remote()))
+    /// Collects submissions while entries are in flight. Returns whether they are worth an entry
+    /// of their own before the others are committed.
+    async fn fill_entry(
+        &mut self,
+        queue: &mut mpsc::Receiver<Submission>,
+        waiting: &mut Vec<Submission>,
+    ) -> bool {
+        while !self.pipeline.is_empty() {
+            let is_filled = waiting.len() >= OVERLAP_TRANSACTIONS_MIN
+                || waiting.iter().map(|it| it.bytes).sum::<usize>() >= OVERLAP_BYTES_MIN;
+            let room = BATCH_TRANSACTIONS_MAX.saturating_sub(waiting.len());
+            let has_room = self.pipeline.has_room();
+            tokio::select! {
+                biased;
+                () = self.pipeline.settle_oldest() => {}
+                count = queue.recv_many(waiting, room), if room > 0 => if count == 0 { break },
+                () = std::future::ready(()), if is_filled && has_room => return true,
+            }
+        }
+        false
+    }
+
+    /// Whether so many clients are served sooner by one entry at a time; see [`GroupCommitDelay`].
+    fn has_costly_entries(&self, clients: usize) -> bool {
+        let here = ReplicaLocation::Embedded(self.log.node());
+        self.replicas.definition().is_some_and(|definition| {
+            let locations = || definition.in_sync().map(|it| &it.location);
+            if locations().any(ReplicaLocation::is_remote) {
+                locations().all(ReplicaLocation::is_remote)
+            } else {
+                clients > 1 && locations().any(|it| *it != here)
+            }
+        })
+    }
+
+    async fn order_by_source(&mut self, waiting: Vec<Submission>) {
+        for (source, submissions) in self.by_source(waiting) {
+            if let Some(endpoint) = source {
+                self.wait_until_applied(self.last_write()).await;
+                self.replicas.deciding_source.pass_to(endpoint);
+            }
+            self.order(submissions).await;
+        }
     }
 
     /// Groups submissions by the source that must get the turn before they are logged. They are
@@ -272,7 +325,7 @@ impl SequencerTask {
     }
 
     /// Waits until the replicas have applied enough of the log.
-    async fn wait_for_replicas(&self, stop: &CancellationToken) {
+    async fn wait_for_replicas(&mut self, stop: &CancellationToken) {
         // The source may still refuse an earlier leader's schema change, so nothing may build on it.
         let change = self
             .replicas
@@ -284,7 +337,8 @@ impl SequencerTask {
             self.wait_until_applied(index).await;
         }
         let mut stable = self.replicas.stable_watch();
-        let near = |stable: &Index| self.last_entry.0 <= stable.0.saturating_add(UNAPPLIED_MAX);
+        let last = self.pipeline.last_entry;
+        let near = |stable: &Index| last.0 <= stable.0.saturating_add(UNAPPLIED_MAX);
         let mut stalled = self.replicas.health.stalled_watch();
         tokio::select! {
             biased;
@@ -306,6 +360,7 @@ impl SequencerTask {
                 .metrics
                 .queue
                 .record(now.since(submission.submitted));
+            let size = submission.bytes;
             let Some((order, refused)) = self.take(submission, &entry).await else {
                 continue;
             };
@@ -343,10 +398,6 @@ impl SequencerTask {
                         .await;
                 }
                 CommitContent::Writes(writes) => {
-                    let size = chunks::size_of(&writes)
-                        + idempotency_record
-                            .as_deref()
-                            .map_or(0, IdempotencyRecord::bytes);
                     // This also runs before an oversized transaction, which keeps the log in the
                     // order of validation.
                     if bytes + size > ENTRY_BYTES_MAX && !entry.is_empty() {
@@ -373,10 +424,10 @@ impl SequencerTask {
 
     /// Accepts a submission, or tells its client why not.
     async fn take(
-        &self,
+        &mut self,
         submission: Submission,
         before: &[Admitted],
-    ) -> Option<(CommitRequest, oneshot::Sender<StatementError>)> {
+    ) -> Option<(CommitRequest, Refusal)> {
         // Otherwise the user may have lost access without this node knowing.
         let lease = self.log.node.lease.confirm().await;
         // This is the point of no return: from here on, a cancellation has no effect.
@@ -455,9 +506,9 @@ impl SequencerTask {
         let Some((snapshot, reads)) = &order.read else {
             return Ok(());
         };
-        // Transactions earlier in the same entry are not in `recent` yet, but they commit first.
+        // Transactions earlier in the same entry are not proposed yet, but they commit first.
         let admitted = before.iter().flat_map(|it| &it.transaction.writes);
-        if self.recent.conflict(reads, *snapshot, admitted) {
+        if self.pipeline.conflict(reads, *snapshot, admitted) {
             Err(Error::new(
                 SqlState::SERIALIZATION_FAILURE,
                 "could not serialize access due to read/write dependencies among transactions",
@@ -483,32 +534,11 @@ impl SequencerTask {
             .map(|admitted| (admitted.transaction, admitted.refused))
             .unzip();
         self.count_logged(transactions.len());
-        let batch = Arc::new(Batch {
+        let batch = Batch {
             idempotency_records,
             ..self.batch(transactions)
-        });
-        let sequence_values = batch.sequence_values.clone();
-        let ids: Vec<_> = batch.transactions.iter().map(|it| it.id).collect();
-        match self.propose(Command::Batch(batch.clone())).await {
-            Ok(index) => {
-                self.recent.add(index, batch);
-                for (id, refused) in ids.into_iter().zip(refused) {
-                    // The replicas never see this transaction, so no outcome will answer its
-                    // client.
-                    if self.dropped.contains(&id) {
-                        let _ = refused.send(too_old().into());
-                    }
-                }
-            }
-            Err(error) => {
-                // The next entry must carry these values, or a later leader could hand them out
-                // again.
-                self.allocator.put_back(&sequence_values);
-                for refused in refused {
-                    let _ = refused.send(error.clone().into());
-                }
-            }
-        }
+        };
+        self.pipeline.push(batch, refused).await;
     }
 
     fn batch(&self, transactions: Vec<Transaction>) -> Batch {
@@ -519,7 +549,7 @@ impl SequencerTask {
                 .map(|cluster| cluster.schema.version)
                 .unwrap_or_default(),
             transactions,
-            sequence_values: self.allocator.take_moved(),
+            sequence_values: Vec::new(),
             settled: self.replicas.acks.settled(),
             idempotency_records: Vec::new(),
             chunks: None,
@@ -529,6 +559,7 @@ impl SequencerTask {
     /// Logs a large transaction as chunks, followed by a last entry that names
     /// them.
     async fn propose_in_chunks(&mut self, admitted: Admitted) {
+        self.pipeline.drain().await;
         let Transaction { id, writes } = admitted.transaction;
         let mut chunks = Vec::new();
         let tables: BTreeSet<TableId> = writes.iter().flat_map(Write::tables).copied().collect();
@@ -566,21 +597,23 @@ impl SequencerTask {
         chunked: ChunkList,
         tables: BTreeSet<TableId>,
     ) {
+        self.pipeline.drain().await;
         let id = admitted.transaction.id;
         let of = chunked.of;
         self.count_logged(1);
         let mut batch = self.batch(vec![admitted.transaction]);
+        batch.sequence_values = self.allocator.take_moved();
         batch.chunks = Some(chunked);
         batch
             .idempotency_records
             .extend(admitted.idempotency_record.map(|it| (0, it)));
         let sequence_values = batch.sequence_values.clone();
-        match self.propose(Command::Batch(Arc::new(batch))).await {
-            Ok(_) if self.dropped.contains(&id) => drop(admitted.refused.send(too_old().into())),
+        let command = Command::Batch(Arc::new(batch));
+        match self.pipeline.propose_alone(id, command).await {
             Ok(index) => {
                 // The rows in chunks are not kept in memory, so every reader of these tables
                 // conflicts.
-                self.recent.add_tables(index, tables);
+                self.pipeline.recent.add_tables(index, tables);
                 return;
             }
             Err(error) => {
@@ -595,8 +628,9 @@ impl SequencerTask {
         &mut self,
         mut schema: Box<SchemaEntry>,
         tables_in_chunks: BTreeSet<TableId>,
-        refused: oneshot::Sender<StatementError>,
+        refused: Refusal,
     ) {
+        self.pipeline.drain().await;
         schema.sequence_values = self.allocator.take_moved();
         schema.settled = self.replicas.acks.settled();
         let sequence_values = schema.sequence_values.clone();
@@ -618,10 +652,10 @@ impl SequencerTask {
                     .flat_map(|it| it.regrouped_tables(&definition.schema)),
             );
         }
-        match self.propose(Command::Schema(Arc::from(schema))).await {
-            Ok(_) if self.dropped.contains(&id) => drop(refused.send(too_old().into())),
+        let command = Command::Schema(Arc::from(schema));
+        match self.pipeline.propose_alone(id, command).await {
             Ok(index) => {
-                self.recent.add_tables(index, tables);
+                self.pipeline.recent.add_tables(index, tables);
                 // If no replica can apply the change, it is reverted. No later
                 // entry may depend on it before that is decided.
                 self.wait_until_applied(index).await;
@@ -637,7 +671,7 @@ impl SequencerTask {
         }
     }
 
-    async fn wait_until_applied(&self, index: Index) {
+    async fn wait_until_applied(&mut self, index: Index) {
         let mut stable = self.replicas.stable_watch();
         let mut stalled = self.replicas.health.stalled_watch();
         tokio::select! {
@@ -647,31 +681,10 @@ impl SequencerTask {
             _ = stalled.wait_for(|stalled| *stalled) => {}
         }
     }
-
-    async fn propose(&mut self, command: Command) -> Result<Index> {
-        let began = self.replicas.runtime.now();
-        let proposed = self.log.propose(command).await?;
-        let took = self.replicas.runtime.now().since(began);
-        self.replicas.metrics.log.record(took);
-        if let Some((state, message)) = proposed.answer.refused {
-            return Err(Error::new(SqlState(state), message));
-        }
-        let (last, index) = (self.last_entry, proposed.index);
-        if let Err(violation) =
-            invariant!(last < index, "entry {index} is logged after entry {last}")
-        {
-            let (reason, number) = (violation.to_string(), self.log.member().number);
-            self.log.node.fail_member(self.cluster, number, &reason);
-            return Err(Error::new(SqlState::OUTCOME_UNKNOWN, reason));
-        }
-        self.last_entry = proposed.index;
-        self.dropped = proposed.answer.forgotten;
-        Ok(proposed.index)
-    }
 }
 
 struct Admitted {
     idempotency_record: Option<Arc<IdempotencyRecord>>,
     transaction: Transaction,
-    refused: oneshot::Sender<StatementError>,
+    refused: Refusal,
 }
