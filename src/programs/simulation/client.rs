@@ -204,6 +204,22 @@ impl World {
 
     /// Reads all lists without recording the read in the history.
     pub(super) async fn read_at(&self, node: u64, may_be_stale: bool) -> Option<Lists> {
+        self.query(node, may_be_stale, READ.to_owned()).await
+    }
+
+    /// Like [`World::read`] for one list, which does not wait for writes to the others.
+    pub(super) async fn read_key(&self, node: u64, key: usize) -> Option<()> {
+        let after = self.history.lock().len();
+        let select = format!("SELECT items FROM lists WHERE id = {key}");
+        let list = self.query(node, false, select).await?.remove(0);
+        self.note(format!("read {key} at {node}: {:?}", list.last()));
+        let effect = Effect::Read(list);
+        self.history.lock().push(Operation { key, after, effect });
+        Some(())
+    }
+
+    /// Runs a query for lists. `None` if the node cannot answer by itself.
+    pub(super) async fn query(&self, node: u64, may_be_stale: bool, text: String) -> Option<Lists> {
         let process = self.process(node);
         let (state, consistency) = if may_be_stale {
             (self.stale_session.get()?.clone(), "any")
@@ -216,7 +232,7 @@ impl World {
                 Some(services) => session_with(&services, consistency).ok()?,
                 None => Session::for_follower_reads(serving.following(), &state)?,
             };
-            sql(&mut session, READ)
+            sql(&mut session, &text)
                 .await
                 .inspect_err(|error| tracing::debug!(?error, "no read"))
                 .ok()

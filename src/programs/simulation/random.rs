@@ -217,7 +217,14 @@ async fn client(
             let key = world.below(KEYS as u64) as usize;
             world.clone().append(world.leader().await, way, key).await;
         }
-        world.read(world.any(&world.nodes())).await;
+        let node = world.any(&world.nodes());
+        if world.chance(50) {
+            world
+                .read_key(node, world.below(KEYS as u64) as usize)
+                .await;
+        } else {
+            world.read(node).await;
+        }
         let pause = pause_millis.start + world.below(pause_millis.end - pause_millis.start);
         stop.run_until_cancelled(world.sleep(pause)).await;
     }

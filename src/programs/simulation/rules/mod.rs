@@ -1,7 +1,9 @@
 //! A scenario for each [`Rule`]. It must pass with the rule, and show the flaw without it.
 
+mod commits;
 mod distance;
 mod members;
+mod point_reads;
 mod rights;
 mod skips;
 
@@ -59,6 +61,26 @@ fn begin_write(world: &Arc<World>, node: u64, way: WriteMethod) -> Task<Effect> 
     world
         .runtime
         .spawn("client", world.clone().append(node, way, 0))
+}
+
+/// Runs statements in a new session at node 1, up to the first error.
+fn begin_script(world: &World, script: impl Into<String>) -> Task<pyql_base::error::Result<()>> {
+    let (services, script) = (world.services(1).unwrap(), script.into());
+    let run = async move {
+        let session = &mut session(&services);
+        for statement in script.split(';') {
+            sql(session, statement).await?;
+        }
+        Ok(())
+    };
+    world
+        .process(1)
+        .pid
+        .enter(|| world.runtime.spawn("client", run))
+}
+
+async fn finished(script: Task<pyql_base::error::Result<()>>) -> Verdict {
+    script.await.unwrap().map_err(|error| error.to_string())
 }
 
 async fn acknowledged(world: &World, write: Task<Effect>) -> Verdict {
