@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pyql_base::error::Result;
 use pyql_catalog::{Replica, ReplicaState};
-use pyql_raft::{Log, ReplicatedState};
+use pyql_raft::Log;
 use pyql_replication::recurring::RecurringJob;
 use pyql_replication::replica::Replicas;
 use pyql_replication::replica::truncation::{AWAY_BYTES_MAX, AWAY_ENTRIES_MAX, LogExtent};
@@ -49,18 +49,6 @@ struct CompactionThreshold {
     bytes: u64,
 }
 
-/// The result of scanning the sizes of the last log entries.
-#[derive(Clone, Copy)]
-struct LogScan {
-    reach: LogExtent,
-    /// The index that idle replicas must pass. A few large entries can fill the disk before a
-    /// replica lags by many entries.
-    old: Index,
-    /// The first index of the log, and the size of its entries up to the end of `reach`.
-    first: Index,
-    bytes: u64,
-}
-
 /// Decides how much of the log is kept, and removes the rest.
 pub struct Compactor {
     group: Arc<GroupHandle>,
@@ -91,7 +79,6 @@ impl Compactor {
 
     /// Compacts the log at intervals. Never returns.
     pub(super) async fn run(self: Arc<Self>) {
-        let mut last_scan = None;
         let mut last_error = None;
         let mut ticker = Ticker::new(&self.group, self.replicas.clone(), POLL_EVERY);
         loop {
@@ -100,24 +87,20 @@ impl Compactor {
                 bytes: self.worthwhile_bytes(),
                 ..WORTHWHILE
             };
-            let result = self.compact(worthwhile, &mut last_scan).await;
+            let result = self.compact(worthwhile).await;
             self.group
                 .warn_once("compact the log", &mut last_error, result);
         }
     }
 
     pub(super) async fn compact_for_closing(&self) -> Result<()> {
-        self.compact(WORTHWHILE_AT_CLOSING, &mut None).await
+        self.compact(WORTHWHILE_AT_CLOSING).await
     }
 
     /// Compacts the log if enough entries or bytes can be removed.
-    async fn compact(
-        &self,
-        worthwhile: CompactionThreshold,
-        last_scan: &mut Option<LogScan>,
-    ) -> Result<()> {
+    async fn compact(&self, worthwhile: CompactionThreshold) -> Result<()> {
         let GroupHandle { log, runtime, .. } = &*self.group;
-        let Some(truncation_index) = self.truncation_index(last_scan).await? else {
+        let Some(truncation_index) = self.truncation_index().await? else {
             return Ok(());
         };
         let archived = self
@@ -130,11 +113,7 @@ impl Compactor {
         let truncation_index = lowered.await?;
         let entries = (truncation_index.0 + 1).saturating_sub(log.first_index().0);
         let long = entries >= worthwhile.entries;
-        let may_be_large = entries > 0 && last_scan.is_none_or(|it| it.bytes >= worthwhile.bytes);
-        if long
-            || may_be_large
-                && log.size_between(Index(0), truncation_index).await? >= worthwhile.bytes
-        {
+        if long || entries > 0 && log.size_up_to(truncation_index).await? >= worthwhile.bytes {
             self.progress.advance(0, entries, runtime.now());
             let compacted = log.compact(truncation_index).await;
             let ended = compacted.as_ref().map(|_| runtime.unix_micros());
@@ -150,57 +129,32 @@ impl Compactor {
         share(REMOVABLE_BYTES_MAX, self.group.parts.logs.open_count()).min(WORTHWHILE.bytes)
     }
 
-    /// Adds up the lengths of the new entries. Older lengths are read only if the log is large.
-    async fn scan(
-        &self,
-        state: &ReplicatedState,
-        last_scan: &mut Option<LogScan>,
-    ) -> Result<LogScan> {
-        let end = state.applied;
-        if let Some(last) = last_scan.filter(|scan| scan.reach.end == end) {
-            return Ok(last);
-        }
+    /// How far back the log is kept for replicas that are away.
+    async fn extent(&self, end: Index) -> Result<LogExtent> {
         let log = &self.group.log;
-        let first = log.first_index();
-        let bytes = match last_scan.filter(|it| it.first == first) {
-            Some(last) => last.bytes + log.size_between(last.reach.end, end).await?,
-            // A log that is retained may be very long, and counts as large.
-            None if end.0.saturating_sub(first.0) > AWAY_ENTRIES_MAX => AWAY_BYTES_MAX + 1,
-            None => log.size_between(Index(0), end).await?,
-        };
         let bytes_after = if is_bounded(log) {
             let logs = self.group.parts.logs.all();
-            let kept = share(
+            let bytes = share(
                 AWAY_BYTES_MAX,
                 logs.iter().filter(|it| is_bounded(it)).count(),
             );
-            if bytes > kept {
-                log.bytes_after(kept, AWAY_ENTRIES_MAX).await?
-            } else {
-                Index(0)
-            }
+            log.bytes_after(bytes, AWAY_ENTRIES_MAX).await?
         } else {
             Index(0)
         };
-        let scan = LogScan {
-            reach: LogExtent { end, bytes_after },
-            old: if bytes > self.worthwhile_bytes() {
-                log.bytes_after(self.worthwhile_bytes(), WORTHWHILE.entries)
-                    .await?
-            } else {
-                Index(0)
-            },
-            first,
-            bytes,
-        };
-        *last_scan = Some(scan);
-        Ok(scan)
+        Ok(LogExtent { end, bytes_after })
     }
 
     /// Returns the last index that no replica needs any more, or `None` while this is unknown.
-    async fn truncation_index(&self, last_scan: &mut Option<LogScan>) -> Result<Option<Index>> {
-        let state = self.group.log.state();
-        let LogScan { reach, old } = self.scan(&state, last_scan).await?;
+    async fn truncation_index(&self) -> Result<Option<Index>> {
+        let log = &self.group.log;
+        let state = log.state();
+        let reach = self.extent(state.applied).await?;
+        // Idle replicas must pass this index. A few large entries can fill the disk before a replica
+        // lags by many entries.
+        let old = log
+            .bytes_after(self.worthwhile_bytes(), WORTHWHILE.entries)
+            .await?;
         let Some(replicas) = &self.replicas else {
             let by_count = Index(state.applied.0.saturating_sub(SYSTEM_ENTRIES_KEPT));
             return Ok(Some(by_count.max(old).min(state.applied)));

@@ -284,14 +284,16 @@ impl Log {
     /// Returns the lowest index after which the entries take at most `bytes` bytes. Only the last
     /// `entries` entries are examined; if they fit, the result is 0.
     pub async fn bytes_after(&self, bytes: u64, entries: u64) -> Result<Index> {
-        let found = self.machine.store().bytes_after(bytes, entries).await;
+        let store = self.machine.store();
+        let found = store.with_sizes(|it| it.bytes_after(bytes, entries)).await;
         found.map(Index).map_err(fatal)
     }
 
-    /// The size in bytes of the readable entries after `after`, up to `to`.
-    pub async fn size_between(&self, after: Index, to: Index) -> Result<u64> {
+    /// The size in bytes of the readable entries up to `to`.
+    pub async fn size_up_to(&self, to: Index) -> Result<u64> {
         let store = self.machine.store();
-        store.size_between(after.0, to.0).await.map_err(fatal)
+        let size = store.with_sizes(|it| it.size_up_to(to.0)).await;
+        size.map_err(fatal)
     }
 
     /// Reads applied entries from `from` on, in order and without gaps: up to

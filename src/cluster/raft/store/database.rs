@@ -14,6 +14,7 @@ use pyql_vfs::{checksum, gather, wal_index};
 use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, OpenFlags, OptionalExtension, params};
 
+use super::sizes::EntrySizes;
 use crate::codec;
 
 /// `PRAGMA application_id`, which identifies the file as a log of pyql.
@@ -399,29 +400,21 @@ pub(super) fn entries(
     Ok(found)
 }
 
-/// The last index after which the entries take at most this many bytes. Reads
-/// only the lengths of the entries.
-pub(super) fn bytes_after(
+/// Reads only the lengths of the entries `from..=to`.
+pub(super) fn sizes(
     connection: &Connection,
     slot: Slot,
-    bytes: u64,
-    entries: u64,
-) -> rusqlite::Result<u64> {
+    (from, to): (u64, u64),
+) -> rusqlite::Result<EntrySizes> {
     let mut statement = connection.prepare_cached(
-        "SELECT idx, length(data) FROM entries WHERE idx BETWEEN ?1 AND ?2
-         ORDER BY idx DESC LIMIT ?3",
+        "SELECT idx, length(data) FROM entries WHERE idx BETWEEN ?1 AND ?2 ORDER BY idx",
     )?;
-    let entries = i64::try_from(entries).unwrap_or(i64::MAX);
-    let mut rows = statement.query([slot.key(0), slot.key(INDEX_MAX), entries])?;
-    let mut sum = 0_u64;
+    let mut rows = statement.query([slot.key(from), slot.key(to)])?;
+    let mut sizes = EntrySizes::starting_at(from);
     while let Some(row) = rows.next()? {
-        let length: i64 = row.get(1)?;
-        sum = sum.saturating_add(length.unsigned_abs());
-        if sum > bytes {
-            return Ok(index_of(row.get(0)?));
-        }
+        sizes.push(index_of(row.get(0)?), row.get::<_, i64>(1)?.unsigned_abs());
     }
-    Ok(0)
+    Ok(sizes)
 }
 
 /// The size of these entries in bytes.

@@ -15,6 +15,7 @@ mod file;
 mod integrity;
 mod invariants;
 mod openraft_storage;
+mod sizes;
 mod tail;
 mod writer;
 
@@ -31,6 +32,7 @@ pub(super) use self::file::{Identity, LogFile, LogProgress, StoredMember, exists
 use self::file::{encode, meta};
 pub use self::integrity::prepare_log_file;
 pub(super) use self::invariants::Step;
+use self::sizes::EntrySizes;
 use self::tail::Tail;
 use super::codec;
 use super::raft::{Entry, LogId, SnapshotMeta, Vote};
@@ -48,6 +50,7 @@ struct StoreInner {
     slot: Slot,
     tail: Arc<Mutex<Tail>>,
     marks: Mutex<LogPositions>,
+    sizes: Mutex<EntrySizes>,
     /// The vote that is on disk.
     vote: watch::Sender<Option<Vote>>,
     /// The index of the last appended entry, on disk or not.
@@ -109,6 +112,7 @@ impl Store {
             tail: Arc::new(Mutex::new(file.new_tail(last))),
             file: file.clone(),
             slot,
+            sizes: Mutex::new(EntrySizes::starting_at(marks.end)),
             marks: Mutex::new(marks),
             vote: watch::Sender::new(vote),
             appended: watch::Sender::new(last),
@@ -193,6 +197,7 @@ impl Store {
             marks.first = first;
         }
         self.0.update_removal();
+        self.0.sizes.lock().forget_before(first);
         self.write(vec![meta(MetaKey::First, &first)?]).await
     }
 
@@ -246,18 +251,20 @@ impl Store {
         self.0.file.read_checked(read).await
     }
 
-    /// The last index after which the entries take at most this many bytes.
-    pub(super) async fn bytes_after(&self, bytes: u64, entries: u64) -> Result<u64, String> {
-        let slot = self.0.slot;
-        let read = move |it: &Connection| database::bytes_after(it, slot, bytes, entries);
-        self.0.file.read(read).await
-    }
-
-    /// The size in bytes of the entries after `after`, up to `to`.
-    pub(super) async fn size_between(&self, after: u64, to: u64) -> Result<u64, String> {
-        let (slot, from) = (self.0.slot, self.first().max(after + 1));
-        let read = move |it: &Connection| database::size(it, slot, from, to);
-        self.0.file.read(read).await
+    /// Passes the sizes of the readable entries to `ask`. Those of an earlier opening are read once.
+    pub(super) async fn with_sizes(
+        &self,
+        ask: impl FnOnce(&EntrySizes) -> u64,
+    ) -> Result<u64, String> {
+        let (slot, first) = (self.0.slot, self.first());
+        let uncounted = self.0.sizes.lock().uncounted(first);
+        if !uncounted.is_empty() {
+            let ends = (first, uncounted.end - 1);
+            let read = move |it: &Connection| database::sizes(it, slot, ends);
+            let stored = self.0.file.read(read).await?;
+            self.0.sizes.lock().prepend(uncounted, stored);
+        }
+        Ok(ask(&self.0.sizes.lock()))
     }
 
     /// The index of the last appended entry, as it changes. The entry may still

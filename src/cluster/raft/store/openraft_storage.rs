@@ -136,6 +136,7 @@ impl RaftLogStorage<Group> for Store {
             }
             let bytes = encode(&entry).map_err(io::Error::other)?;
             let index = entry.log_id.index;
+            self.0.sizes.lock().push(index, bytes.len() as u64);
             appended.push(KeptEntry::new(entry, bytes.len()));
             changes.push(StoreChange::Put { index, bytes });
         }
