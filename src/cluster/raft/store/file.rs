@@ -112,6 +112,7 @@ impl LogFile {
             removals: Mutex::new(opened.inventory.removals),
             progress: opened.inventory.progress.into(),
             writes_since: Mutex::default(),
+            unhurried: Mutex::default(),
             damaged_slots: Mutex::new(opened.inventory.damaged_slots),
             broken: Default::default(),
             room: DiskSpace::new(runtime.disk(), directory.to_owned(), files),
@@ -151,7 +152,7 @@ impl LogFile {
 
     pub(crate) async fn save_generation(&self, generation: u64) -> Result<(), String> {
         let change = meta(MetaKey::Generation, &generation)?;
-        self.write(Slot::SYSTEM, vec![change]).await
+        self.write_unhurried(change).await
     }
 
     /// Records that a member has lost an entry, so that its log never opens again.
@@ -205,7 +206,7 @@ impl LogFile {
     /// Stores what this node remembers of the progress of others.
     pub(crate) async fn save_witness<T: Serialize + Sync>(&self, record: &T) -> Result<(), String> {
         let change = meta(MetaKey::Witness, record)?;
-        self.write(Slot::SYSTEM, vec![change]).await
+        self.write_unhurried(change).await
     }
 
     /// The data cluster of the member with this number, if its log is here.
@@ -362,7 +363,10 @@ impl LogFile {
             .writes_since
             .lock()
             .get_or_insert_with(|| self.0.runtime.now());
-        self.0.writer.send(job).map_err(|_| closed())
+        self.0.writer.send(job).map_err(|_| {
+            *self.0.state.writes_since.lock() = None;
+            closed()
+        })
     }
 
     /// Queues changes at once. The result completes when they are on disk.
@@ -381,6 +385,30 @@ impl LogFile {
         async move {
             sent?;
             written.await.map_err(|_| closed())?
+        }
+    }
+
+    /// Writes a periodic record of the node together with the next entries, which would otherwise
+    /// wait for its fsync. It gets its own if the disk stays idle.
+    async fn write_unhurried(&self, change: StoreChange) -> Result<(), String> {
+        /// Longer than the pause between two commits of a client.
+        const IDLE_MIN: Duration = Duration::from_millis(20);
+        let state = &self.0.state;
+        let (reply, mut written) = oneshot::channel();
+        state.unhurried.lock().push(WriteJob {
+            slot: Slot::SYSTEM,
+            changes: vec![change],
+            done: JobCompletion::Reply(reply),
+        });
+        let is_idle = || state.writes_since.lock().is_none();
+        loop {
+            let was_idle = is_idle();
+            if let Ok(result) = self.0.runtime.timeout(IDLE_MIN, &mut written).await {
+                return result.map_err(|_| closed())?;
+            }
+            if was_idle && is_idle() {
+                self.write(Slot::SYSTEM, Vec::new()).await?;
+            }
         }
     }
 

@@ -107,6 +107,8 @@ pub(super) struct WriterState {
     pub(super) progress: AtomicU64,
     /// When the running transaction began, or else when the next job was queued.
     pub(super) writes_since: Mutex<Option<Instant>>,
+    /// Jobs that wait to share the fsync of the next queued job. Each has a caller that waits.
+    pub(super) unhurried: Mutex<Vec<WriteJob>>,
     pub(super) room: DiskSpace,
     /// The slots that may have damaged rows or pages, and are not given to new members.
     pub(super) damaged_slots: Mutex<BTreeSet<Slot>>,
@@ -151,7 +153,8 @@ struct LogWriter {
 }
 
 impl LogWriter {
-    fn run(&mut self, jobs: Vec<WriteJob>) -> Next {
+    fn run(&mut self, mut jobs: Vec<WriteJob>) -> Next {
+        jobs.append(&mut self.state.unhurried.lock());
         let removal = self.next_removal();
         if !jobs.is_empty() || removal.is_some() || self.next_release() > 0 {
             *self.state.writes_since.lock() = Some(self.runtime.now());
