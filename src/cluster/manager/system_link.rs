@@ -91,7 +91,12 @@ impl SystemLink {
             return self.answer(target, call).await;
         }
         let body = msgpack::encode(&call).map_err(|error| Error::internal(error.to_string()))?;
-        match (self.transport)(Call { target, body }).await {
+        let call = Call {
+            target,
+            body,
+            is_for_commit: false,
+        };
+        match (self.transport)(call).await {
             Ok(bytes) => msgpack::decode::<CatalogAnswer>(&bytes)
                 .map_err(|_| lost())?
                 .into_result(),

@@ -43,6 +43,8 @@ pub struct Call {
     pub target: NodeId,
     /// The encoded request, which the transport passes on unchanged.
     pub body: Vec<u8>,
+    /// Whether the call carries entries of a data cluster.
+    pub is_for_commit: bool,
 }
 
 /// The transport for a group with a single node.
@@ -177,6 +179,7 @@ impl Network {
 
     async fn exchange(&self, target: NodeId, request: Request, padding: usize) -> Option<Reply> {
         let node = &self.node;
+        let is_for_commit = matches!(&request, Request::Append(1.., it) if !it.entries.is_empty());
         let body = codec::encode(&Envelope {
             group: node.group(),
             sender: node.id(),
@@ -190,7 +193,11 @@ impl Network {
         let bytes = body.len();
         let limit = CALL_MAX.get() + transfer_time(bytes);
         let sent = node.runtime.now();
-        let answer = (self.transport)(Call { target, body });
+        let answer = (self.transport)(Call {
+            target,
+            body,
+            is_for_commit,
+        });
         let answer = node.runtime.timeout(limit, answer).await;
         // The next probe is as large as the lost call, to find out whether its size was the cause.
         if padding == 0 && !matches!(answer, Ok(Ok(_))) {

@@ -201,7 +201,13 @@ impl GroupMembership {
         let peers = Arc::new(peers.with_own_connections());
         Arc::new(move |call: Call| {
             let peers = peers.clone();
-            Box::pin(async move { peers.call(call.target, service, call.body).await })
+            Box::pin(async move {
+                if call.is_for_commit {
+                    peers.call_for_commit(call.target, service, call.body).await
+                } else {
+                    peers.call(call.target, service, call.body).await
+                }
+            })
         })
     }
 }
