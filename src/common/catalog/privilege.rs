@@ -105,6 +105,8 @@ impl Privileges {
 
     /// What `ALL` means for a table.
     pub const OF_TABLE: Privileges = Privileges((Self::TRIGGER.0 << 1) - 1);
+    /// SET and ALTER SYSTEM.
+    pub const OF_PARAMETER: Privileges = Privileges(3 << 12);
     /// What `ALL` means for a column.
     pub const OF_COLUMN: Privileges =
         Privileges(Self::INSERT.0 | Self::SELECT.0 | Self::UPDATE.0 | Self::REFERENCES.0);

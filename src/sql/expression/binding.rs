@@ -160,6 +160,16 @@ pub fn trigger_condition(
     binder().trigger_condition(&text, table, binding)
 }
 
+/// Resolves a type name such as `varchar(10)[]`. A domain is not replaced by its base type.
+pub fn type_named(text: &str, binding: &Binding<'_>) -> Result<Type> {
+    let binder = inventory::iter::<&'static dyn StoredBinder>
+        .into_iter()
+        .next();
+    binder
+        .ok_or_else(|| Error::unsupported("a type name at this place"))?
+        .type_named(text, binding)
+}
+
 /// The part of the binder that binds the expressions stored in a schema.
 pub trait StoredBinder: Sync {
     /// Implements [`canonical_expression`].
@@ -170,6 +180,9 @@ pub trait StoredBinder: Sync {
         table: &Arc<Table>,
         binding: &Binding<'_>,
     ) -> Result<(Expression, RelationId)>;
+
+    /// Implements [`type_named`].
+    fn type_named(&self, text: &str, binding: &Binding<'_>) -> Result<Type>;
 
     /// Implements [`trigger_condition`], given the canonical text of the condition.
     fn trigger_condition(

@@ -27,6 +27,8 @@ pub trait Effects: Send + Sync {
     fn setting(&self, name: &str) -> Option<String>;
     /// The number of the transaction. With `assigns`, it gets one if it has none.
     fn transaction_number(&self, assigns: bool) -> Option<i64>;
+    /// `pg_export_snapshot`: returns the name under which the snapshot is exported after the statement.
+    fn export_snapshot(&self) -> Result<String>;
     /// Cancels or terminates a session after the statement has ended. Returns whether one with
     /// this process id exists. Fails with 42501 if the user lacks the privilege.
     fn interrupt(&self, process: i32, how: Interrupt, authors: &Authors) -> Result<bool>;

@@ -375,7 +375,12 @@ impl Expression {
 
     /// Whether the expression returns records that expand to several columns in FROM.
     pub fn is_spread(&self) -> bool {
-        self.ty.is_composite() || matches!(self.ty, Type::Row(_)) && self.called_routine().is_some()
+        let has_fields = || {
+            self.called_routine().is_some()
+                || matches!(&self.kind, ExpressionKind::Call { function, .. }
+                    if function.is(Intrinsic::Unnest) || function.is(Intrinsic::SqlJson))
+        };
+        self.ty.is_composite() || matches!(self.ty, Type::Row(_)) && has_fields()
     }
 }
 

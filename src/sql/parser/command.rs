@@ -40,6 +40,8 @@ pub enum TransactionStatement {
     RollbackTo(String),
     /// SET TRANSACTION.
     Modes(TransactionModes),
+    /// SET TRANSACTION SNAPSHOT, with the result of `pg_export_snapshot`.
+    Snapshot(String),
     /// SET SESSION CHARACTERISTICS AS TRANSACTION.
     SessionModes(TransactionModes),
     /// SET CONSTRAINTS for all or the named constraints; true stands for

@@ -3,12 +3,16 @@
 
 use pyql_base::error::{Error, Result};
 use pyql_expression::expression::{Expression, ExpressionKind};
+use pyql_expression::function::resolve;
 use pyql_expression::query::{Body, CommonTable, Distinct, From, OutputColumn, Query};
 use pyql_expression::query_builder::{of_select, plain};
 use pyql_expression::visit;
-use pyql_types::{Row, Type, Value};
+use pyql_types::{Array, Row, Type, Value};
 
 use crate::evaluation::columns_of_others;
+
+/// The maximum number of values that a query gets as single constants.
+pub const CONSTANTS_MAX: usize = 10_000;
 
 /// What a LATERAL subquery uses of the FROM items before it.
 pub struct Lateral {
@@ -175,6 +179,43 @@ pub fn self_contained(mut query: Query, commons: &[CommonTable]) -> Result<Query
     } else {
         Ok(query)
     }
+}
+
+/// Returns a replacement for a query, given its rows. Many rows become one array, since a
+/// statement can have only so many constants.
+pub fn with_rows(query: &Query, rows: Vec<Row>) -> Result<Query> {
+    let columns = query.columns.clone();
+    // The query is dropped, so its relations are free.
+    let relation = visit::relations_within(query).pop_first();
+    let Some(relation) = relation.filter(|_| rows.len() * columns.len() > CONSTANTS_MAX) else {
+        return Ok(constant_rows(rows, columns));
+    };
+    let ty = Type::Row(
+        columns
+            .iter()
+            .map(|it| (it.name.clone(), it.ty.clone()))
+            .collect(),
+    );
+    let records = rows.into_iter().map(|row| Value::Record(row.into()));
+    let array = Value::Array(Array::one_dimensional(Type::Record, records.collect()).into());
+    let array = Expression::constant(array, Type::Array(Box::new(ty.clone())));
+    let kind = ExpressionKind::Call {
+        function: resolve::function("unnest", std::slice::from_ref(&array.ty))?.function,
+        arguments: vec![array],
+    };
+    let from = From::Function {
+        relation,
+        call: Expression { kind, ty },
+        more: Vec::new(),
+        alias: "locked".to_owned(),
+        columns: columns.clone(),
+        ordinality: false,
+        lateral: false,
+    };
+    let own = columns.iter().enumerate();
+    let own = own.map(|(at, it)| Expression::column(relation, at, it.ty.clone()));
+    let select = of_select(plain(own.collect(), vec![from], None));
+    Ok(Query { columns, ..select })
 }
 
 /// A query that returns these rows.

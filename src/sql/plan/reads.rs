@@ -94,6 +94,7 @@ impl ReadCollector {
                 for step in &compound.steps {
                     self.statement(&step.plan.statement);
                 }
+                self.returning(compound.merge.as_ref().and_then(|it| it.returning.as_ref()));
             }
             Statement::Schema(schema) => {
                 schema.fill.iter().for_each(|query| self.query(query));

@@ -297,6 +297,8 @@ fn parse_fields(text: &str, style: IntervalStyle) -> Result<Interval, InvalidInt
         let negative = all_negative && at > 1;
         if word.contains(':') {
             add_clock(&mut sum, word, negative)?;
+            // As in PostgreSQL, a unit after a time of day has no effect.
+            at += usize::from(next.and_then(unit).is_some());
         } else if is_year_month(word) {
             add_year_month(&mut sum, word, negative)?;
         } else {

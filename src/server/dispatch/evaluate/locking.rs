@@ -17,7 +17,7 @@ use pyql_expression::query::{Body, CommonTable, From, Query, RowLock};
 use pyql_expression::visit;
 use pyql_parser::keywords::{JoinKind, LockStrength, LockWait};
 use pyql_plan::evaluation::{self, LockedKey};
-use pyql_plan::locking_subquery::{Lateral, constant_rows, has_locks, self_contained};
+use pyql_plan::locking_subquery::{CONSTANTS_MAX, Lateral, has_locks, self_contained, with_rows};
 use pyql_replication::transaction::{LockOutcome, ReadState};
 use pyql_transaction::error::StatementError;
 use pyql_transaction::lock::{Contended, LockKey, Mode};
@@ -30,9 +30,6 @@ use crate::snapshots;
 /// The minimum number of additional rows to read after some were skipped
 /// because other transactions had locked them.
 const SKIPPED_MIN: usize = 32;
-
-/// The maximum number of values in the result of a locking subquery.
-const SUBQUERY_VALUES_MAX: usize = 10_000;
 
 impl WriteExecutor<'_> {
     /// Returns the rows of a query that may lock rows, itself or in a subquery.
@@ -109,7 +106,7 @@ impl WriteExecutor<'_> {
         }
         if !query.locks.is_empty() {
             let rows = self.rows_of_subquery(query.clone(), commons).await?;
-            *query = constant_rows(rows, query.columns.clone());
+            *query = with_rows(query, rows)?;
         }
         Ok(())
     }
@@ -159,12 +156,24 @@ impl WriteExecutor<'_> {
     async fn rows_of_subquery(
         &mut self,
         query: Query,
-        commons: &[CommonTable],
+        commons: &mut [CommonTable],
     ) -> Result<Vec<Row>, StatementError> {
+        // A volatile common table runs first, so that all its readers get the same rows.
+        let mut needed = visit::outer_commons(&query);
+        for at in (0..commons.len()).rev() {
+            let (before, rest) = commons.split_at_mut(at);
+            let common = &mut rest[0];
+            if !needed.contains(&common.id) {
+                continue;
+            }
+            if !common.recursive && visit::is_volatile_query(&common.query) {
+                let rows = Box::pin(self.rows_of_subquery(common.query.clone(), before)).await?;
+                common.query = with_rows(&common.query, rows)?;
+            }
+            needed.extend(visit::outer_commons(&common.query));
+        }
         let query = Arc::new(self_contained(query, commons)?);
-        let rows = Box::pin(self.rows_locked(query)).await?;
-        check_size(&rows)?;
-        Ok(rows)
+        Box::pin(self.rows_locked(query)).await
     }
 
     /// Runs a query with FOR UPDATE or another locking clause, and locks the
@@ -322,9 +331,9 @@ impl WriteExecutor<'_> {
 }
 
 fn check_size(rows: &[Row]) -> Result<()> {
-    if rows.len() * rows.first().map_or(0, Vec::len) > SUBQUERY_VALUES_MAX {
+    if rows.len() * rows.first().map_or(0, Vec::len) > CONSTANTS_MAX {
         Err(Error::unsupported(format!(
-            "locking more than {SUBQUERY_VALUES_MAX} values in a subquery"
+            "locking more than {CONSTANTS_MAX} values in a LATERAL subquery"
         )))
     } else {
         Ok(())

@@ -9,6 +9,7 @@ use pyql_plan::constraints::Rules;
 use pyql_plan::evaluation::Evaluation;
 use pyql_plan::statement::{CheckedRow, CompoundStep, Merge, Statement};
 use pyql_transaction::lock::Mode;
+use pyql_types::id::Index;
 use pyql_types::{Row, Value};
 
 use super::executor::{EvaluationResult, WriteExecutor, WriteOutput};
@@ -18,6 +19,17 @@ use super::writing::{UpdateOrDelete, assigned_positions};
 enum MergeStep<'a> {
     Insert(InsertState<'a>),
     Change(UpdateOrDelete<'a>),
+}
+
+impl MergeStep<'_> {
+    /// The value of `merge_action()`.
+    fn verb(&self) -> &'static str {
+        match self {
+            MergeStep::Insert(_) => "INSERT",
+            MergeStep::Change(UpdateOrDelete { set: None, .. }) => "DELETE",
+            MergeStep::Change(_) => "UPDATE",
+        }
+    }
 }
 
 impl WriteExecutor<'_> {
@@ -60,30 +72,64 @@ impl WriteExecutor<'_> {
                     )
                     .await?;
                 }
-                match at.and_then(|at| actions.get_mut(at)) {
-                    None => {}
-                    Some(MergeStep::Insert(inserting)) => {
-                        self.insert_result(inserting, &result).await?;
-                        done.rows += std::mem::take(&mut inserting.done.rows);
-                    }
-                    Some(MergeStep::Change(change)) if has_partitions => {
-                        let source = self.source_of(&rules, &row)?;
-                        self.check_unchanged(&source.rules, &source.narrow(row.clone()))?;
-                        let one = (found.index, row, result);
-                        let stored =
-                            self.change_in_partition(change, (&rules, &source), one, &mut done);
-                        let stored = Box::pin(stored).await?;
-                        self.act_on_changes(&source.rules, stored.as_slice(), 0)
-                            .await?;
-                    }
-                    Some(MergeStep::Change(change)) => {
-                        self.check_unchanged(&rules, &row)?;
-                        let one = (found.index, &mut std::iter::once((row, result)));
-                        self.change_found(change, &rules, one, false, &mut done)
-                            .await?;
-                    }
+                let Some(action) = at.and_then(|at| actions.get_mut(at)) else {
+                    continue;
+                };
+                let values = result[result.len() - merge.returned.len()..]
+                    .iter()
+                    .cloned();
+                let others = Vec::from_iter(merge.returned.iter().copied().zip(values));
+                let one = (found.index, row, result);
+                let written = self
+                    .merge_row(action, (&rules, has_partitions), one)
+                    .await?;
+                done.rows += written.rows;
+                for mut row in written.returning {
+                    row.push(Value::text(action.verb()));
+                    self.return_row(
+                        merge.returning.as_ref(),
+                        merge.relation,
+                        &row,
+                        &others,
+                        &mut done,
+                    )
+                    .await?;
                 }
                 tokio::task::consume_budget().await;
+            }
+        }
+        self.finish_returning(merge.returning.as_ref(), &mut done)
+            .await?;
+        Ok(done)
+    }
+
+    /// Applies an action to a row of the table, with the query's other results for it.
+    async fn merge_row(
+        &mut self,
+        action: &mut MergeStep<'_>,
+        (rules, has_partitions): (&Arc<Rules>, bool),
+        (index, row, result): (Index, Row, Row),
+    ) -> EvaluationResult<WriteOutput> {
+        let mut done = WriteOutput::default();
+        match action {
+            MergeStep::Insert(inserting) => {
+                self.insert_result(inserting, &result).await?;
+                done = std::mem::take(&mut inserting.done);
+            }
+            MergeStep::Change(change) if has_partitions => {
+                let source = self.source_of(rules, &row)?;
+                self.check_unchanged(&source.rules, &source.narrow(row.clone()))?;
+                let one = (index, row, result);
+                let stored = self.change_in_partition(change, (rules, &source), one, &mut done);
+                let stored = Box::pin(stored).await?;
+                self.act_on_changes(&source.rules, stored.as_slice(), 0)
+                    .await?;
+            }
+            MergeStep::Change(change) => {
+                self.check_unchanged(rules, &row)?;
+                let one = (index, &mut std::iter::once((row, result)));
+                self.change_found(change, rules, one, false, &mut done)
+                    .await?;
             }
         }
         Ok(done)

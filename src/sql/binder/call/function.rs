@@ -1,11 +1,12 @@
 //! Calls of functions, aggregates and window functions.
 
 use pyql_base::error::{Result, SqlState};
+use pyql_catalog::group::Format;
 use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::coerce::{self, Strength};
 use pyql_expression::expression::{Aggregate, Expression, ExpressionKind};
-use pyql_expression::function::registry;
 use pyql_expression::function::resolve::{self, Resolved};
+use pyql_expression::function::{Visibility, information_schema, registry};
 use pyql_expression::procedure::Procedure;
 use pyql_expression::visit;
 use pyql_parser::syntax::{Call, Location, Node, SortItem, TypeName};
@@ -23,6 +24,9 @@ pub(crate) type CallName<'a> = (&'a str, Option<Resolved>);
 
 impl Binder<'_> {
     pub(crate) fn function_call(&mut self, call: &Call, location: Location) -> Result<Expression> {
+        if let Some(json) = &call.json {
+            return self.json_call(call, json, location);
+        }
         if let Some(called) = self.routine_call(call, location)? {
             if called.is_set_call() {
                 self.note_set_call(location)?;
@@ -38,6 +42,9 @@ impl Binder<'_> {
             return self.cast(&call.arguments[0], &ty, location);
         }
         let name = self.function_name(call, location)?;
+        if name == "merge_action" && call.arguments.is_empty() {
+            return self.merge_action_call(location);
+        }
         if !call.names.is_empty() {
             let call = self.in_order(&name, call, location)?;
             return self.function_call(&call, location);
@@ -53,6 +60,11 @@ impl Binder<'_> {
         if aggregate {
             return self.aggregate((&name, None), call, location);
         }
+        self.scalar_call(name, call, location)
+    }
+
+    /// Binds a call of a built-in function that is no aggregate.
+    fn scalar_call(&mut self, name: String, call: &Call, location: Location) -> Result<Expression> {
         let arguments = self.expressions(&call.arguments)?;
         if call.variadic
             && let Some(function) = resolve::variadic_function(&name, arguments.len())
@@ -224,7 +236,8 @@ impl Binder<'_> {
             [name] => Ok(name.text.clone()),
             [schema, name] if schema.text == "pg_catalog" => Ok(name.text.clone()),
             [schema, name]
-                if schema.text == "information_schema" && name.text == "_pg_expandarray" =>
+                if schema.text == "information_schema"
+                    && information_schema::is_helper(&name.text) =>
             {
                 Ok(name.text.clone())
             }
@@ -268,7 +281,22 @@ impl Binder<'_> {
             let qualifiers = call.name.split_last().map_or(&[][..], |(_, rest)| rest);
             resolve::function_among(name, &types, &|it| self.finds_function(qualifiers, it))
         };
-        resolved.map_err(|error| error.with_position(self.position(location)))
+        let resolved = resolved.map_err(|error| error.with_position(self.position(location)))?;
+        if resolved.function.visibility == Visibility::Internal {
+            return self.unsupported(&format!("a call of {name}"), location);
+        }
+        if resolved.function.is_recent {
+            self.require_upgrade()?;
+        }
+        Ok(resolved)
+    }
+
+    /// Fails while a node runs 0.4, which could not bind the statement if it were stored or logged.
+    pub fn require_upgrade(&self) -> Result<()> {
+        if self.stored {
+            return Ok(());
+        }
+        self.binding.context.catalog.require_format(Format::V0_5)
     }
 
     /// Fails if a call has DISTINCT, ORDER BY, FILTER or `*`, which only

@@ -2,6 +2,7 @@
 
 pub(crate) mod function;
 pub(crate) mod inline;
+pub(crate) mod json;
 pub(crate) mod named_arguments;
 pub(crate) mod ordered_set;
 pub(crate) mod partial_aggregate;

@@ -4,7 +4,7 @@ use pyql_base::error::{Result, SqlState};
 use pyql_expression::coerce::{self, Strength};
 use pyql_expression::collated::{self, has_texts, is_collatable};
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::function::resolve;
+use pyql_expression::function::{information_schema, resolve};
 use pyql_parser::syntax::{Expr, Location, Node, TypeName};
 use pyql_types::interval::IntervalModifier;
 use pyql_types::{Type, Value};
@@ -282,6 +282,14 @@ impl Binder<'_> {
             _ => location,
         };
         let value = self.coerce(bound, &ty, Strength::Explicit, at)?;
+        // Definitions store the base type.
+        if let Some((_, true)) = information_schema::domain(&name.path)
+            && !self.as_written
+            && self.notes.is_none()
+        {
+            let domain = Expression::constant(Value::text(name.path.join(".")), Type::Text);
+            return self.builtin("pyql_in_domain", vec![value, domain], location);
+        }
         self.guarded(value, &declared)
     }
 

@@ -34,8 +34,10 @@ impl Binder<'_> {
                 let right = self.row_fields(right)?;
                 self.compare_rows(symbol, left, right, location)
             }
-            (Node::Row(_), Node::Scalar(_)) => {
-                self.unsupported("comparing a row with a scalar subquery", location)
+            (Node::Row(left), Node::Scalar(query)) => {
+                let left = self.row_fields(left)?;
+                let right = self.row_of_query(query, left.len(), location)?;
+                self.compare_rows(symbol, left, right, location)
             }
             _ => {
                 let locations = [start(left), start(right)];

@@ -76,6 +76,10 @@ impl StoredBinder for Stored {
         Ok((bound, relation))
     }
 
+    fn type_named(&self, text: &str, binding: &Binding<'_>) -> Result<Type> {
+        Binder::new(binding, text, &[]).declared_type(&parse::parse_type(text)?)
+    }
+
     fn trigger_condition(
         &self,
         text: &str,

@@ -5,7 +5,9 @@ use pyql_expression::coerce::Strength;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
 use pyql_expression::query::Query as Bound;
+use pyql_expression::visit::is_volatile_query;
 use pyql_parser::syntax::{Expr, Location, Node, Query};
+use pyql_plan::locking_subquery::has_locks;
 use pyql_types::Type;
 
 use super::node::boolean;
@@ -71,6 +73,42 @@ impl Binder<'_> {
         }
     }
 
+    fn check_column_count(&self, query: &Bound, count: usize, location: Location) -> Result<()> {
+        if count != query.columns.len() {
+            let many = if count < query.columns.len() {
+                "many"
+            } else {
+                "few"
+            };
+            return Err(self.error(
+                SqlState::SYNTAX_ERROR,
+                location,
+                format!("subquery has too {many} columns"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns a scalar subquery for each column of a query, so that an index can be searched for it.
+    pub(crate) fn row_of_query(
+        &mut self,
+        query: &Query,
+        count: usize,
+        location: Location,
+    ) -> Result<Vec<Expression>> {
+        let mut query = self.subquery(query, location)?;
+        self.check_column_count(&query, count, location)?;
+        if is_volatile_query(&query) || has_locks(&mut query) {
+            return self.unsupported(
+                "comparing a row with a volatile or locking subquery",
+                location,
+            );
+        }
+        (0..count)
+            .map(|at| self.nested(|it| Ok(it.column_of_query(query.clone(), at))))
+            .collect()
+    }
+
     /// Binds `operand op ANY/ALL (query)`, where the operand is a single value
     /// or a row.
     pub(crate) fn quantified_query(
@@ -88,18 +126,7 @@ impl Binder<'_> {
             _ => vec![self.expression(operand)?],
         };
         self.refuse_sets(&operands, "row comparison operator", location)?;
-        if operands.len() != query.columns.len() {
-            let many = if operands.len() < query.columns.len() {
-                "many"
-            } else {
-                "few"
-            };
-            return Err(self.error(
-                SqlState::SYNTAX_ERROR,
-                location,
-                format!("subquery has too {many} columns"),
-            ));
-        }
+        self.check_column_count(&query, operands.len(), location)?;
         if operands.len() > 1 && !matches!(symbol, "=" | "<>") {
             return self.unsupported("ordering a row against a subquery", location);
         }

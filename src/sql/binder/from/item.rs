@@ -216,8 +216,9 @@ impl Binder<'_> {
         let query = query?;
         let relation = self.relation();
         self.note_fields(relation, &query);
-        let name = alias.map_or("", |alias| &alias.name.text);
+        let name = alias.map_or("unnamed_subquery", |alias| &alias.name.text);
         let mut item = Item::derived(name, relation, &query.columns);
+        item.named = alias.is_some();
         self.rename_columns(&mut item, alias)?;
         self.note_relation(relation);
         Ok(BoundFromItem {
@@ -325,6 +326,9 @@ impl Binder<'_> {
         let name = call.name.last().map_or("", |name| &name.text).to_owned();
         if call.over.is_some() {
             return self.unsupported("a window function in FROM", expr.location);
+        }
+        if let Some(json) = &call.json {
+            return Ok((self.json_rows(expr, call, json)?, name));
         }
         if let Some(called) = self.routine_call(call, expr.location)? {
             if called.ty == Type::Record {

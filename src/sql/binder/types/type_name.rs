@@ -1,6 +1,7 @@
 //! Type names.
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_expression::function::information_schema;
 use pyql_parser::syntax::{Name, TypeName};
 use pyql_types::Type;
 use pyql_types::interval::IntervalModifier;
@@ -123,7 +124,10 @@ impl Binder<'_> {
         let word = match name.path.as_slice() {
             [word] => word.as_str(),
             [schema, word] if schema == "pg_catalog" => word.as_str(),
-            _ => return Err(unknown()),
+            path => {
+                let found = information_schema::domain(path).filter(|_| name.modifiers.is_empty());
+                return found.map(|it| it.0).ok_or_else(unknown);
+            }
         };
         if let Some(element) = word.strip_prefix('_')
             && let Some(element) = Type::named(element)

@@ -117,10 +117,6 @@ impl Binder<'_> {
     ) -> Result<CompoundPart> {
         self.refuse_tracking(common)?;
         let name = &common.name;
-        if let Statement::Merge(_) = statement {
-            let message = "MERGE not supported in WITH query";
-            return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, name.location, message));
-        }
         let id = self.common();
         let mut entry = CommonEntry {
             name: name.text.clone(),
@@ -359,7 +355,9 @@ fn add_with(statement: &mut Planned, tables: Vec<CommonTable>) {
         }
         Planned::Compound(merge) => {
             let join = Arc::make_mut(&mut merge.steps[merge.main].plan);
-            return add_with(&mut join.statement, tables);
+            add_with(&mut join.statement, tables.clone());
+            let returning = merge.merge.iter_mut().flat_map(|it| &mut it.returning);
+            returning.map(|it| &mut it.query).collect()
         }
         Planned::Insert(insert) => {
             insert.with.splice(0..0, tables.iter().cloned());

@@ -8,16 +8,22 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::privilege::Privileges;
 use pyql_expression::evaluate::is_evaluable;
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::{From, OutputColumn, Query, RelationId};
+use pyql_expression::query::{CommonTable, From, OutputColumn, Query, RelationId};
 use pyql_expression::query_builder::{of_select, plain, whole_row};
 use pyql_parser::keywords::JoinKind;
-use pyql_parser::syntax::{Location, Merge, MergeAction, MergeClause};
+use pyql_parser::syntax::{
+    Expr, Location, Merge, MergeAction, MergeClause, MergeMatch, Node, SelectItem,
+};
+use pyql_plan::evaluation::columns_of_others;
+use pyql_plan::memory_table;
 use pyql_plan::row_by_row::over_results;
 use pyql_plan::statement::{
-    CheckedRow, Compound, InsertColumn, InsertSource, Merge as Planned, Statement, ViewCheck,
+    CheckedRow, Compound, InsertColumn, InsertSource, Merge as Planned, Returning, Statement,
+    ViewCheck,
 };
 use pyql_types::{Type, Value};
 
+use super::returning::runs_twice;
 use super::view::Written;
 use crate::Binder;
 use crate::expression::node::boolean;
@@ -31,6 +37,8 @@ struct Actions {
     /// The columns of `results`. The first stands for the CASE of `branches`.
     columns: Vec<Expression>,
     branches: Vec<(Expression, Expression)>,
+    /// Whether the statements return their rows.
+    has_returning: bool,
 }
 
 impl Binder<'_> {
@@ -39,19 +47,35 @@ impl Binder<'_> {
         let outside = self.commons.len();
         let with = self.with(merge.with.as_ref())?;
         let written = self.enter_merged(merge)?;
-        let join = self.merge_join(merge, &written)?;
+        let marker = self.relation();
+        let join = self.merge_join(merge, &written, marker)?;
         let mut actions = Actions {
             statements: Vec::new(),
             checks: Vec::new(),
             results: self.relation(),
             columns: vec![Expression::constant(Value::Null, Type::Record)],
             branches: Vec::new(),
+            has_returning: !merge.returning.is_empty(),
         };
         for clause in &merge.clauses {
-            let condition = self.merge_condition(clause, &written)?;
+            let condition = self.merge_condition(clause, &written, marker)?;
             let choice = self.merge_action(&clause.action, &written, &mut actions)?;
             actions.branches.push((condition, choice));
         }
+        let mut planned = Planned {
+            table: written.table.clone(),
+            relation: written.relation,
+            checks: actions.checks,
+            results: actions.results,
+            returning: None,
+            returned: Vec::new(),
+        };
+        if actions.has_returning {
+            actions
+                .columns
+                .extend(self.merge_returning(merge, &join, &with, &mut planned)?);
+        }
+        let columns = planned.returning.as_ref().map(|it| it.columns.clone());
         self.scopes.pop();
         self.commons.truncate(outside);
         actions.columns[0].kind = ExpressionKind::Case {
@@ -68,14 +92,63 @@ impl Binder<'_> {
         let compound = Compound {
             steps: steps.map(|it| self.step_of(it, Vec::new(), None)).collect(),
             main: 0,
-            merge: Some(Planned {
-                table: written.table,
-                relation: written.relation,
-                checks: actions.checks,
-                results: actions.results,
-            }),
+            merge: Some(planned),
         };
-        Ok((Statement::Compound(Box::new(compound)), Vec::new()))
+        Ok((
+            Statement::Compound(Box::new(compound)),
+            columns.unwrap_or_default(),
+        ))
+    }
+
+    /// Binds RETURNING. Returns the source's columns that the query must add to its result.
+    fn merge_returning(
+        &mut self,
+        merge: &Merge,
+        join: &From,
+        with: &[CommonTable],
+        planned: &mut Planned,
+    ) -> Result<Vec<Expression>> {
+        self.require_upgrade()?;
+        let (relation, width) = (planned.relation, planned.table.columns.len());
+        let action = Expression::column(relation, width, Type::Text);
+        self.show_merged(MergeMatch::Both);
+        if let Some(scope) = self.scopes.last_mut() {
+            scope.merge_action = Some(action.clone());
+            // `*` lists the source first.
+            scope.items.rotate_left(1);
+        }
+        planned.returning = self.returning(&merge.returning)?;
+        let Some(returning) = &mut planned.returning else {
+            return Ok(Vec::new());
+        };
+        let mut others = columns_of_others(std::slice::from_ref(join), &returning.expressions);
+        others.retain(|it| it.1.0 != relation);
+        if !returning.expressions.iter().all(is_evaluable) {
+            runs_twice(with)?;
+            let all = [vec![(action, (relation, width))], others.clone()].concat();
+            let (id, row) = (self.new_memory_table(), (relation, &*planned.table));
+            returning.query = Some(memory_table::beside(
+                id,
+                row,
+                &all,
+                &returning.expressions,
+                with,
+            ));
+        }
+        planned.returned = others.iter().map(|it| it.1).collect();
+        Ok(others.into_iter().map(|it| it.0).collect())
+    }
+
+    /// Binds `merge_action()`.
+    pub(crate) fn merge_action_call(&self, location: Location) -> Result<Expression> {
+        let mut scopes = self.scopes.iter().rev();
+        scopes
+            .find_map(|it| it.merge_action.clone())
+            .ok_or_else(|| {
+                let message =
+                    "MERGE_ACTION() can only be used in the RETURNING list of a MERGE command";
+                self.error(SqlState::SYNTAX_ERROR, location, message)
+            })
     }
 
     /// Opens the scope of a MERGE. The table is its first item.
@@ -108,11 +181,13 @@ impl Binder<'_> {
         Ok(written)
     }
 
-    fn merge_join(&mut self, merge: &Merge, written: &Written) -> Result<From> {
-        self.show_merged(false);
+    /// Joins the source and the table. If rows of the table can lack a source, the column of `marker`
+    /// is NULL for them.
+    fn merge_join(&mut self, merge: &Merge, written: &Written, marker: RelationId) -> Result<From> {
+        self.show_merged(MergeMatch::SourceOnly);
         let source = self.bind_from(std::slice::from_ref(&merge.source))?.pop();
-        let source = source.ok_or_else(|| Error::internal("MERGE without a source"))?;
-        self.show_merged(true);
+        let mut source = source.ok_or_else(|| Error::internal("MERGE without a source"))?;
+        self.show_merged(MergeMatch::Both);
         let mut sources = self.items().iter().skip(1);
         if let Some(item) = sources.find(|it| clashes(it, &written.item)) {
             let message = format!("name \"{}\" specified more than once", item.alias);
@@ -121,11 +196,28 @@ impl Binder<'_> {
         }
         self.enter_clause(Clause::On);
         let on = self.condition(&merge.on, "JOIN/ON")?;
-        let kind = if merge.clauses.iter().all(|it| it.is_matched) {
-            JoinKind::Inner
-        } else {
-            JoinKind::Left
+        let has = |sides| merge.clauses.iter().any(|it| it.sides == sides);
+        let kind = match (has(MergeMatch::SourceOnly), has(MergeMatch::TargetOnly)) {
+            (false, false) => JoinKind::Inner,
+            (true, false) => JoinKind::Left,
+            (false, true) => JoinKind::Right,
+            (true, true) => JoinKind::Full,
         };
+        if has(MergeMatch::TargetOnly) {
+            self.require_upgrade()?;
+            let mark = vec![Expression::constant(Value::Bool(true), Type::Bool)];
+            let mark = of_select(plain(mark, Vec::new(), None));
+            if let Some(scope) = self.scopes.last_mut() {
+                scope.nullable.extend(scope.relations.iter().skip(1));
+                scope.nullable.insert(marker);
+            }
+            source = From::Join {
+                kind: JoinKind::Cross,
+                left: Box::new(source),
+                right: Box::new(super::update::source(marker, mark, false)),
+                on: None,
+            };
+        }
         let visible = self.rows_to_change(written, &[Privileges::SELECT])?;
         let all = || From::Table {
             relation: written.relation,
@@ -140,15 +232,22 @@ impl Binder<'_> {
         })
     }
 
-    /// Sets whether expressions can refer to the table.
-    fn show_merged(&mut self, is_visible: bool) {
-        if let Some(table) = self.items().first_mut() {
-            (table.lateral_only, table.lateral_allowed) = (!is_visible, is_visible);
+    /// Sets whether expressions can refer to the table and to the source.
+    fn show_merged(&mut self, sides: MergeMatch) {
+        for (at, item) in self.items().iter_mut().enumerate() {
+            let is_visible =
+                sides == MergeMatch::Both || (at == 0) == (sides == MergeMatch::TargetOnly);
+            (item.lateral_only, item.lateral_allowed) = (!is_visible, is_visible);
         }
     }
 
     /// The condition under which a clause applies to a row of the join.
-    fn merge_condition(&mut self, clause: &MergeClause, written: &Written) -> Result<Expression> {
+    fn merge_condition(
+        &mut self,
+        clause: &MergeClause,
+        written: &Written,
+        marker: RelationId,
+    ) -> Result<Expression> {
         // The last column of a partitioned table has the oid of the partition.
         let key = if written.table.includes_partitions() {
             written.table.columns.len().checked_sub(1)
@@ -157,11 +256,25 @@ impl Binder<'_> {
         };
         let key = key.ok_or_else(|| Error::unsupported("MERGE into a table without a key"))?;
         let ty = written.table.columns[key].ty.clone();
-        let applies = boolean(ExpressionKind::IsNull {
+        let mut applies = boolean(ExpressionKind::IsNull {
             operand: Box::new(Expression::column(written.relation, key, ty)),
-            negated: clause.is_matched,
+            negated: clause.sides != MergeMatch::SourceOnly,
         });
-        self.show_merged(clause.is_matched);
+        let has_marker = self
+            .scopes
+            .last()
+            .is_some_and(|it| it.nullable.contains(&marker));
+        if has_marker && clause.sides != MergeMatch::SourceOnly {
+            let source = boolean(ExpressionKind::IsNull {
+                operand: Box::new(Expression::column(marker, 0, Type::Bool)),
+                negated: clause.sides == MergeMatch::Both,
+            });
+            let all = [applies, source]
+                .into_iter()
+                .chain(written.restricted(None));
+            applies = boolean(ExpressionKind::And(all.collect()));
+        }
+        self.show_merged(clause.sides);
         let Some(condition) = &clause.condition else {
             return Ok(applies);
         };
@@ -187,6 +300,16 @@ impl Binder<'_> {
             _ => Clause::Set,
         });
         let (mut statement, _) = match action {
+            // With RETURNING, the policies for SELECT apply to the new row.
+            MergeAction::Insert(insert) if actions.has_returning => {
+                let mut insert = insert.clone();
+                let expr = Expr {
+                    location: Location(0),
+                    node: Node::Star(Vec::new()),
+                };
+                insert.returning = vec![SelectItem { expr, alias: None }];
+                self.insert(&insert)?
+            }
             MergeAction::Insert(insert) => self.insert(insert)?,
             MergeAction::Update(update) => self.update(update)?,
             MergeAction::Delete(delete) => self.delete(delete)?,
@@ -205,6 +328,9 @@ impl Binder<'_> {
             let choice = Expression::column(actions.results, 0, Type::Record);
             let field = self.field_at(choice, fields.len(), value.ty.clone(), Location(0))?;
             fields.push(std::mem::replace(value, field));
+        }
+        if actions.has_returning {
+            return_whole_row(&mut statement);
         }
         actions.statements.push(statement);
         Ok(Expression {
@@ -231,6 +357,20 @@ impl Binder<'_> {
         };
         self.policy_checks(written, CheckedRow::Merged, &[command])
     }
+}
+
+fn return_whole_row(action: &mut Statement) {
+    let (expressions, returning) = match action {
+        Statement::Insert(it) => (whole_row(&it.table, it.relation), &mut it.returning),
+        Statement::Update(it) => (whole_row(&it.table, it.relation), &mut it.returning),
+        Statement::Delete(it) => (whole_row(&it.table, it.relation), &mut it.returning),
+        _ => return,
+    };
+    *returning = Some(Returning {
+        expressions,
+        columns: Vec::new(),
+        query: None,
+    });
 }
 
 /// Returns the values that an action writes. An INSERT is changed to take its rows from
@@ -274,11 +414,12 @@ fn check_clauses(merge: &Merge) -> Result<()> {
     if merge.with.as_ref().is_some_and(|it| it.recursive) {
         return refused("WITH RECURSIVE is not supported for MERGE statement");
     }
-    for is_matched in [true, false] {
-        let clauses = merge
-            .clauses
-            .iter()
-            .filter(|it| it.is_matched == is_matched);
+    for sides in [
+        MergeMatch::Both,
+        MergeMatch::SourceOnly,
+        MergeMatch::TargetOnly,
+    ] {
+        let clauses = merge.clauses.iter().filter(|it| it.sides == sides);
         if clauses.rev().skip(1).any(|it| it.condition.is_none()) {
             return refused("unreachable WHEN clause specified after unconditional WHEN clause");
         }

@@ -254,7 +254,7 @@ impl Binder<'_> {
     }
 
     /// Returns one column of the single row of a query.
-    fn column_of_query(&mut self, query: Bound, at: usize) -> Expression {
+    pub(crate) fn column_of_query(&mut self, query: Bound, at: usize) -> Expression {
         let relation = self.relation();
         let value = Expression::column(relation, at, query.columns[at].ty.clone());
         only_value(value, source(relation, query, false))

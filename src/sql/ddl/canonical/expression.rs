@@ -30,6 +30,9 @@ impl<'a> Rewriter<'a> {
                 return Ok(());
             }
             Node::Call(call) => {
+                if let Some((json, ty)) = call.json.as_mut().zip(own) {
+                    json.returning = Some(self.type_name(ty)?);
+                }
                 if let Some(id) = self.notes.routines.get(&expr.location) {
                     call.name = vec![name(&pyql_catalog::routine::stored_name(*id))];
                 }
@@ -314,6 +317,10 @@ fn is_comparison(written: &Node) -> bool {
 
 /// The positions of the arguments that get no type if they are literals.
 fn untyped_arguments(call: &Call) -> std::ops::Range<usize> {
+    if let Some(json) = &call.json {
+        let is_constructor = !json.form.kind.has_path() && !json.form.kind.is_test();
+        return 0..call.arguments.len() * usize::from(is_constructor);
+    }
     let name = call.name.last().map_or("", |name| &name.text);
     let mut functions = registry::named(name);
     match functions.find_map(|it| it.arguments.iter().position(|it| *it == Parameter::Any)) {

@@ -6,7 +6,9 @@ use std::collections::HashSet;
 use pyql_base::error::Result;
 use pyql_binder::names::notes::{NotedItem, location_of};
 use pyql_expression::stored::unused_name;
-use pyql_parser::syntax::{Alias, Expr, FromItem, JoinCondition, Location, Name, Node};
+use pyql_parser::syntax::{
+    Alias, Expr, FromItem, JoinCondition, JsonConstruct, Location, Name, Node,
+};
 use pyql_types::Type;
 
 use super::{Rewriter, Style, binary, name, node, unresolved};
@@ -19,7 +21,7 @@ impl Rewriter<'_> {
         aliases: &mut Vec<(String, String)>,
     ) -> Result<()> {
         let noted = self.notes.items.get(&location_of(item));
-        let is_function = matches!(item, FromItem::Function { .. });
+        let is_function = matches!(item, FromItem::Function { call, .. } if call.json_kind() != Some(JsonConstruct::Table));
         let (own, alias) = match item {
             FromItem::Join {
                 left, right, alias, ..

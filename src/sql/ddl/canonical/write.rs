@@ -39,7 +39,10 @@ impl<'a> Rewriter<'a> {
                 self.expressions(&mut delete.filter)?;
                 self.targets(&mut delete.returning, &[], is_named)?;
             }
-            Statement::Merge(merge) => self.merge(merge)?,
+            Statement::Merge(merge) => {
+                self.merge(merge)?;
+                self.targets(&mut merge.returning, &[], is_named)?;
+            }
             _ => return Err(unresolved()),
         }
         self.aliases = outer;

@@ -6,6 +6,7 @@
 //! text adds them again.
 
 mod collation;
+mod json;
 pub mod query;
 
 use std::collections::HashMap;
@@ -155,6 +156,7 @@ impl<'a> Deparser<'a> {
             } => match (expression.called_routine(), collated::as_call(expression)) {
                 (Some((oid, arguments)), _) => self.routine_call(oid, arguments),
                 (_, Some((kind, value))) => self.collated(expression, kind, value),
+                _ if function.is(Intrinsic::SqlJson) => self.json(arguments, &expression.ty),
                 _ => self.call(*function, arguments),
             },
             ExpressionKind::Aggregate(aggregate) => self.aggregate(aggregate),

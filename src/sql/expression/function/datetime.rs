@@ -258,7 +258,7 @@ fn shift(at: i64, by: Interval) -> Result<i64> {
     arithmetic::timestamp_plus_interval(at, &by)
 }
 
-fn shift_zoned(call: &Call<'_>, at: i64, by: Interval) -> Result<i64> {
+pub(super) fn shift_zoned(call: &Call<'_>, at: i64, by: Interval) -> Result<i64> {
     let zone = session_zone(call)?;
     arithmetic::timestamptz_plus_interval(at, &by, &zone)
 }

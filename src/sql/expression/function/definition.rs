@@ -307,6 +307,7 @@ impl Definition {
             intrinsic: self.intrinsic,
             body: self.body,
             extension: None,
+            is_recent: false,
         }
     }
 }

@@ -44,6 +44,12 @@ const OTHERS: &[Definition] = &[
     scalar!("pg_current_xact_id_if_assigned", fn(Call) -> int8, number::<false>).acts_on_session(),
 ];
 
+#[rustfmt::skip]
+pub(super) const SNAPSHOTS: &[Definition] = &[
+    scalar!("pg_export_snapshot", fn(Call) -> text, |call| call.effects()?.export_snapshot())
+        .acts_on_session(),
+];
+
 /// The flags in which the functions for advisory locks differ.
 const SHARED: u8 = 1;
 const TRANSACTION: u8 = 2;

@@ -12,6 +12,15 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     scalar!("hashtextextended", fn(text, int8) -> int8, |text, seed| hash(text.as_bytes(), seed)),
 ]];
 
+pub(super) const INTEGERS: &[Definition] = &[
+    scalar!("hashint2", fn(int2) -> int4, short_hash),
+    scalar!("hashint2extended", fn(int2, int8) -> int8, of_integer),
+    scalar!("hashint4", fn(int4) -> int4, short_hash),
+    scalar!("hashint4extended", fn(int4, int8) -> int8, of_integer),
+    scalar!("hashint8", fn(int8) -> int4, short_hash),
+    scalar!("hashint8extended", fn(int8, int8) -> int8, of_integer),
+];
+
 const INITIAL: u32 = 0x9e37_79b9 + 3_923_095;
 const BLOCK_BYTES: usize = 12;
 
@@ -33,6 +42,16 @@ pub(super) fn hash(bytes: &[u8], seed: i64) -> Result<i64> {
         state[at] = (state[at] ^ other).wrapping_sub(other.rotate_left(bits));
     }
     Ok((i64::from(state[1]) << 32) | i64::from(state[2]))
+}
+
+/// Equal integers of all sizes have the same hash.
+pub(super) fn of_integer(number: i64, seed: i64) -> Result<i64> {
+    let high = (if number < 0 { !number } else { number } >> 32) as u32;
+    hash(&(number as u32 ^ high).to_le_bytes(), seed)
+}
+
+fn short_hash(number: i64) -> Result<i64> {
+    Ok(i64::from(of_integer(number, 0)? as i32))
 }
 
 fn words(bytes: &[u8]) -> [u32; 3] {

@@ -60,6 +60,9 @@ pub enum Intrinsic {
     ArraySearch,
     /// Builds rows like its first argument from the JSON or hstore in its second.
     PopulateRecord,
+    /// A construct of SQL/JSON. Its arguments are its packed form, the names in PASSING, and the
+    /// arguments of its syntax.
+    SqlJson,
 
     /// `set_config(name, value, is_local)`.
     SetConfig,

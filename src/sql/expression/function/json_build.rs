@@ -5,6 +5,7 @@
 //! contain them.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
@@ -43,10 +44,38 @@ const FUNCTIONS: &[Definition] = &[
 ];
 
 const AGGREGATES: &[Definition] = &[
-    aggregate!("json_agg", fn(anyelement) -> json, List::start).non_strict(),
-    aggregate!("jsonb_agg", fn(anyelement) -> jsonb, List::start).non_strict(),
-    aggregate!("json_object_agg", fn(any, any) -> json, Pairs::start).non_strict(),
-    aggregate!("jsonb_object_agg", fn(any, any) -> jsonb, Pairs::start).non_strict(),
+    aggregate!("json_agg", fn(anyelement) -> json, List::start::<false>).non_strict(),
+    aggregate!("jsonb_agg", fn(anyelement) -> jsonb, List::start::<false>).non_strict(),
+    aggregate!(
+        "json_object_agg",
+        fn(any, any) -> json,
+        Pairs::start::<false, false>
+    )
+    .non_strict(),
+    aggregate!(
+        "jsonb_object_agg",
+        fn(any, any) -> jsonb,
+        Pairs::start::<false, false>
+    )
+    .non_strict(),
+];
+
+#[rustfmt::skip]
+pub(super) const STRICT_AGGREGATES: &[Definition] = &[
+    aggregate!("json_agg_strict", fn(anyelement) -> json, List::start::<true>).non_strict(),
+    aggregate!("json_object_agg_strict", fn(any, any) -> json, Pairs::start::<true, false>)
+        .non_strict(),
+    aggregate!("json_object_agg_unique", fn(any, any) -> json, Pairs::start::<false, true>)
+        .non_strict(),
+    aggregate!("json_object_agg_unique_strict", fn(any, any) -> json, Pairs::start::<true, true>)
+        .non_strict(),
+    aggregate!("jsonb_agg_strict", fn(anyelement) -> jsonb, List::start::<true>).non_strict(),
+    aggregate!("jsonb_object_agg_strict", fn(any, any) -> jsonb, Pairs::start::<true, false>)
+        .non_strict(),
+    aggregate!("jsonb_object_agg_unique", fn(any, any) -> jsonb, Pairs::start::<false, true>)
+        .non_strict(),
+    aggregate!("jsonb_object_agg_unique_strict", fn(any, any) -> jsonb, Pairs::start::<true, true>)
+        .non_strict(),
 ];
 
 /// Returns a text as json, or as jsonb in its canonical form.
@@ -63,10 +92,7 @@ fn is_jsonb(call: &Call<'_>) -> bool {
 }
 
 fn value(call: &Call<'_>, argument: &Value) -> Result<Value> {
-    let mut out = String::new();
-    let value = named(argument, call.argument_type(0), Some(call.context));
-    build::write_value(&value, call.argument_type(0), call.io(), &mut out);
-    finish(is_jsonb(call), out)
+    finish(is_jsonb(call), json_of(call, 0, argument))
 }
 
 /// Converts a value to JSON. If requested, each part of the outermost level
@@ -149,7 +175,31 @@ fn write_pair(
     Ok(())
 }
 
-fn write_key(key: &Value, ty: &Type, io: Io<'_>, out: &mut String) -> Result<()> {
+/// Returns an argument as JSON.
+pub(super) fn json_of(call: &Call<'_>, index: usize, value: &Value) -> String {
+    let (ty, mut out) = (call.argument_type(index), String::new());
+    build::write_value(
+        &named(value, ty, Some(call.context)),
+        ty,
+        call.io(),
+        &mut out,
+    );
+    out
+}
+
+/// Adds a quoted key to those of an object. Fails if the object has it already.
+pub(super) fn add_unique(keys: &mut HashSet<String>, key: String) -> Result<()> {
+    pyql_base::limits::checkpoint(key.len())?;
+    keys.replace(key).map_or(Ok(()), |key| {
+        let message = format!("duplicate JSON object key value: {key}");
+        Err(Error::new(
+            SqlState::DUPLICATE_JSON_OBJECT_KEY_VALUE,
+            message,
+        ))
+    })
+}
+
+pub(super) fn write_key(key: &Value, ty: &Type, io: Io<'_>, out: &mut String) -> Result<()> {
     if matches!(
         key,
         Value::Array(_) | Value::Record(_) | Value::Json(_) | Value::Jsonb(_)
@@ -252,13 +302,15 @@ impl Printing {
 }
 
 struct List {
+    omits_nulls: bool,
     printing: Printing,
     out: String,
 }
 
 impl List {
-    fn start(call: &Call<'_>) -> Box<dyn Accumulator> {
+    fn start<const OMITS_NULLS: bool>(call: &Call<'_>) -> Box<dyn Accumulator> {
         Box::new(List {
+            omits_nulls: OMITS_NULLS,
             printing: Printing::new(call),
             out: String::new(),
         })
@@ -268,10 +320,14 @@ impl List {
 impl Accumulator for List {
     fn step(&mut self, arguments: &[Value]) -> Result<()> {
         let structured = matches!(arguments[0], Value::Array(_) | Value::Record(_));
-        match self.out.is_empty() {
-            true => self.out.push('['),
-            false if structured => self.out.push_str(", \n "),
-            false => self.out.push_str(", "),
+        if self.out.is_empty() {
+            self.out.push('[');
+        }
+        if self.omits_nulls && arguments[0].is_null() {
+            return Ok(());
+        }
+        if self.out != "[" {
+            self.out.push_str(if structured { ", \n " } else { ", " });
         }
         let printing = &self.printing;
         build::write_value(
@@ -293,13 +349,20 @@ impl Accumulator for List {
 }
 
 struct Pairs {
+    omits_nulls: bool,
+    /// The keys so far, if they must be unique.
+    keys: Option<HashSet<String>>,
     printing: Printing,
     out: String,
 }
 
 impl Pairs {
-    fn start(call: &Call<'_>) -> Box<dyn Accumulator> {
+    fn start<const OMITS_NULLS: bool, const IS_UNIQUE: bool>(
+        call: &Call<'_>,
+    ) -> Box<dyn Accumulator> {
         Box::new(Pairs {
+            omits_nulls: OMITS_NULLS,
+            keys: IS_UNIQUE.then(HashSet::new),
             printing: Printing::new(call),
             out: String::new(),
         })
@@ -315,8 +378,20 @@ impl Accumulator for Pairs {
             ));
         }
         let printing = &self.printing;
-        let start = if self.out.is_empty() { "{ " } else { ", " };
-        self.out.push_str(start);
+        if let Some(keys) = &mut self.keys {
+            let mut key = String::new();
+            write_key(&arguments[0], &printing.types[0], printing.io(), &mut key)?;
+            add_unique(keys, key)?;
+        }
+        if self.out.is_empty() {
+            self.out.push_str("{ ");
+        }
+        if self.omits_nulls && arguments[1].is_null() {
+            return Ok(());
+        }
+        if self.out != "{ " {
+            self.out.push_str(", ");
+        }
         let names = printing.names.as_ref();
         write_pair(
             arguments,

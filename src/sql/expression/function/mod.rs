@@ -52,6 +52,8 @@ mod enums;
 mod float;
 mod hashtext;
 mod hstore;
+pub mod information_schema;
+mod input;
 mod integer;
 mod intrinsic;
 mod json;
@@ -95,6 +97,7 @@ pub mod search;
 mod sequence;
 mod signature;
 mod sql;
+mod sql_json;
 mod statistics;
 pub mod statistics_object;
 pub mod string;
@@ -173,6 +176,8 @@ pub struct Function {
     pub body: FunctionBody,
     /// The extension that must be created before a statement can call it.
     pub extension: Option<&'static str>,
+    /// Whether nodes of 0.4 lack it. It is never sent to PostgreSQL, which may lack it too.
+    pub is_recent: bool,
 }
 
 /// Where a function can be found by its name.

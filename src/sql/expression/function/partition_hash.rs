@@ -69,10 +69,8 @@ fn of_value(value: &Value) -> Result<i64> {
     }
 }
 
-/// Equal integers of all sizes have the same hash.
 fn of_integer(number: i64) -> Result<i64> {
-    let high = (if number < 0 { !number } else { number } >> 32) as u32;
-    hash(&(number as u32 ^ high).to_le_bytes(), SEED)
+    super::hashtext::of_integer(number, SEED)
 }
 
 /// Hashes the groups of four digits between the first and the last one that is not zero, and the

@@ -28,6 +28,11 @@ const NODE_TOPICS: &[&[&[Definition]]] = &[
     super::user_aggregate::TABLES,
     super::view::TABLES,
     super::xml::TABLES,
+    &[
+        super::information_schema::TABLE,
+        super::input::TABLE,
+        super::privilege::PARAMETERS,
+    ],
     &[super::monitor::STATEMENTS, super::trigram::TABLE],
 ];
 

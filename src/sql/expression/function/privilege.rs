@@ -72,6 +72,13 @@ const ROLES: &[Definition] = &[
     scalar!("row_security_active", fn(Call, raw<oid>) -> bool, has_row_security).stable(),
 ];
 
+#[rustfmt::skip]
+pub(super) const PARAMETERS: &[Definition] = &[
+    untyped!("has_parameter_privilege", fn(text, text) -> bool, on_parameter).stable(),
+    untyped!("has_parameter_privilege", fn(name, text, text) -> bool, on_parameter).stable(),
+    untyped!("has_parameter_privilege", fn(oid, text, text) -> bool, on_parameter).stable(),
+];
+
 pub(super) const TABLES: &[&[Definition]] = &[OBJECTS, COLUMNS, ROLES];
 
 const NONE: Privileges = Privileges::NONE;
@@ -390,6 +397,14 @@ fn on_tablespace(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     )
 }
 
+/// Privileges on settings cannot be granted, so only a superuser has them.
+fn on_parameter(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (grantee, _, privileges) = split(call, arguments, 1)?;
+    let all = Privileges::OF_PARAMETER;
+    let held = if grantee.is_superuser { all } else { NONE };
+    answer(Some((held, held)), privileges, all)
+}
+
 fn on_server(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     on_listed(call, arguments, ("server", &[]), (NONE, USAGE))
 }
@@ -418,9 +433,9 @@ fn has_role(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         let plain = options.iter().find_map(|option| upper.strip_suffix(option));
         let inherits = grantee.is_superuser || role != Role::Public && grantee.acts_as(role);
         granted |= match (plain.unwrap_or(&upper), plain) {
-            ("USAGE" | "MEMBER", Some(_)) => user.is_some_and(|it| grantee.administers(it)),
+            ("USAGE" | "MEMBER" | "SET", Some(_)) => user.is_some_and(|it| grantee.administers(it)),
             ("USAGE", _) => inherits,
-            ("MEMBER", _) => inherits || user.is_some_and(|it| grantee.is_member_of(it.id)),
+            ("MEMBER" | "SET", _) => inherits || user.is_some_and(|it| grantee.is_member_of(it.id)),
             _ => return Err(unrecognized(part)),
         };
     }

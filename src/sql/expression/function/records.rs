@@ -100,7 +100,7 @@ fn record(call: &Call<'_>, object: &str, columns: &[Column<'_>]) -> Result<Row> 
     columns.iter().map(cell).collect()
 }
 
-fn converted(call: &Call<'_>, part: &str, ty: &Type) -> Result<Value> {
+pub(super) fn converted(call: &Call<'_>, part: &str, ty: &Type) -> Result<Value> {
     checkpoint(0)?;
     match (ty, navigate::kind(part)) {
         (_, JsonKind::Null) => Ok(Value::Null),

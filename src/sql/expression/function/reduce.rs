@@ -4,6 +4,12 @@ use pyql_base::error::Result;
 use pyql_types::Value;
 
 use super::Accumulator;
+use super::definition::{Definition, aggregate};
+
+#[rustfmt::skip]
+pub(super) const TABLE: &[Definition] = &[
+    aggregate!("any_value", fn(anyelement) -> anyelement, |_| by(|first, _| Ok(first.clone()))),
+];
 
 struct Reduced {
     /// NULL before the first row.

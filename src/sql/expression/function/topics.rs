@@ -96,6 +96,19 @@ const EXTENSIONS: &[(&str, &[Definition])] = &[
     ("vector", super::compare::HALFVEC),
 ];
 
+/// The tables of the [recent](Function::is_recent) functions.
+const RECENT: &[&[Definition]] = &[
+    super::effects::SNAPSHOTS,
+    super::hashtext::INTEGERS,
+    super::information_schema::TABLE,
+    super::input::TABLE,
+    json_build::STRICT_AGGREGATES,
+    privilege::PARAMETERS,
+    super::reduce::TABLE,
+    super::sql_json::TABLE,
+    super::uuids::BUILT_IN,
+];
+
 /// Returns all functions. Their order determines the oids of those that PostgreSQL does not have.
 pub(super) fn functions() -> Vec<Function> {
     let definitions = TOPICS.iter().copied().flatten().copied().flatten();
@@ -110,5 +123,14 @@ pub(super) fn functions() -> Vec<Function> {
             ..function
         }));
     }
+    let recent = RECENT.iter().copied().flatten().copied();
+    all.extend(
+        recent
+            .flat_map(Definition::functions)
+            .map(|function| Function {
+                is_recent: true,
+                ..function
+            }),
+    );
     all
 }

@@ -17,7 +17,6 @@ const NAMES: &[&str] = &[
     "lo_import",
     "pg_current_snapshot",
     "pg_current_wal*",
-    "pg_export_snapshot",
     "pg_identify_object",
     "pg_notification_queue_usage",
     "pg_reload_conf",

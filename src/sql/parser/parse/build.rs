@@ -38,5 +38,6 @@ pub(super) fn plain_call(name: Path, arguments: Vec<Expr>, has_keywords: bool) -
         within: Vec::new(),
         filter: None,
         over: None,
+        json: None,
     }
 }

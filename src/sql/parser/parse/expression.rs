@@ -285,7 +285,8 @@ impl Parser<'_> {
             Some("normalized" | "nfc" | "nfd" | "nfkc" | "nfkd") => {
                 return self.is_normalized(*operand, negated, location);
             }
-            Some("json" | "document") => return self.unsupported("IS JSON or IS DOCUMENT"),
+            Some("json") => return Ok(self.is_json(*operand, negated, location)),
+            Some("document") => return self.unsupported("IS DOCUMENT"),
             _ => return self.unexpected(),
         };
         self.advance();

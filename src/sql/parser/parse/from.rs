@@ -1,6 +1,6 @@
 //! FROM: tables, subqueries, functions and joins.
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::Result;
 
 use super::Parser;
 use super::keywords::KeywordCategory;
@@ -102,14 +102,6 @@ impl Parser<'_> {
                 let query = Box::new(self.query()?);
                 self.expect_mark(")")?;
                 let alias = self.alias()?;
-                if alias.is_none() {
-                    return Err(Error::new(
-                        SqlState::SYNTAX_ERROR,
-                        "subquery in FROM must have an alias",
-                    )
-                    .hint("For example, FROM (SELECT ...) [AS] foo.")
-                    .with_position(Some(super::position(self.text, location))));
-                }
                 return Ok(FromItem::Subquery {
                     query,
                     alias,
@@ -162,7 +154,7 @@ impl Parser<'_> {
                     | "localtime"
             )
         );
-        if special || starts_special {
+        if special || starts_special || self.json_construct().is_some() {
             let call = self.primary()?;
             return self.function_item(call, Vec::new(), lateral);
         }

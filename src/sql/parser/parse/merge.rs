@@ -4,7 +4,8 @@ use pyql_base::error::Result;
 
 use super::Parser;
 use crate::syntax::{
-    Delete, Insert, Merge, MergeAction, MergeClause, Query, QueryBody, Statement, Update, With,
+    Delete, Insert, Merge, MergeAction, MergeClause, MergeMatch, Query, QueryBody, Statement,
+    Update, With,
 };
 
 impl Parser<'_> {
@@ -23,11 +24,13 @@ impl Parser<'_> {
             source,
             on: self.expression()?,
             clauses: Vec::new(),
+            returning: Vec::new(),
         };
         while merge.clauses.is_empty() || self.is_keyword("when") {
             let clause = self.merge_clause(&merge)?;
             merge.clauses.push(clause);
         }
+        merge.returning = self.returning()?;
         Ok(Statement::Merge(Box::new(merge)))
     }
 
@@ -35,6 +38,15 @@ impl Parser<'_> {
         self.expect_keyword("when")?;
         let is_matched = !self.take_keyword("not");
         self.expect_keyword("matched")?;
+        let sides = if is_matched {
+            MergeMatch::Both
+        } else if self.take_keywords(&["by", "source"]) {
+            MergeMatch::TargetOnly
+        } else {
+            self.take_keywords(&["by", "target"]);
+            MergeMatch::SourceOnly
+        };
+        let has_row = sides != MergeMatch::SourceOnly;
         let condition = if self.take_keyword("and") {
             Some(self.expression()?)
         } else {
@@ -43,7 +55,7 @@ impl Parser<'_> {
         self.expect_keyword("then")?;
         let table = merge.table.clone();
         let alias = merge.alias.clone();
-        let action = if is_matched && self.take_keyword("update") {
+        let action = if has_row && self.take_keyword("update") {
             self.expect_keyword("set")?;
             MergeAction::Update(Box::new(Update {
                 with: None,
@@ -56,7 +68,7 @@ impl Parser<'_> {
                 cursor: None,
                 returning: Vec::new(),
             }))
-        } else if is_matched && self.take_keyword("delete") {
+        } else if has_row && self.take_keyword("delete") {
             MergeAction::Delete(Box::new(Delete {
                 with: None,
                 table,
@@ -67,7 +79,7 @@ impl Parser<'_> {
                 cursor: None,
                 returning: Vec::new(),
             }))
-        } else if !is_matched && self.take_keyword("insert") {
+        } else if !has_row && self.take_keyword("insert") {
             let insert = self.insert_into(table, alias)?;
             MergeAction::Insert(Box::new(self.merge_values(insert)?))
         } else {
@@ -75,7 +87,7 @@ impl Parser<'_> {
             MergeAction::Nothing
         };
         Ok(MergeClause {
-            is_matched,
+            sides,
             condition,
             action,
         })

@@ -17,6 +17,7 @@ mod expression;
 mod extension;
 mod from;
 mod index;
+mod json;
 mod keywords;
 mod lexer;
 mod maintenance;

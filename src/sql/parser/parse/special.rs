@@ -81,14 +81,6 @@ impl Parser<'_> {
             {
                 return self.keyword_call();
             }
-            "cast" if followed_by_parenthesis => {
-                self.at += 2;
-                let operand = Box::new(self.expression()?);
-                self.expect_keyword("as")?;
-                let ty = self.type_name()?;
-                self.expect_mark(")")?;
-                return Ok(expr(location, Node::Cast { operand, ty }));
-            }
             "treat" if followed_by_parenthesis => return self.unsupported("TREAT"),
             "grouping" if followed_by_parenthesis => {
                 self.advance();
@@ -107,6 +99,9 @@ impl Parser<'_> {
                 return self.unsupported("XML");
             }
             _ => {
+                if let Some(kind) = self.json_construct() {
+                    return self.json_call(kind);
+                }
                 if let Some(special) = self.special()? {
                     return Ok(special);
                 }
@@ -498,7 +493,11 @@ impl Parser<'_> {
 
     /// Parses the arguments of a call and the clauses after them.
     pub(super) fn call_after(&mut self, location: Location, name: Path) -> Result<Expr> {
-        let mut call = self.arguments_of(name)?;
+        let call = self.arguments_of(name)?;
+        self.call_clauses(location, call)
+    }
+
+    pub(super) fn call_clauses(&mut self, location: Location, mut call: Call) -> Result<Expr> {
         if self.take_keywords(&["within", "group"]) {
             self.within_group(&mut call)?;
         }

@@ -105,8 +105,10 @@ impl Parser<'_> {
             return self.set_constraints();
         }
         if self.take_keyword("transaction") {
-            if self.is_keyword("snapshot") {
-                return self.unsupported("SET TRANSACTION SNAPSHOT");
+            if self.take_keyword("snapshot") {
+                return Ok(Statement::Transaction(TransactionStatement::Snapshot(
+                    self.string()?,
+                )));
             }
             let modes = self.transaction_modes()?;
             return Ok(Statement::Transaction(TransactionStatement::Modes(modes)));

@@ -21,6 +21,7 @@ impl Parser<'_> {
             fields: None,
         };
         match self.word(0) {
+            Some("double") if self.word(1) != Some("precision") => self.generic(&mut ty)?,
             Some(word) if is_builtin(word) => {
                 self.advance();
                 self.builtin(&mut ty, word)?;

@@ -77,7 +77,7 @@ impl Parser<'_> {
         }
     }
 
-    fn returning(&mut self) -> Result<Vec<SelectItem>> {
+    pub(super) fn returning(&mut self) -> Result<Vec<SelectItem>> {
         if self.take_keyword("returning") {
             self.list(Self::target)
         } else {

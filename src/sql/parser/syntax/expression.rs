@@ -1,6 +1,6 @@
 //! The syntax of expressions, function calls and type names.
 
-use super::{Location, Name, Over, Path, Query, SortItem, Step};
+use super::{JsonClauses, Location, Name, Over, Path, Query, SortItem, Step};
 
 /// An expression as it was written.
 #[derive(Clone, Debug, PartialEq)]
@@ -275,6 +275,8 @@ pub struct Call {
     pub filter: Option<Expr>,
     /// The `OVER` clause of a window function.
     pub over: Option<Over>,
+    /// Set for a construct of SQL/JSON, such as `JSON_VALUE(…)` or `IS JSON`.
+    pub json: Option<Box<JsonClauses>>,
 }
 
 /// A type as it was written, such as `numeric(10, 2)[]`.

@@ -11,6 +11,7 @@ mod drop;
 mod expression;
 mod extension;
 mod index;
+mod json;
 mod maintenance;
 mod named;
 mod namespace;
@@ -38,6 +39,7 @@ pub use drop::{Drop, DropKind};
 pub use expression::{Call, Expr, LikeOperator, Node, Quantified, TypeName};
 pub use extension::{ExtensionAction, ExtensionStatement};
 pub use index::{CreateIndex, KeyOptions};
+pub use json::{JsonBehavior, JsonClauses, JsonConstruct, JsonForm, JsonWrapper};
 pub use maintenance::{Maintained, Maintenance, MaintenanceCommand};
 pub use named::{MappingChange, ObjectAction, ObjectModel, ObjectStatement};
 pub use namespace::NamespaceStatement;
@@ -63,7 +65,7 @@ pub use user_type::{TypeAction, TypeStatement};
 pub use view::{CreateView, ViewStatement};
 pub use write::{
     Assignment, ConflictTarget, Copy, CopySource, Delete, Insert, Merge, MergeAction, MergeClause,
-    OnConflict, Overriding, Step, Update,
+    MergeMatch, OnConflict, Overriding, Step, Update,
 };
 
 /// A byte offset into the statement's text.

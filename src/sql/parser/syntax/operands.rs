@@ -71,6 +71,14 @@ impl Expr {
         }
     }
 
+    /// Which construct of SQL/JSON this is, if any.
+    pub fn json_kind(&self) -> Option<super::JsonConstruct> {
+        match &self.node {
+            Node::Call(call) => Some(call.json.as_ref()?.form.kind),
+            _ => None,
+        }
+    }
+
     /// The subquery of this node itself. Its operands are not searched.
     pub fn subquery_mut(&mut self) -> Option<&mut Query> {
         match &mut self.node {

@@ -284,6 +284,7 @@ impl Call {
             within: Vec::new(),
             filter: None,
             over: None,
+            json: None,
         }
     }
 }

@@ -133,13 +133,26 @@ pub struct Merge {
     pub on: Expr,
     /// The `WHEN` clauses. For each row, the first that applies is run.
     pub clauses: Vec<MergeClause>,
+    /// The list of `RETURNING`; empty without the clause.
+    pub returning: Vec<SelectItem>,
+}
+
+/// The rows to which a WHEN clause applies.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum MergeMatch {
+    /// `WHEN MATCHED`.
+    Both,
+    /// `WHEN NOT MATCHED [BY TARGET]`.
+    SourceOnly,
+    /// `WHEN NOT MATCHED BY SOURCE`.
+    TargetOnly,
 }
 
 /// WHEN \[NOT\] MATCHED \[AND …\] THEN ….
 #[derive(Clone, Debug, PartialEq)]
 pub struct MergeClause {
-    /// True for `WHEN MATCHED`, false for `WHEN NOT MATCHED`.
-    pub is_matched: bool,
+    /// Which sides of the join have a row.
+    pub sides: MergeMatch,
     /// The condition after `AND`.
     pub condition: Option<Expr>,
     /// What follows `THEN`.

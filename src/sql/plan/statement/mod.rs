@@ -210,6 +210,10 @@ pub struct Merge {
     /// The query returns the table's row, followed by the columns of this relation. The first of
     /// these is a record that begins with the position of the step, or NULL for DO NOTHING.
     pub results: RelationId,
+    /// RETURNING. Its row is the row that a step has returned, followed by `merge_action()`.
+    pub returning: Option<Returning>,
+    /// The source's columns that RETURNING uses. They are the last columns of `results`.
+    pub returned: Vec<(RelationId, usize)>,
 }
 
 /// One statement of a [`Compound`].

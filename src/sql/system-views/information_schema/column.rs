@@ -2,6 +2,7 @@
 
 use pyql_catalog::collation::Collation;
 use pyql_catalog::schema::{Column, Identity, Namespace};
+use pyql_expression::function::information_schema::{interval_type, limits_of};
 use pyql_expression::function::names;
 use pyql_types::ty::Shape;
 use pyql_types::{Row, Type, Value};
@@ -116,16 +117,6 @@ pub(super) fn columns(view: &CatalogView) -> SparseRows {
     SparseRows::new(COLUMNS, rows)
 }
 
-/// The fields of an interval, such as `DAY TO SECOND(3)`.
-fn interval_type(ty: &Type) -> Value {
-    match ty {
-        Type::Interval(Some(modifier)) if modifier.fields().is_some() => {
-            Value::text(modifier.to_string().trim().to_uppercase())
-        }
-        _ => Value::Null,
-    }
-}
-
 /// The cycle option, generation, start, increment, maximum and minimum of an
 /// identity column.
 fn identity(view: &CatalogView, column: &Column) -> Row {
@@ -156,15 +147,6 @@ fn identity(view: &CatalogView, column: &Column) -> Row {
     ]
 }
 
-/// The maximum length in bytes of a text without a limit.
-const OCTETS_MAX: i64 = 1 << 30;
-
-/// The decimal places of seconds, unless limited.
-const SECOND_DIGITS: u8 = 6;
-
-/// The maximum length of a character in bytes.
-const CHARACTER_OCTETS: i64 = 4;
-
 /// The name of a type, followed by its character length and octets, numeric
 /// precision, radix and scale, and datetime precision.
 pub(super) fn type_facts(ty: &Type) -> Row {
@@ -173,42 +155,8 @@ pub(super) fn type_facts(ty: &Type) -> Row {
         _ if ty.is_defined() => "USER-DEFINED".to_owned(),
         _ => names::type_name(ty),
     };
-    let of_seconds = |digits: Option<u8>| {
-        let digits = digits.unwrap_or(SECOND_DIGITS);
-        [None, None, None, None, None, Some(digits.into())]
-    };
-    let facts: [Option<i64>; 6] = match ty {
-        Type::Varchar(Some(n)) | Type::Char(Some(n)) => {
-            let n = i64::from(*n);
-            [Some(n), Some(n * CHARACTER_OCTETS), None, None, None, None]
-        }
-        Type::Text | Type::Varchar(None) | Type::Char(None) => {
-            [None, Some(OCTETS_MAX), None, None, None, None]
-        }
-        Type::Int2 | Type::Int4 | Type::Int8 => {
-            let bits = i64::from(ty.length()) * 8;
-            [None, None, Some(bits), Some(2), Some(0), None]
-        }
-        Type::Packed(_, Some(n)) if !ty.is_vector() => {
-            [Some((*n).into()), None, None, None, None, None]
-        }
-        Type::Float4 => [None, None, Some(24), Some(2), None, None],
-        Type::Float8 => [None, None, Some(53), Some(2), None, None],
-        Type::Numeric(limits) => {
-            let precision = limits.map(|(precision, _)| precision.into());
-            let scale = limits.map(|(_, scale)| scale.into());
-            [None, None, precision, Some(10), scale, None]
-        }
-        Type::Date => [None, None, None, None, None, Some(0)],
-        Type::Time(digits)
-        | Type::Timetz(digits)
-        | Type::Timestamp(digits)
-        | Type::Timestamptz(digits) => of_seconds(*digits),
-        Type::Interval(modifier) => of_seconds(modifier.and_then(|it| it.precision())),
-        _ => [None; 6],
-    };
     let mut row = vec![Value::text(name)];
-    row.extend(facts.map(|fact| fact.map_or(Value::Null, Value::Int)));
+    row.extend(limits_of(ty).map(|fact| fact.map_or(Value::Null, Value::Int)));
     row
 }
 

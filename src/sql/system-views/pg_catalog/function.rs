@@ -2,6 +2,7 @@
 
 use pyql_catalog::schema::Namespace;
 use pyql_expression::function::built_in::Types;
+use pyql_expression::function::information_schema::is_helper;
 use pyql_expression::function::{Function, Returns, Volatility, names, oids, registry};
 use pyql_expression::procedure::Procedure;
 use pyql_types::{Row, Type, Value};
@@ -56,7 +57,11 @@ pub(crate) fn functions(view: &CatalogView) -> SparseRows {
     let own = registry::all()
         .filter(|it| it.is_listed() && !registry::spreads_operator(it) && !oids::omits_defaults(it))
         .filter_map(|it| {
-            let namespace = view.schema.namespace_of(it.extension)?;
+            let namespace = if is_helper(it.name) {
+                Namespace::InformationSchema
+            } else {
+                view.schema.namespace_of(it.extension)?
+            };
             Some(described(&it, namespace, Types::of(&it, &view.schema)))
         });
     let support = oids::support().iter().map(|function| {

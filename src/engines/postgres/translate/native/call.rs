@@ -41,6 +41,7 @@ impl Translator<'_> {
         let is_stable = function.volatility == Volatility::Stable;
         if function.volatility == Volatility::Volatile
             || !function.is_listed()
+            || function.is_recent
             || function.is_keyword
             || matches!(function.intrinsic, Some(Now | LocalTime))
             || is_stable && function.is_scalar() && types.is_empty() && !function.variadic

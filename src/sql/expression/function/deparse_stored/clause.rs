@@ -3,14 +3,14 @@
 use pyql_catalog::routine::stored_id;
 use pyql_parser::keywords::Exclusion;
 use pyql_parser::syntax::{
-    Call, Expr, Name, Node, Over, Quantified, Query, SortItem, Step, TypeName, WindowBound,
-    WindowSpec,
+    Call, Expr, JsonClauses, JsonConstruct, Name, Node, Over, Quantified, Query, SortItem, Step,
+    TypeName, WindowBound, WindowSpec,
 };
 
 use super::{Around, Form, Printer, type_named};
 use crate::function::collation::{display_name, stored_collation};
 use crate::function::string::quote_identifier;
-use crate::function::{names, registry};
+use crate::function::{information_schema, names, registry};
 
 impl Printer<'_> {
     pub(super) fn separated<T>(
@@ -202,6 +202,8 @@ impl Printer<'_> {
             if let Some(namespace) = self.context.schema.namespace_of(Some("pgcrypto")) {
                 self.push(&format!("{}.", quote_identifier(namespace.name())));
             }
+        } else if self.form != Form::Stored && information_schema::is_helper(name) {
+            self.push("information_schema.");
         } else if self.form != Form::Stored {
             let extension = registry::named(name).next().and_then(|it| it.extension);
             self.push(&names::extension_prefix(extension, self.context));
@@ -223,8 +225,42 @@ impl Printer<'_> {
         }
         self.sorted(" ORDER BY ", &call.order_by);
         self.sorted(") WITHIN GROUP (ORDER BY ", &call.within);
-        self.prefixed(") FILTER (WHERE ", &call.filter);
-        self.push(if call.over.is_some() { ") OVER " } else { ")" });
+        self.push(")");
+        self.filter_and_window(call);
+    }
+
+    pub(super) fn json_call(&mut self, call: &Call, json: &JsonClauses) {
+        let (start, kind) = (self.out.len(), json.form.kind);
+        let mut parts = Vec::new();
+        for argument in &call.arguments {
+            // A part that begins a line removes the blanks before it.
+            self.push("(");
+            match &argument.node {
+                Node::Scalar(query) if kind == JsonConstruct::ArrayOfQuery => self.query(query),
+                _ if kind.is_test() => self.operand(argument, Around::Other),
+                _ => self.expression(argument),
+            }
+            self.sorted(" ORDER BY ", &call.order_by);
+            parts.push(self.out.split_off(start + 1));
+            self.out.pop();
+        }
+        let returning = json.returning.as_ref().map(|ty| {
+            self.column_type(ty);
+            self.out.split_off(start)
+        });
+        let names = Vec::from_iter(json.names.iter().map(|it| quote_identifier(it)));
+        let text = json
+            .form
+            .print(&parts, &names, returning.as_deref().map(str::trim_start));
+        self.enclosed(kind.is_test() && !self.pretty, |it| it.push(&text));
+        self.filter_and_window(call);
+    }
+
+    fn filter_and_window(&mut self, call: &Call) {
+        if let Some(filter) = &call.filter {
+            self.list(" FILTER (WHERE ", std::slice::from_ref(filter), ")");
+        }
+        self.push(if call.over.is_some() { " OVER " } else { "" });
         match &call.over {
             Some(Over::Named(name)) => self.name(name),
             Some(Over::Inline(window)) => self.window(window),

@@ -98,6 +98,7 @@ pub fn expression(
 
 fn is_call(expr: &Expr) -> bool {
     match &expr.node {
+        _ if expr.json_kind().is_some_and(|it| it.is_test()) => false,
         Node::Call(call) => !call.has_keywords || call.registered_name() != "timezone",
         Node::Coalesce(_) | Node::Extreme { .. } | Node::NullIf(..) | Node::Special { .. } => true,
         _ => false,
@@ -480,6 +481,9 @@ impl Printer<'_> {
     }
 
     fn call(&mut self, call: &Call) {
+        if let Some(json) = &call.json {
+            return self.json_call(call, json);
+        }
         if !call.has_keywords {
             return self.plain_call(call);
         }
@@ -613,6 +617,7 @@ fn is_simple(expr: &Expr, around: Around<'_>) -> bool {
             _ => in_condition,
         },
         Node::IsNull { .. } | Node::IsTruth { .. } => in_condition,
+        _ if expr.json_kind().is_some_and(|it| it.is_test()) => in_condition,
         Node::IsDistinct { negated: false, .. } => in_condition,
         Node::And(_) | Node::Not(_) | Node::IsDistinct { .. } => in_junction,
         Node::Or(_) => around == Around::Or,

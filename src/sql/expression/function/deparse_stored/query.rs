@@ -526,7 +526,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Prints a type as a cast shows it.
-    fn column_type(&mut self, ty: &TypeName) {
+    pub(super) fn column_type(&mut self, ty: &TypeName) {
         self.push(" ");
         if self.form == Form::Stored {
             return self.stored_type(ty);

@@ -4,8 +4,8 @@ use pyql_base::error::Result;
 use pyql_catalog::routine::{BodyStatement, Routine};
 use pyql_parser::parse;
 use pyql_parser::syntax::{
-    Assignment, ConflictTarget, Expr, FromItem, Insert, Merge, MergeAction, Name, Node, OnConflict,
-    Overriding, Query, QueryBody, SelectItem, Statement, Step, With,
+    Assignment, ConflictTarget, Expr, FromItem, Insert, Merge, MergeAction, MergeMatch, Name, Node,
+    OnConflict, Overriding, Query, QueryBody, SelectItem, Statement, Step, With,
 };
 
 use super::query::{LEVEL, has_clauses};
@@ -240,10 +240,10 @@ impl Printer<'_> {
         self.other_relations("    USING ", std::slice::from_ref(&merge.source));
         self.optional("    ON ", Some(&merge.on));
         for clause in &merge.clauses {
-            self.clause(if clause.is_matched {
-                "    WHEN MATCHED"
-            } else {
-                "    WHEN NOT MATCHED"
+            self.clause(match clause.sides {
+                MergeMatch::Both => "    WHEN MATCHED",
+                MergeMatch::SourceOnly => "    WHEN NOT MATCHED",
+                MergeMatch::TargetOnly => "    WHEN NOT MATCHED BY SOURCE",
             });
             self.prefixed(" AND ", &clause.condition);
             self.clause("     THEN ");
@@ -260,6 +260,7 @@ impl Printer<'_> {
                 MergeAction::Nothing => self.push("DO NOTHING"),
             }
         }
+        self.returning(&merge.returning);
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) fn type_name(item: &Json) -> &'static str {
 }
 
 /// Whether an error is one that conditions and silent calls suppress.
-pub(super) fn is_of_data(error: &Error) -> bool {
+pub(crate) fn is_of_data(error: &Error) -> bool {
     error.state().class() == *b"22" && error.state() != SqlState::INVALID_REGULAR_EXPRESSION
 }
 

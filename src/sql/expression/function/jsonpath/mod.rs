@@ -19,7 +19,7 @@ use super::definition::{Definition, untyped, untyped_rows};
 use super::memo::Memo;
 use super::rows::one_column;
 
-use method::is_of_data;
+pub(super) use method::is_of_data;
 use walk::{Walk, count};
 
 /// Defines a function whose optional arguments are the variables and `silent`, and its variant that
@@ -62,7 +62,7 @@ thread_local! {
 }
 
 #[derive(Clone, Copy)]
-struct PathCall<'a> {
+pub(super) struct PathCall<'a> {
     /// The target, the path and possibly the variables.
     arguments: &'a [Value],
     /// Whether errors in the data are suppressed.
@@ -72,7 +72,7 @@ struct PathCall<'a> {
 }
 
 impl<'a> PathCall<'a> {
-    fn of(arguments: &'a [Value], session: Option<Io<'a>>) -> PathCall<'a> {
+    pub(super) fn of(arguments: &'a [Value], session: Option<Io<'a>>) -> PathCall<'a> {
         PathCall {
             arguments,
             is_silent: arguments.get(3) == Some(&Value::Bool(true)),
@@ -87,7 +87,7 @@ impl<'a> PathCall<'a> {
         }
     }
 
-    fn exists(self) -> Result<Value> {
+    pub(super) fn exists(self) -> Result<Value> {
         match self.with_walk(|walk, path| Ok(walk.exists(&path.term)))? {
             Err(error) if self.is_silent && is_of_data(&error) => Ok(Value::Null),
             found => found.map(Value::Bool),
@@ -119,7 +119,7 @@ impl<'a> PathCall<'a> {
     }
 
     /// The texts of the items. If the call is silent, an error only ends them.
-    fn query(self) -> Result<Vec<String>> {
+    pub(super) fn query(self) -> Result<Vec<String>> {
         let mut items = Vec::new();
         let mut bytes = 0;
         let walked = self.with_walk(|walk, path| {

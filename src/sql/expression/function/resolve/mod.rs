@@ -534,6 +534,9 @@ impl Bound {
                 Parameter::Of(_) | Parameter::Any => continue,
             };
             match &element {
+                // The whole row of a table has no named type, and takes that of the other argument.
+                Some(known) if known.is_composite() && found == Type::Record => {}
+                Some(Type::Record) if found.is_composite() => element = Some(found),
                 Some(known) if !known.by_itself().same_base(found.by_itself()) => return None,
                 Some(known) if known.is_domain() => {}
                 _ => element = Some(found),

@@ -129,6 +129,6 @@ impl NameResolver<'_> {
                 MergeAction::Delete(_) | MergeAction::Nothing => {}
             }
         }
-        Ok(())
+        self.targets(&mut merge.returning)
     }
 }
