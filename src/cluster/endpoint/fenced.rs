@@ -212,6 +212,10 @@ impl ReadEndpoint for Fenced {
         replica.adopt_snapshot(snapshot).await
     }
 
+    fn share_snapshot(&self, snapshot: SnapshotId) -> Option<SnapshotId> {
+        self.replica.share_snapshot(snapshot)
+    }
+
     /// Closes a snapshot without checking the term, since a deposed leader still has to free its
     /// snapshots.
     async fn close_snapshot(&self, snapshot: SnapshotId) {

@@ -71,6 +71,12 @@ pub trait ReadEndpoint: Send + Sync {
         snapshot: FollowerSnapshot,
     ) -> Result<(SnapshotId, Arc<Schema>), ReadError>;
 
+    /// Returns another id for a snapshot without waiting for its queries; `None` if the replica
+    /// cannot. The id is closed by itself.
+    fn share_snapshot(&self, _snapshot: SnapshotId) -> Option<SnapshotId> {
+        None
+    }
+
     /// Frees a snapshot. Does nothing if it is not open.
     async fn close_snapshot(&self, snapshot: SnapshotId);
 

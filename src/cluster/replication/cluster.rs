@@ -33,6 +33,7 @@ use super::schema_job::SchemaJob;
 use super::sequencer::Sequencer;
 use super::statistics::Statistics;
 use crate::replica::Replicas;
+use crate::transaction::exported::ExportedSnapshots;
 
 /// The state that a node keeps for a data cluster. A follower uses it only for reads.
 pub struct DataCluster {
@@ -50,6 +51,7 @@ pub struct DataCluster {
     pub locks: Arc<LockManager>,
     /// The locks of `pg_advisory_lock` and related functions.
     pub advisory: AdvisoryLocks,
+    pub(crate) exported: ExportedSnapshots,
     /// The sessions that LISTEN, and the notifications on their way to them.
     pub channels: Channels,
     /// The locks that prepared transactions keep.
@@ -152,6 +154,7 @@ impl DataCluster {
             log,
             replicas,
             sequencer,
+            exported: ExportedSnapshots::default(),
             advisory: AdvisoryLocks::new(locks.clone()),
             locks,
             channels: Channels::default(),

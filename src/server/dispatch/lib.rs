@@ -44,7 +44,7 @@ pub use run::{
     PlanCall, RunResult, commit, complete, is_answerable_from_record, log_sequence_values,
     schema_change_result,
 };
-pub use snapshots::adopt_snapshot;
+pub use snapshots::{adopt_snapshot, export_snapshot, import_snapshot};
 pub use text_sorter::text_order;
 
 /// What a running plan needs from its node.

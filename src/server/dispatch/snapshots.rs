@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pyql_base::error::Result;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::{FollowerSnapshot, Read, ReadError, ReadLevel};
+use pyql_parser::command::Isolation;
 use pyql_replication::cluster::DataCluster;
 use pyql_replication::replica::ReplicaHandle;
 use pyql_replication::replica_choice::ChosenReplica;
@@ -161,5 +162,51 @@ pub async fn adopt_snapshot(
         is_of_statement: false,
     };
     transaction.keep_snapshot(held, schema, None);
+    Ok(())
+}
+
+/// Exports the snapshot of a transaction, or under READ COMMITTED a new snapshot.
+pub async fn export_snapshot(
+    transaction: &mut OpenTransaction,
+    schema: &Arc<Schema>,
+    name: String,
+) -> Result<(), StatementError> {
+    if snapshot_of(transaction, schema).await?.is_some() {
+        return Ok(transaction.export_snapshot(name, None)?);
+    }
+    let mut other =
+        OpenTransaction::new(transaction.cluster.clone(), Isolation::RepeatableRead, true);
+    if let Some(user) = transaction.user() {
+        other.run_as(user);
+    }
+    other.read_from(transaction.chosen_replica());
+    let stored = transaction.stored_schema(schema).clone();
+    snapshot_of(&mut other, &stored).await?;
+    Ok(transaction.export_snapshot(name, Some(&other))?)
+}
+
+/// Runs SET TRANSACTION SNAPSHOT.
+pub async fn import_snapshot(transaction: &mut OpenTransaction, name: &str) -> Result<()> {
+    transaction.import_snapshot(name)?;
+    let Some(((offered, _closer), shared)) =
+        transaction.offer_snapshot().zip(transaction.snapshot())
+    else {
+        return Ok(());
+    };
+    let endpoint = shared.handle.endpoint.clone();
+    // If nothing was applied since, a snapshot of its own lets the transaction read in parallel.
+    let wanted = WantedSnapshot::new(transaction, ReadLevel::Any, offered.schema);
+    if let Ok(own) = wanted.open(&shared.handle).await {
+        if own.index == shared.index {
+            transaction.replace_snapshot(own);
+            return Ok(());
+        }
+        endpoint.close_snapshot(own.id).await;
+    }
+    // With an id of its own, a query waits for those of other transactions instead of making them
+    // buffer their rows.
+    if let Some(id) = endpoint.share_snapshot(shared.id) {
+        transaction.replace_snapshot(HeldSnapshot { id, ..shared });
+    }
     Ok(())
 }

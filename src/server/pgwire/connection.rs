@@ -57,6 +57,8 @@ pub(super) struct Connection {
     skipping: bool,
     /// Whether the client has sent nothing since ReadyForQuery.
     pub(super) is_ready: bool,
+    /// Set if `transaction_timeout` has cancelled a statement, which ends the session.
+    expiry: Option<Error>,
     /// `None` unless the client's session is at another node and only its reads are answered here.
     pub(super) attempt: Option<LocalAttempt>,
     /// The node of the client, if the session is relayed.
@@ -214,6 +216,7 @@ impl Connection {
             scratch: String::new(),
             implicit: false,
             skipping: false,
+            expiry: None,
             is_ready: false,
             attempt: None,
             reader: None,
@@ -324,7 +327,7 @@ impl Connection {
             None => self.next_frame().await?,
             Some(limit) => match tokio::time::timeout(limit, self.next_frame()).await {
                 Ok(frame) => frame?,
-                Err(_) => return Err(Stop::Fatal(self.session.env().idle_error())),
+                Err(_) => return Err(Stop::Fatal(self.session.env().idle_error(limit))),
             },
         };
         self.session.control().set_idle(false);
@@ -477,8 +480,11 @@ impl Connection {
         self.put_notices();
         self.services.metrics().sql_error(error.kind().label());
         let request_id = self.session.activity().log_failure(error, None);
+        self.expiry = self.session.env().expiry(error);
         // The client is about to hear why.
-        if !(error.state() == SqlState::QUERY_CANCELED && self.is_terminated()) {
+        if self.expiry.is_none()
+            && !(error.state() == SqlState::QUERY_CANCELED && self.is_terminated())
+        {
             put_encoded_error(
                 &mut self.wire.out,
                 "ERROR",
@@ -607,6 +613,9 @@ impl Connection {
 
     /// Appends ReadyForQuery and sends all pending messages.
     pub(super) async fn ready(&mut self) -> Result<(), Stop> {
+        if let Some(error) = self.expiry.take() {
+            return Err(Stop::Fatal(error));
+        }
         if self.resumable.is_some() && self.session.failover().has_unlogged_locks() {
             Box::pin(self.session.log_locks()).await;
             self.abandon_if_deposed();

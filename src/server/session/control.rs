@@ -26,6 +26,8 @@ pub struct SessionControl {
     cancel: Arc<CancelState>,
     limits: Arc<Limits>,
     runtime: Runtime,
+    /// The end of `transaction_timeout` for the last statement, which may have had no block.
+    pub(crate) transaction_deadline: Option<Instant>,
     /// The end of `statement_timeout` for the COPY FROM STDIN whose rows are being received.
     copy_deadline: Option<Instant>,
 }
@@ -54,6 +56,7 @@ impl SessionControl {
             limits: Arc::new(limits.of_current_client()),
             runtime,
             copy_deadline: None,
+            transaction_deadline: None,
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
+use pyql_base::runtime::Instant;
 use pyql_catalog::actor::Roles;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{Catalog, User};
@@ -266,14 +267,56 @@ impl Environment {
     pub fn idle_limit(&self) -> Option<Duration> {
         match self.block.status() {
             TransactionStatus::Idle => self.settings.parsed().idle_session_timeout,
-            _ => self.settings.parsed().idle_in_transaction_timeout,
+            _ => {
+                let idle = self.settings.parsed().idle_in_transaction_timeout;
+                idle.into_iter()
+                    .chain(self.time_until(self.block.deadline))
+                    .min()
+            }
         }
     }
 
-    /// Returns the error for a client that was idle for too long.
-    pub fn idle_error(&self) -> Error {
+    fn time_until(&self, deadline: Option<Instant>) -> Option<Duration> {
+        deadline.map(|it| it.since(self.services.runtime().now()))
+    }
+
+    /// Starts `transaction_timeout` unless it runs already. Returns its end.
+    pub(crate) fn time_transaction(&mut self) -> Option<Instant> {
+        let end = |timeout: Duration| {
+            self.block
+                .deadline
+                .unwrap_or(self.services.runtime().now() + timeout)
+        };
+        let deadline = self.settings.parsed().transaction_timeout.map(end);
+        self.block.deadline = deadline.filter(|_| self.block.is_open());
+        deadline
+    }
+
+    /// Returns how long the next statement may run.
+    pub(crate) fn time_statement(&mut self) -> Option<Duration> {
+        self.control.transaction_deadline = self.time_transaction();
+        let left = self.time_until(self.control.transaction_deadline);
+        left.into_iter()
+            .chain(self.settings.parsed().statement_timeout)
+            .min()
+    }
+
+    /// Returns the error that ends the session if `transaction_timeout` has cancelled a statement.
+    pub fn expiry(&self, error: &Error) -> Option<Error> {
+        let has_expired = self
+            .time_until(self.control.transaction_deadline)?
+            .is_zero();
+        let message = "terminating connection due to transaction timeout";
+        (has_expired && error.state() == SqlState::QUERY_CANCELED)
+            .then(|| Error::new(SqlState::TRANSACTION_TIMEOUT, message))
+    }
+
+    /// Returns the error for a client that was idle for its [`Environment::idle_limit`].
+    pub fn idle_error(&self, limit: Duration) -> Error {
+        let idle = self.settings.parsed().idle_in_transaction_timeout;
         let (state, what) = match self.block.status() {
             TransactionStatus::Idle => (SqlState::IDLE_SESSION_TIMEOUT, "idle-session"),
+            _ if idle != Some(limit) => (SqlState::TRANSACTION_TIMEOUT, "transaction"),
             _ => (
                 SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
                 "idle-in-transaction",

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_parser::command::FetchCount;
+use pyql_parser::command::{FetchCount, SessionStatement};
 use pyql_parser::script::{
     Argument, BoundCursor, CursorAction, Direction, StatementSource, VariablePath,
 };
@@ -102,7 +102,10 @@ impl Script<'_> {
         (plan, parameters): (Arc<Plan>, Vec<Value>),
         (scroll, is_of_loop): (Option<bool>, bool),
     ) -> Result<String> {
-        if !matches!(plan.statement, Statement::Query(_)) {
+        if !matches!(
+            plan.statement,
+            Statement::Query(_) | Statement::Session(SessionStatement::Execute { .. })
+        ) {
             return Err(Error::unsupported(
                 "a cursor over a statement that is no plain query",
             ));

@@ -158,6 +158,10 @@ impl ReadEndpoint for Embedded {
         Ok((SnapshotId(self.reader.share_snapshot(held)?.0), schema))
     }
 
+    fn share_snapshot(&self, SnapshotId(id): SnapshotId) -> Option<SnapshotId> {
+        Some(SnapshotId(self.reader.share_snapshot(HeldId(id)).ok()?.0))
+    }
+
     async fn close_snapshot(&self, SnapshotId(id): SnapshotId) {
         self.reader.close_snapshot(HeldId(id));
     }

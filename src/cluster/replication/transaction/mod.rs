@@ -6,6 +6,7 @@
 //! them at once.
 
 mod commit;
+pub(crate) mod exported;
 mod rows;
 mod savepoint;
 mod yielding;
@@ -54,6 +55,7 @@ pub struct OpenTransaction {
     sequences: Arc<OwnSequences>,
     at_commit: AtCommit,
     snapshot: Option<Snapshot>,
+    exported: Vec<Arc<Snapshot>>,
     savepoints: Vec<Savepoint>,
 }
 
@@ -174,6 +176,7 @@ impl OpenTransaction {
             sequences: Arc::default(),
             at_commit: AtCommit::default(),
             snapshot: None,
+            exported: Vec::new(),
             savepoints: Vec::new(),
         }
     }

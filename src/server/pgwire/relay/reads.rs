@@ -171,7 +171,7 @@ impl LocalReads {
         }
         let local = self.local.as_ref().filter(|it| it.is_in_block())?;
         let env = local.connection.session.env();
-        Some((env.idle_limit()?, env.idle_error()))
+        env.idle_limit().map(|limit| (limit, env.idle_error(limit)))
     }
 
     /// Opens the session for reads. Returns `None` if this node cannot answer any.

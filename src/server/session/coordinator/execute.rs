@@ -48,7 +48,8 @@ impl Session {
         self.env.calls.begin_client_statement();
         let began = self.activity.begin_statement(&self.env);
         let parameters: Arc<[Value]> = parameters.into();
-        let mut reply = match self.env.settings.parsed().statement_timeout {
+        let mut reply = match self.env.time_statement() {
+            Some(Duration::ZERO) => Err(pyql_transaction::error::cancelled()),
             None => self.execute_plan(plan, parameters).await,
             Some(limit) => Box::pin(self.execute_within(limit, plan, parameters)).await,
         };
@@ -61,6 +62,7 @@ impl Session {
         if reply.is_err() {
             self.env.fail();
         }
+        self.env.time_transaction();
         self.env.calls.end_client_statement();
         self.activity
             .end_statement(&self.env, plan, began, reply.as_ref().err());

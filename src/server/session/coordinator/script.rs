@@ -10,10 +10,11 @@ use pyql_catalog::authors::Authors;
 use pyql_endpoint::RowStream;
 use pyql_expression::context::Context;
 use pyql_expression::function::roles;
-use pyql_parser::command::{FetchCount, TransactionStatement};
+use pyql_parser::command::{FetchCount, SessionStatement, TransactionStatement};
 use pyql_parser::parse::literal;
 use pyql_parser::script::{Body, VisibleVariable};
 use pyql_plan::Plan;
+use pyql_plan::statement::Statement;
 use pyql_plpgsql::{CursorRequest, ScriptHost, StatementRows, rows_type};
 use pyql_types::name::quote;
 use pyql_types::{Row, Type, Value, row_bytes};
@@ -192,6 +193,14 @@ impl ScriptHost for InSession<'_> {
                 binary: false,
                 is_of_loop: opening.is_of_loop,
             };
+            if let Statement::Session(SessionStatement::Execute {
+                name: prepared,
+                arguments,
+            }) = &opening.plan.statement
+            {
+                self.0.open_prepared(declared, prepared, arguments).await?;
+                return Ok(name);
+            }
             let parameters = opening.parameters.into();
             self.0
                 .open_cursor(declared, opening.plan, parameters)

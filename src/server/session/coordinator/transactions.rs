@@ -4,7 +4,7 @@ use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_dispatch::{RoutineCaller, WriteExecutor};
 use pyql_expression::invocation::Firing;
-use pyql_parser::command::{LockMode, TransactionStatement};
+use pyql_parser::command::{Isolation, LockMode, TransactionStatement};
 use pyql_replication::transaction::ReadState;
 use pyql_transaction::error::StatementError;
 use pyql_transaction::lock::{Contended, LockKey, Mode};
@@ -127,6 +127,7 @@ impl Session {
                 let defaults = self.env.settings.parsed();
                 self.env.block.set_modes(*modes, defaults).map(|()| "SET")
             }
+            T::Snapshot(name) => Box::pin(self.set_snapshot(name)).await.map(|()| "SET"),
             T::SessionModes(modes) => set_default_modes(&mut self.env, *modes).map(|()| "SET"),
             T::Constraints { names, deferred } => {
                 let set = self.set_constraints(names.as_deref(), *deferred);
@@ -142,6 +143,29 @@ impl Session {
             }
         };
         tag.map(done)
+    }
+
+    async fn set_snapshot(&mut self, name: &str) -> Result<()> {
+        let env = &mut self.env;
+        let isolation = env.block.isolation(env.settings.parsed());
+        if env.block.has_queried() || env.block.depth() > 0 {
+            let message = "SET TRANSACTION SNAPSHOT must be called before any query";
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        if !isolation.keeps_snapshot() {
+            let message = "a snapshot-importing transaction must have isolation level SERIALIZABLE or REPEATABLE READ";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        // The changes that its reads could conflict with were not recorded.
+        if isolation == Isolation::Serializable && !env.is_read_only() {
+            return Err(Error::unsupported(
+                "importing a snapshot under SERIALIZABLE without READ ONLY",
+            ));
+        }
+        env.enter_transaction();
+        let transaction = env.block.transaction_mut();
+        let transaction = transaction.ok_or_else(|| needs_block("SET TRANSACTION SNAPSHOT"))?;
+        pyql_dispatch::import_snapshot(transaction, name).await
     }
 
     /// Runs COMMIT or ROLLBACK, and returns the tag for what has happened.

@@ -169,13 +169,7 @@ impl Session {
             let planned = session.plan(&format!("{before} {}\n{after}", plan.text), &types);
             plan = planned.map_err(Error::without_position)?;
         }
-        let expected = plan.parameters.len();
-        let given = arguments.len();
-        if expected != given {
-            let message = format!("wrong number of parameters for prepared statement \"{name}\"");
-            return Err(Error::new(SqlState::SYNTAX_ERROR, message)
-                .detail(format!("Expected {expected} parameters but got {given}.")));
-        }
+        check_argument_count(name, &plan, arguments)?;
         let values = argument_values(
             &session.env,
             arguments,
@@ -183,6 +177,34 @@ impl Session {
             &prepared.declared,
         )?;
         session.execute_plan(&plan, values.into()).await
+    }
+
+    /// Opens a cursor over `EXECUTE name (arguments)`.
+    pub(super) async fn open_prepared(
+        &mut self,
+        declared: CursorOptions<'_>,
+        name: &str,
+        arguments: &[String],
+    ) -> Result<()> {
+        let prepared = self.prepared.get(name)?.clone();
+        let mut session = AuthorScope::enter(self, &prepared.authors);
+        let plan = session.planner().plan_prepared(&prepared)?;
+        if !matches!(plan.statement, Statement::Query(_)) {
+            return Err(Error::unsupported(
+                "a cursor over a statement that is no plain query",
+            ));
+        }
+        check_argument_count(name, &plan, arguments)?;
+        let values = argument_values(
+            &session.env,
+            arguments,
+            &plan.parameters,
+            &prepared.declared,
+        )?;
+        let mut session = AuthorScope::enter(&mut *session, &plan.authors);
+        session
+            .open_cursor(declared, plan.clone(), values.into())
+            .await
     }
 
     async fn declare(
@@ -291,4 +313,15 @@ fn shown(rows: Vec<Vec<Value>>) -> Reply {
         rows: RowStream::Ready(rows),
         tag: Tag::Complete("SHOW".to_owned()),
     }
+}
+
+fn check_argument_count(name: &str, plan: &Plan, arguments: &[String]) -> Result<()> {
+    let expected = plan.parameters.len();
+    let given = arguments.len();
+    if expected != given {
+        let message = format!("wrong number of parameters for prepared statement \"{name}\"");
+        return Err(Error::new(SqlState::SYNTAX_ERROR, message)
+            .detail(format!("Expected {expected} parameters but got {given}.")));
+    }
+    Ok(())
 }

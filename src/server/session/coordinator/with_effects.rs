@@ -137,6 +137,15 @@ pub(super) async fn apply_effects(
     for effect in journal {
         match effect {
             SessionEffect::Step(step) => env.calls.note_lock_step(step, env.control.limits())?,
+            SessionEffect::Export(name) => {
+                env.enter_transaction();
+                let schema = env.schema()?;
+                let transaction = env.block.transaction_mut();
+                let transaction = transaction
+                    .ok_or_else(|| Error::unsupported("pg_export_snapshot() at this place"))?;
+                let exported = Box::pin(pyql_dispatch::export_snapshot(transaction, &schema, name));
+                exported.await.map_err(|it| it.into_error())?;
+            }
             SessionEffect::NotOwned(lock) => {
                 let message = format!("you don't own a lock of type {}", lock.mode_name());
                 env.warning(SqlState::WARNING, &message);

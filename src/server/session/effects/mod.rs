@@ -93,6 +93,8 @@ pub(crate) enum SessionEffect {
     /// The session has tried to release a lock that it does not have.
     NotOwned(AdvisoryLock),
     Notify(Notification),
+    /// The name under which the snapshot is to be exported.
+    Export(String),
     /// A process id to interrupt, with its session if there is one.
     Interrupt(i32, Option<(Arc<SessionEntry>, Interrupt)>),
     Set {
@@ -540,10 +542,21 @@ impl Effects for SessionEffects {
 
     fn setting(&self, name: &str) -> Option<String> {
         // The settings do not have the modes of the transaction.
-        if name.starts_with("transaction_") {
+        if name.starts_with("transaction_") && name != "transaction_timeout" {
             return None;
         }
         self.state.lock().statement.changed.as_ref()?.get(name).ok()
+    }
+
+    fn export_snapshot(&self) -> Result<String> {
+        if self.cluster.is_system() {
+            return Err(Error::unsupported("a snapshot of the system database"));
+        }
+        let (high, low) = self.cluster.runtime.random_uuid().as_u64_pair();
+        let name = format!("{:08X}-{:08X}-1", high >> 32, low as u32);
+        let effect = SessionEffect::Export(name.clone());
+        self.running()?.statement.journal.push(effect);
+        Ok(name)
     }
 
     fn transaction_number(&self, assigns: bool) -> Option<i64> {

@@ -216,7 +216,8 @@ impl Failover<'_> {
     pub(crate) fn suits_follower(&self) -> bool {
         let parsed = self.env.settings.parsed();
         // The leader ends sessions that seem to be idle for too long.
-        let may_be_idle = parsed.idle_session_timeout.is_none();
+        let may_be_idle =
+            parsed.idle_session_timeout.is_none() && parsed.transaction_timeout.is_none();
         // It also knows what the session has written.
         let is_known = matches!(parsed.consistency, Consistency::Strong | Consistency::Any);
         // Only the leader reaches all replicas.

@@ -338,6 +338,12 @@ static DEFINITIONS: &[SettingDefinition] = &[
         "Whether the current transaction is read-only.",
     ),
     definition(
+        "transaction_timeout",
+        "0",
+        TIME,
+        "Ends a session whose transaction takes this long; 0 disables it.",
+    ),
+    definition(
         "temp_file_limit",
         "-1",
         number(SettingUnit::Kilobytes, -1.0, INTEGER_MAX),

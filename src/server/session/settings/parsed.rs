@@ -13,6 +13,7 @@ use super::variables::{LOG_STATEMENT, REPLICATION_ROLE, SessionVariables};
 pub(crate) struct ParsedSettings {
     pub(crate) statement_timeout: Option<Duration>,
     pub(crate) lock_timeout: Option<Duration>,
+    pub(crate) transaction_timeout: Option<Duration>,
     pub(crate) idle_session_timeout: Option<Duration>,
     pub(crate) idle_in_transaction_timeout: Option<Duration>,
     /// The duration from which a statement is logged as slow.
@@ -44,6 +45,7 @@ impl ParsedSettings {
         ParsedSettings {
             statement_timeout: variables.duration("statement_timeout"),
             lock_timeout: variables.duration("lock_timeout"),
+            transaction_timeout: variables.duration("transaction_timeout"),
             idle_session_timeout: variables.duration("idle_session_timeout"),
             idle_in_transaction_timeout: variables.duration("idle_in_transaction_session_timeout"),
             slow_statement: variables.slow_statement(),

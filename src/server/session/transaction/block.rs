@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pyql_auth::audit::{AuditEntry, AuditOutcome};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::Reservation;
+use pyql_base::runtime::Instant;
 use pyql_catalog::schema::Schema;
 use pyql_dispatch::DeferredMark;
 use pyql_parser::command::{Isolation, TransactionModes};
@@ -36,6 +37,8 @@ pub struct TransactionBlock {
     modes: TransactionModes,
     /// The value of `now()` in the transaction.
     time: Option<i64>,
+    /// The end of `transaction_timeout`.
+    pub(crate) deadline: Option<Instant>,
     /// The leader's side of the transaction. Reads in READ COMMITTED do not need one.
     transaction: Option<OpenTransaction>,
     deferral: Deferral,

@@ -64,11 +64,11 @@ impl HeldSnapshots {
 /// it while a stream waits for its client, the stream buffers its remaining
 /// rows and releases the snapshot. Otherwise both could wait for each other.
 pub(super) struct HeldSnapshot {
-    held: Mutex<SnapshotConnection>,
+    held: Arc<Mutex<SnapshotConnection>>,
     /// The number of queries that wait for the snapshot.
     waiting: AtomicUsize,
     wanted: Notify,
-    _share: Share<Option<UserId>>,
+    share: Arc<Share<Option<UserId>>>,
 }
 
 impl HeldSnapshot {
@@ -78,14 +78,24 @@ impl HeldSnapshot {
         share: Share<Option<UserId>>,
     ) -> HeldSnapshot {
         HeldSnapshot {
-            held: Mutex::new(SnapshotConnection {
+            held: Arc::new(Mutex::new(SnapshotConnection {
                 connection,
                 snapshot,
-            }),
+            })),
             waiting: AtomicUsize::new(0),
             wanted: Notify::new(),
-            _share: share,
+            share: Arc::new(share),
         }
+    }
+
+    /// The same snapshot for another transaction, whose queries wait for the streams of this one.
+    pub(super) fn shared(&self) -> Arc<HeldSnapshot> {
+        Arc::new(HeldSnapshot {
+            held: self.held.clone(),
+            waiting: AtomicUsize::new(0),
+            wanted: Notify::new(),
+            share: self.share.clone(),
+        })
     }
 
     pub(super) fn try_lock(&self) -> Option<MutexGuard<'_, SnapshotConnection>> {

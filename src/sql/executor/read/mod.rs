@@ -342,7 +342,7 @@ impl Reader {
 
     /// Returns another id for a held snapshot, which stays open until both are closed.
     pub fn share_snapshot(&self, id: HeldId) -> Result<HeldId, ReadFailure> {
-        Ok(self.held.insert(self.held.get(id).ok_or(CLOSED)?))
+        Ok(self.held.insert(self.held.get(id).ok_or(CLOSED)?.shared()))
     }
 
     /// Runs `body` on the connection of a held snapshot. Blocks while a query uses it.
