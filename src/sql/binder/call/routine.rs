@@ -299,7 +299,7 @@ impl<'a> Binder<'a> {
             || is_in_index
             || clause == Some(Clause::From);
         if effects.allows_inlining()
-            && (is_key && routine.is_immutable() || !is_kept || self.inlined > 0)
+            && (is_key || !is_kept || self.inlined > 0)
             && let Some(inlined) = self.inlined(routine, &arguments, &ty)
             && (!is_key || is_same_everywhere(&inlined))
             && (is_key || self.inlined > 0 || self.has_collation_of(&inlined, &arguments))

@@ -233,7 +233,11 @@ impl DdlPlanner<'_> {
             }
             Err(not_immutable(what))
         };
-        let written = check(bound(false)?, &|it| is_declared_immutable(it, &self.schema))?;
+        let is_immutable = |it: &Expression| is_declared_immutable(it, &self.schema);
+        let written = bound(false)?;
+        // PostgreSQL inlines a SQL function first, so only its body must be immutable.
+        check(written.clone(), &is_immutable)
+            .or_else(|refused| check(bound(true).map_err(|_| refused)?, &is_immutable))?;
         if is_computed {
             check(bound(true)?, &is_same_everywhere)
         } else {
