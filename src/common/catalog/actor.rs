@@ -13,7 +13,7 @@ use pyql_types::id::{ClusterId, ColumnId, TableId, UserId};
 
 use super::account::lineage;
 use super::privilege::{Grants, Kind, Privileges, Role};
-use super::role::{READ_ALL, WRITE_ALL};
+use super::role::{MAINTAIN, MONITOR, OF_MONITOR, READ_ALL, WRITE_ALL};
 use super::role_graph::RoleGraph;
 use super::schema::{Namespace, Schema};
 use super::{Catalog, Cluster, User, UserKind};
@@ -61,13 +61,19 @@ pub fn memberships(users: &Users, user: UserId, inherited: bool) -> Vec<UserId> 
         let options = users.get(id).map(|it| &it.options);
         let options = options.filter(|it| !(inherited && it.no_inherit));
         let roles = options.into_iter().flat_map(|it| it.member_of.keys());
-        found.extend(roles.filter(|it| seen.insert(**it)));
+        let implied: &[UserId] = if *id == MONITOR { &OF_MONITOR } else { &[] };
+        found.extend(roles.chain(implied).filter(|it| seen.insert(**it)));
         at += 1;
     }
     found
 }
 
 impl User {
+    /// Whether the user has the privileges of a role without SET ROLE.
+    pub fn inherits(&self, role: UserId, users: &Users) -> bool {
+        memberships(users, self.id, true).contains(&role)
+    }
+
     /// Whether the user is an admin, or has CREATEROLE.
     pub fn creates_roles(&self) -> bool {
         self.kind == UserKind::Admin || self.options.creates_roles
@@ -333,6 +339,7 @@ impl Actor {
         let given = self.held.iter().map(|role| match (*role, kind) {
             (Role::User(READ_ALL | WRITE_ALL), Kind::Namespace) => Privileges::USAGE,
             (Role::User(READ_ALL), Kind::Table | Kind::Sequence) => Privileges::SELECT,
+            (Role::User(MAINTAIN), Kind::Table) => Privileges::MAINTAIN,
             (Role::User(WRITE_ALL), Kind::Table) => writing,
             (Role::User(WRITE_ALL), Kind::Sequence) => Privileges::UPDATE,
             _ => Privileges::NONE,

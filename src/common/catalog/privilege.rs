@@ -7,7 +7,7 @@ use pyql_types::id::UserId;
 use serde::{Deserialize, Serialize};
 
 /// The letter and the keyword of each privilege, in the order of their bits.
-pub const PRIVILEGES: [(char, &str); 14] = [
+pub const PRIVILEGES: [(char, &str); 15] = [
     ('a', "INSERT"),
     ('r', "SELECT"),
     ('w', "UPDATE"),
@@ -22,12 +22,32 @@ pub const PRIVILEGES: [(char, &str); 14] = [
     ('c', "CONNECT"),
     ('s', "SET"),
     ('A', "ALTER SYSTEM"),
+    ('m', "MAINTAIN"),
 ];
 
 /// A set of privileges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
-#[serde(transparent)]
+#[serde(from = "StoredPrivileges", into = "StoredPrivileges")]
 pub struct Privileges(u16);
+
+/// In a set with all other privileges on a table, the bit of MAINTAIN is inverted. So `ALL` is
+/// stored as in 0.4, which had no MAINTAIN.
+#[derive(Serialize, Deserialize)]
+#[serde(transparent)]
+struct StoredPrivileges(u16);
+
+impl From<Privileges> for StoredPrivileges {
+    fn from(set: Privileges) -> StoredPrivileges {
+        let has_others = set.contains(Privileges::OF_TABLE - Privileges::MAINTAIN);
+        StoredPrivileges(set.0 ^ (u16::from(has_others) * Privileges::MAINTAIN.0))
+    }
+}
+
+impl From<StoredPrivileges> for Privileges {
+    fn from(stored: StoredPrivileges) -> Privileges {
+        Privileges(StoredPrivileges::from(Privileges(stored.0)).0)
+    }
+}
 
 /// A role that can own an object or hold a privilege.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Msgpack)]
@@ -102,9 +122,11 @@ impl Privileges {
     pub const TEMPORARY: Privileges = Privileges(1 << 10);
     /// Permits connecting to a database.
     pub const CONNECT: Privileges = Privileges(1 << 11);
+    /// Permits REINDEX, CLUSTER, REFRESH MATERIALIZED VIEW and LOCK TABLE.
+    pub const MAINTAIN: Privileges = Privileges(1 << 14);
 
     /// What `ALL` means for a table.
-    pub const OF_TABLE: Privileges = Privileges((Self::TRIGGER.0 << 1) - 1);
+    pub const OF_TABLE: Privileges = Privileges(((Self::TRIGGER.0 << 1) - 1) | Self::MAINTAIN.0);
     /// SET and ALTER SYSTEM.
     pub const OF_PARAMETER: Privileges = Privileges(3 << 12);
     /// What `ALL` means for a column.
@@ -328,7 +350,11 @@ mod tests {
     fn the_bits_follow_the_keywords() {
         assert_eq!(Privileges::named("connect"), Some(Privileges::CONNECT));
         let letters: String = Privileges::OF_TABLE.each().map(|it| it.1).collect();
-        assert_eq!(letters, "arwdDxt");
+        assert_eq!(letters, "arwdDxtm");
+        assert_eq!(
+            Privileges::from(StoredPrivileges(127)),
+            Privileges::OF_TABLE
+        );
     }
 
     #[test]

@@ -9,14 +9,43 @@ use serde::{Deserialize, Serialize};
 use super::group::Format;
 use super::privilege::Privileges;
 
-/// The predefined roles that may read or write all data. Each is created when it is first granted.
-pub(crate) const READ_ALL: UserId = UserId(uuid::Uuid::from_u128(6181));
-pub(crate) const WRITE_ALL: UserId = UserId(uuid::Uuid::from_u128(6182));
-/// The names and ids of the predefined roles.
-pub const PREDEFINED: [(&str, UserId); 2] = [
+pub(crate) const READ_ALL: UserId = predefined(6181);
+pub(crate) const WRITE_ALL: UserId = predefined(6182);
+pub(crate) const MAINTAIN: UserId = predefined(6337);
+pub(crate) const MONITOR: UserId = predefined(3373);
+/// The roles of which `pg_monitor` is a member.
+pub(crate) const OF_MONITOR: [UserId; 3] = [predefined(3374), READ_STATISTICS, predefined(3377)];
+/// Its members see the sessions and statements of other users in the current data cluster.
+pub const READ_STATISTICS: UserId = predefined(3375);
+/// Its members may interrupt the sessions of other users than admins in the current data cluster.
+pub const SIGNAL_BACKEND: UserId = predefined(4200);
+
+/// The names and ids of the predefined roles. Each can always get privileges on objects, and
+/// enters the catalog when it gets its first member.
+pub const PREDEFINED: [(&str, UserId); 8] = [
+    ("pg_maintain", MAINTAIN),
+    ("pg_monitor", MONITOR),
     ("pg_read_all_data", READ_ALL),
+    ("pg_read_all_settings", OF_MONITOR[0]),
+    ("pg_read_all_stats", READ_STATISTICS),
+    ("pg_signal_backend", SIGNAL_BACKEND),
+    ("pg_stat_scan_tables", OF_MONITOR[2]),
     ("pg_write_all_data", WRITE_ALL),
 ];
+
+const fn predefined(number: u128) -> UserId {
+    UserId(uuid::Uuid::from_u128(number))
+}
+
+/// The id of the predefined role with this name.
+pub fn predefined_named(name: &str) -> Option<UserId> {
+    PREDEFINED.iter().find(|it| it.0 == name).map(|it| it.1)
+}
+
+/// Whether a role is predefined.
+pub fn is_predefined(id: UserId) -> bool {
+    PREDEFINED.iter().any(|it| it.1 == id)
+}
 
 /// The attributes and memberships of a role. By default it can log in and is a member of nothing.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Msgpack)]

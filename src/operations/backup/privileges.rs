@@ -9,6 +9,7 @@ use pyql_base::limits::MAX_IDENTIFIER_BYTES;
 use pyql_catalog::actor::{Actor, Roles, denied, memberships};
 use pyql_catalog::object_privileges::ObjectPrivileges;
 use pyql_catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
+use pyql_catalog::role::is_predefined;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Catalog, SYSTEM_CLUSTER, User, UserKind};
 use pyql_manager::restoring::is_restoring;
@@ -151,7 +152,7 @@ pub(super) fn with_own_roles(
 ) -> Result<(Schema, Vec<String>)> {
     let own_ids = match_roles(definitions, catalog, (user, owner), restore)?;
     let find = |role: Role| match role {
-        Role::User(id) => own_ids.get(&id).copied().map(Role::User),
+        Role::User(id) if !is_predefined(id) => own_ids.get(&id).copied().map(Role::User),
         other => Some(other),
     };
     let missing = definitions

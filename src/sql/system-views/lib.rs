@@ -43,6 +43,7 @@ use std::sync::Arc;
 
 use pyql_catalog::budget::Limit;
 use pyql_catalog::placement::{MemberId, MemberRole};
+use pyql_catalog::role::READ_STATISTICS;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::stored_sql::StoredSql;
 use pyql_catalog::{Catalog, Cluster, SequenceValues, User, UserKind};
@@ -207,6 +208,13 @@ impl CatalogView {
     /// Whether `may` holds for the user and for the authors of all stored code that is running.
     fn may(&self, may: impl Fn(&User) -> bool) -> bool {
         may(&self.user) && self.context.calling.authors.all(&self.catalog.users, may)
+    }
+
+    /// Whether the user may see what others do in the current data cluster.
+    fn is_monitor(&self) -> bool {
+        // Everybody can connect to the system cluster.
+        self.catalog.clusters.contains_key(&self.cluster.id)
+            && self.may(|user| user.inherits(READ_STATISTICS, &self.catalog.users))
     }
 
     fn is_admin(&self) -> bool {

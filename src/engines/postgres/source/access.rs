@@ -33,7 +33,8 @@ const MEMBERSHIPS: &str = "
         coalesce(bool_or((j ->> 'set_option')::bool) AND bool_or((j ->> 'inherit_option')::bool) = rolinherit, true)
     FROM pg_auth_members m JOIN pg_roles r ON r.oid = member, to_jsonb(m) AS j GROUP BY rolname, rolinherit, roleid ORDER BY 1, 2";
 
-/// A row for each grant, or one row for an object without grants.
+/// A row for each grant, or one row for an object without grants. Before version 17, seven
+/// privileges are all that a table has.
 const GRANTS: &str = ",
     names (id, role) AS (
         SELECT r.oid, CASE rolname WHEN 'pg_database_owner' THEN pg_get_userbyid(datdba) ELSE rolname END
@@ -55,7 +56,8 @@ const GRANTS: &str = ",
             FROM pg_default_acl LEFT JOIN pg_namespace n ON n.oid = defaclnamespace)
     SELECT kind, space, name, o.role, list IS NULL, part, e.role, r.role, words, is_grantable
     FROM objects LEFT JOIN LATERAL (
-        SELECT part, grantee, grantor, is_grantable, string_agg(privilege_type, ' ') AS words, min(ordinality) AS place
+        SELECT part, grantee, grantor, is_grantable, min(ordinality) AS place, string_agg(privilege_type, ' ')
+            || CASE WHEN count(*) = 7 AND current_setting('server_version_num')::int < 170000 THEN ' MAINTAIN' ELSE '' END AS words
         FROM (SELECT NULL, list UNION ALL SELECT attname::text, attacl FROM pg_attribute WHERE attrelid = relation AND NOT attisdropped) AS l (part, items),
             aclexplode(CASE WHEN cardinality(items) > 0 THEN items END) WITH ORDINALITY
         GROUP BY 1, 2, 3, 4) AS g ON true

@@ -6,6 +6,7 @@ use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::User;
 use pyql_catalog::authors::Authors;
+use pyql_catalog::role::SIGNAL_BACKEND;
 use pyql_expression::monitor::{Counters, Monitor, Stored};
 use pyql_manager::GroupServices;
 use pyql_manager::monitoring::SessionEntry;
@@ -30,8 +31,18 @@ impl SessionMonitor {
         let Some(other) = self.services.registry().get(process) else {
             return Ok(None);
         };
-        let may = |user: &User| is_admin(user) || *other.user == user.name;
-        self.services.catalog().check_authors(authors, may)?;
+        let catalog = self.services.catalog();
+        let is_neighbour = other.database == self.cluster.id.oid()
+            && !self.cluster.is_system()
+            && catalog
+                .user_named(&other.user)
+                .is_some_and(|it| !is_admin(it));
+        let may = |user: &User| {
+            is_admin(user)
+                || *other.user == user.name
+                || is_neighbour && user.inherits(SIGNAL_BACKEND, &catalog.users)
+        };
+        catalog.check_authors(authors, may)?;
         if may(&*self.current_user()?) {
             Ok(Some(other))
         } else {

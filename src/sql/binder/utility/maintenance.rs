@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::privilege::{Kind, Privileges};
 use pyql_catalog::schema::Table;
 use pyql_expression::function::names::unknown_schema;
 use pyql_expression::query::OutputColumn;
@@ -195,10 +196,14 @@ impl Binder<'_> {
     }
 
     fn expect_maintainer(&self, oid: u32, kind: &str, name: &str) -> Result<()> {
-        if self.checked.actor.owns(self.binding.schema, oid) {
+        let (actor, schema) = (&self.checked.actor, self.binding.schema);
+        if actor.owns(schema, oid) || actor.may(schema, oid, Kind::Table, Privileges::MAINTAIN) {
             return Ok(());
         }
-        let message = format!("must be owner of {kind} {name}");
+        let message = match kind {
+            "schema" => format!("must be owner of {kind} {name}"),
+            _ => format!("permission denied for {kind} {name}"),
+        };
         Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message))
     }
 }

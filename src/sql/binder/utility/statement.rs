@@ -157,9 +157,10 @@ impl Binder<'_> {
     }
 
     pub(crate) fn lock(&mut self, paths: &[Path], mode: LockMode, no_wait: bool) -> UtilityPlan {
-        let mut wanted = Privileges::UPDATE | Privileges::DELETE | Privileges::TRUNCATE;
+        let mut wanted =
+            Privileges::UPDATE | Privileges::DELETE | Privileges::TRUNCATE | Privileges::MAINTAIN;
         match mode {
-            LockMode::AccessShare => wanted = Privileges::SELECT,
+            LockMode::AccessShare => wanted |= Privileges::SELECT | Privileges::INSERT,
             LockMode::RowExclusive => wanted |= Privileges::INSERT,
             LockMode::RowShare | LockMode::Share | LockMode::Exclusive => {}
         }

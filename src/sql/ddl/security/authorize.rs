@@ -13,7 +13,7 @@ use pyql_catalog::privilege::{Kind, Privileges, Role};
 use pyql_catalog::schema::{CommentTarget, ForeignKey, Namespace};
 use pyql_catalog::trigger::Trigger;
 use pyql_parser::syntax::{
-    DropKind, NamespaceStatement, Path, RoutineStatement, Statement, TypeStatement,
+    DropKind, NamespaceStatement, Path, RoutineStatement, Statement, TypeStatement, ViewStatement,
 };
 use pyql_types::id::{ObjectId, TableId};
 
@@ -47,6 +47,8 @@ impl<'a> DdlPlanner<'a> {
                     .map(|()| true);
             }
             Statement::Privileges(_) => Vec::new(),
+            // It checks MAINTAIN itself.
+            Statement::View(ViewStatement::Refresh { .. }) => Vec::new(),
             Statement::Namespace(NamespaceStatement::Alter { name, .. }) => {
                 vec![self.own_namespace(name)?.oid()]
             }

@@ -3,6 +3,7 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_binder::Binder;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::privilege::{Kind, Privileges};
 use pyql_catalog::schema::{View, ViewKind};
 use pyql_expression::function::names;
 use pyql_parser::syntax::{CreateTableAs, Path};
@@ -54,7 +55,10 @@ impl DdlPlanner<'_> {
         let id = self.view_of_kind(path, "materialized view")?;
         let view = id.and_then(|id| binder.binding.schema.views.get(&id));
         let view = view.ok_or_else(|| self.unknown_relation(path))?;
-        self.expect_owner(view.id.0)?;
+        let (actor, before) = (self.actor(), self.binding.schema);
+        if !actor.owns(before, view.id.0) {
+            actor.expect(before, view.id.0, Kind::Table, Privileges::MAINTAIN)?;
+        }
         if concurrently {
             self.check_concurrent(view, with_data)?;
         }

@@ -30,7 +30,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
 fn default_privileges(call: &Call<'_>, kind: &str, oid: i64) -> Result<Value> {
     let (everybody, own) = match kind {
         "c" => ("", ""),
-        "r" => ("", "arwdDxt"),
+        "r" => ("", "arwdDxtm"),
         "s" => ("", "rwU"),
         "d" => ("Tc", "CTc"),
         "f" => ("X", "X"),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::User;
+use pyql_catalog::role::{PREDEFINED, predefined_named};
 use pyql_catalog::routine::{PSEUDO_TYPES, Routine};
 use pyql_catalog::schema::{Namespace, Relation, Schema};
 use pyql_types::Type;
@@ -39,10 +40,10 @@ pub fn role_name(oid: u32, users: &BTreeMap<UserId, Arc<User>>) -> Option<&str> 
         SYSTEM_ROLE => Some(SYSTEM_ROLE_NAME),
         DATABASE_OWNER_ROLE => Some(DATABASE_OWNER_NAME),
         _ => {
-            let mut users = users.values();
-            users
-                .find(|user| user.id.oid() == oid)
-                .map(|user| user.name.as_str())
+            let all = users.values().map(|user| (user.name.as_str(), user.id));
+            all.chain(PREDEFINED)
+                .find(|it| it.1.oid() == oid)
+                .map(|it| it.0)
         }
     }
 }
@@ -368,10 +369,9 @@ pub(crate) fn role_oid(text: &str, users: &BTreeMap<UserId, Arc<User>>) -> Resul
         (_, Some(user)) => Ok(user.id.oid()),
         (SYSTEM_ROLE_NAME, None) => Ok(SYSTEM_ROLE),
         (DATABASE_OWNER_NAME, None) => Ok(DATABASE_OWNER_ROLE),
-        _ => Err(Error::new(
-            SqlState::UNDEFINED_OBJECT,
-            format!("role \"{name}\" does not exist"),
-        )),
+        _ => predefined_named(&name)
+            .map(|it| it.oid())
+            .ok_or_else(|| super::roles::unknown(&name)),
     }
 }
 

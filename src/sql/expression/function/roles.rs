@@ -2,7 +2,9 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::actor::Roles;
+use pyql_catalog::group::Format;
 use pyql_catalog::privilege::Role;
+use pyql_catalog::role::{PREDEFINED, predefined_named};
 use pyql_types::id::UserId;
 use pyql_types::name::quote;
 
@@ -18,7 +20,9 @@ pub fn named(name: &str, context: &Context) -> Result<Role> {
     match context.catalog.user_named(name) {
         Some(user) => Ok(Role::User(user.id)),
         None if name == DATABASE_OWNER_NAME => Ok(Role::DatabaseOwner),
-        None => Err(unknown(name)),
+        None => predefined_named(name)
+            .map(Role::User)
+            .ok_or_else(|| unknown(name)),
     }
 }
 
@@ -44,6 +48,10 @@ pub fn specified(name: &str, context: &Context) -> Result<Role> {
 /// stranger has chosen the name, since the statement may come from a dump that means another role.
 pub fn recipient(name: &str, context: &Context) -> Result<Role> {
     match specified(name, context)? {
+        // A node of 0.4 knows a predefined role only if it is in the catalog.
+        role @ Role::User(id) if !context.catalog.users.contains_key(&id) => {
+            context.catalog.require_format(Format::V0_5).map(|()| role)
+        }
         Role::User(id) if !is_trusted(id, context) => {
             let creator = context.catalog.describe_creator(id);
             let message =
@@ -74,7 +82,9 @@ pub fn session_user(context: &Context) -> String {
 /// Finds a role by its oid.
 pub fn with_oid(oid: i64, roles: &Roles) -> Option<Role> {
     let users = roles.users.keys().map(|it| Role::User(*it));
-    let mut all = users.chain([Role::DatabaseOwner]);
+    let mut all = users
+        .chain(PREDEFINED.map(|it| Role::User(it.1)))
+        .chain([Role::DatabaseOwner]);
     all.find(|it| i64::from(self::oid(*it)) == oid)
 }
 

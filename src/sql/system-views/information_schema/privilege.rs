@@ -94,7 +94,7 @@ fn rows(
         }
         let owns =
             !is_public && Actor::new(&actor.roles, grant.grantee, true).owns(&view.schema, oid);
-        for (one, _, word) in grant.privileges.each() {
+        for (one, _, word) in (grant.privileges - Privileges::MAINTAIN).each() {
             let roles = [grant.grantor, grant.grantee].map(|it| name(view, it));
             let rest = [
                 Value::text(word),

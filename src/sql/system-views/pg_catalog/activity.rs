@@ -15,11 +15,14 @@ use crate::work::{SessionView, TransactionView, WaitTarget};
 /// The text shown instead of a statement that the user may not see.
 pub(super) const HIDDEN: &str = "<insufficient privilege>";
 
-/// The user's own sessions; for an admin all.
+/// The user's own sessions; for a monitor those of the data cluster, and for an admin all.
 fn visible(view: &CatalogView) -> impl Iterator<Item = SessionView> {
     let sessions = view.live.sessions().into_iter();
-    sessions.filter(|it| {
-        is_own(view, it) || view.may(|user| user.kind == UserKind::Admin || it.user == user.name)
+    let is_monitor = view.is_monitor();
+    sessions.filter(move |it| {
+        is_own(view, it)
+            || is_monitor && it.database == view.cluster.id.oid()
+            || view.may(|user| user.kind == UserKind::Admin || it.user == user.name)
     })
 }
 
@@ -70,6 +73,7 @@ pub(super) fn sessions(view: &CatalogView) -> SparseRows {
         .unzip();
         // Statements have values of rows, which admins see only where they are granted access.
         let may_read = is_own(view, &session)
+            || session.database == view.cluster.id.oid() && view.is_monitor()
             || view.may(|user| {
                 session.user == user.name || database.is_some_and(|it| it.admits(user.id))
             });

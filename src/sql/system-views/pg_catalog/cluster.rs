@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use pyql_catalog::collation::Definition;
 use pyql_catalog::defaults::DefaultScope;
-use pyql_catalog::role::RoleOptions;
+use pyql_catalog::role::{PREDEFINED, RoleOptions, is_predefined};
 use pyql_catalog::{Cluster, User, UserKind};
 use pyql_expression::function::names::{DATABASE_OWNER_NAME, SYSTEM_ROLE_NAME};
 use pyql_types::{Array, Row, Type, Value};
@@ -148,13 +148,17 @@ fn roles_with(view: &CatalogView, password: &Value) -> SparseRows {
         role(DATABASE_OWNER_NAME, DATABASE_OWNER_ROLE, false, None),
     ];
     let users = visible_users(view).into_iter();
-    let users = users.map(|user| {
+    let predefined = PREDEFINED.map(|(name, id)| role(name, id.oid(), false, None));
+    let users = users.filter(|it| !is_predefined(it.id)).map(|user| {
         let is_admin = user.kind == UserKind::Admin;
         let mut row = role(&user.name, user.id.oid(), is_admin, Some(&user.options));
         row.push(own_settings(view, user));
         row
     });
-    SparseRows::new(COLUMNS, system.into_iter().chain(users).collect())
+    SparseRows::new(
+        COLUMNS,
+        system.into_iter().chain(predefined).chain(users).collect(),
+    )
 }
 
 fn valid_until(options: &RoleOptions) -> Value {

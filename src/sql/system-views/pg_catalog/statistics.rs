@@ -226,11 +226,12 @@ fn statements(view: &CatalogView) -> SparseRows {
         "plans",
     ];
     let row = |it: StatementCounts| {
-        let (id, text) = if view.may(|user| is_admin(user) || it.user == user.id.oid()) {
-            (Value::Int(it.id), Value::Text(it.text))
-        } else {
-            (Value::Null, Value::text(HIDDEN))
-        };
+        let (id, text) =
+            if view.may(|user| is_admin(user) || it.user == user.id.oid()) || view.is_monitor() {
+                (Value::Int(it.id), Value::Text(it.text))
+            } else {
+                (Value::Null, Value::text(HIDDEN))
+            };
         let database = oid(view.cluster.id.oid());
         let calls = it.calls as f64;
         let mut row = vec![oid(it.user), database, Value::Bool(true), id, text];
