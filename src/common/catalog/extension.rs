@@ -17,7 +17,7 @@ pub struct Extension {
     pub comment: Option<String>,
 }
 
-/// An extension that can be created, as PostgreSQL 15 describes it.
+/// An extension that can be created, as PostgreSQL 17 describes it.
 pub struct Available {
     /// The name in `CREATE EXTENSION`.
     pub name: &'static str,
@@ -77,7 +77,7 @@ pub const AVAILABLE: &[Available] = &[
     ),
     offer(
         STATEMENTS,
-        "1.10",
+        "1.11",
         "track execution statistics of SQL statements",
     ),
     offer(

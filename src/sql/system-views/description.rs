@@ -1,6 +1,6 @@
 //! Reads the columns of PostgreSQL's system relations from text files.
 //!
-//! `columns/*.txt` lists the columns of PostgreSQL 15's catalogs in their order
+//! `columns/*.txt` lists the columns of PostgreSQL 17's catalogs in their order
 //! and with their oids. Types that are not supported are replaced by similar
 //! ones: `aclitem` and `pg_node_tree` by text, `xid` by int8.
 

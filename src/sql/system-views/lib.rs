@@ -102,6 +102,8 @@ pub struct PreparedView {
     pub prepared_at: i64,
     /// The types of `$1`, `$2` and so on.
     pub parameters: Vec<Type>,
+    /// The oids of the types of its result columns.
+    pub results: Vec<u32>,
     /// Whether PREPARE created it, not a Parse message.
     pub from_sql: bool,
 }

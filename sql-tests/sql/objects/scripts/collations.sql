@@ -11,7 +11,7 @@ CREATE COLLATION wrong (provider = other, locale = 'C');
 CREATE COLLATION wrong (locale = 'C', deterministic = false);
 CREATE COLLATION wrong (language = 'C');
 COMMENT ON COLLATION numbers IS 'a9 before a10';
-SELECT collname, collprovider, collisdeterministic, collcollate, colliculocale, obj_description(oid, 'pg_collation')
+SELECT collname, collprovider, collisdeterministic, collcollate, colllocale, obj_description(oid, 'pg_collation')
 FROM pg_collation WHERE collnamespace = 'public'::regnamespace ORDER BY 1;
 
 CREATE DOMAIN swedish AS text COLLATE "sv-x-icu";

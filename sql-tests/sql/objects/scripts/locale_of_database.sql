@@ -3,7 +3,7 @@
 \set QUIET on
 CREATE DATABASE in_swedish TEMPLATE template0 LOCALE 'C.UTF-8' LOCALE_PROVIDER icu ICU_LOCALE 'sv-SE';
 CREATE DATABASE wrong TEMPLATE template0 LOCALE 'C' ICU_LOCALE 'sv-SE';
-SELECT datlocprovider, datcollate, datctype, daticulocale FROM pg_database WHERE datname = 'in_swedish';
+SELECT datlocprovider, datcollate, datctype, datlocale FROM pg_database WHERE datname = 'in_swedish';
 \c in_swedish
 SHOW lc_collate;
 SELECT 'a' < 'B', 'ä' < 'z', 'a' < 'B' COLLATE "C", upper('ß');

@@ -194,6 +194,7 @@ impl SessionPlanner<'_> {
             statement: sql.clone(),
             prepared_at: self.env.now(),
             parameters: plan.parameters.clone(),
+            results: plan.columns.iter().map(|it| it.ty.oid()).collect(),
             from_sql: false,
         });
     }

@@ -267,7 +267,7 @@ static DEFINITIONS: &[SettingDefinition] = &[
     ),
     definition(
         "server_version_num",
-        "150008",
+        "170010",
         SettingKind::ReadOnly,
         "The reported PostgreSQL version as a number.",
     ),

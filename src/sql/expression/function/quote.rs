@@ -14,7 +14,8 @@ overlay placing position precision primary real references returning right row s
 setof similar smallint some substring symmetric table tablesample then time timestamp to trailing \
 treat trim true union unique user using values varchar variadic verbose when where window with \
 xmlattributes xmlconcat xmlelement xmlexists xmlforest xmlnamespaces xmlparse xmlpi xmlroot \
-xmlserialize xmltable ";
+xmlserialize xmltable json json_array json_arrayagg json_exists json_object json_objectagg json_query \
+json_scalar json_serialize json_table json_value merge_action system_user ";
 
 /// Returns a name as SQL, with quotes if it is a keyword or contains special
 /// characters.

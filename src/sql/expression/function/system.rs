@@ -16,7 +16,7 @@ use crate::evaluate::cast::read_reg;
 pub(super) const TABLES: &[&[Definition]] = &[SESSION, TYPES, VISIBLE, UNKNOWN, SIZES];
 
 /// The version of PostgreSQL that is reported to clients.
-pub const SERVER_VERSION: &str = "15.8";
+pub const SERVER_VERSION: &str = "17.10";
 
 #[rustfmt::skip]
 const SESSION: &[Definition] = &[

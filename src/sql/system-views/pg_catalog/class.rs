@@ -341,7 +341,10 @@ fn add_column_properties(view: &CatalogView, table: &Table, column: &Column, row
     if let Some(collation) = view.schema.column_collation(table, column.id) {
         row[13] = oid(collation.oid());
     }
-    row[14] = Value::Int(properties.statistics_target.unwrap_or(-1));
+    row[14] = properties
+        .statistics_target
+        .filter(|it| *it >= 0)
+        .map_or(Value::Null, Value::Int);
     row.push(properties.compression.map_or(Value::text(""), letter));
     row.push(options(&properties.parameters));
     row.push(access::column(view, table, column.id));
@@ -364,7 +367,7 @@ fn attribute(relation: u32, name: &str, ty: &Type, number: u16) -> Row {
         Value::text(""),
         Value::Bool(true),
         oid(described.collation),
-        Value::Int(-1),
+        Value::Null,
         Value::Int(-1),
         Value::Int(matches!(ty, Type::Array(_)).into()),
         Value::Bool(false),
@@ -376,7 +379,6 @@ fn dropped(relation: u32, number: u16) -> Row {
     let name = format!("........pg.dropped.{number}........");
     let mut row = attribute(relation, &name, &Type::Int4, number);
     row[2] = oid(0);
-    row[14] = Value::Int(0);
     row[17] = Value::Bool(true);
     row
 }

@@ -36,7 +36,7 @@ pub(crate) fn databases(view: &CatalogView) -> SparseRows {
         "dattablespace",
         "datcollate",
         "datctype",
-        "daticulocale",
+        "datlocale",
         "datcollversion",
         "datacl",
     ];
@@ -233,11 +233,13 @@ pub(super) fn memberships(view: &CatalogView) -> SparseRows {
     for member in users {
         let roles = member.options.member_of.iter();
         for (role, option) in roles.filter(|it| visible.contains(it.0)) {
-            let oids = [role.oid(), member.id.oid(), SYSTEM_ROLE].map(oid);
-            rows.push(oids.into_iter().chain([Value::Bool(*option)]).collect());
+            let own = role.oid().rotate_left(16) ^ member.id.oid();
+            let oids = [own, role.oid(), member.id.oid(), SYSTEM_ROLE].map(oid);
+            let options = [*option, !member.options.no_inherit, true].map(Value::Bool);
+            rows.push(oids.into_iter().chain(options).collect());
         }
     }
-    SparseRows::new(&["roleid", "member", "grantor", "admin_option"], rows)
+    SparseRows::new(&[], rows)
 }
 
 pub(super) fn settings(view: &CatalogView) -> SparseRows {

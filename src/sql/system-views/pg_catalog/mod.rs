@@ -1,4 +1,4 @@
-//! The schema `pg_catalog`: PostgreSQL 15's relations.
+//! The schema `pg_catalog`: PostgreSQL 17's relations.
 //!
 //! Not included: relations that hold secrets (pg_shadow, pg_user_mapping), and those
 //! whose rows would have to be invented. Queries of them fail with 42P01 instead of
@@ -87,6 +87,7 @@ const SOURCES: &[(&str, RowsFn)] = &[
     ("pg_statistic_ext", statistics::objects),
     ("pg_stat_archiver", statistics::archiver),
     ("pg_stat_bgwriter", statistics::background_writer),
+    ("pg_stat_checkpointer", statistics::checkpointer),
     ("pg_stat_database", statistics::databases),
     ("pg_stat_database_conflicts", statistics::conflicts),
     ("pg_stat_gssapi", activity::gssapi),

@@ -12,17 +12,24 @@ pub(crate) fn prepared_statements(view: &CatalogView) -> SparseRows {
         "statement",
         "prepare_time",
         "parameter_types",
+        "result_types",
         "from_sql",
         "generic_plans",
         "custom_plans",
     ];
     let row = |prepared: &PreparedView| {
         let types = prepared.parameters.iter().map(|ty| oid(ty.oid()));
+        let results = prepared.results.iter().copied().map(oid);
         vec![
             Value::text(prepared.name.as_str()),
             Value::text(&*prepared.statement),
             Value::Timestamptz(prepared.prepared_at),
             list(Type::Regtype, types),
+            if prepared.results.is_empty() {
+                Value::Null
+            } else {
+                list(Type::Regtype, results)
+            },
             Value::Bool(prepared.from_sql),
             Value::Int(0),
             Value::Int(0),

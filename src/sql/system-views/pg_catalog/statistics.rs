@@ -65,8 +65,9 @@ pub(crate) fn conflicts(view: &CatalogView) -> SparseRows {
         "confl_snapshot",
         "confl_bufferpin",
         "confl_deadlock",
+        "confl_active_logicalslot",
     ];
-    let row = |it| [named(view, it), vec![ZERO; 5]].concat();
+    let row = |it| [named(view, it), vec![ZERO; 6]].concat();
     SparseRows::new(COLUMNS, view.clusters().map(row).collect())
 }
 
@@ -84,12 +85,18 @@ pub(crate) fn archiver(_: &CatalogView) -> SparseRows {
 /// `pg_stat_bgwriter`. There is no such process, since each engine writes its own pages.
 pub(crate) fn background_writer(view: &CatalogView) -> SparseRows {
     let counts = view.live.database(view.cluster.id).unwrap_or_default();
-    let times = vec![Value::Float(0.0); 2];
-    let since = vec![Value::Timestamptz(counts.reset_at)];
     SparseRows::new(
         &[],
-        vec![[vec![ZERO; 2], times, vec![ZERO; 6], since].concat()],
+        vec![vec![ZERO, ZERO, ZERO, Value::Timestamptz(counts.reset_at)]],
     )
+}
+
+/// `pg_stat_checkpointer`. There is no such process either.
+pub(crate) fn checkpointer(view: &CatalogView) -> SparseRows {
+    let counts = view.live.database(view.cluster.id).unwrap_or_default();
+    let times = vec![Value::Float(0.0); 2];
+    let rest = vec![ZERO, Value::Timestamptz(counts.reset_at)];
+    SparseRows::new(&[], vec![[vec![ZERO; 5], times, rest].concat()])
 }
 
 /// `pg_stat_wal`, which always has one row and no counters.
@@ -163,7 +170,7 @@ pub(crate) fn sequences(view: &CatalogView) -> SparseRows {
 }
 
 /// The columns that the extension of PostgreSQL has after `rows`, with their types.
-const UNCOUNTED: [(&str, Type); 17] = [
+const UNCOUNTED: [(&str, Type); 19] = [
     ("shared_blks_hit", Type::Int8),
     ("shared_blks_read", Type::Int8),
     ("shared_blks_dirtied", Type::Int8),
@@ -174,8 +181,10 @@ const UNCOUNTED: [(&str, Type); 17] = [
     ("local_blks_written", Type::Int8),
     ("temp_blks_read", Type::Int8),
     ("temp_blks_written", Type::Int8),
-    ("blk_read_time", Type::Float8),
-    ("blk_write_time", Type::Float8),
+    ("shared_blk_read_time", Type::Float8),
+    ("shared_blk_write_time", Type::Float8),
+    ("local_blk_read_time", Type::Float8),
+    ("local_blk_write_time", Type::Float8),
     ("temp_blk_read_time", Type::Float8),
     ("temp_blk_write_time", Type::Float8),
     ("wal_records", Type::Int8),
@@ -297,7 +306,11 @@ pub(super) fn objects(view: &CatalogView) -> SparseRows {
             Value::text(object.name.as_str()),
             oid(object.namespace.oid()),
             oid(view.owner_of(object.id.0)),
-            Value::Int(it.target.into()),
+            if it.target < 0 {
+                Value::Null
+            } else {
+                Value::Int(it.target.into())
+            },
             int2_vector(it.columns.iter().map(|id| id.0.into())),
             list(Type::InternalChar, kinds.map(letter)),
             expressions

@@ -78,7 +78,7 @@ pub(crate) fn collations(view: &CatalogView) -> SparseRows {
         "collencoding",
         "collcollate",
         "collctype",
-        "colliculocale",
+        "colllocale",
         "collversion",
     ];
     let schema = &view.schema;
@@ -91,7 +91,7 @@ pub(crate) fn collations(view: &CatalogView) -> SparseRows {
         let text = |part: fn(&Definition) -> &Option<String>| {
             optional(definition.and_then(|it| part(it).as_deref()))
         };
-        Some(vec![
+        let mut row = vec![
             oid(collation.oid()),
             Value::text(name),
             oid(namespace.oid()),
@@ -111,7 +111,12 @@ pub(crate) fn collations(view: &CatalogView) -> SparseRows {
             text(|it| &it.ctype),
             text(|it| &it.icu_locale),
             text(|it| &it.version),
-        ])
+        ];
+        if collation == Collation::UcsBasic {
+            row[4] = letter('b');
+            row[7..].clone_from_slice(&[None, None, Some("C"), Some("1")].map(optional));
+        }
+        Some(row)
     };
     SparseRows::new(COLUMNS, schema.all_collations().filter_map(row).collect())
 }

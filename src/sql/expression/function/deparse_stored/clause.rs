@@ -270,7 +270,11 @@ impl Printer<'_> {
 
     /// Prints what is sorted or grouped by.
     pub(super) fn key(&mut self, key: &Expr) {
+        let is_alias = |name: &Name| self.outputs.iter().any(|it| it.contains(&name.text));
         let is_enclosed = match &key.node {
+            Node::Column(path) if path.last().is_some_and(is_alias) => {
+                return self.separated(path, ".", Self::name);
+            }
             Node::Column(_) | Node::Integer(_) | Node::Star(_) => false,
             Node::Cast { operand, .. } if matches!(operand.node, Node::String(_) | Node::Null) => {
                 false

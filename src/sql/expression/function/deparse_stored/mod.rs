@@ -139,6 +139,9 @@ struct Printer<'a> {
     commons: Vec<String>,
     /// The tables and views of the current query and of those around it, with their aliases.
     sources: Vec<(String, &'a Table)>,
+    /// Set in an outermost query over one relation, whose columns need no qualifier. It has the
+    /// aliases in the select list, which hide columns in ORDER BY.
+    outputs: Option<Vec<String>>,
     /// The length of a line up to which it gets more items of a list.
     width: usize,
     /// How the body of a routine refers to each input.
@@ -186,7 +189,8 @@ impl Printer<'_> {
             }
             Node::Column(path) => {
                 // A policy names its columns without their table, except in subqueries.
-                let is_bare = self.form == Form::Query && self.table.is_some();
+                let is_bare =
+                    self.form == Form::Query && self.table.is_some() || self.outputs.is_some();
                 let names: Vec<_> = path
                     .iter()
                     .skip(usize::from(is_bare && path.len() > 1))

@@ -32,9 +32,19 @@ pub fn view_query(view: &View, context: &Context, pretty: bool, width: usize) ->
     let names: Vec<_> = columns.map(|(_, column)| column.name.clone()).collect();
     let shown = parse::parse_query(&text).and_then(|mut query| {
         name_outputs(&mut query, &names, true)?;
-        printer.finish(|printer| printer.query(&query))
+        printer.finish(|printer| printer.query_with(&query, aliases_over_one_relation(&query)))
     });
     shown.unwrap_or(text) + ";"
+}
+
+/// The aliases in the select list of a query, if it has exactly one relation.
+fn aliases_over_one_relation(query: &Query) -> Option<Vec<String>> {
+    let QueryBody::Select(select) = &query.body else {
+        return None;
+    };
+    let aliases = select.targets.iter().flat_map(|it| &it.alias);
+    matches!(&select.from[..], [only] if !matches!(only, FromItem::Join { .. }))
+        .then(|| aliases.map(|it| it.text.clone()).collect())
 }
 
 /// Gives the select lists of a query the current names of the view's columns. Of a set operation,
@@ -101,6 +111,7 @@ impl<'a> Printer<'a> {
             form,
             commons: Vec::new(),
             sources: Vec::new(),
+            outputs: None,
             width: 0,
             parameters: Vec::new(),
         }
@@ -136,10 +147,15 @@ impl<'a> Printer<'a> {
     }
 
     pub(super) fn query(&mut self, query: &Query) {
+        self.query_with(query, None);
+    }
+
+    fn query_with(&mut self, query: &Query, own: Option<Vec<String>>) {
         let indent = self.indent;
         let commons = self.commons.len();
         let sources = self.sources.len();
         let table = self.table.take();
+        let outputs = std::mem::replace(&mut self.outputs, own);
         query.with.iter().for_each(|with| self.with(with));
         match &query.body {
             QueryBody::Select(select) => self.select(select),
@@ -183,7 +199,7 @@ impl<'a> Printer<'a> {
                 LockWait::SkipLocked => " SKIP LOCKED",
             });
         }
-        (self.indent, self.table) = (indent, table);
+        (self.indent, self.table, self.outputs) = (indent, table, outputs);
         self.commons.truncate(commons);
         self.sources.truncate(sources);
     }
@@ -344,9 +360,12 @@ impl<'a> Printer<'a> {
             } else {
                 ""
             });
+            // Here a column hides an alias.
+            let aliases = self.outputs.as_mut().map(std::mem::take);
             self.separated(&select.group_by.items, ", ", |it, item| {
                 it.group(item, false)
             });
+            self.outputs = aliases;
         }
         self.optional(" HAVING ", select.having.as_ref());
         if !select.windows.is_empty() {
