@@ -384,7 +384,7 @@ pub(crate) async fn random_statements_alone(joined: Joined, seed: u64) -> Vec<St
         password: PASSWORD,
         database: "pyql".to_owned(),
     };
-    let reference = pyql_fixtures::Postgres::start();
+    let reference = pyql_fixtures::Postgres::reference();
     let range = differential::Range::chosen(seed);
     let wrong = differential::run(
         (testbed.node.pg, admin),

@@ -57,7 +57,7 @@ async fn slt_scripts_pass_on_follower() {
 #[ignore = "run by ./test"]
 async fn written_statements_match_postgresql() {
     let sandbox = Sandbox::start();
-    let postgres = Postgres::start();
+    let postgres = Postgres::reference();
     let wrong = differential::written(sandbox.address(), (postgres.port, Login::postgres())).await;
     report(&wrong.unwrap_or_else(|error| vec![error]));
 }
@@ -66,7 +66,7 @@ async fn written_statements_match_postgresql() {
 #[ignore = "run by ./test"]
 async fn function_calls_match_postgresql() {
     let sandbox = Sandbox::start();
-    let postgres = Postgres::start();
+    let postgres = Postgres::reference();
     let wrong =
         differential::calls::run(sandbox.address(), (postgres.port, Login::postgres())).await;
     report(&wrong.unwrap_or_else(|error| vec![error]));
@@ -76,7 +76,7 @@ async fn function_calls_match_postgresql() {
 #[ignore = "run by ./test"]
 async fn random_statements_match_postgresql() {
     let sandbox = Sandbox::start();
-    let postgres = Postgres::start();
+    let postgres = Postgres::reference();
     let range = differential::Range::chosen(seed());
     report(&differential::run(sandbox.address(), (postgres.port, Login::postgres()), range).await);
 }

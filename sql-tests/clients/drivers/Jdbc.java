@@ -223,7 +223,7 @@ public class Jdbc {
 
     static void tables(Connection c) throws Exception {
         DatabaseMetaData m = c.getMetaData();
-        same("15 63 true", m.getDatabaseMajorVersion() + " " + m.getMaxTableNameLength() + " " + m.getSQLKeywords().contains("vacuum"));
+        same("17 63 true", m.getDatabaseMajorVersion() + " " + m.getMaxTableNameLength() + " " + m.getSQLKeywords().contains("vacuum"));
         same(Connection.TRANSACTION_READ_COMMITTED, m.getDefaultTransactionIsolation());
         same("public", rows(m.getSchemas(null, "pub%"), "TABLE_SCHEM"));
         same(true, rows(m.getCatalogs()).contains(c.getCatalog()));

@@ -133,6 +133,7 @@ pub(crate) async fn applications_work() -> Vec<String> {
             ("PGUSER", "admin"),
             ("PGPASSWORD", PASSWORD),
             ("PGDATABASE", "pyql"),
+            ("PATH", &Postgres::reference_path()),
         ]);
         finish(&mut command).err().map(|it| format!("{name}: {it}"))
     });
@@ -175,7 +176,7 @@ pub(crate) async fn suite_holds(script: &str) -> Result<(), String> {
 /// Runs scripts on a real PostgreSQL, which shows that they expect the right answers, and through
 /// a node that does not lead. Each gets a new database. Returns the output of those that fail.
 pub(crate) async fn on_both(scripts: &[&str]) -> Vec<String> {
-    let postgres = Postgres::start();
+    let postgres = Postgres::reference();
     let group = Group::start(2).await;
     let servers = [
         ("PostgreSQL", postgres.port, "test", "postgres"),

@@ -1,4 +1,4 @@
-//! Client programs of PostgreSQL 15. For pg_dump and psql: a data cluster is
+//! Client programs of PostgreSQL 17. For pg_dump and psql: a data cluster is
 //! dumped and restored into another one, and a dump of that one must be the
 //! same text. createdb and similar programs connect to the system database.
 
@@ -165,7 +165,7 @@ fn psql(sandbox: &Sandbox, database: &str, options: &[&str]) -> Result<String, S
 }
 
 fn program(sandbox: &Sandbox, name: &str) -> Command {
-    let mut command = Command::new(Postgres::program(name));
+    let mut command = Command::new(Postgres::reference_program(name));
     let port = sandbox.pg.to_string();
     command.args(["-h", "127.0.0.1", "-p", &port, "-U", "demo"]);
     command.env("PGPASSWORD", "demo1234");

@@ -25,8 +25,6 @@ pub(super) struct Known {
     limit: u64,
     /// A statement that has the difference.
     pub(super) statement: String,
-    /// The first release of PostgreSQL that does not differ, as in `server_version_num`.
-    pub(super) fixed_in: Option<String>,
 }
 
 pub(super) fn read() -> Vec<Known> {
@@ -54,7 +52,6 @@ impl Known {
             case: pattern(required("case")),
             limit: required("limit").parse().expect("a limit is a number"),
             statement: required("shown by").to_owned(),
-            fixed_in: optional("fixed in").map(str::to_owned),
         }
     }
 

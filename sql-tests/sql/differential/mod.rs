@@ -207,14 +207,6 @@ fn statements(file: &'static str) -> Vec<(&'static str, String)> {
 async fn stale(stage: &mut Stage, known: &[Known]) -> Result<Vec<String>, String> {
     let mut stale = Vec::new();
     for known in known {
-        if let Some(release) = &known.fixed_in {
-            // pyql reports an earlier release, so only a fixed PostgreSQL answers otherwise.
-            let is_fixed =
-                format!("select current_setting('server_version_num')::int >= {release}");
-            if stage.compare(&is_fixed).await?.is_some() {
-                continue;
-            }
-        }
         match stage.compare(&known.statement).await? {
             None => stale.push(format!("known.txt: {} differs no more", known.name)),
             Some(difference) if !known.covers(&known.statement, &difference) => {

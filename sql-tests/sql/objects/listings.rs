@@ -71,7 +71,7 @@ const OWN: &[&str] = &[
 
 /// Starts both servers with an empty database.
 async fn start() -> Testbed {
-    let testbed = Testbed::start().await;
+    let testbed = Testbed::with_reference().await;
     let theirs = testbed.database("postgres").await;
     run(&theirs, "CREATE USER admin SUPERUSER").await;
     run(&theirs, &format!("CREATE DATABASE {DATABASE} OWNER admin")).await;
@@ -110,7 +110,6 @@ fn rows<'a>(port: u16, commands: impl Iterator<Item = &'a str>) -> Vec<BTreeSet<
 
 pub(crate) async fn listings_match() -> Vec<String> {
     let testbed = start().await;
-    testbed.require_icu().await;
     let mut wrong = Vec::new();
     let uncomment = "psql -Xq -f sql-tests/sql/slt/catalog/no_comments.sql";
     assert_eq!(client(testbed.port(), DATABASE, uncomment), "");

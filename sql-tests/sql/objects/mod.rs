@@ -14,7 +14,7 @@ mod random;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use pyql_fixtures::{require, skip};
+use pyql_fixtures::{Postgres, skip};
 
 use crate::backup::Tool;
 use crate::engines::external_only::{consists_of, print_share};
@@ -105,10 +105,7 @@ async fn run_on_mysql(name: &str) -> Result<(), String> {
     let script = scripts.find(|it| it.ends_with(format!("{name}.sql")));
     let script = script.expect("the script exists");
     let testbed = Testbed::start().await;
-    let user = "CREATE USER admin SUPERUSER";
-    run(&testbed.database("postgres").await, user).await;
-    testbed.create(name, "").await;
-    let expected = psql(testbed.port(), name, &script);
+    let expected = psql(reference(name).port, name, &script);
     let printed = |database: &str| psql(testbed.node.pg, database, &script);
     on_mysql(&testbed, name, &expected, printed).await
 }
@@ -121,15 +118,22 @@ async fn run_script(script: &Path, joins: bool) -> Result<(), String> {
     if WITH_ICU.contains(&name) {
         testbed.require_icu().await;
     }
-    // Pagila's objects belong to the user `postgres`.
-    let users = "CREATE USER admin SUPERUSER; CREATE USER postgres";
-    run(&testbed.database("postgres").await, users).await;
     let admin = testbed.client("pyql").await;
     run(&admin, "CREATE USER postgres").await;
     compare(&testbed, &format!("of_{name}"), script, joins).await?;
     // No object that a script leaves may prevent this.
     run(&admin, &format!("DROP DATABASE of_{name} (FORCE)")).await;
     Ok(())
+}
+
+/// Starts the server that gives the expected answers, with an empty database.
+fn reference(database: &str) -> Postgres {
+    let server = Postgres::reference();
+    // Pagila's objects belong to the user `postgres`.
+    let users = "CREATE USER admin SUPERUSER; CREATE USER postgres";
+    let command = format!("psql -XqU test -c '{users}' -c 'CREATE DATABASE {database}'");
+    assert_eq!(client(server.port, "postgres", &command), "");
+    server
 }
 
 /// Returns the script for Pagila, whose schema is not part of this repository.
@@ -145,14 +149,14 @@ fn pagila_script() -> String {
 }
 
 async fn compare(testbed: &Testbed, name: &str, script: &Path, joins: bool) -> Result<(), String> {
-    testbed.create(name, "").await;
+    let reference = reference(name);
     let runs = if name.contains("migrations") { 2 } else { 1 };
     let printed = |port, database: &str, script| {
         (0..runs)
             .map(|_| psql(port, database, script))
             .collect::<String>()
     };
-    let expected = printed(testbed.port(), name, script);
+    let expected = printed(reference.port, name, script);
     let node = testbed.node.pg;
     let tries_all = std::env::var_os("PYQL_TEST_ALL").is_some();
     if !joins && !tries_all && !BACKED_UP.contains(&name) {
@@ -204,7 +208,7 @@ async fn compare(testbed: &Testbed, name: &str, script: &Path, joins: bool) -> R
     same(
         testbed,
         "on the dump",
-        &psql(testbed.port(), name, script),
+        &psql(reference.port, name, script),
         &psql(node, &restored, script),
     )
 }
@@ -315,7 +319,6 @@ fn dump(port: u16, database: &str) -> String {
 
 /// What a command prints, with its errors in between.
 fn client(port: u16, database: &str, command: &str) -> String {
-    require("psql");
     let output = Command::new("sh")
         .args(["-c", &format!("exec 2>&1; {command}")])
         .envs([
@@ -325,6 +328,7 @@ fn client(port: u16, database: &str, command: &str) -> String {
             ("PGDATABASE", database),
             ("PGTZ", "UTC"),
         ])
+        .env("PATH", Postgres::reference_path())
         .env("PGPORT", port.to_string())
         .output();
     String::from_utf8_lossy(&output.expect("there is a shell").stdout).into_owned()

@@ -199,7 +199,7 @@
 \db+
 \o
 -- The name and the locale of the database differ, and here it has no privileges for PUBLIC.
-\o | cut -s -d'|' -f3,4,6,7,10- | sed -z ''
+\o | cut -s -d'|' -f3-5,7,8,11- | sed -z ''
 \l :DBNAME
 \l+ :DBNAME
 \o
