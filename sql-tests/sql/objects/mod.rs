@@ -58,22 +58,22 @@ mod scripts {
     crate::harness::scripts::scripts! {
         #![ignore = "run by ./test"]
         super::run_listed, super::DIRECTORY, "sql":
-        aggregates all_data alter arithmetic array_domains arrays cased_names catalog_habits
+        aggregates all_data alter arithmetic array_domains arrays cased_names catalog_habits application_habits
         changed_columns checked_definitions checked_writes citext clauses collations
         collations_of_rows column_numbers combined converted_keys current_of datetime_input
         defaults_of_sessions describe r#do domains effects encodings entry_tables enums
         evaluated_once exclusion explained exporters extensions frames_in_months
         function_definitions functions generated groups hash_joins hstore interval_fields jsonpath
-        large_changes large_objects locale_of_database maintenance merge merge_targets
+        large_changes large_objects locale_of_database maintenance merge merge_returning merge_targets
         migrations_dbt migrations_django migrations_flyway migrations_prisma migrations_rails
         mixed_types nested_rows networks normal_forms notations outer_joins padding parallel
         partial_indexes partition_transitions partitions partitions_collated partitions_defined
-        partitions_referenced plpgsql polymorphic_ranges printed privileges privileges_of_partitions
+        partitions_referenced plpgsql polymorphic_ranges predefined_roles printed privileges privileges_of_partitions
         privileges_of_routines procedures properties query_checks query_shapes queues range_types
         ranges regex_constraints renames replaced_functions rewrites role_transactions rollups
         row_addresses row_security row_type_columns row_types schemas script_checks script_cursors
         script_habits script_libraries search_configurations search_in_json small_types
-        stable_scripts standard_bodies statistics statistics_objects subquery_order temporary
+        sql_json stable_scripts standard_bodies statistics statistics_objects subquery_order temporary
         text_languages text_search tools trigger_kinds trigger_settings triggers two_phase
         value_limits view_types views views_of_functions writes
     }
