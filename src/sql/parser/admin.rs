@@ -69,6 +69,8 @@ pub enum AdminStatement {
         roles: Vec<String>,
         /// The roles after `TO` or `FROM`.
         members: Vec<String>,
+        /// WITH INHERIT TRUE or FALSE.
+        inherits: Option<bool>,
         /// WITH ADMIN OPTION, or ADMIN OPTION FOR.
         is_option: bool,
         /// True for `REVOKE`, false for `GRANT`.

@@ -6,7 +6,8 @@ ALTER DEFAULT PRIVILEGES GRANT SELECT ON SEQUENCES TO pg_read_all_stats;
 SELECT rolname, rolcanlogin, oid::regrole, has_table_privilege(oid, 'queue', 'SELECT'), pg_has_role(oid, 'pg_read_all_stats', 'USAGE')
 FROM pg_roles WHERE rolname IN ('pg_monitor', 'pg_signal_backend') ORDER BY 1;
 CREATE ROLE watcher IN ROLE pg_monitor;
-CREATE ROLE janitor IN ROLE pg_maintain;
+CREATE ROLE janitor;
+GRANT pg_maintain TO janitor WITH ADMIN OPTION, INHERIT TRUE;
 SET ROLE watcher;
 SELECT count(*), has_parameter_privilege('work_mem', 'SET'), has_parameter_privilege('admin', 'work_mem', 'ALTER SYSTEM') FROM queue;
 REFRESH MATERIALIZED VIEW lengths;

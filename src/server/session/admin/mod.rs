@@ -89,11 +89,15 @@ impl<'a> Administration<'a> {
                 revoke,
             } => self.grant(database, *privileges, users, *revoke).await,
             A::GrantRoles {
+                inherits,
                 roles,
                 members,
                 is_option,
                 revoke,
-            } => self.grant_roles(roles, members, *is_option, *revoke).await,
+            } => {
+                self.grant_roles(roles, members, (*is_option, *inherits), *revoke)
+                    .await
+            }
             A::Defaults {
                 database,
                 role,

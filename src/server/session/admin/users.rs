@@ -202,7 +202,7 @@ impl Administration<'_> {
         &mut self,
         roles: &[String],
         members: &[String],
-        is_option: bool,
+        (is_option, inherits): (bool, Option<bool>),
         is_revoke: bool,
     ) -> Result<()> {
         self.ensure_predefined(roles).await?;
@@ -222,6 +222,14 @@ impl Administration<'_> {
         let catalog = self.env.catalog();
         let found =
             |ids: &[UserId]| Vec::from_iter(ids.iter().filter_map(|it| catalog.users.get(it)));
+        if found(&grantees)
+            .iter()
+            .any(|it| inherits == Some(it.options.no_inherit))
+        {
+            return Err(Error::unsupported(
+                "an INHERIT option that differs from the member's attribute",
+            ));
+        }
         for role in found(&roles) {
             for member in found(&grantees) {
                 let text = |verb| {

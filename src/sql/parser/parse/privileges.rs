@@ -14,8 +14,9 @@ impl Parser<'_> {
         let for_admins = is_revoke && self.take_keywords(&["admin", "option", "for"]);
         let mut grant = self.granted(is_revoke)?;
         if for_admins || !self.take_keyword("on") {
-            self.grantees(&mut grant, "admin")?;
+            let inherits = self.members(&mut grant)?;
             return Ok(Statement::Admin(AdminStatement::GrantRoles {
+                inherits,
                 roles: grant.privileges.into_iter().map(|it| it.0).collect(),
                 members: grant.grantees,
                 is_option: for_admins || grant.is_option,
@@ -26,7 +27,7 @@ impl Parser<'_> {
             return self.grant_on_database(grant);
         }
         let objects = self.granted_on(grant.tag())?;
-        self.grantees(&mut grant, "grant")?;
+        self.grantees(&mut grant)?;
         Ok(privileges(PrivilegeStatement::Grant(objects, grant)))
     }
 
@@ -55,7 +56,7 @@ impl Parser<'_> {
             Some(_) => Some(Kind::Namespace),
             None => Some(self.plural_kind()?),
         };
-        self.grantees(&mut grant, "grant")?;
+        self.grantees(&mut grant)?;
         let tag = "ALTER DEFAULT PRIVILEGES";
         Ok(kind.map_or(Statement::Nothing { tag }, |kind| {
             privileges(PrivilegeStatement::Defaults {
@@ -100,10 +101,33 @@ impl Parser<'_> {
     }
 
     /// Parses the statement from TO or FROM on. `option` is the word in WITH … OPTION.
-    fn grantees(&mut self, grant: &mut Grant, option: &str) -> Result<()> {
+    fn grantees(&mut self, grant: &mut Grant) -> Result<()> {
         self.expect_keyword(if grant.is_revoke { "from" } else { "to" })?;
         grant.grantees = self.role_names()?;
-        grant.is_option |= !grant.is_revoke && self.take_keywords(&["with", option, "option"]);
+        grant.is_option |= !grant.is_revoke && self.take_keywords(&["with", "grant", "option"]);
+        self.grantor(grant)
+    }
+
+    /// Like `grantees`, for the members of a role. Returns the option INHERIT.
+    fn members(&mut self, grant: &mut Grant) -> Result<Option<bool>> {
+        self.expect_keyword(if grant.is_revoke { "from" } else { "to" })?;
+        grant.grantees = self.role_names()?;
+        let mut inherits = None;
+        let mut has_more = !grant.is_revoke && self.take_keyword("with");
+        while has_more {
+            let name = self.take_one_of(&["admin", "inherit", "set"]);
+            match name.zip(self.take_one_of(&["option", "true", "false"])) {
+                None => return self.unexpected(),
+                Some(("inherit", value)) => inherits = Some(value != "false"),
+                Some((_, "false")) => return self.unsupported("ADMIN FALSE or SET FALSE"),
+                Some((name, _)) => grant.is_option |= name == "admin",
+            }
+            has_more = self.take_mark(",");
+        }
+        self.grantor(grant).map(|()| inherits)
+    }
+
+    fn grantor(&mut self, grant: &mut Grant) -> Result<()> {
         if self.take_keywords(&["granted", "by"]) {
             grant.granted_by = Some(self.label()?.text);
         }
@@ -176,7 +200,7 @@ impl Parser<'_> {
         if self.is_mark(",") {
             return self.unsupported(&format!("{} on several databases at once", grant.tag()));
         }
-        self.grantees(&mut grant, "grant")?;
+        self.grantees(&mut grant)?;
         if grant.is_option {
             return self.unsupported("GRANT OPTION on a database");
         }
