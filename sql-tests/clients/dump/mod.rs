@@ -2,6 +2,8 @@
 //! dumped and restored into another one, and a dump of that one must be the
 //! same text. createdb and similar programs connect to the system database.
 
+mod parallel;
+
 use std::path::Path;
 use std::process::{Command, Output};
 

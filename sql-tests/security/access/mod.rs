@@ -8,6 +8,7 @@ mod guests;
 pub(crate) mod large_commands;
 mod large_objects;
 mod names;
+mod predefined;
 mod role_options;
 mod routes;
 mod stored_code;
@@ -60,6 +61,7 @@ pub(crate) async fn tenants(sandbox: &Sandbox) -> Vec<String> {
     checks.expired_passwords().await;
     checks.connection_limits().await;
     checks.large_objects_are_private().await;
+    checks.monitors_stay_in_their_database().await;
     checks.wrong
 }
 
