@@ -131,7 +131,9 @@ impl Renderer<'_> {
         }));
         let grouped = call("pyql_group", number, &arguments);
         let grouped = match divided {
-            Some(divided) => self.in_ranges(&divided, &grouped, &from, &filter)?,
+            Some(divided) => self.in_ranges(&divided, &from, &filter, |rows| {
+                format!("SELECT {grouped} {rows}")
+            })?,
             None => format!("SELECT {grouped}{from}{filter}"),
         };
         let rows = rows_call(number, &[format!("({grouped})")], width)?;

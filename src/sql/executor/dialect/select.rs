@@ -190,7 +190,10 @@ impl Renderer<'_> {
     ) -> Result<String> {
         let recursion = self.counted_recursion.take();
         let select = &*self.without_set_calls(select)?;
-        let (from, mut filter) = self.source_rows(select)?;
+        let (from, mut filter) = match self.nearest_rows(query, select)? {
+            Some(rendered) => rendered,
+            None => self.source_rows(select)?,
+        };
         if distinct && self.is_volatile {
             self.keep_volatile_items(select, &mut filter)?;
         }
@@ -483,7 +486,7 @@ impl Renderer<'_> {
 
 /// Prevents SQLite from simplifying `x AND false` to 0 while it parses the
 /// query: it would treat a bare 0 as the position of a column.
-fn unfolded(sql: String, key: &Expression) -> String {
+pub(super) fn unfolded(sql: String, key: &Expression) -> String {
     match key.kind {
         ExpressionKind::And(_) => format!("ifnull({sql}, NULL)"),
         _ => sql,
@@ -491,7 +494,10 @@ fn unfolded(sql: String, key: &Expression) -> String {
 }
 
 /// The expression by which a key of ORDER BY sorts.
-fn sort_expression<'a>(key: &'a SortKey, select: Option<&'a Select>) -> Result<&'a Expression> {
+pub(super) fn sort_expression<'a>(
+    key: &'a SortKey,
+    select: Option<&'a Select>,
+) -> Result<&'a Expression> {
     match &key.by {
         SortBy::Expression(expression) => Ok(expression),
         SortBy::Column(position) => select
