@@ -79,6 +79,7 @@ fn run_with(python: &Path, script: &str, arguments: &[&str]) -> Result<(), Strin
 /// The applications of `sql-tests/clients/applications`, as releases on PyPI.
 const APPLICATIONS: &[&str] = &[
     "kinto[postgresql]==26.5.0",
+    "langchain-postgres==0.0.19",
     "matrix-synapse==1.163.2",
     "optuna==5.1.0",
     "procrastinate==3.10.0",
@@ -90,7 +91,8 @@ const APPLICATIONS: &[&str] = &[
     "setuptools<80",
 ];
 
-const IMPORTS: &str = "import kinto, synapse, optuna, procrastinate, roundup, trac, wagtail";
+const IMPORTS: &str =
+    "import kinto, langchain_postgres, synapse, optuna, procrastinate, roundup, trac, wagtail";
 
 /// Runs applications on PostgreSQL, through `pyql proxy` while each database is killed, and directly
 /// again. Synapse is left out, because it needs the locale `C`.

@@ -1,6 +1,8 @@
 //! Native mode: a source and a mirror with the locale `en_US.UTF-8` must answer as a plain
 //! PostgreSQL database does.
 
+mod extensions;
+
 use tokio_postgres::Client;
 
 use super::external_only::{counted_reads, print_share};
@@ -22,6 +24,7 @@ tests! {
     native_mode_gives_the_answers_of_postgresql: same_answers().await,
     native_mode_checks_replicas_and_ends_only_with_consent: checks_and_consent().await,
     mirrors_have_extra_indexes_until_a_row_is_refused: extra_indexes().await,
+    vectors_and_paths_are_pushed_down: extensions::are_pushed_down().await,
     random_statements_agree_in_native_mode: random_statements(Range { first: 1, count: 200 }).await,
 }
 
@@ -281,12 +284,18 @@ async fn unused_indexes(client: &Client, database: &Client) -> Vec<String> {
 
 /// Runs the differential test on two data clusters, each with a source and a mirror.
 async fn random_statements(range: Range) -> Result<Vec<String>, String> {
-    let testbed = Testbed::start().await;
-    let reference = pyql_fixtures::Postgres::start();
-    let url = format!("postgres://test@127.0.0.1:{}/postgres", reference.port);
-    let connected = tokio_postgres::connect(&url, tokio_postgres::NoTls).await;
-    let (server, connection) = connected.map_err(|it| it.to_string())?;
-    tokio::spawn(connection);
+    let testbed = Testbed::with_reference().await;
+    let reference = pyql_fixtures::Postgres::reference();
+    let connect = async |name: &str| {
+        let url = format!("postgres://test@127.0.0.1:{}/{name}", reference.port);
+        let connected = tokio_postgres::connect(&url, tokio_postgres::NoTls).await;
+        let (client, connection) = connected.expect("the server runs");
+        tokio::spawn(connection);
+        client
+    };
+    let server = connect("postgres").await;
+    // A database with a source refuses INHERITS, so both sides get this table without a parent.
+    let imported = "CREATE TABLE heir (id int4 PRIMARY KEY, n int4, s text, more text[])";
     let mut agents = Vec::new();
     for name in differential::databases() {
         run(
@@ -294,14 +303,8 @@ async fn random_statements(range: Range) -> Result<Vec<String>, String> {
             &format!("CREATE DATABASE {name} TEMPLATE template0 LOCALE 'en_US.UTF-8'"),
         )
         .await;
-        agents.push(
-            start(
-                &testbed,
-                &name,
-                "CREATE TABLE imported (id int PRIMARY KEY)",
-            )
-            .await?,
-        );
+        run(&connect(&name).await, imported).await;
+        agents.push(start(&testbed, &name, imported).await?);
         let client = testbed.client(&name).await;
         let source = answer(&client, "SELECT min(id) FROM pyql.replicas").await;
         run(

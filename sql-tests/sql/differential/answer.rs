@@ -198,9 +198,12 @@ fn bind(parameters: &[String]) -> Vec<u8> {
 fn oids(body: &[u8]) -> Vec<u32> {
     let count = usize::from(u16::from_be_bytes(number(body, 0)));
     let positions = (0..count).map(|position| 2 + 4 * position);
-    positions
-        .map(|at| u32::from_be_bytes(number(body, at)))
-        .collect()
+    positions.map(|at| type_at(body, at)).collect()
+}
+
+/// Reads the oid of a type. All types of extensions count as one, since their oids differ between servers.
+fn type_at(body: &[u8], at: usize) -> u32 {
+    u32::from_be_bytes(number(body, at)).min(pyql_types::packed::Kind::Vector.oid())
 }
 
 /// Reads a text that ends with a zero byte.
@@ -219,7 +222,7 @@ fn described(body: &[u8]) -> Vec<(String, u32, i32)> {
     let columns = (0..u16::from_be_bytes(number(body, 0))).map(|_| {
         let name = text_at(body, at);
         at += name.len() + 1;
-        let oid = u32::from_be_bytes(number(body, at + 6));
+        let oid = type_at(body, at + 6);
         let modifier = i32::from_be_bytes(number(body, at + 12));
         at += 18;
         (name, oid, modifier)

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 pub(super) type Ty = &'static str;
 
 /// The types of generated expressions.
-pub(super) const TYPES: [Ty; 27] = [
+pub(super) const TYPES: [Ty; 30] = [
     "bool",
     "int2",
     "int4",
@@ -35,6 +35,9 @@ pub(super) const TYPES: [Ty; 27] = [
     "varbit",
     "money",
     "tsvector",
+    "vector",
+    "halfvec",
+    "ltree",
 ];
 
 static FORMS: LazyLock<BTreeMap<(String, String), Vec<Form>>> = LazyLock::new(read);
@@ -67,7 +70,10 @@ pub(super) fn is_comparable(ty: Ty) -> bool {
 
 /// Whether the aggregate `max` supports the type.
 pub(super) fn has_least(ty: Ty) -> bool {
-    let is_packed = matches!(ty, "int4range" | "int4multirange" | "varbit" | "tsvector");
+    let is_packed = matches!(
+        ty,
+        "int4range" | "int4multirange" | "varbit" | "tsvector" | "vector" | "halfvec" | "ltree"
+    );
     !is_packed && !matches!(ty, "bool" | "bytea" | "uuid" | "json" | "jsonb")
 }
 
@@ -118,6 +124,8 @@ pub(super) fn constants(ty: Ty) -> &'static [&'static str] {
         "int4range" => &["'[1,5)'", "'(2,3]'", "'empty'", "'[5,)'", "'(,2)'"],
         "int4multirange" => &["'{}'", "'{[1,3),[5,8)}'", "'{(,2),[10,)}'"],
         "varbit" => &["'101'", "''", "'0'", "'000011111'"],
+        "vector" | "halfvec" => &["'[1,2,3]'", "'[0,0,0]'", "'[-1,0.5,2]'"],
+        "ltree" => &["'a'", "'a.b'", "''", "'a-b.C.b'"],
         "money" => &["'1.50'", "'0'", "'-1234.56'"],
         "tsvector" => &["'a:1 b:2A'", "''", "'abc b'", "'b:1,3 c:2B'"],
         _ => &["'{a,b}'", "'{}'", r#"'{"x y",NULL}'"#],

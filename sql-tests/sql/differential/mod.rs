@@ -42,7 +42,8 @@ const SHOWN_MAX: usize = 100;
 
 /// Tables for cases that only read. The content of the tables in `WRITTEN`
 /// changes.
-const READ: [&str; 7] = [
+const READ: [&str; 8] = [
+    "extended",
     "items",
     "packed",
     "pairs",

@@ -24,6 +24,10 @@ INSERT INTO packed VALUES
  (3, NULL, NULL, NULL, NULL, NULL, NULL),
  (4, '2001:db8::1/64', '(,3)', '{(,0),[2,4),[9,)}', '1010', -20.01, 'b c'),
  (5, '10.1.2.3', '[1,5)', '{[3,10)}', '11111111', 1.5, 'abc:3B b:1,3');
+CREATE EXTENSION vector;
+CREATE EXTENSION ltree;
+CREATE TABLE extended (id int4 PRIMARY KEY, e vector(3), h halfvec, p ltree);
+INSERT INTO extended VALUES (1, '[1,2,3]', '[1,2,3]', 'a.b'), (2, '[0,0,0]', '[-2,0.5,1]', ''), (3, NULL, NULL, NULL), (4, '[-1,4,0]', '[1,2,3]', 'a.b.c'), (5, '[1,2,3]', '[0,1,0]', 'a-b');
 CREATE FUNCTION halved(int4) RETURNS int4 LANGUAGE sql IMMUTABLE STRICT AS 'SELECT $1 / 2';
 CREATE FUNCTION either(bool, anycompatible, anycompatible) RETURNS anycompatible LANGUAGE sql IMMUTABLE AS 'SELECT CASE WHEN $1 THEN $2 ELSE $3 END';
 CREATE FUNCTION pairs_below(int4) RETURNS int8 LANGUAGE sql STABLE AS 'SELECT count(*) FROM pairs WHERE n < $1';
@@ -48,6 +52,8 @@ CREATE TABLE two (id int4 PRIMARY KEY, n int4 DEFAULT 0);
 CREATE TABLE parts (id int4 PRIMARY KEY, n int4, s text, r int4range) PARTITION BY RANGE (id);
 CREATE TABLE parts_low PARTITION OF parts FOR VALUES FROM (MINVALUE) TO (4);
 CREATE TABLE parts_rest PARTITION OF parts DEFAULT;
+CREATE TABLE elder (id int4 PRIMARY KEY, n int4, s text);
+CREATE TABLE IF NOT EXISTS heir (more text[]) INHERITS (elder);
 CREATE TABLE watched (id int4 PRIMARY KEY, n int4, s text, a inet);
 CREATE TABLE changes (what text, old text, new text);
 CREATE FUNCTION adjust() RETURNS trigger LANGUAGE plpgsql AS $$

@@ -9,10 +9,12 @@ use super::query::Relation;
 use super::tree::{Role, Tree, list};
 
 /// The tables that cases write to.
-pub(super) const WRITTEN: [&str; 5] = ["work", "child", "loose", "parts", "watched"];
+pub(super) const WRITTEN: [&str; 6] = ["work", "child", "loose", "parts", "watched", "elder"];
 
 /// The queries that compare the content of the tables after a case has written.
-const CHECKS: [&str; 5] = [
+const CHECKS: [&str; 7] = [
+    "SELECT * FROM ONLY elder",
+    "SELECT * FROM heir",
     "SELECT tableoid::regclass::text, * FROM parts",
     "SELECT * FROM changes",
     "SELECT * FROM work",
@@ -107,7 +109,9 @@ impl Generator<'_> {
         let parts = match self.random.random_range(0..12) {
             0..5 => self.insert(table, &columns),
             5..8 => self.update(table, &columns),
-            8..10 if !matches!(&*table.name, "loose" | "parts") => self.merge(table, &columns),
+            8..10 if !matches!(&*table.name, "loose" | "parts" | "elder") => {
+                self.merge(table, &columns)
+            }
             _ => self.delete(table, &columns),
         };
         Tree::Part(Role::Fixed, parts)

@@ -76,6 +76,7 @@ mod scripts {
         sql_json stable_scripts standard_bodies statistics statistics_objects subquery_order temporary
         text_languages text_search tools trigger_kinds trigger_settings triggers two_phase
         value_limits view_types views views_of_functions writes
+        inheritance ltree vector
     }
 }
 

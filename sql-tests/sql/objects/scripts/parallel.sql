@@ -13,6 +13,10 @@ SELECT a.n, b.n FROM (SELECT count(*) AS n FROM facts WHERE kind IN (SELECT id F
 SELECT count(*), sum(kind), max(label), 'none' FROM facts WHERE label = 'none';
 SELECT 1 FROM facts WHERE label = 'none' HAVING count(*) > 0;
 SELECT sum(weight), count(DISTINCT kind), count(*) FROM facts WHERE id > 100;
+-- Threads also share a search for the nearest vectors.
+CREATE EXTENSION vector;
+SELECT id, ARRAY[id % 101, id % 199]::int[]::vector <-> '[50,50]' FROM facts WHERE kind <> 3 ORDER BY 2, id DESC LIMIT 6;
+SELECT id FROM facts WHERE label = 'none' ORDER BY ARRAY[weight]::vector <-> '[1,1]' LIMIT 6;
 -- An error in any part ends the query.
 SELECT sum(100 / (id - 15000)) FROM facts;
 -- The keys may be anywhere.
