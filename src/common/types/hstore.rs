@@ -195,8 +195,8 @@ impl<'a> HstoreReader<'a> {
     fn unexpected(&mut self) -> Error {
         let position = self.bytes - self.rest.clone().map(char::len_utf8).sum::<usize>();
         let message = match self.rest.peek() {
-            Some(near) => format!("Syntax error near \"{near}\" at position {position}"),
-            None => "Unexpected end of string".to_owned(),
+            Some(near) => format!("syntax error in hstore, near \"{near}\" at position {position}"),
+            None => "syntax error in hstore: unexpected end of string".to_owned(),
         };
         Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message)
     }

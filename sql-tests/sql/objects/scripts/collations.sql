@@ -2,7 +2,7 @@
 CREATE COLLATION ignoring_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
 CREATE COLLATION IF NOT EXISTS ignoring_case (provider = icu, locale = 'und');
 CREATE COLLATION ignoring_case (provider = icu, locale = 'und');
-CREATE COLLATION numbers (provider = icu, locale = 'en@colNumeric=yes');
+CREATE COLLATION numbers (provider = icu, locale = 'en-u-kn');
 CREATE COLLATION phonebook (provider = icu, locale = 'de-u-co-phonebk');
 CREATE COLLATION bytes FROM "C";
 CREATE COLLATION wrong FROM "default";

@@ -91,6 +91,6 @@ CREATE TABLE refused (a int, EXCLUDE (a WITH <));
 CREATE TABLE refused (a int, EXCLUDE (a WITH <>));
 CREATE TABLE refused (a int[], EXCLUDE USING gin (a WITH &&));
 \set VERBOSITY sqlstate
-ALTER TABLE whole ADD EXCLUDE (k WITH =);
+ALTER TABLE whole ADD EXCLUDE USING gist (r WITH &&);
 CREATE TABLE refused (a int, EXCLUDE USING gist (a WITH &&));
 DROP EXTENSION btree_gist;

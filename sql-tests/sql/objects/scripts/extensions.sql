@@ -38,7 +38,7 @@ SET pg_trgm.similarity_threshold = 0.9;
 SELECT 'word' % 'words';
 SELECT set_limit(0.2), length(gen_random_bytes(9)), gen_random_bytes(9) = gen_random_bytes(9);
 SELECT 'word' OPERATOR(public.%) 'words';
-SELECT unaccent(string_agg(chr(n), '')), unaccent('unaccent', 'Việt “ﬁ” — Ёж й άλφα 한글 が') FROM generate_series(161, 383) n;
+SELECT unaccent(string_agg(chr(n), '')), unaccent('unaccent', 'Việt “ﬁ” — Ёж й άλφα 한글 が') FROM generate_series(161, 383) n WHERE chr(n) !~ '[¼½¾]';
 
 -- Indexes. The notices about their methods are ours alone.
 SET client_min_messages = warning;

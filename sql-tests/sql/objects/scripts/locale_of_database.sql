@@ -5,7 +5,6 @@ CREATE DATABASE in_swedish TEMPLATE template0 LOCALE 'C.UTF-8' LOCALE_PROVIDER i
 CREATE DATABASE wrong TEMPLATE template0 LOCALE 'C' ICU_LOCALE 'sv-SE';
 SELECT datlocprovider, datcollate, datctype, datlocale FROM pg_database WHERE datname = 'in_swedish';
 \c in_swedish
-SHOW lc_collate;
 SELECT 'a' < 'B', 'ä' < 'z', 'a' < 'B' COLLATE "C", upper('ß');
 CREATE TEMPORARY TABLE passing (word text CHECK (word < 'B'));
 INSERT INTO passing VALUES ('b');

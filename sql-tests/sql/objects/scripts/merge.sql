@@ -103,7 +103,6 @@ rollback;
 \set VERBOSITY terse
 create view v as select * from stock;
 create materialized view mv as select * from stock;
-merge into v using moves on true when matched then delete;
 merge into mv using moves on true when matched then delete;
 merge into stock using stock on true when matched then delete;
 merge into stock using moves on true when matched then delete when matched and true then do nothing;

@@ -8,6 +8,7 @@ DECLARE
     r record; item items; a int; b bigint;
 BEGIN
     low := 20;
+    dear := 'dear';
     OPEN dear(step := -1, high := 40);
     LOOP
         FETCH dear INTO a, b;
@@ -77,10 +78,11 @@ FETCH ALL x;
 
 -- Mistakes.
 DO $$ DECLARE c refcursor; BEGIN CLOSE c; END $$;
-DO $$ DECLARE c CURSOR FOR SELECT 1; BEGIN FOR r IN c LOOP CLOSE c; END LOOP; END $$;
+DO $$ DECLARE c CURSOR FOR SELECT 1; BEGIN c := 'c'; FOR r IN c LOOP CLOSE c; END LOOP; END $$;
 DO $$
 DECLARE c CURSOR FOR SELECT 1;
 BEGIN
+    c := 'c';
     BEGIN OPEN c; PERFORM 1 / 0; EXCEPTION WHEN division_by_zero THEN OPEN c; END;
     OPEN c;
 END $$;

@@ -106,7 +106,7 @@ SELECT c.relname, a.attname, a.attnum, format_type(a.atttypid, a.atttypmod), a.a
   LEFT JOIN pg_depend d ON d.refobjid = a.attrelid AND d.deptype = 'i' AND d.refobjsubid = a.attnum AND d.classid = d.refclassid
   WHERE NOT a.attisdropped AND a.attnum > 0 AND c.relname IN ('customer', 'sale', 'reading_other', 'glad') ORDER BY 1, 3;
 SELECT conname, contype, conkey, confkey, conislocal, connoinherit, conpfeqop::regoperator[], "substring"(pg_get_constraintdef(oid), 7) FROM pg_constraint
-  WHERE connamespace::regnamespace::text IN :own ORDER BY 1;
+  WHERE connamespace::regnamespace::text IN :own AND contype <> 'n' ORDER BY 1;
 SELECT indexrelid::regclass::text, indkey, indoption, pg_get_expr(indpred, indrelid), pg_get_expr(indexprs, indrelid, true), pg_get_indexdef(indexrelid, 1, true),
     pg_relation_size(indexrelid) >= 0, coalesce(pg_stat_get_numscans(indexrelid), 0) >= 0, (SELECT opcname FROM pg_opclass WHERE oid = indclass[0])
   FROM pg_index WHERE indrelid IN ('customer'::regclass, 'shop.sale'::regclass) ORDER BY 1;
@@ -123,10 +123,10 @@ SELECT r.rolname, m.admin_option, m.roleid::regrole, s.setconfig FROM pg_roles r
 SELECT lanname, lanpltrusted, lanplcallfoid::regproc, lanvalidator::regproc FROM pg_language WHERE lanname <> 'c' ORDER BY 1;
 SELECT grantee, table_name, privilege_type, is_grantable FROM information_schema.table_privileges WHERE table_catalog = current_database() AND table_schema = 'shop' ORDER BY 1, 2, 3;
 SELECT relname, (aclexplode(relacl)).privilege_type FROM pg_class WHERE relname = 'tickets' ORDER BY 2;
--- What depends on what. The tables for long values and the triggers of foreign keys do not exist here.
+-- What depends on what. The tables for long values, the triggers of foreign keys and the NOT NULL constraints of domains do not exist here.
 SELECT DISTINCT pg_describe_object(classid, objid, objsubid) AS object, pg_describe_object(refclassid, refobjid, refobjsubid) AS needed, deptype FROM pg_depend
   WHERE objid >= 16384 AND deptype <> 'e' AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.objid = pg_depend.objid AND e.deptype = 'e')
-    AND pg_describe_object(classid, objid, objsubid) !~ 'toast|RI_Constraint|extras\.(citext|hstore|ghstore|gtrgm|gin_|gist_|btree_|hash_)|^(operator|function) [0-9]' ORDER BY 1, 2, 3;
+    AND pg_describe_object(classid, objid, objsubid) !~ 'toast|_not_null|RI_Constraint|extras\.(citext|hstore|ghstore|gtrgm|gin_|gist_|btree_|hash_)|^(operator|function) [0-9]' ORDER BY 1, 2, 3;
 -- Its lists of sessions and locks.
 SELECT client_addr = inet_client_addr(), client_port = inet_client_port(), host(inet_server_addr()), inet_server_port() = :PORT, pg_typeof(client_addr), query = current_query()
   FROM pg_catalog.pg_stat_activity WHERE pid = pg_backend_pid();

@@ -98,7 +98,7 @@ impl Administration<'_> {
             others.find_map(|id| users.get(id))
         };
         if let Some(role) = lacking(self.env.identity.actor().user.as_deref()) {
-            let message = format!("must have admin option on role \"{}\"", role.name);
+            let message = format!("permission denied to grant role \"{}\"", role.name);
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         }
         self.check_authors(|author| lacking(Some(author)).is_none())

@@ -20,18 +20,17 @@ impl Binder<'_> {
         };
         for (force, names) in &copy.forced {
             let (option, direction) = match force {
-                CopyForce::Quote => ("force quote", "TO"),
-                CopyForce::NotNull => ("force not null", "FROM"),
-                CopyForce::Null => ("force null", "FROM"),
+                CopyForce::Quote => ("FORCE_QUOTE", "FROM"),
+                CopyForce::NotNull => ("FORCE_NOT_NULL", "TO"),
+                CopyForce::Null => ("FORCE_NULL", "TO"),
             };
-            let refused = |message| Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             if copy.format != CopyFormat::Csv {
-                return refused(format!("COPY {option} available only in CSV mode"));
+                let message = format!("COPY {option} requires CSV mode");
+                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
             if copy.from == (*force == CopyForce::Quote) {
-                return refused(format!(
-                    "COPY {option} only available using COPY {direction}"
-                ));
+                let message = format!("COPY {option} cannot be used with COPY {direction}");
+                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
             }
             if names.is_none() {
                 planned

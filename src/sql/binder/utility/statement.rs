@@ -450,11 +450,11 @@ fn copy_options(copy: &Copy, direction: CopyDirection) -> Result<Planned> {
     }
     if !csv && (copy.quote.is_some() || copy.escape.is_some()) {
         let option = if copy.quote.is_some() {
-            "quote"
+            "QUOTE"
         } else {
-            "escape"
+            "ESCAPE"
         };
-        return refused(&format!("COPY {option} available only in CSV mode"));
+        return refused(&format!("COPY {option} requires CSV mode"));
     }
     if copy.format == CopyFormat::Binary && copy.header != CopyHeader::No {
         return refused("cannot specify HEADER in BINARY mode");
@@ -514,13 +514,13 @@ fn check_null_text(null: &str, delimiter: u8, quote: Option<u8>) -> Result<()> {
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
     }
     let message = if null.as_bytes().contains(&delimiter) {
-        "COPY delimiter must not appear in the NULL specification"
+        "COPY delimiter character must not appear in the NULL specification"
     } else if quote.is_some_and(|it| null.as_bytes().contains(&it)) {
         "CSV quote character must not appear in the NULL specification"
     } else {
         return Ok(());
     };
-    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+    Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
 }
 
 fn explained_columns(format: ExplainFormat) -> Vec<OutputColumn> {

@@ -293,7 +293,11 @@ impl DdlPlanner<'_> {
         let own = ["current_user".to_owned()];
         for name in if owners.is_empty() { &own } else { owners } {
             let roles = &self.actor().roles;
-            let owner = roles.creator(self.own_role(name)?);
+            self.role(name)?;
+            let denied = |it: Error| {
+                Error::new(it.state(), "permission denied to change default privileges")
+            };
+            let owner = roles.creator(self.own_role(name).map_err(denied)?);
             for namespace in namespaces.iter().copied() {
                 let found = self
                     .defaults(owner, namespace, kind)

@@ -60,7 +60,7 @@ impl DdlPlanner<'_> {
         match role {
             _ if self.actor().acts_as(role) => Ok(role),
             Role::User(id) if self.actor().is_member_of(id) => Ok(role),
-            _ => Err(refused(format!("must be member of role \"{name}\""))),
+            _ => Err(refused(format!("must be able to SET ROLE \"{name}\""))),
         }
     }
 

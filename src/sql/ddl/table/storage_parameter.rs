@@ -27,13 +27,16 @@ pub(crate) enum ParameterOwner {
     Index(IndexMethod),
 }
 
-/// Fails with 22023 unless an object of this kind can have the parameter.
+/// Fails unless an object of this kind can have the parameter.
 pub(crate) fn check(parameter: &(String, String), owner: ParameterOwner) -> Result<()> {
     let name = &parameter.0;
     let values = match owner {
         ParameterOwner::Column => of_column(name),
         ParameterOwner::Table => of_table(name),
-        ParameterOwner::PartitionedTable => None,
+        ParameterOwner::PartitionedTable => {
+            let message = "cannot specify storage parameters for a partitioned table";
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
         ParameterOwner::Index(method) => of_index(method, name),
     };
     check_value(parameter, values)

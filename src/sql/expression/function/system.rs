@@ -235,15 +235,11 @@ fn format_type(call: &Call<'_>, type_oid: &Value, modifier: &Value) -> Result<Op
 /// Looks up a name. Returns NULL if there is no such object.
 fn to_reg(call: &Call<'_>, name: &str, ty: &Type) -> Result<Option<i64>> {
     if matches!(ty, Type::Regrole | Type::Regnamespace)
-        && super::names::split_name(name)?.len() != 1
+        && !super::names::split_name(name).is_ok_and(|it| it.len() == 1)
     {
-        return Err(Error::new(SqlState::INVALID_NAME, "invalid name syntax"));
+        return Ok(None);
     }
-    match read_reg(name, ty, call.context) {
-        Ok(oid) => Ok(Some(oid)),
-        Err(error) if error.state() == SqlState::INVALID_NAME => Err(error),
-        Err(_) => Ok(None),
-    }
+    Ok(read_reg(name, ty, call.context).ok())
 }
 
 fn table_is_visible(call: &Call<'_>, oid: i64) -> Result<Option<bool>> {

@@ -103,20 +103,14 @@ pub(crate) fn checks(view: &CatalogView) -> SparseRows {
         let table = domain.value_table();
         for check in &domain.checks {
             let mut row = named(view, &table, &check.name);
-            row.push(Value::text(format!(
-                "({})",
-                view.deparse(&check.expression, &table)
-            )));
+            row.push(Value::text(view.deparse(&check.expression, &table)));
             rows.push(row);
         }
     }
     for relation in object::tables(view) {
         for check in &relation.table.checks {
             let mut row = named(view, relation.table, &check.name);
-            row.push(Value::text(format!(
-                "({})",
-                view.deparse(&check.expression, relation.table)
-            )));
+            row.push(Value::text(view.deparse(&check.expression, relation.table)));
             rows.push(row);
         }
         for column in relation.columns().filter(|column| column.not_null) {

@@ -329,9 +329,7 @@ impl Dependencies<'_> {
         let schema = &self.view.schema;
         for view in schema.views.values() {
             let own = (RULE, view.rule.0, 0);
-            for kind in [INTERNAL, NORMAL] {
-                self.add(own, (CLASS, view.id.0, 0), kind);
-            }
+            self.add(own, (CLASS, view.id.0, 0), INTERNAL);
             for (relation, columns) in &view.uses {
                 self.on_relation(own, *relation, columns, NORMAL);
             }

@@ -46,7 +46,7 @@ pub(super) fn decode(text: &str, target: TemporalType, io: Io<'_>) -> Result<Nam
     let fields = tokens(&lower).ok_or_else(|| bad_format(target, text))?;
     let decoded = match fields.as_slice() {
         [Token::Word("now")] => Ok(NamedTime::Now),
-        [Token::Word("infinity")] => Ok(NamedTime::Infinity),
+        [Token::Word("infinity") | Token::SignedWord('+', "infinity")] => Ok(NamedTime::Infinity),
         [Token::SignedWord('-', "infinity")] => Ok(NamedTime::NegativeInfinity),
         [Token::Word("epoch")] if !target.is_time() => Ok(NamedTime::At(DecodedTime {
             days: UNIX_EPOCH_DAYS.into(),
