@@ -8,6 +8,7 @@
 //! [`Connections::pause_snapshots`].
 
 use std::cell::Cell;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,7 +18,6 @@ use parking_lot::{Mutex, RwLock};
 use pyql_base::limits::caches::{self, SharedCache};
 use pyql_base::limits::scope;
 use pyql_types::id::{Index, SchemaVersion};
-use pyql_vfs::checksum::FileId;
 use pyql_vfs::temporary;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags};
@@ -65,7 +65,7 @@ pub struct SnapshotPosition {
 pub struct ReadConnection {
     connection: Connection,
     /// Tells a converted file from its predecessor, whose rows have other numbers.
-    pub(super) file_id: Option<FileId>,
+    pub(super) file_id: Option<u64>,
     bound: Arc<QueryBudget>,
     /// The snapshot that an open transaction keeps for the next read.
     cached_snapshot: Cell<Option<SnapshotPosition>>,
@@ -120,7 +120,7 @@ impl ReadConnection {
         connection.progress_handler(STEPS_PER_TICK, Some(move || watched.is_spent()))?;
         Ok(ReadConnection {
             connection,
-            file_id: FileId::of(path),
+            file_id: path.metadata().ok().map(|it| it.ino()),
             bound,
 
             cached_snapshot: Cell::new(None),

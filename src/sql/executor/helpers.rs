@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use pyql_vfs::checksum::FileId;
 use pyql_vfs::read_ahead::ReadAhead;
 
 use super::connections::{Connections, SnapshotPosition};
@@ -20,7 +19,7 @@ const HELPERS_MAX: &str = "max_parallel_workers_per_gather";
 /// Lets the query of this thread have helpers, until the result is dropped.
 pub(super) fn offer(
     connections: &Arc<Connections>,
-    snapshot: (Option<FileId>, SnapshotPosition),
+    snapshot: (Option<u64>, SnapshotPosition),
     turn: &Arc<ComputePermit>,
 ) -> Helped {
     let connections = connections.clone();
@@ -49,7 +48,7 @@ pub(super) fn offer(
 
 struct Helper {
     connections: Arc<Connections>,
-    snapshot: (Option<FileId>, SnapshotPosition),
+    snapshot: (Option<u64>, SnapshotPosition),
     scan: Arc<Scan>,
     execution: Arc<Execution>,
     sql: Arc<str>,

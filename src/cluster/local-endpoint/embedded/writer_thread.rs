@@ -488,6 +488,10 @@ impl WriterThread {
         if new.incarnation != self.gate.incarnation() || state(new.writer.log_position()) != own {
             return Err(Fault::Failed("the converted file differs".to_owned()));
         }
+        // The new file would hide that the replica needs a repair.
+        if checksum::is_damaged(&self.config.path) {
+            return Err(Fault::Failed("its file is damaged".to_owned()));
+        }
         new.writer.close_whole().map_err(failed)?;
         self.checkpointer.lock().take();
         self.writer = None;
