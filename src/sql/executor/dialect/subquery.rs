@@ -80,6 +80,12 @@ impl Renderer<'_> {
         let plans = self.plans.take();
         let found = self.membership(&membership.operands, &membership.query, false)?;
         self.plans = plans;
+        // Outside a condition, SQLite reads all rows to tell whether a missing row value is false or NULL.
+        let found = if membership.operands.len() > 1 {
+            format!("CASE WHEN {found} THEN 1 END")
+        } else {
+            found
+        };
         let scan = format!("({found} IS{} 1)", not(negated));
         if !membership.has_index {
             return Ok(scan);

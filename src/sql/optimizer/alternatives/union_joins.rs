@@ -13,6 +13,7 @@ use pyql_types::{Type, Value};
 use super::Attempt;
 use crate::entries::set_operation;
 use crate::join::{Join, relation_of};
+use crate::native::aggregate_class;
 use crate::planning::{has_part, sort_keys};
 use crate::rewrite::subqueries::only_filters;
 use crate::subquery_order::sorted_items;
@@ -61,6 +62,19 @@ pub(super) fn rewrite(query: &mut Query, attempt: &mut Attempt<'_>) -> Option<Ve
     });
     let joined = copies.reduce(|left, right| set_operation(SetOperator::Union, left, right))?;
     if let Body::Select(select) = &mut query.body {
+        // Unlike DISTINCT, grouping reads all rows first, and so lets each copy have hash tables.
+        let are_columns = select.projection.iter().all(|it| {
+            matches!(it.kind, ExpressionKind::Column { relation: of, .. } if of == relation)
+                && aggregate_class(&it.ty)
+        });
+        if select.distinct == Distinct::Rows
+            && !select.grouped
+            && are_columns
+            && query.limit.is_none()
+        {
+            (select.distinct, select.grouped) = (Distinct::No, true);
+            select.group_by = select.projection.clone();
+        }
         select.from.push(From::Subquery {
             relation,
             query: Box::new(joined),

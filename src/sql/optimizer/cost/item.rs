@@ -14,8 +14,13 @@ use crate::native::{class, comparison, has_collation, is_text_ordered, keeps_bla
 use crate::plan::Estimate;
 use crate::statistics::TableStatistics;
 use crate::terms::{
-    ColumnRef, Comparison, as_column, conjuncts, hash_key, mentioned, repeats_subquery,
+    ColumnRef, Comparison, as_column, conjuncts, hash_key, mentioned, repeats_subquery, sides,
+    uses_only,
 };
+
+/// A table has unused keys if it has this many times as many as a larger table refers to. A smaller
+/// difference may be an error of the samples.
+const UNUSED_KEYS_FACTOR: f64 = 4.0;
 
 /// Items of a join, with a bit for each position.
 pub(crate) type ItemSet = u32;
@@ -40,6 +45,17 @@ pub(crate) struct ItemModel {
 }
 
 impl ItemModel {
+    /// Whether an index begins with two columns for which `one` and `other` provide the values.
+    pub(super) fn has_index_for(&self, one: ItemSet, other: ItemSet) -> bool {
+        let provides = |items: ItemSet, column: usize| {
+            self.searches
+                .iter()
+                .any(|it| it.column == column && it.values.is_some() && it.needs & items != 0)
+        };
+        let mut indexes = self.table.iter().flat_map(|it| it.indexes());
+        indexes.any(|index| matches!(index.columns[..], [first, second, ..] if provides(one, first) && provides(other, second)))
+    }
+
     /// Replaces the estimates for its own terms by the true number of rows.
     pub(crate) fn set_selected(&mut self, rows: f64) {
         self.selected = rows.max(1.0);
@@ -181,7 +197,9 @@ impl JoinAnalysis<'_> {
         Link {
             needs,
             selectivity: match key {
-                Some([own, other]) => 1.0 / distinct(own).max(distinct(other)),
+                Some([own, other]) => self
+                    .dimension_selectivity(term)
+                    .unwrap_or_else(|| 1.0 / distinct(own).max(distinct(other))),
                 None if repeats_subquery(term)
                     && !searched_operands(term).iter().any(is_looked_up) =>
                 {
@@ -192,6 +210,32 @@ impl JoinAnalysis<'_> {
             is_hash_key: key.is_some(),
             column: key.and_then(|[own, _]| Some(as_column(own)?.1)),
         }
+    }
+
+    /// The selectivity of an equality, if a large table uses only few keys of a smaller table, such as
+    /// five years of a calendar. The terms on the smaller table are assumed to ask for keys in use.
+    fn dimension_selectivity(&self, term: &Expression) -> Option<f64> {
+        let [one, other] = sides(term)?.map(|side| {
+            let column = as_column(side).filter(|it| !self.constant.contains(it))?;
+            Some((self.estimator.sources.get(&column.0)?.whole.rows, column))
+        });
+        let mut both = [one?, other?];
+        both.sort_by(|a, b| a.0.total_cmp(&b.0));
+        let [(rows, key), (_, reference)] = both;
+        let (keys, used) = (
+            self.estimator.sample(key)?.distinct,
+            self.estimator.sample(reference)?.distinct,
+        );
+        (key.0 != reference.0 && keys >= UNUSED_KEYS_FACTOR * used).then(|| {
+            let own = self
+                .join
+                .filter
+                .iter()
+                .copied()
+                .filter(|it| uses_only(it, key.0));
+            let selected = rows * self.estimator.all(&Vec::from_iter(own));
+            1.0 / selected.min(keys).max(used)
+        })
     }
 
     fn searches(&self, terms: &[&Expression], position: usize) -> Vec<Search> {
@@ -226,12 +270,15 @@ impl JoinAnalysis<'_> {
                     continue;
                 }
                 let values = Some(self.estimator.list_length(term).max(1.0));
+                let selectivity = self
+                    .dimension_selectivity(term)
+                    .unwrap_or_else(|| self.estimator.all(&[term]));
                 searches.push(Search {
                     ascends: others
                         .first()
                         .and_then(|it| as_column(it))
                         .is_some_and(is_clustered),
-                    ..search(column, needs, values, self.estimator.all(&[term]))
+                    ..search(column, needs, values, selectivity)
                 });
             }
         }

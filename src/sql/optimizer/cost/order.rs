@@ -29,6 +29,9 @@ const SORT_FEW: f64 = 60.0;
 /// The highest cost for which the same rows are read for each outer row, although a key could find them.
 const REPEATED_COST_MAX: f64 = 5000.0;
 
+/// The largest Cartesian product that is considered although a join is possible.
+const PRODUCT_ROWS_MAX: f64 = 10_000.0;
+
 /// How much later than expected the rows of a LIMIT are assumed to come.
 const LIMIT_CAUTION: f64 = 2.0;
 
@@ -218,15 +221,30 @@ impl OrderSearch<'_> {
         }
     }
 
-    /// The items that may come next. A Cartesian product is the last resort, unless it adds no rows.
+    /// The items that may come next. A Cartesian product is the last resort, unless it adds no rows
+    /// or lets an index be searched by two dimensions at once.
     fn successors(&self, plan: &PartialPlan) -> Vec<usize> {
         let has = |needs: ItemSet| needs & !plan.outer.items == 0;
         let possible = (0..self.items.len())
             .filter(|it| !has(1 << it) && self.items[*it].follows.is_none_or(has));
         let is_linked = |it: &usize| self.items[*it].links.iter().any(|link| has(link.needs));
         let must_link = possible.clone().any(|it| is_linked(&it));
+        let completes_key = |it: usize| {
+            let mut later = self
+                .items
+                .iter()
+                .enumerate()
+                .filter(|(at, _)| !has(1 << at));
+            plan.estimate().rows * self.items[it].selected <= PRODUCT_ROWS_MAX
+                && later.any(|(_, item)| {
+                    item.has_index_for(plan.outer.items, 1 << it)
+                        || item.has_index_for(1 << it, plan.outer.items)
+                })
+        };
         possible
-            .filter(|it| !must_link || is_linked(it) || self.items[*it].selected <= 1.0)
+            .filter(|it| {
+                !must_link || is_linked(it) || self.items[*it].selected <= 1.0 || completes_key(*it)
+            })
             .collect()
     }
 
