@@ -17,6 +17,10 @@ use crate::terms::{as_column, hash_key, mentioned, repeats_subquery, uses_only};
 /// The maximum number of values in the key of a hash table. Additional equalities are conditions.
 pub const KEYS_MAX: usize = 8;
 
+/// An estimate of at most so many rows may stand for none. Testing that may add this part to a scan.
+const DOUBTFUL_ROWS_MAX: f64 = 50.0;
+const TESTED_COST_PART: f64 = 0.2;
+
 /// The methods that a session allows. One that is turned off is still used if there is no other.
 #[derive(Clone, Copy, Debug)]
 pub struct Methods {
@@ -249,6 +253,16 @@ impl JoinPlan {
     /// Whether this is the plan of an EXISTS that probes a hash table with values of the outer query.
     pub fn is_semi_join(&self) -> bool {
         matches!(&self.steps[..], [only] if only.is_hashed)
+    }
+
+    /// Whether a hashed item may well have no rows, and it is cheap to find that out before the scan.
+    pub fn tests_first(&self, step: &Step) -> bool {
+        let first = &self.steps[0];
+        step.is_hashed
+            && self.presorted == 0
+            && matches!(first.access, Access::Scan(_))
+            && step.read.rows <= DOUBTFUL_ROWS_MAX
+            && step.read.cost <= TESTED_COST_PART * first.read.cost
     }
 
     /// The positions of the steps whose columns a term uses.

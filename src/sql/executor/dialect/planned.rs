@@ -52,7 +52,7 @@ impl<'a> Renderer<'a> {
         plan: &JoinPlan,
         loops: &[Loop<'_, '_>],
     ) -> Result<(String, String)> {
-        let mut from = String::new();
+        let mut from = self.empty_join_guard(plan, loops)?;
         let mut first = String::new();
         let mut terms = Vec::new();
         let mut postponed = Vec::new();
@@ -93,7 +93,11 @@ impl<'a> Renderer<'a> {
             } else {
                 from += &format!(
                     " {} {rows}",
-                    if position == 0 { "FROM" } else { "CROSS JOIN" }
+                    if from.is_empty() {
+                        "FROM"
+                    } else {
+                        "CROSS JOIN"
+                    }
                 );
                 terms.extend(matching);
             }
@@ -116,6 +120,30 @@ impl<'a> Renderer<'a> {
         }
         let (terms, postponed) = (self.conjunction(&terms)?, postponed.concat());
         Ok((from, format!(" WHERE {first}{terms}{postponed}")))
+    }
+
+    /// The start of a FROM that ends a long scan before it begins, if one of its hash tables is empty.
+    fn empty_join_guard(&mut self, plan: &JoinPlan, loops: &[Loop<'_, '_>]) -> Result<String> {
+        let mut from = String::new();
+        for current in loops
+            .iter()
+            .filter(|it| it.item.on.is_none() && plan.tests_first(it.step))
+        {
+            if let From::Table {
+                relation, table, ..
+            } = current.item.from
+            {
+                let word = if from.is_empty() {
+                    "FROM"
+                } else {
+                    "CROSS JOIN"
+                };
+                let rows = self.table(*relation, table, &hint(&current.step.access))?;
+                let filter = self.conjunction(&current.own)?;
+                from += &format!(" {word} (SELECT 1 FROM {rows} WHERE {filter} LIMIT 1)");
+            }
+        }
+        Ok(from)
     }
 
     /// Under EXPLAIN ANALYZE, another term that counts the rows of an item. SQLite evaluates a
