@@ -26,6 +26,8 @@ pub struct SessionControl {
     cancel: Arc<CancelState>,
     limits: Arc<Limits>,
     runtime: Runtime,
+    /// How often scripts have paused since they last let other tasks run.
+    pub(crate) pauses: u8,
     /// The end of `transaction_timeout` for the last statement, which may have had no block.
     pub(crate) transaction_deadline: Option<Instant>,
     /// The end of `statement_timeout` for the COPY FROM STDIN whose rows are being received.
@@ -57,6 +59,7 @@ impl SessionControl {
             runtime,
             copy_deadline: None,
             transaction_deadline: None,
+            pauses: 0,
         }
     }
 

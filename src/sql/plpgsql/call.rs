@@ -161,6 +161,9 @@ impl Script<'_> {
             };
             self.output.values.push(value);
         }
+        if routine.result == TRIGGER {
+            return Ok(());
+        }
         match self
             .context
             .schema

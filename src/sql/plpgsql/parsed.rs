@@ -14,6 +14,8 @@ use pyql_parser::script::{Body, VisibleVariable};
 use pyql_plan::Plan;
 use pyql_types::settings::Settings;
 
+use crate::variables::KnownNames;
+
 /// The maximum number of names of variables that the plans of a script keep.
 const CACHED_NAMES_MAX: usize = 1 << 18;
 
@@ -30,7 +32,10 @@ pub struct ParsedRoutine {
 
 /// At most one plan for each statement and expression in the text of a script.
 #[derive(Default)]
-pub(super) struct ScriptPlans(Mutex<HashMap<String, Planned>>);
+pub(super) struct ScriptPlans {
+    by_text: Mutex<HashMap<String, Planned>>,
+    pub(super) names: KnownNames,
+}
 
 /// A cached plan, and the conditions under which it is valid.
 struct Planned {
@@ -63,7 +68,7 @@ impl ScriptPlans {
         variables: &Arc<[VisibleVariable]>,
         context: &Context,
     ) -> Option<Arc<Plan>> {
-        let plans = self.0.lock();
+        let plans = self.by_text.lock();
         let Planned {
             plan,
             schema,
@@ -85,7 +90,7 @@ impl ScriptPlans {
             schema: Arc::downgrade(&context.schema),
             settings: context.settings.clone(),
         };
-        let mut plans = self.0.lock();
+        let mut plans = self.by_text.lock();
         if plans.len() * plan.variables.as_ref().map_or(0, |it| it.len()) > CACHED_NAMES_MAX {
             plans.clear();
         }

@@ -244,7 +244,7 @@ impl Script<'_> {
 
     /// Plans a statement of the script's text. Returns the values of its variables, too.
     pub(super) fn plan(&mut self, sql: &str) -> Result<(Arc<Plan>, Vec<Value>)> {
-        let (names, mut values) = self.variables.visible();
+        let (names, mut values) = self.variables.visible(&self.plans.names);
         if names.len() > NAMES_MAX {
             let message = format!("a script can have at most {NAMES_MAX} variables and fields");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
@@ -336,6 +336,7 @@ fn limited(plan: &Plan, max_rows: usize) -> Option<Arc<Plan>> {
     if !acts
         || !matches!(max_rows, 1 | 2)
         || query.limit.is_some()
+        || plan.key_access().is_some_and(|it| it.one_row.is_some())
         || query.without_clauses().is_some()
     {
         return None;

@@ -1,8 +1,9 @@
 //! The variables of a script, and the names by which its statements know them.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::collation::Collation;
 use pyql_parser::script::{
@@ -20,12 +21,24 @@ pub(super) struct Variables {
     all: Vec<Variable>,
     conflict: Conflict,
     /// The names that statements can use, and their slots. `None` after a change of these.
-    visible: Option<(Arc<[VisibleVariable]>, Vec<VariableSlot>)>,
+    visible: Option<Names>,
 }
+
+type Names = (Arc<[VisibleVariable]>, Arc<[VariableSlot]>);
+
+/// The maximum number of variables, and of their names, that are remembered for later calls.
+const KNOWN_VARIABLES_MAX: usize = 32;
+const KNOWN_NAMES_MAX: usize = 256;
+
+/// The names that earlier calls of a routine have derived from their variables, by the number of
+/// variables. A row trigger would otherwise list all fields of NEW and OLD for each row.
+#[derive(Default)]
+pub(super) struct KnownNames(Mutex<HashMap<usize, (Vec<Variable>, Names)>>);
 
 /// The slot of a variable, and that of one of its fields.
 pub(super) type VariableSlot = (usize, Option<usize>);
 
+#[derive(Clone)]
 pub(super) struct Variable {
     pub(super) name: String,
     /// The label of the variable's block or loop.
@@ -72,6 +85,13 @@ impl Variable {
             alias_of: Some(slot),
             ..Variable::new(name, Type::Unknown, Value::Null)
         }
+    }
+
+    fn has_names_of(&self, other: &Variable) -> bool {
+        (&self.name, &self.label, self.alias_of, &self.ty)
+            == (&other.name, &other.label, other.alias_of, &other.ty)
+            && self.collation == other.collation
+            && self.field_collations == other.field_collations
     }
 
     fn collation_of(&self, field: &str) -> Collation {
@@ -160,8 +180,11 @@ impl Variables {
     }
 
     /// All names that a statement can use, and their values. Each field has a name of its own.
-    pub(super) fn visible(&mut self) -> (Arc<[VisibleVariable]>, Vec<Value>) {
-        let (names, slots) = self.visible.take().unwrap_or_else(|| self.names());
+    pub(super) fn visible(&mut self, known: &KnownNames) -> (Arc<[VisibleVariable]>, Vec<Value>) {
+        let (names, slots) = self
+            .visible
+            .take()
+            .unwrap_or_else(|| self.recall_names(known));
         let value = |(at, field): &VariableSlot| match field {
             None => self.all[*at].value.clone(),
             Some(field) => field_at(&self.all[*at].value, *field),
@@ -171,7 +194,28 @@ impl Variables {
         (names, values)
     }
 
-    fn names(&self) -> (Arc<[VisibleVariable]>, Vec<VariableSlot>) {
+    fn recall_names(&self, known: &KnownNames) -> Names {
+        let mut known = known.0.lock();
+        if let Some((earlier, names)) = known.get(&self.all.len())
+            && earlier
+                .iter()
+                .zip(&self.all)
+                .all(|(a, b)| a.has_names_of(b))
+        {
+            return names.clone();
+        }
+        let names = self.names();
+        if self.all.len() <= KNOWN_VARIABLES_MAX && names.0.len() <= KNOWN_NAMES_MAX {
+            let variables = self.all.iter().map(|it| Variable {
+                value: Value::Null,
+                ..it.clone()
+            });
+            known.insert(self.all.len(), (variables.collect(), names.clone()));
+        }
+        names
+    }
+
+    fn names(&self) -> Names {
         let mut names = Vec::<VisibleVariable>::new();
         let mut slots = Vec::new();
         let conflict = self.conflict;
@@ -206,7 +250,7 @@ impl Variables {
                 slots.push((at, None));
             }
         }
-        (names.into(), slots)
+        (names.into(), slots.into())
     }
 
     /// Finds the variable that a path begins with. Also returns the rest of the path.

@@ -11,7 +11,7 @@ use pyql_expression::evaluate::{RowScope, Total, is_evaluable};
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{Body, OutputColumn, Query};
 use pyql_plan::constraints::Rules;
-use pyql_plan::statement::{CheckedRow, Insert, InsertColumn, InsertSource};
+use pyql_plan::statement::{CheckedRow, Insert, InsertColumn, InsertSource, Statement};
 use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Value};
 
@@ -72,7 +72,15 @@ impl WriteExecutor<'_> {
                 }
             }
             InsertSource::Query { query, .. } => {
-                let query = with_of(insert, query);
+                let query = match self.plan {
+                    Some(plan)
+                        if insert.with.is_empty()
+                            && matches!(plan.statement, Statement::Insert(_)) =>
+                    {
+                        plan.shared_query(query)
+                    }
+                    _ => with_of(insert, query),
+                };
                 let mut found = if query.locks.is_empty() {
                     let query = self.inline_locking_subqueries(query).await?;
                     self.found(insert.table.id, &query, true).await?

@@ -24,6 +24,10 @@ use crate::cursor::CursorOptions;
 use crate::identity::{AuthorScope, OwnerScope};
 use crate::reply::{Reply, Tag, done};
 
+/// Yielding at each pause would cost as much as a short statement. Using up Tokio's budget instead
+/// would keep the timers of the same task from firing.
+const PAUSES_PER_YIELD: u8 = 16;
+
 /// The adapter through which the interpreter of scripts uses a session.
 pub(super) struct InSession<'a>(pub(super) &'a mut Session);
 
@@ -234,7 +238,11 @@ impl ScriptHost for InSession<'_> {
     /// timeout. Fails if the user has lost access.
     fn pause(&mut self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            tokio::task::yield_now().await;
+            let pauses = &mut self.0.env.control.pauses;
+            *pauses = (*pauses + 1) % PAUSES_PER_YIELD;
+            if *pauses == 0 {
+                tokio::task::yield_now().await;
+            }
             let env = &mut self.0.env;
             env.check_access()?;
             env.database.definition()?;

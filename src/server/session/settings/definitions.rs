@@ -1,5 +1,8 @@
 //! The definitions of all settings.
 
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
 use pyql_expression::function::SERVER_VERSION;
 
 use super::definition::{
@@ -523,7 +526,11 @@ pub(super) fn all() -> impl Iterator<Item = &'static SettingDefinition> {
 }
 
 pub(crate) fn find(name: &str) -> Option<&'static SettingDefinition> {
-    all().find(|definition| definition.name.eq_ignore_ascii_case(name))
+    static BY_NAME: LazyLock<HashMap<&str, &SettingDefinition>> =
+        LazyLock::new(|| all().map(|it| (it.name, it)).collect());
+    // Queries ask for some settings each time that they run.
+    let exact = BY_NAME.get(name).copied();
+    exact.or_else(|| all().find(|definition| definition.name.eq_ignore_ascii_case(name)))
 }
 
 /// Whether PostgreSQL has a setting with this name that is not supported here.
