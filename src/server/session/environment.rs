@@ -184,13 +184,12 @@ impl Environment {
 
     /// Returns the settings together with the modes of the transaction.
     pub(crate) fn with_modes(&self) -> WithModes {
-        let variables = self.settings.variables();
-        let default = || variables.flag("default_transaction_deferrable");
+        let default = self.settings.parsed().deferrable;
         WithModes {
             variables: self.settings.shared(),
             isolation: self.block.isolation(self.settings.parsed()),
             is_read_only: self.is_read_only(),
-            is_deferrable: self.block.deferrable().unwrap_or_else(default),
+            is_deferrable: self.block.deferrable().unwrap_or(default),
         }
     }
 
