@@ -24,8 +24,8 @@ def exercise(name):
         application.install(first)
         application.use(first)
         dump = first.directory / "dump"
-        run("pg_dump", "--format=custom", "--file", dump, first.database)
-        run("pg_restore", "--exit-on-error", "--dbname", second.database, dump)
+        run("pg_dump", "--jobs=4", "--format=directory", "--file", dump, first.database)
+        run("pg_restore", "--jobs=4", "--exit-on-error", "--dbname", second.database, dump)
         application.use(second)
 
 

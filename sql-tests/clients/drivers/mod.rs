@@ -81,6 +81,8 @@ const APPLICATIONS: &[&str] = &[
     "kinto[postgresql]==26.5.0",
     "langchain-postgres==0.0.19",
     "matrix-synapse==1.163.2",
+    "migra==3.0.1663481299",
+    "pgmq==1.1.4",
     "optuna==5.1.0",
     "procrastinate==3.10.0",
     "roundup==2.6.0",
@@ -91,8 +93,7 @@ const APPLICATIONS: &[&str] = &[
     "setuptools<80",
 ];
 
-const IMPORTS: &str =
-    "import kinto, langchain_postgres, synapse, optuna, procrastinate, roundup, trac, wagtail";
+const IMPORTS: &str = "import kinto, langchain_postgres, migra, pgmq, synapse, optuna, procrastinate, roundup, trac, wagtail";
 
 /// Runs applications on PostgreSQL, through `pyql proxy` while each database is killed, and directly
 /// again. Synapse is left out, because it needs the locale `C`.
