@@ -3,7 +3,7 @@
 //! Where DDL commits at once, a journal says which change of an entry was begun last, with the
 //! fingerprint before it. After a crash the entry is delivered again, and each change is made once.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use pyql_catalog::change::SchemaChange;
@@ -319,6 +319,16 @@ impl SchemaEntry {
         }
         Ok(())
     }
+}
+
+/// Returns the stored shapes that tables have lost by the changes of other programs.
+pub(super) async fn lost_shapes(tables: &mut Tables) -> Result<BTreeMap<TableId, u64>> {
+    let stored =
+        state::get::<BTreeMap<TableId, u64>>(&mut *tables.connection, entry::SHAPES).await?;
+    let mut shapes = stored.unwrap_or_default().1;
+    let layouts = tables.connection.layouts(&tables.adopted).await?;
+    shapes.retain(|id, shape| layouts.get(id).is_some_and(|it| it.shape != *shape));
+    Ok(shapes)
 }
 
 /// Whether the names in the database are those after a change. The owner's own schema changes alter

@@ -20,7 +20,7 @@ use pyql_macros::boxed_async;
 use pyql_types::id::{ClusterId, Index, ObjectId, TableId};
 use pyql_types::{Row, Type, Value};
 
-use super::alter::{Journal, SchemaEntry};
+use super::alter::{Journal, SchemaEntry, lost_shapes};
 use super::batch::{Batch, OwnTables};
 use super::managed::{ManagedChange, ReadableTables};
 use super::sequences::FreeSequences;
@@ -52,6 +52,8 @@ pub(super) struct Writer {
     altering: SchemaEntry,
     /// When the source's definitions are checked next.
     shapes_due: Instant,
+    /// The shapes that the open schema entry must keep, so that the next check fails.
+    lost_shapes: BTreeMap<TableId, u64>,
     /// The foreign keys of the tables that were not imported, as of the last such check.
     outside_keys: Vec<ForeignKey>,
     own: OwnTables,
@@ -77,6 +79,7 @@ impl Writer {
             may_repair,
             altering: SchemaEntry::default(),
             shapes_due: runtime.now(),
+            lost_shapes: BTreeMap::new(),
             outside_keys: Vec::new(),
             batch: Batch::default(),
             sequences: FreeSequences::default(),
@@ -316,7 +319,10 @@ impl Writer {
         holdings::follow(self.connection(), &arrival::held(schema, database)).await?;
         let syntax = self.connection().syntax();
         let checked = unaltered(self.connection(), &schema.adopted_by(database)).await?;
-        let shapes = shapes(&checked, &self.connection().layouts(&checked).await?)?;
+        let mut shapes = shapes(&checked, &self.connection().layouts(&checked).await?)?;
+        for (id, lost) in std::mem::take(&mut self.lost_shapes) {
+            shapes.entry(id).and_modify(|it| *it = lost);
+        }
         self.tables.use_schema(&Arc::new(schema.clone()));
         let shapes = state::put_statements(syntax, entry::SHAPES, 0, &shapes)?;
         Ok(format!(
@@ -363,7 +369,7 @@ impl WriteConnection for Writer {
     }
 
     async fn recover(&mut self) -> Result<Option<(LogPosition, Arc<Schema>)>> {
-        self.batch = Batch::default();
+        (self.batch, self.lost_shapes) = Default::default();
         let connection = self.connection();
         // SQLite fails if no transaction is open. Any other failure shows again below.
         let _ = connection.run("ROLLBACK").await;
@@ -526,6 +532,10 @@ impl WriteConnection for Writer {
         self.connection().plan_for_scans().await?;
         self.altering = SchemaEntry::begin(&mut self.tables, before, steps).await?;
         self.can_roll_back = self.altering.can_roll_back();
+        // An interrupted attempt has changed tables itself.
+        if self.can_roll_back {
+            self.lost_shapes = lost_shapes(&mut self.tables).await?;
+        }
         Ok(())
     }
 
