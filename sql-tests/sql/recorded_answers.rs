@@ -1,7 +1,8 @@
 //! Checks the expected results of unit tests against a real PostgreSQL.
 //!
 //! Unit tests compare types and functions with case files. The last column of a
-//! case is the result of PostgreSQL 17. This test builds the SQL for each case,
+//! case is the result of PostgreSQL 15, whose values existing data depends on.
+//! This test builds the SQL for each case,
 //! runs it on PostgreSQL, and compares the result with that column.
 
 #[path = "../../src/common/types/cases/columns.rs"]
@@ -104,7 +105,7 @@ const FUNCTIONS: [(&str, &str); 9] = functions!(
 /// Runs every case on PostgreSQL, and returns the cases with a wrong expected
 /// result.
 pub(crate) async fn are_postgresql_s() -> Vec<String> {
-    let postgres = Postgres::reference();
+    let postgres = Postgres::start();
     let client = connect(&postgres).await;
     let mut wrong = Vec::new();
     for file in FILES {

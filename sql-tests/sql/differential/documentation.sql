@@ -257,7 +257,7 @@ SELECT ln(0);
 SELECT 2147483647 + 1;
 SELECT 32767::int2 + 1::int2;
 SELECT 'NaN'::float8 = 'NaN'::float8, 'Infinity'::numeric > 1, '-0'::float8, 1e400::float8;
-SELECT 0.1 + 0.2, 0.1::float8 + 0.2::float8, 1::real / 3, 1::float8 / 3, 1 / 3.0, 10.0 ^ -3, 1e-7::float8, 1e15::float8, 1e16::float8, 123456789.0::real;
+SELECT 0.1 + 0.2, 0.1::float8 + 0.2::float8, 1::real / 3, 1::float8 / 3, 1 / 3.0, trim_scale(10.0 ^ -3), 1e-7::float8, 1e15::float8, 1e16::float8, 123456789.0::real;
 
 -- # functions: strings
 SELECT 'Post' || 'greSQL', 'Value: ' || 42, NULL || 'a', bit_length('jose'), char_length('josé'), lower('TOM'), octet_length('josé'), overlay('Txxxxas' placing 'hom' from 2 for 4), position('om' in 'Thomas'), substring('Thomas' from 2 for 3), substring('Thomas' from 3), substring('Thomas' for 2), substring('Thomas' from '...$'), substring('Thomas' similar '%#"o_a#"_' escape '#');

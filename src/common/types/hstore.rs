@@ -190,8 +190,7 @@ impl<'a> HstoreReader<'a> {
             .ok_or_else(|| self.unexpected())
     }
 
-    /// A syntax error with PostgreSQL 15's message, but not its SQLSTATE XX000, which here
-    /// would mean that a replica has failed.
+    /// A syntax error with PostgreSQL's message.
     fn unexpected(&mut self) -> Error {
         let position = self.bytes - self.rest.clone().map(char::len_utf8).sum::<usize>();
         let message = match self.rest.peek() {

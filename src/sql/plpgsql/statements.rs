@@ -293,8 +293,8 @@ impl Script<'_> {
             .await?;
         self.context = self.host.context()?;
         Ok(StatementRows {
-            ty,
-            plan: Some(plan.clone()),
+            ty: found.ty.or(ty),
+            plan: found.plan.or_else(|| Some(plan.clone())),
             ..found
         })
     }

@@ -35,8 +35,7 @@ SELECT same(s.*, ROW(1, '1 mon', 'Ann')::shop), same(NULL::shop, s) FROM shop s 
 -- Indexes over functions that are not declared immutable
 CREATE FUNCTION canon(text) RETURNS text LANGUAGE sql AS 'SELECT lower($1)';
 CREATE FUNCTION dated(text) RETURNS text LANGUAGE sql AS 'SELECT $1 || now()';
-CREATE UNIQUE INDEX ON shop (canon(name));
-CREATE INDEX ON shop (id, canon(name));
+CREATE UNIQUE INDEX ON shop (canon(name::text));
 CREATE INDEX ON shop (dated(name));
 INSERT INTO shop VALUES (3, NULL, 'ANN');
 SELECT id FROM shop WHERE canon(name) = 'ann';

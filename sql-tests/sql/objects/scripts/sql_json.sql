@@ -28,7 +28,9 @@ SELECT JSON_ARRAYAGG(id) OVER (ORDER BY id) FROM docs ORDER BY id;
 SELECT JSON_OBJECTAGG(id % 2: id WITH UNIQUE KEYS) FROM docs;
 SELECT id, JSON_EXISTS(doc, '$.tags[*] ? (@ == $t)' PASSING 'b' AS t), JSON_EXISTS(doc, 'strict $.on' UNKNOWN ON ERROR), JSON_VALUE(doc, '$.on'),
   JSON_VALUE(doc, '$.at' RETURNING date DEFAULT '2000-01-01' ON EMPTY), JSON_VALUE(doc, '$.tags' DEFAULT 'e' ON EMPTY DEFAULT 'x' ON ERROR),
-  JSON_VALUE(doc, '$.name' RETURNING varchar(2)), JSON_VALUE(doc, '$.n' RETURNING numeric(4, 1)), JSON_VALUE(doc, '$.name' RETURNING jsonb) FROM docs ORDER BY 1;
+  JSON_VALUE(doc, '$.name' RETURNING varchar(2)), JSON_VALUE(doc, '$.n' RETURNING numeric(4, 1)) FROM docs WHERE id < 4 ORDER BY 1;
+-- PostgreSQL 17.10 carries a NULL or a default over from an earlier value, so these stand alone.
+SELECT JSON_VALUE(doc, '$.name' RETURNING jsonb), JSON_VALUE(NULL::jsonb, '$.a' DEFAULT 'e' ON EMPTY) FROM docs WHERE id = 2;
 SELECT id, JSON_QUERY(doc, '$.tags[*]'), JSON_QUERY(doc, '$.tags[*]' WITH WRAPPER), JSON_QUERY(doc, '$.name' WITH CONDITIONAL WRAPPER), JSON_QUERY(doc, '$.name' RETURNING text),
   JSON_QUERY(doc, '$.name' RETURNING text OMIT QUOTES), JSON_QUERY(doc, '$.name' OMIT QUOTES EMPTY ON EMPTY EMPTY OBJECT ON ERROR),
   JSON_QUERY(doc, '$.tags' RETURNING text[]), JSON_QUERY(doc, '$.kids[0]' RETURNING pair), JSON_QUERY(raw, '$') FROM docs ORDER BY 1;

@@ -169,7 +169,13 @@ impl ScriptHost for InSession<'_> {
         Box::pin(async move {
             self.pause().await?;
             let reply = self.0.execute_plan(plan, parameters.into()).await?;
-            found_in(reply, max_rows, self.0.env.control.limits()).await
+            let mut found = found_in(reply, max_rows, self.0.env.control.limits()).await?;
+            if let Statement::Session(SessionStatement::Execute { name, .. }) = &plan.statement {
+                let plan = self.0.plan_of_prepared(name)?;
+                found.ty = rows_type(&plan);
+                found.plan = Some(plan);
+            }
+            Ok(found)
         })
     }
 

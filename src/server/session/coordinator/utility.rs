@@ -179,6 +179,12 @@ impl Session {
         session.execute_plan(&plan, values.into()).await
     }
 
+    pub(super) fn plan_of_prepared(&mut self, name: &str) -> Result<Arc<Plan>> {
+        let prepared = self.prepared.get(name)?.clone();
+        let mut session = AuthorScope::enter(self, &prepared.authors);
+        session.planner().plan_prepared(&prepared)
+    }
+
     /// Opens a cursor over `EXECUTE name (arguments)`.
     pub(super) async fn open_prepared(
         &mut self,

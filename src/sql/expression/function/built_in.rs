@@ -110,6 +110,14 @@ pub(super) fn arguments(oid: i64, context: &Context) -> Option<String> {
     if let (Some(last), Some(_)) = (shown.last_mut(), types.variadic) {
         last.insert_str(0, "VARIADIC ");
     }
+    let names: &[&str] = match oids::function(oid).map(|it| it.0.name) {
+        Some("string_agg") => &["value ", "delimiter "],
+        Some(name) if name.contains("_object_agg") => &["key ", "value "],
+        _ => &[],
+    };
+    for (parameter, name) in shown.iter_mut().zip(names) {
+        parameter.insert_str(0, name);
+    }
     // The last parameter of an ordered-set aggregate is that of WITHIN GROUP.
     if oids::function(oid).is_some_and(|it| it.is_ordered_set()) {
         let key = shown.pop()?;

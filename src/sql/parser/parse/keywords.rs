@@ -1,4 +1,4 @@
-//! The keywords of PostgreSQL 15 and where each of them can be used as a name.
+//! The keywords of PostgreSQL 17 and where each of them can be used as a name.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;

@@ -1,4 +1,4 @@
-//! Parses SQL text into syntax trees, following the grammar of PostgreSQL 15.
+//! Parses SQL text into syntax trees, following the grammar of PostgreSQL 17.
 //!
 //! This is a recursive-descent parser. It gives every error a position, uses
 //! PostgreSQL's operator precedence and accepts nothing that PostgreSQL

@@ -202,7 +202,9 @@ impl<'a> PathQuery<'a> {
             }
             if table.rows.len() == before {
                 table.bytes.add(row_bytes(&row), self.call.context)?;
-                table.rows.push(row);
+                table
+                    .rows
+                    .push(vec![Value::Record(row.into_iter().collect())]);
             }
         }
         Ok(())
