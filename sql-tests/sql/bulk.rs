@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::SinkExt;
 use tokio_postgres::{Client, Error};
 
+use crate::harness::query::answer;
 use crate::harness::replicas;
 use crate::harness::sandbox::Sandbox;
 
@@ -96,6 +97,44 @@ pub(crate) async fn large_transactions(data: &Path) -> Vec<String> {
     findings.expect("remaining files", left.to_string(), "0");
     findings.0.extend(replicas::differences(data));
     findings.0
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "run by ./test"]
+async fn large_insert_select_with_random_keys_keeps_all_constraints() {
+    let directory = crate::directory();
+    let sandbox = Sandbox::with(
+        directory.path(),
+        &[format!("--transaction-memory={MEMORY}")],
+    );
+    let client = sandbox.client().await;
+    let create = "CREATE TABLE t (id uuid PRIMARY KEY, n int UNIQUE CHECK (n > 0), parent int REFERENCES t (n),
+        body text, s serial, inverse int GENERATED ALWAYS AS (1 / (n - 9000)) STORED)";
+    let insert = |id: &str, rest: &str| {
+        format!(
+            "INSERT INTO t SELECT md5(({id})::text)::uuid, {rest}, repeat('x', 900) FROM generate_series(1, 2000) g"
+        )
+    };
+    let (first, second) = (insert("g", "g, 2000"), insert("-g", "2000 + g, 1"));
+    let total = "SELECT count(DISTINCT s), sum(n) FROM t";
+    for (sql, expected) in [
+        (create.to_owned(), ""),
+        (insert("g % 1999", "g, NULL"), "23505"),
+        (insert("g", "1 + g % 1999, NULL"), "23505"),
+        (insert("g", "2000 - g, NULL"), "23514"),
+        (insert("g", "g, g + 1"), "23503"),
+        (insert("g", "7000 + g, NULL"), "22012"),
+        (insert("g % 1998", "7000 + g, NULL"), "23505"),
+        (
+            format!("BEGIN; {first}; SAVEPOINT a; {second}; ROLLBACK TO a; COMMIT; {total}"),
+            "2000 2001000",
+        ),
+        (insert("4000 - g", "2000 + g, NULL"), "23505"),
+        (insert("-g", "4000 - g, NULL"), "23505"),
+        (format!("{second}; {total}"), "4000 8002000"),
+    ] {
+        assert_eq!(answer(&client, &sql).await, expected, "{sql}");
+    }
 }
 
 /// Copies the rows `from..to` into the table `items`. Without `end` the COPY

@@ -221,9 +221,8 @@ impl WriteSet {
         if self.bulk.is_none() || rules.uniques.len() > 1 {
             for key in rules.unique_keys(&row)? {
                 let primary = key.is_primary().then_some(&*key.values);
-                let looked_up = primary.is_none() || self.bulk.is_none();
                 let table = rules.table.id;
-                if looked_up && self.row_with(table, key.lock, primary)?.is_some() {
+                if self.row_with(table, key.lock, primary)?.is_some() {
                     return Ok(Some(key));
                 }
             }

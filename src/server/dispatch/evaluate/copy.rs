@@ -162,23 +162,29 @@ impl WriteExecutor<'_> {
         rules: Arc<Rules>,
         rows: Vec<Row>,
     ) -> Result<(), StatementError> {
-        let empty = self.was_empty(copying, &rules.table).await? && !rules.may_share_keys();
-        let new = empty
-            || self
-                .are_new(&rules, &rows)
-                .await
-                .map_err(Interrupted::into_refused)?;
-        for row in rows {
-            copying.rows += 1;
-            let line = copying.rows;
-            let inserted = if new {
-                self.add_row(&rules, row).await
-            } else {
-                self.insert_row(&rules, row).await.map(|_| ())
-            };
-            inserted.map_err(Interrupted::into_refused)?;
-            if line.is_multiple_of(4096) && self.wait_limits.cancel.is_cancelled() {
+        let was_empty = self.was_empty(copying, &rules.table).await?;
+        copying.rows += rows.len() as u64;
+        let added = self.add_batch(&rules, rows, was_empty).await;
+        added.map_err(Interrupted::into_refused)
+    }
+
+    /// Inserts rows with at most one lookup for each unique index, unless there is a duplicate.
+    /// `was_empty` tells that the table was empty when it was locked as a whole.
+    pub(super) async fn add_batch(
+        &mut self,
+        rules: &Arc<Rules>,
+        rows: Vec<Row>,
+        was_empty: bool,
+    ) -> EvaluationResult<()> {
+        let are_new = was_empty && !rules.may_share_keys() || self.are_new(rules, &rows).await?;
+        for (count, row) in rows.into_iter().enumerate() {
+            if count.is_multiple_of(4096) && self.wait_limits.cancel.is_cancelled() {
                 return Err(cancelled().into());
+            }
+            if are_new {
+                self.add_row(rules, row).await?;
+            } else {
+                self.insert_row(rules, row).await?;
             }
         }
         Ok(())
@@ -247,7 +253,9 @@ impl WriteExecutor<'_> {
         let Some(positions) = rules.single_positions() else {
             return Ok(false);
         };
-        for row in rows {
+        let is_locked = self.transaction.locks().has_exclusive(rules.table.id);
+        let unlocked = if is_locked { &[] } else { rows };
+        for row in unlocked {
             for key in rules.unique_keys(row)? {
                 let table = rules.table.id;
                 self.lock_key(table, key.lock, Mode::Update, ReadState::Fresh)
@@ -297,7 +305,7 @@ impl WriteExecutor<'_> {
         Ok(false)
     }
 
-    async fn is_empty(&mut self, table: &Arc<Table>) -> Result<bool, StatementError> {
+    pub(super) async fn is_empty(&mut self, table: &Arc<Table>) -> Result<bool, StatementError> {
         if self.transaction.write_set().is_truncated(table.id) {
             return Ok(self.transaction.write_set().count_rows(table.id)? == 0);
         }

@@ -50,6 +50,11 @@ impl RowBatches {
         RowBatches { ready, ..self }
     }
 
+    /// Whether the rows are too many for the memory of a transaction.
+    pub(super) fn is_large(&self) -> bool {
+        matches!(self.stream, Some(RowStream::Flowing(_)))
+    }
+
     /// Returns the next batch. It is empty at the end.
     pub(super) async fn next(&mut self) -> Result<Vec<Row>> {
         let Some(stream) = &mut self.stream else {

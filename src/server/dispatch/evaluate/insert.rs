@@ -13,10 +13,10 @@ use pyql_expression::query::{Body, OutputColumn, Query};
 use pyql_plan::constraints::Rules;
 use pyql_plan::statement::{CheckedRow, Insert, InsertColumn, InsertSource, Statement};
 use pyql_types::id::{Index, TableId};
-use pyql_types::{Row, Value};
+use pyql_types::{Row, Value, row_bytes};
 
 use super::executor::{EvaluationResult, WriteExecutor, WriteOutput};
-use super::found::RowBatches;
+use super::found::{BATCH_BYTES, RowBatches};
 use super::triggers::RowEvent;
 use super::writing::assigned_positions;
 
@@ -87,6 +87,9 @@ impl WriteExecutor<'_> {
                 } else {
                     RowBatches::at_once(Index(0), self.rows_locked(query).await?)
                 };
+                if found.is_large() && self.can_load(&inserting) {
+                    return Box::pin(self.load_results(inserting, found)).await;
+                }
                 loop {
                     let results = found.next().await?;
                     if results.is_empty() {
@@ -102,6 +105,80 @@ impl WriteExecutor<'_> {
         self.finish_returning(insert.returning.as_ref(), &mut done)
             .await?;
         Ok(done)
+    }
+
+    /// Whether nothing observes the single rows of an INSERT, and nobody else writes to its table.
+    fn can_load(&self, inserting: &InsertState<'_>) -> bool {
+        let InsertState { insert, rules, .. } = inserting;
+        let table = insert.table.id;
+        insert.on_conflict.is_none()
+            && insert.returning.is_none()
+            && insert.checks.is_empty()
+            && rules.triggers.is_empty()
+            && rules.partitions.is_none()
+            && self.caller.is_none()
+            && self.snapshot.is_none()
+            && !table.is_temporary()
+            && !self.schema.views.contains_key(&table)
+            && self.transaction.locks().has_exclusive(table)
+    }
+
+    /// Inserts the results of a large query in batches, as COPY does.
+    async fn load_results(
+        &mut self,
+        inserting: InsertState<'_>,
+        mut found: RowBatches,
+    ) -> EvaluationResult<WriteOutput> {
+        let InsertState {
+            insert,
+            rules,
+            mut done,
+            ..
+        } = inserting;
+        self.load_for_lookups(&[rules.table.id]).await?;
+        let was_empty = self.is_empty(&rules.table).await?;
+        self.transaction.note_search(rules.table.id);
+        // The rows would only pass through memory.
+        let written = self.transaction.write_set_mut();
+        if written.bulk().is_none() && written.tables().iter().all(|it| *it == rules.table.id) {
+            self.transaction.spill()?;
+        }
+        let mut results = Vec::<Row>::new().into_iter();
+        loop {
+            if results.len() == 0 {
+                results = found.next().await?.into_iter();
+            }
+            if results.len() == 0 {
+                return Ok(done);
+            }
+            let mut rows = Vec::new();
+            let completed = self.complete_batch(insert, &rules, &mut results, &mut rows);
+            done.rows += rows.len() as u64;
+            // An error of an earlier row comes first.
+            self.add_batch(&rules, rows, was_empty).await?;
+            completed?;
+            self.spill_if_large().await?;
+        }
+    }
+
+    /// Appends the rows for the next results. Defaults may make them much larger than these.
+    fn complete_batch(
+        &self,
+        insert: &Insert,
+        rules: &Rules,
+        results: &mut impl Iterator<Item = Row>,
+        rows: &mut Vec<Row>,
+    ) -> Result<()> {
+        let mut bytes = 0;
+        while bytes < BATCH_BYTES
+            && let Some(result) = results.next()
+        {
+            let mut row = row_of_result(&insert.source, &result, &self.parameters, &self.context)?;
+            rules.generated.fill(&mut row, &self.context)?;
+            bytes += row_bytes(&row);
+            rows.push(row);
+        }
+        Ok(())
     }
 
     /// Inserts the row for a result of the statement's query.
