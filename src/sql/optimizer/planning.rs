@@ -21,7 +21,7 @@ use crate::cost::order::{self, Demand, PartialPlan};
 use crate::cost::selectivity::{Estimator, Source};
 use crate::early;
 use crate::entries::AddedRelations;
-use crate::join::{Join, leaves, relation_of};
+use crate::join::{Join, leaves, relation_of, stored_column};
 use crate::plan::{Estimate, JoinPlan, Methods, Plans, TablePart};
 use crate::statistics::Statistics;
 use crate::subquery_order::sorted_items;
@@ -321,26 +321,25 @@ impl Planning<'_> {
             let runs = plan.read * rows.fold(f64::MAX, f64::min);
             let hashed = visit::subquery(part)
                 .filter(|_| timing == Timing::First && early::is_tested_first(select, part))
-                .and_then(|it| self.hash_exists(it, runs * (cost - order::HASH_PROBE)));
-            runs * SUBQUERY_START + hashed.map_or(runs * cost, |it| it + runs * order::HASH_PROBE)
+                .and_then(|it| self.hash_exists(it, runs, runs * cost));
+            runs * SUBQUERY_START + hashed.unwrap_or(runs * cost)
         });
         costs.sum()
     }
 
     /// Plans a correlated EXISTS as a hash semi-join: the rows of its only item are hashed once, and
-    /// each run probes them until it finds a match. Returns the cost of the hash table, which must be
+    /// each run probes them until it finds a match. Returns the cost of all runs, which must be
     /// less than `saved` if the subquery has an index.
-    fn hash_exists(&mut self, query: &Query, saved: f64) -> Option<f64> {
+    fn hash_exists(&mut self, query: &Query, runs: f64, saved: f64) -> Option<f64> {
         let select = tested_select(query).filter(|_| self.methods.hash_joins)?;
         let [From::Table { relation, .. } | From::Common { relation, .. }] = select.from[..] else {
             return None;
         };
         let terms = conjuncts(select.filter.as_ref()?).into_iter();
         let (own, joining): (Vec<_>, Vec<_>) = terms.partition(|it| uses_only(it, relation));
+        let keys = Vec::from_iter(joining.iter().filter_map(|it| hash_key(it, relation)));
         // A term over the outer row alone could put off the hash table until after the first result.
-        if !joining.iter().any(|it| hash_key(it, relation).is_some())
-            || !joining.iter().all(|it| mentioned(it).contains(&relation))
-        {
+        if keys.is_empty() || !joining.iter().all(|it| mentioned(it).contains(&relation)) {
             return None;
         }
         let filter = (!own.is_empty()).then(|| all_of(own.into_iter().cloned()));
@@ -354,8 +353,24 @@ impl Planning<'_> {
         let estimate = self.query(&rows, Timing::Once, None);
         self.plans.work = work;
         let hashed = self.plans.joins.remove(&relation);
-        let cost =
-            estimate.and_then(|it| Some(it.cost + order::hashing(it.rows, values, self.methods)?));
+        let distinct = keys.iter().filter_map(|[key, _]| {
+            let (table, position) = stored_column(key, &select.from)?;
+            Some(self.statistics.column(table, position)?.distinct)
+        });
+        let distinct = distinct.fold(1.0, f64::max);
+        let cost = estimate.and_then(|it| {
+            // Other terms may have to be tested for all rows with the key.
+            let tested = if values > keys.len() {
+                (it.rows / distinct).max(1.0)
+            } else {
+                1.0
+            };
+            Some(
+                it.cost
+                    + order::hashing(it.rows, values, self.methods)?
+                    + runs * tested * order::HASH_PROBE,
+            )
+        });
         let Some((mut plan, cost)) = hashed
             .zip(cost)
             .filter(|it| indexed.is_none() || it.1 < saved)
