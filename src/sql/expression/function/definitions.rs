@@ -68,6 +68,16 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     }).stable(),
 ]];
 
+#[rustfmt::skip]
+pub(super) const DEFAULTS: &[Definition] = &[
+    scalar!("pg_get_function_arg_default", fn(Call, oid, int4) -> text, |call, oid, number| {
+        let routine = call.context.schema.routine_with(oid);
+        let position = (number as usize).wrapping_sub(1);
+        let parameter = routine.and_then(|it| it.parameters.get(position));
+        Ok(parameter.and_then(|it| routine_text::default(it, call.context)))
+    }).stable(),
+];
+
 fn expression(
     call: &Call<'_>,
     stored: &str,

@@ -98,6 +98,7 @@ const EXTENSIONS: &[(&str, &[Definition])] = &[
 
 /// The tables of the [recent](Function::is_recent) functions.
 const RECENT: &[&[Definition]] = &[
+    super::definitions::DEFAULTS,
     super::effects::SNAPSHOTS,
     super::hashtext::INTEGERS,
     super::information_schema::TABLE,
