@@ -1,4 +1,4 @@
-//! Backups of a data cluster with a source. They restore as ordinary data clusters.
+//! Backups and clones of a data cluster with a source. They become ordinary data clusters.
 
 use super::{FOLLOW, Kind, Move, refused};
 use crate::harness::query::{answer, run};
@@ -37,11 +37,16 @@ pub(crate) async fn backups() -> Vec<String> {
             .command("backup", &["--cluster", "shop", "--to", &store])
             .expect("it is backed up");
         restore(&[copy]).expect("it is restored");
-        assert_eq!(
-            answer(&moved.bed.client(copy).await, USE).await,
-            "t 4 items log 0",
-            "{copy}"
-        );
+        let clone = format!("{copy}_clone");
+        run(
+            &moved.client().await,
+            &format!("CREATE DATABASE {clone} TEMPLATE shop"),
+        )
+        .await;
+        for name in [copy, &clone] {
+            let used = answer(&moved.bed.client(name).await, USE).await;
+            assert_eq!(used, "t 4 items log 0", "{name}");
+        }
         refused(restore(&["shop", "--replace"]), "has a source");
     }
     Vec::new()

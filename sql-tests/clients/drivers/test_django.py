@@ -4,6 +4,7 @@ Run as `python test_django.py PORT`; exits with the number of failed topics.
 """
 
 import io
+import multiprocessing
 import sys
 
 import django
@@ -126,6 +127,20 @@ def inspection():
     run("flush", interactive=False)
 
 
+def parallel_tests():
+    from django.db import connection
+    from django.test.runner import DiscoverRunner
+
+    class Runner(DiscoverRunner):
+        def run_checks(self, databases):
+            """The admin site lacks its templates here."""
+
+    # A template saves running all migrations again.
+    connection.settings_dict["TEST"]["TEMPLATE"] = "django"
+    multiprocessing.set_start_method("fork")
+    assert Runner(parallel=2, interactive=False).run_tests(["shelf.tests"]) == 0
+
+
 make_database()
 django.setup()
-topics.run([forwards, models, backwards, inspection], each_needs_the_last=True)
+topics.run([forwards, models, backwards, inspection, parallel_tests], each_needs_the_last=True)
