@@ -27,6 +27,9 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 /// leadership transfer, so short repairs are awaited.
 const REPAIR_WAIT: Scaled = Scaled::from_secs(2);
 
+/// The same for a damaged replica, whose queries the replicas of other nodes answer meanwhile.
+const DAMAGE_WAIT: Scaled = Scaled::from_secs(30);
+
 /// The number of successive comparisons that must find a healthier voter. If this task was held up,
 /// so was the renewal of the catalog lease, which needs a moment to catch up.
 const CONFIRMATIONS: u32 = 3;
@@ -43,13 +46,17 @@ enum Fitness {
 /// Compares this node with the other voters at intervals, and asks the sessions to leave if
 /// another one should lead. `replicas` is `None` in the system group. Never returns.
 pub(super) async fn run(group: Arc<GroupHandle>, replicas: Option<Arc<Replicas>>) {
-    let mut ticker = Ticker::new(&group, replicas, POLL_EVERY);
+    let mut ticker = Ticker::new(&group, replicas.clone(), POLL_EVERY);
     let mut worse_since = None;
     let mut confirmations = 0;
     loop {
         let now = group.runtime.now();
         let better = better_voter(&group);
         worse_since = better.map(|_| worse_since.unwrap_or(now));
+        let is_damaged = replicas
+            .as_ref()
+            .is_some_and(|it| it.readers().awaits_own_repair());
+        let wait = if is_damaged { DAMAGE_WAIT } else { REPAIR_WAIT };
         let requested = requested_voter(&group);
         let healthier = healthier_voter(&group);
         confirmations = healthier.map_or(0, |_| confirmations + 1);
@@ -64,7 +71,7 @@ pub(super) async fn run(group: Arc<GroupHandle>, replicas: Option<Arc<Replicas>>
         {
             group.log.note_stepping_down(successor, weakness);
             group.leave_to(Some(successor));
-        } else if worse_since.is_some_and(|since| now.since(since) >= REPAIR_WAIT.get()) {
+        } else if worse_since.is_some_and(|since| now.since(since) >= wait.get()) {
             tracing::warn!(node = %group.node, "another node has a replica in sync");
             group.leave_to(better);
         } else if requested.is_some() {

@@ -35,12 +35,8 @@ pub(crate) fn retry_if_avoidable(
     keeps_snapshot: bool,
     error: StatementError,
 ) -> StatementError {
-    let replicas = &cluster.replicas;
     let is_avoidable = matches!(&error, StatementError::Error(it) if is_damage(it))
-        && replicas
-            .handles()
-            .iter()
-            .any(|it| replicas.readers().avoids(it));
+        && cluster.replicas.readers().awaits_own_repair();
     match (is_avoidable, keeps_snapshot) {
         (false, _) => error,
         (true, false) => StatementError::Replan,

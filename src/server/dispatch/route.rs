@@ -211,6 +211,9 @@ impl Routing<'_> {
         if external.iter().any(|it| it.weight > 0) {
             external.retain(|it| it.weight > 0);
         }
+        if external.is_empty() && self.cluster.replicas.readers().awaits_own_repair() {
+            external = self.in_sync(definition, QueryMode::OnItsNode);
+        }
         let now = self.cluster.runtime.now();
         external.sort_by_cached_key(|it| it.handle.is_resting(now));
         external

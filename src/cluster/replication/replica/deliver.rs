@@ -150,6 +150,7 @@ impl Sender {
         };
         // If all replicas are damaged, each may still have pages that the others lack.
         if position.is_damaged && self.replicas.readers().has_intact() {
+            self.handle.damaged.store(true, Ordering::Relaxed);
             return self.fail_permanently(DAMAGED.to_owned(), true).await;
         }
         // The database was reopened since the log put it in sync, and may have lost writes.

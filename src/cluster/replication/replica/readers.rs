@@ -149,6 +149,19 @@ impl Readers<'_> {
         handle.endpoint.has_damaged_page() && self.has_intact()
     }
 
+    /// Whether a replica of this node is damaged and is being repaired. Meanwhile the leader reads
+    /// the replicas of other nodes.
+    pub fn awaits_own_repair(self) -> bool {
+        self.replicas.handles.load().values().any(|it| {
+            it.endpoint.queries() == QueryMode::Run
+                && (it.damaged.load(Ordering::Relaxed) || self.avoids(it))
+                && self
+                    .replicas
+                    .replica(it.id)
+                    .is_some_and(|it| it.state != ReplicaState::Quarantined)
+        })
+    }
+
     /// The least busy of this node's in-sync replicas that have a weight. The first one wins a tie.
     pub fn least_busy(self, definition: &ClusterState) -> Option<Arc<ReplicaHandle>> {
         let handles = self.replicas.handles.load();
