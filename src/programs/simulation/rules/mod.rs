@@ -32,6 +32,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// The time in which a node that can win is elected: that of four attempts.
 const ELECTION_MAX: Duration = Duration::from_millis(1400);
 
+/// The time in which all replicas learn that a write is stable.
+const STABLE_MILLIS: u64 = 45;
+
 fn needs<F>(rule: Rule, flaw: &str, scenario: fn(Arc<World>) -> F)
 where
     F: Future<Output = Verdict> + Send + 'static,
@@ -148,7 +151,7 @@ fn a_replica_that_went_back_gets_no_lease() {
         world.found(3).await?;
         world.back_up(3);
         write(&world, 1).await?;
-        world.sleep(20).await;
+        world.sleep(STABLE_MILLIS).await;
         world.process(3).pid.hold(Some("replica-writer"));
         world.sleep(120).await;
         world.go_back(3);
@@ -291,6 +294,8 @@ fn a_new_leader_evaluates_after_the_writes_of_the_old_one() {
             sql(session, "BEGIN").await.unwrap();
             let first = sql(session, LOCK).await.unwrap();
             clock.sleep(300).await;
+            // The transaction would answer with the row that it has kept.
+            sql(session, "ROLLBACK").await.unwrap();
             (first, sql(session, LOCK).await.unwrap())
         });
         let (first, second) = reads.await.unwrap();
@@ -306,7 +311,7 @@ fn a_new_leader_evaluates_after_the_writes_of_the_old_one() {
 async fn forget_a_lease(world: Arc<World>, is_taken_out: bool) -> Verdict {
     world.found(3).await?;
     write(&world, 1).await?;
-    world.sleep(20).await;
+    world.sleep(STABLE_MILLIS).await;
     world.network.lock().resets = true;
     world.cut(|it| it.touches(3));
     if is_taken_out {
