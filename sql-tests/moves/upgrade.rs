@@ -178,10 +178,12 @@ async fn serving(kind: Kind, order: [Process; 3]) {
         let pushed = "SELECT sum(whole_reads) FROM pyql.replicas";
         let before = answer(&client, pushed).await;
         upgrade.work().await;
-        assert!(
-            failure(&client, NATIVE).await.is_err(),
-            "{process:?} is too old"
-        );
+        for new in [NATIVE, "CREATE EXTENSION ltree"] {
+            assert!(
+                failure(&client, new).await.is_err(),
+                "{process:?} is too old for {new}"
+            );
+        }
         // An agent runs the queries of an older node, and refuses those of a newer node.
         // On a server, reads by key count too.
         let are_refused = kind == Kind::File && order == NODE_FIRST && process == Process::Source;

@@ -10,6 +10,7 @@ use pyql_catalog::Replica;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
 use pyql_engine::ownership::{Footprint, NameClass, ObjectName, ReplicaKind};
+use pyql_types::ty::Shape;
 
 use super::Replicas;
 
@@ -36,6 +37,7 @@ impl NameCheck<'_> {
         };
         let mut checks = Vec::new();
         for replica in definition.in_sync().filter(|it| it.location.is_remote()) {
+            self.check_knows_types(replica, changes).await?;
             let source = Some(replica.endpoint).filter(|it| stored.is_source(*it));
             let kind = if source.is_some() {
                 ReplicaKind::Source(replica.location.engine())
@@ -55,6 +57,38 @@ impl NameCheck<'_> {
             }
         }
         try_join_all(checks).await.map(drop)
+    }
+
+    /// Refuses the types of pgvector and ltree if an agent could not read them. Version 0.4 is
+    /// recognised by not looking up names.
+    async fn check_knows_types(self, replica: &Replica, changes: &[SchemaChange]) -> Result<()> {
+        let packed = changes.iter().find_map(|change| match change {
+            SchemaChange::PutTypes(types) => types
+                .iter()
+                .find(|it| matches!(it.defined.shape, Shape::Packed(_))),
+            _ => None,
+        });
+        let Some((ty, handle)) = packed.zip(self.replicas.handle(replica.id)) else {
+            return Ok(());
+        };
+        let name = ObjectName::relation(ty.namespace, &ty.defined.name);
+        let lookup = handle.endpoint.inventory(vec![name]);
+        let Ok(None) = self
+            .replicas
+            .runtime
+            .timeout(LOOKUP_MAX.get(), lookup)
+            .await
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "the agent of replica {} does not answer, or must be upgraded first",
+            replica.id
+        );
+        Err(Error::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            message,
+        ))
     }
 
     async fn check_names_in(self, replica: &Replica, footprint: Footprint) -> Result<()> {
