@@ -41,11 +41,11 @@ static HAS_DAMAGED: AtomicBool = AtomicBool::new(false);
 
 /// Identifies a database file, also after another file has taken its path.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct FileId(u64, u64);
+struct FileId(u64, u64);
 
 impl FileId {
     /// Identifies the file that has this path now.
-    pub fn of(path: &Path) -> Option<FileId> {
+    fn of(path: &Path) -> Option<FileId> {
         path.metadata().ok().map(|it| FileId(it.dev(), it.ino()))
     }
 

@@ -48,9 +48,10 @@ pub fn prepare_wal(database: &Path) -> io::Result<WalState> {
     reader.read_exact(&mut head)?;
     let page_bytes = u32::from_be_bytes([head[8], head[9], head[10], head[11]]) as usize;
     let (salt, mut before) = (&head[16..24], Sum::in_header(&head));
-    // The header is synced before any frame is written.
     if !is_page_size(page_bytes) || Sum::default().over(content(&head)) != before {
-        return Ok(WalState::Broken);
+        // The header is synced before any frame is written, but the file may have grown by then.
+        let written = reader.bytes().find(|it| !matches!(it, Ok(0))).transpose()?;
+        return Ok(written.map_or(WalState::Complete, |_| WalState::Broken));
     }
     let mut frame = vec![0; FRAME_HEADER_BYTES + page_bytes];
     let starts = WAL_HEADER_BYTES as u64..=length.saturating_sub(frame.len() as u64);

@@ -147,6 +147,7 @@ fn damage_in_a_wal_is_not_taken_for_its_end() {
         after(&|it| it[middle + 24..last].fill(7)).0,
         WalState::Broken
     );
+    assert_eq!(after(&|it| it.fill(0)).0, WalState::Complete);
     let flipped = after(&|it| it[last + 99] ^= 1);
     assert_eq!(flipped.1, Err(Some(ErrorCode::DatabaseCorrupt)));
     let torn = after(&|it| it[last + 2000..].fill(0));
