@@ -298,7 +298,9 @@ impl WriteExecutor<'_> {
         &mut self,
         table: &Arc<Table>,
     ) -> Result<RowBatches, StatementError> {
-        let request = self.read_request_with_written(all_rows(table)).await?;
+        let mut request = self.read_request_with_written(all_rows(table)).await?;
+        // The query has no expression to guard, and a guarded read copies the table to disk.
+        request.is_guarded = false;
         let rows = read::read(&self.transaction.cluster, &request).await?;
         Ok(RowBatches::in_batches(rows))
     }
