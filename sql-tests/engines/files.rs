@@ -152,7 +152,7 @@ async fn refused(testbed: &Testbed) -> Vec<String> {
     let file = testbed.file("foreigners");
     let tables = "SELECT group_concat(name) FROM sqlite_schema WHERE type = 'table'";
     let tables = value(&file, tables);
-    if tables != "people,_pyql_identity" {
+    if tables != "people" {
         wrong.push(format!("a refused file has the tables {tables}"));
     }
     wrong
