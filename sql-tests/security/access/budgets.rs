@@ -217,7 +217,8 @@ impl Checks<'_> {
         self.admin("CALL pyql.set_limit('storage_bytes_per_user', 12000000, 'ida')")
             .await;
         let ida = self.client("ida", "grows").await;
-        let rows = "SELECT repeat('x', 1000) || n FROM generate_series(1, 1500) n";
+        // Index keys of just over 1,000 bytes would take an overflow page each.
+        let rows = "SELECT repeat('x', 950) || n FROM generate_series(1, 1580) n";
         let create = format!("CREATE TABLE t (a text); INSERT INTO t {rows}");
         self.expect(&ida, &create, "").await;
         let indexes = |table: &str| format!("CREATE INDEX ON {table} (a); ").repeat(10);
