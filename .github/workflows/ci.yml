@@ -11,7 +11,7 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-latest
-    # The tests compare with Debian's PostgreSQL 15, and make network namespaces.
+    # The tests install Debian's packages, and make network namespaces.
     container:
       image: rust:1.95-bookworm
       options: --privileged
