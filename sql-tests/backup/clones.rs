@@ -68,6 +68,9 @@ async fn clones_obey_privileges_and_quotas() {
         answer(&owner, &format!("{clone} LOCALE 'en_US.UTF-8'")).await,
         "22023"
     );
+    let function = "CREATE FUNCTION f() RETURNS int LANGUAGE sql SECURITY DEFINER AS 'SELECT 1'";
+    run(&sandbox.client().await, function).await;
+    assert_eq!(answer(&admin, clone).await, "42501");
     for limit in ["databases_per_user", "storage_bytes_per_user"] {
         run(&admin, &format!("CALL pyql.set_limit('{limit}', 1)")).await;
         assert_eq!(answer(&owner, clone).await, "53400", "{limit}");

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use pyql_base::error::Result;
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Schema;
 use pyql_manager::GroupServices;
 use pyql_manager::clones::{CloneOrder, CloneProgress, CloneStep, JobView, leader_lost};
@@ -68,6 +68,7 @@ pub(super) async fn run(job: &Arc<Job>, order: &CloneOrder) -> Result<()> {
         let export = Export::open(id, snapshot, &catalog, &entry)?;
         let mut schema = Schema::clone(&export.definitions.schema);
         if owner != entry.owner {
+            check_has_no_routines(&schema)?;
             add_author(&mut schema, entry.owner);
         }
         Ok((
@@ -91,6 +92,17 @@ pub(super) async fn run(job: &Arc<Job>, order: &CloneOrder) -> Result<()> {
     while job.confirm_client().await.is_ok() {}
     job.cancel.cancel();
     Ok(())
+}
+
+/// Fails with 42501 if functions could run with the privileges of a new owner, as a restore does.
+fn check_has_no_routines(schema: &Schema) -> Result<()> {
+    if schema.routines.is_empty() {
+        return Ok(());
+    }
+    let message = "functions of the template could run with the privileges of another owner";
+    Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message).hint(
+        "Keep the template's owner with OWNER. If you trust the functions, then run ALTER DATABASE … OWNER TO.",
+    ))
 }
 
 /// Keeps stored code within the privileges of the template's owner, whose objects change hands.
