@@ -359,6 +359,8 @@ async fn unmarked_edits(client: &Client, mut direct: Direct, kind: Kind) {
     }
 }
 
+const ASKS_FOR_CONSENT: &str = "SELECT count(*) FROM pyql.source WHERE error LIKE '%erases%'";
+
 async fn repairs(client: &Client, mut direct: Direct, kind: Kind) {
     let prefix = if kind == Kind::Postgres {
         "pyql."
@@ -393,6 +395,9 @@ async fn repairs(client: &Client, mut direct: Direct, kind: Kind) {
     direct
         .run(&edit("DELETE FROM renamed; UPDATE a SET n = 8"))
         .await;
+    becomes(client, ASKS_FOR_CONSENT, "1").await;
+    assert_eq!(direct.run("SELECT count(*) FROM renamed").await, "0");
+    run(client, "CALL pyql.reimport()").await;
     becomes(client, "SELECT count(*), max(a.n) FROM a, renamed", "3 8").await;
     shows(&mut direct, "SELECT count(*) FROM renamed", "3").await;
     direct.run("ALTER TABLE a ADD more int DEFAULT 4").await;
@@ -532,6 +537,8 @@ async fn changed_later_source() {
             "{edit}; ALTER TABLE orders ADD price int DEFAULT 7"
         ))
         .await;
+    becomes(&client, ASKS_FOR_CONSENT, "1").await;
+    run(&client, "CALL pyql.reimport()").await;
     becomes(
         &client,
         "SELECT note, price FROM orders ORDER BY note",

@@ -78,6 +78,9 @@ impl Switch<'_> {
                     .to_owned(),
             ));
         }
+        if !is_commanded {
+            self.check_erases_nothing().await?;
+        }
         altered.extend(earlier.into_iter().flatten());
         // This waits for the open transactions of other programs, and of the replica.
         let statements = [
@@ -107,6 +110,21 @@ impl Switch<'_> {
             altered,
             next_key,
         }))
+    }
+
+    /// Fails if another program may have written to a managed table, which resuming fills again.
+    async fn check_erases_nothing(&mut self) -> Result<(), SourceError> {
+        let edits = self.connection.syntax().own("edits");
+        let marks = format!("{edits} WHERE editor <> {MARK}");
+        let is_shared = state::shared_schema(self.connection).await?.is_some();
+        if is_shared && self.exists(&marks).await? {
+            return Err(SourceError::Refused(
+                "the source was written directly. CALL pyql.reimport() keeps your writes to its adopted tables, \
+                 and erases your writes to its managed tables, so save those first"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
     }
 
     /// Fails while the write fence is open, or a schema change is unfinished.
