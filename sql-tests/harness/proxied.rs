@@ -127,19 +127,8 @@ impl Proxied {
         self.directory.path().join("data")
     }
 
-    /// The most memory that the process has had resident, without its files, in MiB. Linux only.
-    pub(crate) fn peak_memory(&self) -> Option<u64> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).ok()?;
-        let field = |name: &str| {
-            status
-                .split_once(name)?
-                .1
-                .split_whitespace()
-                .next()?
-                .parse::<u64>()
-                .ok()
-        };
-        Some(field("VmHWM:")?.saturating_sub(field("RssFile:")?) >> 10)
+    pub(crate) fn process_id(&self) -> u32 {
+        self.child.id()
     }
 
     /// Kills the process with SIGKILL.

@@ -1,7 +1,9 @@
 //! `pyql proxy`: its first start, a restart, the release, and the way to several nodes.
 
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 
+use pyql_base::platform::testing::process_usage;
 use pyql_fixtures::{Mysql, Postgres};
 use tempfile::TempDir;
 
@@ -385,7 +387,9 @@ async fn large_database() {
     let mut proxy = Proxied::try_start(&source, &[], &["--memory=256MB"])
         .await
         .expect("it starts");
-    let (data, mut peak) = (proxy.data(), 0);
+    let (data, mut peak, mut memory) = (proxy.data(), 0, 0);
+    proxy.databases.push(format!("--mirror={mirror}"));
+    let process = AtomicU32::new(proxy.process_id());
     let watching = async {
         loop {
             let (Ok(said) | Err(said)) = output(Command::new("du").arg("-sm").arg(&data));
@@ -394,12 +398,15 @@ async fn large_database() {
                 .next()
                 .and_then(|it| it.parse::<u64>().ok());
             peak = size.expect("du prints a size").max(peak);
+            if let Some(usage) = process_usage(process.load(Ordering::Relaxed)) {
+                memory = u64::max(memory, usage.resident_bytes >> 20);
+            }
             tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         }
     };
     let working = async {
-        proxy.databases.push(format!("--mirror={mirror}"));
         proxy.restart().await;
+        process.store(proxy.process_id(), Ordering::Relaxed);
         proxy.await_sync().await;
         let client = proxy.client().await;
         run(&client, "CREATE INDEX ON large (left(note, 5))").await;
@@ -413,9 +420,8 @@ async fn large_database() {
         () = watching => {}
         () = working => {}
     }
-    let memory = proxy.peak_memory();
-    println!("disk: {peak} MiB, memory: {memory:?} MiB");
-    assert!(peak < 100 && memory < Some(256));
+    println!("disk: {peak} MiB, memory: {memory} MiB");
+    assert!(peak < 100 && memory < 256);
 }
 
 tests! {
