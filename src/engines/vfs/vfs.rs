@@ -100,7 +100,8 @@ pub(crate) enum OpenAction<T> {
     Layered(T),
     /// Opens the file with the underlying VFS only.
     Plain,
-    /// Fails with this result code.
+    /// Fails with this result code. Only injected faults do that.
+    #[cfg_attr(not(any(test, feature = "testing")), allow(dead_code))]
     Fail(c_int),
 }
 
