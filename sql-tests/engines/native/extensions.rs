@@ -45,12 +45,18 @@ pub(super) async fn are_pushed_down() -> Result<Vec<String>, String> {
     for client in on_each_replica(&testbed).await {
         wrong.extend(compare(PUSHED, &client, &plain, Some(&owner)).await);
         let steps = [
+            ("SET hnsw.ef_search = 2", ""),
+            ("SET pyql.approximate_search = on", "42501"),
+            ("ALTER DATABASE shop SET pyql.approximate_search = true", ""),
+            ("SET pyql.approximate_search = off", ""),
+            (NEIGHBOURS, "5"),
+            ("SET pyql.approximate_search = on", ""),
+            (NEIGHBOURS, "2"),
+            ("ALTER DATABASE shop RESET pyql.approximate_search", ""),
             (
-                "SET hnsw.ef_search = 2; SET pyql.approximate_search = on",
+                "ALTER ROLE CURRENT_USER IN DATABASE shop SET pyql.approximate_search = on",
                 "",
             ),
-            (NEIGHBOURS, "2"),
-            ("RESET pyql.approximate_search", ""),
             (NEIGHBOURS, "5"),
         ];
         check(&client, &steps, &mut wrong).await;

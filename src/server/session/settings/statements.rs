@@ -5,6 +5,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::binding::Binding;
 use pyql_expression::context::Variables;
 use pyql_expression::evaluate::{NoScope, evaluate};
+use pyql_expression::function::vector::{APPROXIMATE_SEARCH, owner_allows_approximation};
 use pyql_parser::command::{Isolation, SettingValue, TransactionModes};
 use pyql_types::settings::IntervalStyle;
 use pyql_types::{Type, Value};
@@ -55,6 +56,15 @@ pub(crate) fn set(
     }
     let catalog = env.services.catalog();
     env.identity.check_setting(&catalog, &lower, value)?;
+    if lower == APPROXIMATE_SEARCH && value.is_some_and(|it| matches!(boolean(name, it), Ok(true)))
+    {
+        let schema = env.schema()?;
+        if !owner_allows_approximation(&env.context(&schema)) {
+            let message = "the owner of the database has not allowed approximate search";
+            return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+                .hint("The owner can run ALTER DATABASE name SET pyql.approximate_search = on."));
+        }
+    }
     // Otherwise an author could come to own what the session creates later.
     if lower == AUTHORIZATION || lower == ROLE && !is_local {
         let user = env.identity.user().id;

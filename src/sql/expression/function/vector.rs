@@ -4,14 +4,15 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::spend;
-use pyql_types::Value;
 use pyql_types::compare::compare;
 use pyql_types::packed::Kind;
 use pyql_types::packed::bits::Bits;
 use pyql_types::packed::vector::{Metric, Target, Vector, overflows, pack, rounds_to_zero};
+use pyql_types::{Type, Value};
 
 use super::definition::{Definition, aggregate, scalar};
 use super::{Accumulator, Intrinsic, reduce};
+use crate::context::Context;
 
 /// The setting that lets a server use its approximate indexes in native mode.
 pub const APPROXIMATE_SEARCH: &str = "pyql.approximate_search";
@@ -26,6 +27,24 @@ pub const INDEX_SETTINGS: [&str; 7] = [
     "ivfflat.max_probes",
     "ivfflat.probes",
 ];
+
+/// Whether the owner has turned on [`APPROXIMATE_SEARCH`] for the database. The defaults of roles do
+/// not count, since each role can change its own.
+pub fn owner_allows_approximation(context: &Context) -> bool {
+    let is_on = |value: &str| {
+        let read = pyql_types::text::input(value, &Type::Bool, context.io());
+        matches!(read, Ok(Value::Bool(true)))
+    };
+    let all = context.catalog.defaults.iter();
+    all.filter(|it| it.of.user.is_none())
+        .filter(|it| {
+            it.of
+                .cluster
+                .is_some_and(|id| id.oid() == context.database_oid)
+        })
+        .flat_map(|it| &it.settings)
+        .any(|(name, value)| name == APPROXIMATE_SEARCH && is_on(value))
+}
 
 macro_rules! metric {
     ($name:expr, $ty:ident, $metric:ident) => {

@@ -17,7 +17,9 @@ use pyql_expression::evaluate::cast::prints_names;
 use pyql_expression::evaluate::{evaluate, is_evaluable, walk};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::portable::is_portable;
-use pyql_expression::function::vector::{APPROXIMATE_SEARCH, INDEX_SETTINGS};
+use pyql_expression::function::vector::{
+    APPROXIMATE_SEARCH, INDEX_SETTINGS, owner_allows_approximation,
+};
 use pyql_expression::function::{Function, FunctionRef, Volatility, registry};
 use pyql_expression::query::{Body, From, Query};
 use pyql_expression::{text_order, visit};
@@ -236,7 +238,8 @@ impl SentContext {
         let variable = |name: &str| Some((name.to_owned(), context.variables.get(name)?));
         let has_trigrams = context.schema.extensions.contains_key("pg_trgm");
         let thresholds = THRESHOLDS.into_iter().filter(|_| has_trigrams);
-        let has_vectors = context.schema.extensions.contains_key("vector");
+        let may_approximate =
+            context.schema.extensions.contains_key("vector") && owner_allows_approximation(context);
         let of_vectors = INDEX_SETTINGS.into_iter().chain([APPROXIMATE_SEARCH]);
         SentContext {
             settings: context.settings.clone(),
@@ -245,7 +248,7 @@ impl SentContext {
             variables: VARIABLES
                 .into_iter()
                 .chain(thresholds)
-                .chain(of_vectors.filter(|_| has_vectors))
+                .chain(of_vectors.filter(|_| may_approximate))
                 .filter_map(variable)
                 .collect(),
             statement_bytes: context.limits.statement_bytes() as u64,
