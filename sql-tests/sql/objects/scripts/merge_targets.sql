@@ -31,3 +31,19 @@ MERGE INTO notes n USING (VALUES (3)) v (id) ON n.id = v.id WHEN MATCHED THEN DE
 MERGE INTO notes n USING (VALUES (4)) v (id) ON n.id = v.id AND 1 / (n.id - 3) = 1 WHEN MATCHED THEN DELETE;
 RESET ROLE;
 TABLE notes ORDER BY id;
+
+-- MERGE reads only the columns that it names, and RETURNING only visible rows.
+REVOKE SELECT ON notes FROM postgres;
+GRANT SELECT (id) ON notes TO postgres;
+CREATE POLICY gifts ON notes FOR INSERT WITH CHECK (true);
+SET ROLE postgres;
+MERGE INTO notes n USING (VALUES (6)) v (k) ON id = k WHEN NOT MATCHED THEN INSERT VALUES (k) RETURNING id;
+MERGE INTO notes n USING (VALUES (7)) v (k) ON id = k WHEN NOT MATCHED THEN INSERT VALUES (k, 'other') RETURNING id;
+MERGE INTO notes n USING (VALUES (7)) v (k) ON id = k WHEN NOT MATCHED THEN INSERT VALUES (k, 'other');
+MERGE INTO notes n USING (VALUES (6)) v (k) ON id = k WHEN MATCHED THEN UPDATE SET body = 'new' RETURNING id;
+MERGE INTO notes n USING (VALUES (6)) v (k) ON id = k WHEN MATCHED THEN UPDATE SET id = length(body);
+MERGE INTO notes n USING (VALUES (6)) v (k) ON body = 'new' WHEN MATCHED THEN DO NOTHING;
+MERGE INTO notes n USING (VALUES (6)) v (k) ON id = k WHEN MATCHED AND (SELECT body) = 'new' THEN DELETE;
+MERGE INTO notes n USING (VALUES (6)) v (k) ON id = k WHEN MATCHED THEN DELETE RETURNING *;
+MERGE INTO notes n USING (VALUES (6)) v (k) ON id = k WHEN MATCHED THEN DELETE RETURNING n;
+RESET ROLE;

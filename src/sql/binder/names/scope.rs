@@ -49,6 +49,8 @@ pub struct Scope {
     pub(crate) windows: Vec<(String, WindowSpec)>,
     /// The table's relation, if it is the scope of a MERGE.
     pub(crate) merged: Option<RelationId>,
+    /// Whether it is the scope of a MERGE with RETURNING.
+    pub(crate) merge_returns: bool,
     /// The value of `merge_action()`, which exists only in the RETURNING of a MERGE.
     pub(crate) merge_action: Option<Expression>,
 }

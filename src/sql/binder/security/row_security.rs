@@ -193,6 +193,9 @@ impl<'a> Binder<'a> {
     ) -> Result<Vec<ViewCheck>> {
         self.secure(written, Privileges::INSERT, assigned)?;
         let mut inserts = commands(Privileges::INSERT, written, returned(returning), &[]);
+        if self.scopes.iter().any(|it| it.merge_returns) {
+            inserts = vec![Privileges::INSERT, Privileges::SELECT];
+        }
         if let Some(keys) = conflict.and_then(|it| it.target.as_ref()) {
             // A conflict tells that a row has these values.
             let positions = keys

@@ -11,9 +11,7 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{CommonTable, From, OutputColumn, Query, RelationId};
 use pyql_expression::query_builder::{of_select, plain, whole_row};
 use pyql_parser::keywords::JoinKind;
-use pyql_parser::syntax::{
-    Expr, Location, Merge, MergeAction, MergeClause, MergeMatch, Node, SelectItem,
-};
+use pyql_parser::syntax::{Location, Merge, MergeAction, MergeClause, MergeMatch};
 use pyql_plan::evaluation::columns_of_others;
 use pyql_plan::memory_table;
 use pyql_plan::row_by_row::over_results;
@@ -169,13 +167,13 @@ impl Binder<'_> {
             relation,
             "merge into",
         )?;
-        // The join reads whole rows.
-        let columns = Vec::from_iter(0..written.table.columns.len());
-        self.secure(&written, Privileges::SELECT, &columns)?;
+        // Columns are checked where the statement names them.
+        self.secure(&written, Privileges::SELECT, &[])?;
         self.scopes.push(Scope {
             items: vec![written.item.clone()],
             relations: vec![relation],
             merged: Some(relation),
+            merge_returns: !merge.returning.is_empty(),
             ..Scope::default()
         });
         Ok(written)
@@ -300,16 +298,6 @@ impl Binder<'_> {
             _ => Clause::Set,
         });
         let (mut statement, _) = match action {
-            // With RETURNING, the policies for SELECT apply to the new row.
-            MergeAction::Insert(insert) if actions.has_returning => {
-                let mut insert = insert.clone();
-                let expr = Expr {
-                    location: Location(0),
-                    node: Node::Star(Vec::new()),
-                };
-                insert.returning = vec![SelectItem { expr, alias: None }];
-                self.insert(&insert)?
-            }
             MergeAction::Insert(insert) => self.insert(insert)?,
             MergeAction::Update(update) => self.update(update)?,
             MergeAction::Delete(delete) => self.delete(delete)?,
