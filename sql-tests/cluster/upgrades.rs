@@ -24,7 +24,7 @@ const NEW_FEATURE: &str = "CREATE DATABASE next_format";
 const NODE: &str = "node --pg 127.0.0.1:0 --http 127.0.0.1:0 --peer 127.0.0.1:0";
 
 /// Asks a group to admit a node that never comes. Returns the status and the text of the answer.
-pub(super) async fn register_absent(member: &Sandbox, format: u32) -> (u16, String) {
+pub(crate) async fn register_absent(member: &Sandbox, format: u32) -> (u16, String) {
     let absent = json!({"name": "absent", "address": "127.0.0.1:1", "replicas": 1, "timeout_scale": 1,
         "peer": {"address": "127.0.0.1:1", "certificate": "AAAA"},
         "version": {"release": "other", "format": format}});

@@ -2,10 +2,13 @@
 
 use std::process::Command;
 
+use pyql_catalog::group::Format;
 use tokio_postgres::Client;
 
 use super::direct::Direct;
 use super::{Kind, Move, PHASE, failure, refused};
+use crate::backup::Tool;
+use crate::cluster::upgrades::register_absent;
 use crate::harness::agent::Agent;
 use crate::harness::group::{PASSWORD, join_token};
 use crate::harness::query::{answer, becomes, run};
@@ -178,7 +181,11 @@ async fn serving(kind: Kind, order: [Process; 3]) {
         let pushed = "SELECT sum(whole_reads) FROM pyql.replicas";
         let before = answer(&client, pushed).await;
         upgrade.work().await;
-        for new in [NATIVE, "CREATE EXTENSION ltree"] {
+        for new in [
+            NATIVE,
+            "CREATE EXTENSION ltree",
+            "CREATE INDEX ON items (hashint4(id))",
+        ] {
             assert!(
                 failure(&client, new).await.is_err(),
                 "{process:?} is too old for {new}"
@@ -289,6 +296,47 @@ async fn second_shard(kind: Kind) {
     refused(downgraded.map(|()| String::new()), "holds no uuid");
 }
 
+/// A node of the previous release keeps restores and imports from creating what it cannot apply.
+async fn new_features() {
+    const REFUSAL: &str = "once all nodes are upgraded";
+    let mut upgrade = Upgrade::start(Kind::Postgres, super::FOLLOW).await;
+    upgrade.work().await;
+    let (status, text) = register_absent(&upgrade.moved.bed.node, Format::OLDEST.0).await;
+    assert_eq!(status, 200, "{text}");
+    for process in NODE_FIRST {
+        upgrade.upgrade(process).await;
+    }
+    let sandbox = Sandbox::start();
+    let (client, tool) = (
+        sandbox.client().await,
+        Tool::new(&sandbox, "demo", "demo1234"),
+    );
+    let target = tool.on(&upgrade.moved.bed.node, "admin", PASSWORD);
+    for (number, sql) in [
+        "CREATE TABLE t () INHERITS (stocks)",
+        "DROP TABLE t, stocks CASCADE; CREATE TABLE t (a text CHECK (a IS JSON))",
+        "DROP TABLE t; CREATE TABLE t (a jsonb); CREATE INDEX ON t (json_value(a, '$.b'))",
+        "DROP TABLE t; CREATE EXTENSION vector",
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        run(&client, sql).await;
+        tool.backup(&format!("store{number}"));
+        target.fails(
+            &format!("restore --from store{number} --cluster copy --no-owner"),
+            REFUSAL,
+        );
+    }
+    upgrade
+        .moved
+        .direct()
+        .await
+        .run("CREATE EXTENSION ltree; ALTER TABLE items ADD path ltree")
+        .await;
+    eventually("the import is refused", async || has_logged(REFUSAL)).await;
+}
+
 tests! {
     #![ignore = "run by ./test all"]
     upgraded_source_gets_a_second_shard_nightly: second_shard(Kind::Postgres).await,
@@ -298,5 +346,6 @@ tests! {
     upgraded_agents_serve_an_older_node_nightly: serving(Kind::Postgres, NODE_LAST).await,
     postgresql_is_followed_through_an_upgrade_nightly: following(Kind::Postgres).await,
     mysql_is_followed_through_an_upgrade_nightly: following(Kind::Mysql).await,
+    restores_and_imports_wait_for_the_upgrade_nightly: new_features().await,
     second_source_waits_for_the_upgrade_nightly: second_source().await,
 }

@@ -308,7 +308,11 @@ impl PointContext<'_> {
 
     /// The text of an assigned value, if replicas would bind it to the same expression.
     fn text_for_replicas(&self, value: &Expression, update: &Update) -> Option<String> {
-        if collated::may_apply(value, &update.table, self.schema) {
+        // An agent may still run version 0.4.
+        let mut is_recent = |part: &Expression| matches!(&part.kind, ExpressionKind::Call { function, .. } if function.is_recent);
+        if collated::may_apply(value, &update.table, self.schema)
+            || visit::any(value, &mut is_recent)
+        {
             return None;
         }
         let text = deparse::expression(value, self.schema, Some((&update.table, update.relation)));

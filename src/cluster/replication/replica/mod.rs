@@ -31,6 +31,7 @@ mod outcome;
 mod position;
 mod progress;
 mod readers;
+mod recent;
 mod renewal;
 mod repair;
 mod request;

@@ -8,11 +8,13 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Scaled;
 use pyql_catalog::Replica;
 use pyql_catalog::change::SchemaChange;
+use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
+use pyql_catalog::stored_sql::Semantics;
 use pyql_engine::ownership::{Footprint, NameClass, ObjectName, ReplicaKind};
-use pyql_types::ty::Shape;
 
 use super::Replicas;
+use super::recent::is_recent;
 
 /// The time for which a schema change waits for a replica to look up its names.
 const LOOKUP_MAX: Scaled = Scaled::from_secs(3);
@@ -35,9 +37,13 @@ impl NameCheck<'_> {
         let Some(definition) = self.replicas.definition() else {
             return Ok(());
         };
+        self.check_nodes_can_apply(changes)?;
         let mut checks = Vec::new();
         for replica in definition.in_sync().filter(|it| it.location.is_remote()) {
-            self.check_knows_types(replica, changes).await?;
+            // SQL that 0.4 has accepted does not wait for agents.
+            if changes.iter().any(|it| is_recent(it, Semantics::V0_5)) {
+                self.check_agent_is_upgraded(replica).await?;
+            }
             let source = Some(replica.endpoint).filter(|it| stored.is_source(*it));
             let kind = if source.is_some() {
                 ReplicaKind::Source(replica.location.engine())
@@ -59,19 +65,25 @@ impl NameCheck<'_> {
         try_join_all(checks).await.map(drop)
     }
 
-    /// Refuses the types of pgvector and ltree if an agent could not read them. Version 0.4 is
-    /// recognised by not looking up names.
-    async fn check_knows_types(self, replica: &Replica, changes: &[SchemaChange]) -> Result<()> {
-        let packed = changes.iter().find_map(|change| match change {
-            SchemaChange::PutTypes(types) => types
-                .iter()
-                .find(|it| matches!(it.defined.shape, Shape::Packed(_))),
-            _ => None,
-        });
-        let Some((ty, handle)) = packed.zip(self.replicas.handle(replica.id)) else {
+    /// Fails with 55000 if a node is too old for the changes. Restores and imports depend on this,
+    /// because they are planned without the list of nodes.
+    pub fn check_nodes_can_apply(self, changes: &[SchemaChange]) -> Result<()> {
+        if changes.iter().any(|it| is_recent(it, Semantics::V0_4)) {
+            self.replicas
+                .log
+                .node
+                .catalog()
+                .require_format(Format::V0_5)?;
+        }
+        Ok(())
+    }
+
+    /// Fails with 55000 if an agent runs version 0.4, which is recognised by not looking up names.
+    async fn check_agent_is_upgraded(self, replica: &Replica) -> Result<()> {
+        let Some(handle) = self.replicas.handle(replica.id) else {
             return Ok(());
         };
-        let name = ObjectName::relation(ty.namespace, &ty.defined.name);
+        let name = ObjectName::flat("any");
         let lookup = handle.endpoint.inventory(vec![name]);
         let Ok(None) = self
             .replicas
