@@ -53,6 +53,7 @@ async fn parallel_dump_through_follower_reads_one_snapshot() {
     // An imported snapshot outlasts its exporter, and still finds conflicts.
     let import = format!("{BEGIN}; SET TRANSACTION SNAPSHOT '{name}'");
     run(&writer, &import).await;
+    importer_waits_for_cursor(&exporter, &writer).await;
     run(&exporter, "COMMIT").await;
     assert_eq!(answer(&exporter, &import).await, "42704");
     assert_eq!(answer(&writer, SUM).await, "4000 4000");
@@ -67,6 +68,23 @@ async fn parallel_dump_through_follower_reads_one_snapshot() {
         follower.client().await,
     ])
     .await;
+}
+
+/// A query that waits for the shared snapshot can be cancelled, and does not disturb the cursor.
+async fn importer_waits_for_cursor(exporter: &Client, importer: &Client) {
+    run(
+        exporter,
+        "DECLARE endless CURSOR FOR SELECT a.n FROM a, b, c; FETCH endless",
+    )
+    .await;
+    run(importer, "SAVEPOINT before; SET statement_timeout = 200").await;
+    assert_eq!(answer(importer, SUM).await, "57014");
+    run(importer, "ROLLBACK TO before").await;
+    let (sum, next) = tokio::join!(
+        answer(importer, SUM),
+        answer(exporter, "FETCH endless; CLOSE endless")
+    );
+    assert_eq!((&*sum, &*next), ("4000 4000", "1"));
 }
 
 async fn transactions_time_out([busy, idle, other]: [Client; 3]) {
