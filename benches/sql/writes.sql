@@ -21,11 +21,22 @@ CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql
     AS 'BEGIN INSERT INTO audit (price, old, new) VALUES (NEW.id, OLD.cents, NEW.cents); RETURN NULL; END';
 CREATE TRIGGER touched BEFORE UPDATE ON prices FOR EACH ROW EXECUTE FUNCTION touch();
 CREATE TRIGGER audited AFTER UPDATE ON prices FOR EACH ROW EXECUTE FUNCTION audit();
+CREATE TABLE bills (id int PRIMARY KEY, code text UNIQUE, total bigint);
+CREATE TABLE lines (id bigserial PRIMARY KEY, bill int REFERENCES bills, cents int);
+CREATE INDEX ON lines (bill);
+INSERT INTO bills SELECT g, 'bill ' || g, 0 FROM generate_series(0, 49999) g;
+CREATE FUNCTION add_up() RETURNS trigger LANGUAGE plpgsql
+    AS 'BEGIN UPDATE bills SET total = (SELECT sum(cents) FROM lines WHERE bill = NEW.bill) WHERE id = NEW.bill; RETURN NULL; END';
+CREATE TRIGGER added AFTER INSERT ON lines FOR EACH ROW EXECUTE FUNCTION add_up();
 
 -- a counting trigger for 50,000 rows
 INSERT INTO likes SELECT 50000 + g % 20000 FROM generate_series(1, 50000) g;
 -- audit triggers for 50,000 rows
 UPDATE prices SET cents = cents + 1;
+-- a summing trigger for 50,000 rows
+INSERT INTO lines (bill, cents) SELECT g % 20000, g FROM generate_series(1, 50000) g;
+-- an upsert by a unique text
+INSERT INTO bills SELECT -g, 'bill ' || g, 1 FROM generate_series(25000, 74999) g ON CONFLICT (code) DO UPDATE SET total = bills.total + excluded.total;
 -- an upsert of 50,000 rows
 INSERT INTO authors SELECT (SELECT max(id) FROM authors) + g, 'new' FROM generate_series(-24999, 25000) g ON CONFLICT (id) DO UPDATE SET likes = authors.likes + 1;
 -- a cascade to 10,000 rows with GIN

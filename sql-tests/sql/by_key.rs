@@ -14,6 +14,7 @@ tests! {
     kept_rows_last_as_long_as_their_locks: kept_rows_stay_current().await,
     a_waiting_statement_reads_the_new_row: waiters_read_again().await,
     random_statements_agree_with_and_without_a_key: both_ways_agree(seed()).await,
+    triggers_find_written_rows_by_other_columns: written_rows_are_searched().await,
 }
 
 const TABLES: &str = "
@@ -213,4 +214,31 @@ async fn both_ways_agree(seed: u64) {
 fn pick<'a>(random: &mut StdRng, lines: &'a str) -> &'a str {
     let all = Vec::from_iter(lines.lines());
     all[random.random_range(0..all.len())]
+}
+
+/// The written rows get indexes, first in memory and then in the scratch file.
+async fn written_rows_are_searched() {
+    let (data, flags) = (
+        directory(),
+        ["--transaction-memory", "400000"].map(str::to_owned),
+    );
+    let sandbox = Sandbox::with(data.path(), &flags);
+    let client = sandbox.client().await;
+    let tables = "CREATE TABLE lines (id int PRIMARY KEY, bill text, place int);
+        CREATE FUNCTION number() RETURNS trigger LANGUAGE plpgsql AS
+            'BEGIN SELECT count(*) + 1 INTO NEW.place FROM lines WHERE bill = NEW.bill; RETURN NEW; END';
+        CREATE TRIGGER numbered BEFORE INSERT ON lines FOR EACH ROW EXECUTE FUNCTION number();
+        CREATE TABLE ballast (body text)";
+    run(&client, tables).await;
+    for bytes in [1, 500_000] {
+        let sql = format!(
+            "BEGIN; INSERT INTO ballast VALUES (repeat('x', {bytes}));
+            INSERT INTO lines SELECT g, 'b' || g % 100 FROM generate_series(1, 300) g;
+            SELECT sum(place) FROM lines; SAVEPOINT s;
+            UPDATE lines SET bill = 'b1' WHERE bill = 'b2'; DELETE FROM lines WHERE id = 101;
+            SELECT id FROM lines WHERE bill = 'b1' ORDER BY 1; SELECT id FROM lines WHERE bill = 'b2';
+            ROLLBACK TO s; SELECT id FROM lines WHERE bill = 'b1' ORDER BY 1; ROLLBACK"
+        );
+        assert_eq!(answer(&client, &sql).await, "600 1 2 102 201 202 1 101 201");
+    }
 }

@@ -87,7 +87,7 @@ impl PointReads {
             .as_ref()
             .and_then(|it| it.tables.get(&query.table.id));
         // The transaction has locked its own rows, so no replica knows a later version.
-        if let Some(own) = written.and_then(|it| it.rows.get(&encode_key(&query.key))) {
+        if let Some(own) = written.and_then(|it| it.rows().get(&encode_key(&query.key))) {
             let index = match read.level {
                 ReadLevel::Evaluate(index) => index,
                 _ => Index(0),

@@ -14,10 +14,10 @@ pub struct LockKey(pub u128);
 impl LockKey {
     /// Returns the lock key for values of a unique constraint.
     pub fn of(table: TableId, constraint: ObjectId, values: &[Value]) -> LockKey {
-        let mut bytes = Vec::with_capacity(32);
+        let mut bytes = Vec::with_capacity(64);
         bytes.extend_from_slice(&table.0.to_be_bytes());
         bytes.extend_from_slice(&constraint.0.to_be_bytes());
-        bytes.extend_from_slice(&encode::encode_key(values));
+        encode::put_key(values, &mut bytes);
         LockKey::hashed(table, &bytes)
     }
 

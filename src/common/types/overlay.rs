@@ -4,14 +4,20 @@
 //! They are kept in memory while there are few. A transaction that writes many
 //! keeps them elsewhere and provides a view of them ([`Spilled`]).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use pyql_base::error::Result;
 
 use super::id::TableId;
-use super::{Row, Value};
+use super::{Row, Value, encode};
+
+/// The number of a table's written rows up to which a search reads all of them.
+pub const SCANNED_ROWS_MAX: usize = 256;
+
+/// The maximum number of indexes that are built on demand for the written rows of one table.
+pub const INDEXES_MAX: usize = 4;
 
 /// The written rows of an open transaction, by table and key.
 #[derive(Clone, Debug, Default)]
@@ -54,8 +60,87 @@ pub struct OverlayTable {
     /// The transaction emptied or rewrote the table: the replica's own rows are
     /// hidden.
     pub truncated: bool,
+    rows: HashMap<Vec<u8>, OverlayRow>,
+    indexes: [OnceLock<ColumnIndex>; INDEXES_MAX],
+}
+
+/// The keys of the existing rows, by a hash of their values in some columns.
+#[derive(Clone, Debug)]
+struct ColumnIndex {
+    positions: Vec<usize>,
+    entries: BTreeSet<(u64, Vec<u8>)>,
+}
+
+impl OverlayTable {
+    /// Takes rows by their encoded keys.
+    pub fn new(truncated: bool, rows: HashMap<Vec<u8>, OverlayRow>) -> OverlayTable {
+        OverlayTable {
+            truncated,
+            rows,
+            indexes: Default::default(),
+        }
+    }
+
     /// The latest state of each written row.
-    pub rows: HashMap<Vec<u8>, OverlayRow>,
+    pub fn rows(&self) -> &HashMap<Vec<u8>, OverlayRow> {
+        &self.rows
+    }
+
+    /// Sets the state of a key, or with `None` forgets the key. Returns its previous state.
+    pub fn replace(&mut self, key: Vec<u8>, new: Option<OverlayRow>) -> Option<OverlayRow> {
+        for ColumnIndex { positions, entries } in
+            self.indexes.iter_mut().filter_map(OnceLock::get_mut)
+        {
+            if let Some(old) = self
+                .rows
+                .get(&key)
+                .and_then(|it| entry(positions, &key, it))
+            {
+                entries.remove(&old);
+            }
+            entries.extend(new.as_ref().and_then(|it| entry(positions, &key, it)));
+        }
+        match new {
+            Some(new) => self.rows.insert(key, new),
+            None => self.rows.remove(&key),
+        }
+    }
+
+    /// Returns at least the rows with these values, which must have the types of their columns.
+    /// The first search of some columns builds an index, since a trigger may repeat it for each row.
+    pub fn candidates(&self, positions: &[usize], values: &[Value]) -> Vec<&OverlayRow> {
+        let build = || ColumnIndex {
+            positions: positions.to_vec(),
+            entries: self
+                .rows
+                .iter()
+                .filter_map(|(key, it)| entry(positions, key, it))
+                .collect(),
+        };
+        let mut indexes = self.indexes.iter().map(|it| it.get_or_init(build));
+        if !positions.is_empty()
+            && self.rows.len() > SCANNED_ROWS_MAX
+            && let Some(index) = indexes.find(|it| it.positions == positions)
+        {
+            let wanted = hash(values);
+            let found = index
+                .entries
+                .range((wanted, Vec::new())..)
+                .take_while(|it| it.0 == wanted);
+            return found.filter_map(|it| self.rows.get(&it.1)).collect();
+        }
+        self.rows.values().collect()
+    }
+}
+
+fn entry(positions: &[usize], key: &[u8], written: &OverlayRow) -> Option<(u64, Vec<u8>)> {
+    let row = written.row.as_ref()?;
+    let values: Option<Row> = positions.iter().map(|it| row.get(*it).cloned()).collect();
+    Some((hash(&values?), key.to_vec()))
+}
+
+fn hash(values: &[Value]) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(&encode::encode_key(values))
 }
 
 /// The latest state of a row that a transaction has written.

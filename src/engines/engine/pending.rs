@@ -42,10 +42,10 @@ impl PendingRows {
                 .get(&table)
                 .filter(|_| overlay.spilled.is_none());
             let written = written
-                .filter(|it| it.rows.len() <= ROWS_MAX)
+                .filter(|it| it.rows().len() <= ROWS_MAX)
                 .ok_or(TOO_MANY)?;
             // A query without ORDER BY gets the rows in the same order each time.
-            let mut sorted = Vec::from_iter(&written.rows);
+            let mut sorted = Vec::from_iter(written.rows());
             sorted.sort_unstable_by_key(|it| it.0);
             let keys = Vec::from_iter(sorted.iter().map(|it| it.1.key.clone()));
             let rows = Vec::from_iter(sorted.iter().filter_map(|it| it.1.row.clone()));

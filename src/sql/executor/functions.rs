@@ -260,7 +260,7 @@ fn overlaid(call: &Context<'_>) -> rusqlite::Result<bool> {
         let Some(written) = overlay.tables.get(table) else {
             return Ok(false);
         };
-        Ok(written.rows.contains_key(&encode::encode_key(&key)))
+        Ok(written.rows().contains_key(&encode::encode_key(&key)))
     })
 }
 

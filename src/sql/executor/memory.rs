@@ -56,9 +56,9 @@ pub fn limit_page_caches(limits: &NodeLimits) {
     super::page_cache::BUDGET.set_limit(limits.process_bytes / PAGE_CACHES_PART);
 }
 
-/// Runs a step of a virtual table, in which rusqlite ends the process if an allocation fails.
+/// Runs work in which no allocation may fail: in a virtual table, rusqlite would end the process.
 /// Its allocations still count, so the statement ends soon afterwards.
-pub(super) fn without_refusals<T>(step: impl FnOnce() -> T) -> T {
+pub fn without_refusals<T>(step: impl FnOnce() -> T) -> T {
     let before = MAY_REFUSE.replace(false);
     let result = step();
     MAY_REFUSE.set(before);

@@ -25,7 +25,7 @@ use super::dialect::from::{NARROW_COLUMNS, WIDE_COLUMNS};
 use super::execution::{self, Execution};
 use super::functions::{SqliteValue, missing};
 use super::table_function::TableFunction;
-use super::written_rows::Selection;
+use super::written_rows::{Selection, matcher};
 use super::{table_function, values};
 
 /// The estimated numbers of rows for SQLite's planner: of all rows, and of
@@ -272,19 +272,22 @@ fn in_memory(
     let whole: Option<Vec<Value>> = key.iter().map(part).collect();
     Ok(match whole.filter(|key| !key.is_empty()) {
         Some(key) => {
-            let found = written.rows.get(&encode::encode_key(&key));
+            let found = written.rows().get(&encode::encode_key(&key));
             Selection::all(Vec::from_iter(found.and_then(|row| row.row.clone())))
         }
         None => execution::with_written(table, |it| {
-            it.find(equal, |test| {
-                let live = written
-                    .rows
-                    .values()
-                    .filter(|it| it.row.as_ref().is_some_and(test));
+            it.find(equal, written.rows().len(), |equal| {
+                let (positions, values): (Vec<_>, Vec<_>) = equal.iter().cloned().unzip();
+                let mut live = written.candidates(&positions, &values);
+                let (visited, test) = (live.len(), matcher(equal));
+                live.retain(|it| it.row.as_ref().is_some_and(&test));
                 // This is the order in which SQLite returns stored rows, and many
                 // clients rely on it.
-                let live = sorted(live.collect(), |a, b| compare_lists(&a.key, &b.key))?;
-                Ok(live.into_iter().filter_map(|row| row.row.clone()).collect())
+                let live = sorted(live, |a, b| compare_lists(&a.key, &b.key))?;
+                Ok((
+                    visited,
+                    live.into_iter().filter_map(|row| row.row.clone()).collect(),
+                ))
             })
         })?,
     })

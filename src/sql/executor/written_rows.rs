@@ -20,9 +20,9 @@ type RowIndex = HashMap<u64, Rc<Vec<usize>>>;
 
 #[derive(Default)]
 pub(super) struct WrittenRows {
-    /// `None` until all are needed, or they are searched a second time.
+    /// `None` until all are needed, or searches have visited as many rows.
     rows: Option<Rc<Vec<Row>>>,
-    was_searched: bool,
+    visited: usize,
     /// By the positions of their columns.
     indexes: HashMap<Vec<usize>, RowIndex>,
 }
@@ -42,26 +42,28 @@ impl WrittenRows {
         all: &[Row],
         equal: &[(usize, Value)],
     ) -> Result<Selection> {
-        self.was_searched = true;
-        self.find(equal, |_| Ok(all.to_vec()))
+        self.find(equal, 0, |_| Ok((0, all.to_vec())))
     }
 
     /// Returns at least the rows in which SQLite finds these values at these positions. `list`
-    /// returns the rows that pass a test.
+    /// runs such a search on all `count` rows, and also returns how many rows it has visited.
     pub(super) fn find(
         &mut self,
         equal: &[(usize, Value)],
-        list: impl FnOnce(&dyn Fn(&Row) -> bool) -> Result<Vec<Row>>,
+        count: usize,
+        list: impl FnOnce(&[(usize, Value)]) -> Result<(usize, Vec<Row>)>,
     ) -> Result<Selection> {
         let columns = Vec::from_iter(equal.iter().map(|it| it.0));
         let key_of = |row: &Row| hash(columns.iter().filter_map(|it| row.get(*it)));
         let wanted = hash(equal.iter().map(|it| &it.1));
         let rows = match &self.rows {
             Some(rows) => rows.clone(),
-            None if !equal.is_empty() && !std::mem::replace(&mut self.was_searched, true) => {
-                return list(&|row| key_of(row) == wanted).map(Selection::all);
+            None if !equal.is_empty() && self.visited < count => {
+                let (visited, rows) = list(equal)?;
+                self.visited += visited;
+                return Ok(Selection::all(rows));
             }
-            None => self.rows.insert(Rc::new(list(&|_| true)?)).clone(),
+            None => self.rows.insert(Rc::new(list(&[])?.1)).clone(),
         };
         if equal.is_empty() {
             return Ok(Selection {
@@ -113,6 +115,12 @@ impl Selection {
         };
         Some((number, self.rows.get(number)?))
     }
+}
+
+/// Returns a test that passes at least the rows in which SQLite finds these values.
+pub(super) fn matcher(equal: &[(usize, Value)]) -> impl Fn(&Row) -> bool {
+    let wanted = hash(equal.iter().map(|it| &it.1));
+    move |row| hash(equal.iter().filter_map(|it| row.get(it.0))) == wanted
 }
 
 /// A hash that is the same for values whose stored forms SQLite finds equal without a collation.

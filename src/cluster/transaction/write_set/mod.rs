@@ -31,7 +31,6 @@ use crate::lock::LockKey;
 use crate::temporary::Temporary;
 pub use bulk::SpilledWrites;
 pub use scratch::Scratch;
-use search::ColumnIndex;
 
 /// The approximate maximum size of an open transaction in memory if its rows
 /// cannot be moved to a file.
@@ -48,7 +47,6 @@ pub struct WriteSet {
     /// one.
     before: HashMap<(TableId, Vec<u8>), Option<RowHash>>,
     uniques: BTreeMap<TableId, Arc<Uniques>>,
-    indexes: Vec<ColumnIndex>,
     rules: BTreeMap<TableId, Arc<Rules>>,
     /// The truncated tables.
     emptied: BTreeSet<TableId>,
@@ -63,7 +61,7 @@ pub struct WriteSet {
     pub temporary: Option<Arc<Temporary>>,
 }
 
-/// The primary keys of the existing rows by their unique keys.
+/// The primary keys of the existing rows by their other unique keys.
 type Uniques = HashMap<LockKey, Vec<Vec<u8>>>;
 
 enum Undo {
@@ -151,7 +149,7 @@ impl WriteSet {
         }
         let written = self.overlay.tables.get(&table);
         Ok(written.is_some_and(|written| {
-            written.truncated || written.rows.contains_key(&encode::encode_key(key))
+            written.truncated || written.rows().contains_key(&encode::encode_key(key))
         }))
     }
 
@@ -169,7 +167,10 @@ impl WriteSet {
         if let Some(bulk) = &self.bulk {
             return Ok(bulk.rows_with(table, unique, key)?.into_iter().next());
         }
-        Ok(self.live_with(table, unique).next().cloned())
+        match key {
+            Some(key) => Ok(self.get(table, key)?.flatten()),
+            None => Ok(self.live_with(table, unique).next().cloned()),
+        }
     }
 
     /// Returns the existing written rows that have a unique key, which some keys allow for several.
@@ -185,7 +186,7 @@ impl WriteSet {
         let written = self.overlay.tables.get(&table);
         let keys = self.uniques.get(&table).and_then(|keys| keys.get(&unique));
         let keys = keys.into_iter().flatten();
-        keys.filter_map(move |key| written?.rows.get(key)?.row.as_ref())
+        keys.filter_map(move |key| written?.rows().get(key)?.row.as_ref())
     }
 
     /// The number of a table's written and loaded rows, without deleted rows.
@@ -203,7 +204,7 @@ impl WriteSet {
         let written = self.overlay.tables.get(&table);
         written
             .into_iter()
-            .flat_map(|written| written.rows.values())
+            .flat_map(|written| written.rows().values())
             .filter_map(|row| row.row.as_ref())
     }
 
@@ -261,7 +262,7 @@ impl WriteSet {
         self.rules.entry(table).or_insert_with(|| rules.clone());
         let bytes = encode::encode_key(&key);
         let known = self.overlay.tables.get(&table);
-        let inherited = known.and_then(|known| known.rows.get(&bytes));
+        let inherited = known.and_then(|known| known.rows().get(&bytes));
         // Replicas check the hash against the row as they have it at this step, after the
         // transaction's earlier steps.
         let committed = match inherited {
@@ -301,30 +302,21 @@ impl WriteSet {
     ) -> Result<Option<OverlayRow>> {
         let overlay = Arc::make_mut(&mut self.overlay);
         let written = Arc::make_mut(overlay.tables.entry(table).or_default());
-        let previous = written.rows.remove(&key);
-        let Some(rules) = self.rules.get(&table) else {
-            return Ok(previous);
-        };
-        let uniques = Arc::make_mut(self.uniques.entry(table).or_default());
-        if let Some(row) = previous.as_ref().and_then(|previous| previous.row.as_ref()) {
-            for unique in rules.unique_keys(row)? {
-                if let Some(keys) = uniques.get_mut(&unique.lock) {
-                    keys.retain(|other| *other != key);
-                }
+        if let Some(rules) = self.rules.get(&table).filter(|it| it.uniques.len() > 1) {
+            let old_keys = secondary_keys(rules, written.rows().get(&key))?;
+            let new_keys = secondary_keys(rules, new.as_ref())?;
+            let uniques = Arc::make_mut(self.uniques.entry(table).or_default());
+            for lock in old_keys {
+                uniques
+                    .entry(lock)
+                    .or_default()
+                    .retain(|other| *other != key);
+            }
+            for lock in new_keys {
+                uniques.entry(lock).or_default().push(key.clone());
             }
         }
-        if let Some(row) = new.as_ref().and_then(|new| new.row.as_ref()) {
-            for index in self.indexes.iter_mut().filter(|it| it.table == table) {
-                index.add(&key, row);
-            }
-            for unique in rules.unique_keys(row)? {
-                uniques.entry(unique.lock).or_default().push(key.clone());
-            }
-        }
-        if let Some(new) = new {
-            written.rows.insert(key, new);
-        }
-        Ok(previous)
+        Ok(written.replace(key, new))
     }
 
     /// Truncates a table.
@@ -379,12 +371,11 @@ impl WriteSet {
                 continue;
             }
             next.rules.insert(*table, rules.clone());
-            let rows = tables.get(table).into_iter().flat_map(|it| &it.rows);
+            let rows = tables.get(table).into_iter().flat_map(|it| it.rows());
             let mut uniques = Uniques::new();
             for (key, written) in rows {
-                let Some(row) = &written.row else { continue };
-                for unique in rules.unique_keys(row)? {
-                    uniques.entry(unique.lock).or_default().push(key.clone());
+                for lock in secondary_keys(rules, Some(written))? {
+                    uniques.entry(lock).or_default().push(key.clone());
                 }
             }
             next.uniques.insert(*table, Arc::new(uniques));
@@ -403,7 +394,7 @@ impl WriteSet {
         self.rules.entry(table).or_insert_with(|| rules.clone());
         let bytes = encode::encode_key(&key);
         let known = self.overlay.tables.get(&table);
-        if known.is_some_and(|known| known.rows.contains_key(&bytes)) {
+        if known.is_some_and(|known| known.rows().contains_key(&bytes)) {
             return Ok(());
         }
         self.bytes += ROW_OVERHEAD + bytes.len() + estimated_bytes(&row);
@@ -483,7 +474,6 @@ impl WriteSet {
                     previous,
                     emptied,
                 }) => {
-                    self.indexes.clear();
                     let overlay = Arc::make_mut(&mut self.overlay);
                     match previous {
                         Some(previous) => overlay.tables.insert(table, previous),
@@ -530,13 +520,10 @@ impl WriteSet {
                     ..
                 } => {
                     let written = Arc::make_mut(tables.entry(table).or_default());
-                    let Some(made) = written.rows.remove(&key) else {
+                    let Some(made) = written.replace(key.clone(), previous) else {
                         return Err(Error::internal("a written row is lost"));
                     };
-                    let committed = self.before.get(&(table, key.clone())).copied().flatten();
-                    if let Some(previous) = previous {
-                        written.rows.insert(key, previous);
-                    }
+                    let committed = self.before.get(&(table, key)).copied().flatten();
                     changes.push((table, Some((made, committed))));
                 }
                 Undo::Table {
@@ -556,7 +543,7 @@ impl WriteSet {
             if written.truncated {
                 bulk.mark_fully_loaded(*table);
             }
-            for OverlayRow { key, row } in written.rows.values() {
+            for OverlayRow { key, row } in written.rows().values() {
                 let rules = self.rules.get(table);
                 let rules = rules.ok_or_else(|| Error::internal("rules are lost"))?;
                 bulk.take_in(rules, key, row.as_ref())?;
@@ -600,18 +587,20 @@ impl WriteSet {
             });
         }
         let mut phases: [BTreeMap<TableId, Vec<RowChange>>; 3] = Default::default();
+        let tables = &mut Arc::make_mut(&mut self.overlay).tables;
         // Rows that were only loaded are not in this map.
         for ((table, bytes), before) in std::mem::take(&mut self.before) {
             // The TRUNCATE comes first in the log, so every remaining row is an insertion.
             let before = before.filter(|_| !self.emptied.contains(&table));
-            let written = self.overlay.tables.get(&table);
+            let written = tables.get_mut(&table).map(Arc::make_mut);
             // The row was written before its table was truncated.
-            let Some(OverlayRow { key, row }) = written.and_then(|it| it.rows.get(&bytes)) else {
+            let Some(OverlayRow { key, row }) = written.and_then(|it| it.replace(bytes, None))
+            else {
                 continue;
             };
             // Deletions, then updates, then insertions: a unique value is freed before a new row
             // takes it. Changes without a net effect are left out.
-            let phase = match (&before, row) {
+            let phase = match (&before, &row) {
                 (None, None) => continue,
                 (Some(hash), Some(row)) if encode::row_hash(row) == *hash => continue,
                 (Some(_), None) => 0,
@@ -619,9 +608,9 @@ impl WriteSet {
                 (None, Some(_)) => 2,
             };
             phases[phase].entry(table).or_default().push(RowChange {
-                key: key.clone(),
+                key,
                 before,
-                after: row.clone(),
+                after: row,
             });
         }
         for (table, mut changes) in phases.into_iter().flatten() {
@@ -633,11 +622,20 @@ impl WriteSet {
     }
 }
 
+/// The locks of a row's unique keys other than the primary key.
+fn secondary_keys(rules: &Rules, written: Option<&OverlayRow>) -> Result<Vec<LockKey>> {
+    let Some(row) = written.and_then(|it| it.row.as_ref()) else {
+        return Ok(Vec::new());
+    };
+    let keys = rules.unique_keys(row)?.into_iter();
+    Ok(keys
+        .filter(|it| !it.is_primary())
+        .map(|it| it.lock)
+        .collect())
+}
+
 fn truncated_table() -> Arc<OverlayTable> {
-    Arc::new(OverlayTable {
-        truncated: true,
-        rows: HashMap::new(),
-    })
+    Arc::new(OverlayTable::new(true, HashMap::new()))
 }
 
 /// Converts a table's written rows after a schema change.
@@ -646,15 +644,15 @@ fn convert_rows(
     conversion: &TableConversion,
     rules: &Rules,
 ) -> Result<OverlayTable> {
-    let mut rows = HashMap::with_capacity(written.rows.len());
+    let mut rows = HashMap::with_capacity(written.rows().len());
     if !conversion.moves_keys() {
-        for (bytes, OverlayRow { key, row }) in &written.rows {
+        for (bytes, OverlayRow { key, row }) in written.rows() {
             let row = row.as_ref().map(|row| conversion.row(row, 0)).transpose()?;
             let key = key.clone();
             rows.insert(bytes.clone(), OverlayRow { key, row });
         }
     } else {
-        let live = written.rows.values().filter_map(|it| it.row.clone());
+        let live = written.rows().values().filter_map(|it| it.row.clone());
         let mut live: Vec<Row> = live.collect();
         if conversion.counts() {
             sort_by_key(&conversion.from, &mut live);
@@ -667,8 +665,5 @@ fn convert_rows(
             rows.insert(bytes, OverlayRow { key, row });
         }
     }
-    Ok(OverlayTable {
-        truncated: written.truncated,
-        rows,
-    })
+    Ok(OverlayTable::new(written.truncated, rows))
 }

@@ -1,31 +1,12 @@
 //! Searches among the written rows.
 
-use std::collections::{BTreeSet, HashMap};
-
 use pyql_base::error::Result;
 use pyql_types::id::TableId;
+use pyql_types::overlay::SCANNED_ROWS_MAX;
 use pyql_types::{Row, Value, compare, encode};
 
 use super::WriteSet;
 use crate::lock::LockKey;
-
-/// The number of a table's written rows up to which a search reads all of them.
-const SCANNED_ROWS_MAX: usize = 256;
-
-/// The keys of the written rows that have, or once had, certain values in some columns.
-pub(super) struct ColumnIndex {
-    pub(super) table: TableId,
-    positions: Vec<usize>,
-    keys: HashMap<LockKey, BTreeSet<Vec<u8>>>,
-}
-
-impl ColumnIndex {
-    pub(super) fn add(&mut self, key: &[u8], row: &Row) {
-        let values = Vec::from_iter(self.positions.iter().map(|it| row[*it].clone()));
-        let keys = self.keys.entry(LockKey::primary(self.table, &values));
-        keys.or_default().insert(key.to_vec());
-    }
-}
 
 impl WriteSet {
     /// Returns `Some` if the transaction decides which row has a primary key: it has written or
@@ -38,7 +19,7 @@ impl WriteSet {
             Some(bulk) => bulk.get(table, key)?,
             None => {
                 let written = self.overlay.tables.get(&table);
-                written.and_then(|it| Some(it.rows.get(&encode::encode_key(key))?.row.clone()))
+                written.and_then(|it| Some(it.rows().get(&encode::encode_key(key))?.row.clone()))
             }
         };
         Ok(written.or_else(|| self.is_truncated(table).then_some(None)))
@@ -54,13 +35,13 @@ impl WriteSet {
             pairs.all(|(part, own)| part.as_ref().is_none_or(|it| compare::is_equal(it, own)))
         };
         written.truncated
-            || written.rows.len() > SCANNED_ROWS_MAX
-            || written.rows.values().any(|it| matches(&it.key))
+            || written.rows().len() > SCANNED_ROWS_MAX
+            || written.rows().values().any(|it| matches(&it.key))
     }
 
     /// Returns the existing written rows with these values at these positions.
     pub fn rows_equal(
-        &mut self,
+        &self,
         table: TableId,
         positions: &[usize],
         values: &[Value],
@@ -76,39 +57,19 @@ impl WriteSet {
             own.zip(values)
                 .all(|(own, value)| !own.is_null() && compare::is_equal(own, value))
         };
-        let written = self.overlay.tables.get(&table).map(|it| &it.rows);
+        let written = self.overlay.tables.get(&table);
         // Equal values of different types have different hashes.
         let has_own_types = self.rules.get(&table).is_some_and(|rules| {
             let mut parts = values.iter().zip(positions);
             parts.all(|(value, at)| value.has_form_of(&rules.table.columns[*at].ty))
         });
-        let Some(written) = written.filter(|it| has_own_types && it.len() > SCANNED_ROWS_MAX)
-        else {
+        let Some(written) = written.filter(|_| has_own_types) else {
             return Ok(self.rows(table).filter(equal).cloned().collect());
         };
-        let known = self
-            .indexes
-            .iter()
-            .position(|it| it.table == table && it.positions == positions);
-        let at = known.unwrap_or(self.indexes.len());
-        if known.is_none() {
-            let mut index = ColumnIndex {
-                table,
-                positions: positions.to_vec(),
-                keys: HashMap::new(),
-            };
-            for (key, version) in written {
-                version.row.iter().for_each(|it| index.add(key, it));
-            }
-            self.indexes.push(index);
-        }
-        let index = &self.indexes[at];
-        let keys = index
-            .keys
-            .get(&LockKey::primary(table, values))
+        let rows = written
+            .candidates(positions, values)
             .into_iter()
-            .flatten();
-        let rows = keys.filter_map(|it| written.get(it)?.row.as_ref());
+            .filter_map(|it| it.row.as_ref());
         Ok(rows.filter(equal).cloned().collect())
     }
 }

@@ -86,7 +86,7 @@ pub fn decode_row(bytes: &[u8]) -> Result<Row> {
 
 /// The hash of a row's canonical encoding.
 pub fn row_hash(values: &[Value]) -> RowHash {
-    let mut bytes = Vec::with_capacity(16 * values.len() + 2);
+    let mut bytes = Vec::with_capacity(512);
     encode_row(values, &mut bytes);
     encoded_row_hash(&bytes)
 }
@@ -101,12 +101,17 @@ pub fn encoded_row_hash(row: &[u8]) -> RowHash {
 /// and cannot be decoded.
 pub fn encode_key(values: &[Value]) -> Vec<u8> {
     let mut out = Vec::with_capacity(12 * values.len() + 2);
-    out.push(VERSION);
-    put_unsigned(values.len() as u64, &mut out);
-    for value in values {
-        encode_key_value(value, &mut out);
-    }
+    put_key(values, &mut out);
     out
+}
+
+/// Appends the bytes of [`encode_key`].
+pub(crate) fn put_key(values: &[Value], out: &mut Vec<u8>) {
+    out.push(VERSION);
+    put_unsigned(values.len() as u64, out);
+    for value in values {
+        encode_key_value(value, out);
+    }
 }
 
 /// Appends the canonical encoding of a value: a tag, followed by the content.

@@ -390,7 +390,7 @@ impl WriteExecutor<'_> {
         let (index, mut rows) = self
             .committed(&reference.child, &reference.children, values)
             .await?;
-        let write_set = self.transaction.write_set_mut();
+        let write_set = self.transaction.write_set();
         rows.extend(write_set.rows_equal(
             reference.child.id,
             &reference.child_positions,

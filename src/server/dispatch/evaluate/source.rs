@@ -307,7 +307,7 @@ impl WriteExecutor<'_> {
         let (_, mut rows) = stored.map_err(Interrupted::into_refused)?;
         rows.extend(
             self.transaction
-                .write_set_mut()
+                .write_set()
                 .rows_equal(table.id, positions, values)?,
         );
         Ok(rows)

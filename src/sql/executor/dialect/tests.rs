@@ -117,7 +117,7 @@ fn written_rows_lie_over_the_table() {
         let key = vec![Value::Int(key)];
         let row = name.map(|name| vec![key[0].clone(), Value::text(name), Value::Null]);
         let encoded = encode::encode_key(&key);
-        written.rows.insert(encoded, OverlayRow { key, row });
+        written.replace(encoded, Some(OverlayRow { key, row }));
     };
     write(1, None);
     write(2, Some("changed"));

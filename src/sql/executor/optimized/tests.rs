@@ -120,10 +120,7 @@ impl Database {
             let row = (number % 3 != 0).then_some(row);
             (encode_key(&key), OverlayRow { key, row })
         });
-        let written = OverlayTable {
-            truncated: false,
-            rows: rows.collect(),
-        };
+        let written = OverlayTable::new(false, rows.collect());
         Arc::make_mut(self.overlay.get_or_insert_default())
             .tables
             .insert(table.id, Arc::new(written));

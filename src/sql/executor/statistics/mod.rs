@@ -203,7 +203,7 @@ impl Statistics for Sampler<'_> {
     }
 
     fn written_rows(&self, table: &Table) -> Option<usize> {
-        Some(self.overlay?.tables.get(&table.id)?.rows.len())
+        Some(self.overlay?.tables.get(&table.id)?.rows().len())
     }
 }
 

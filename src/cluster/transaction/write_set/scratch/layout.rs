@@ -4,12 +4,13 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Table;
 use pyql_executor::layout::{Layout, rowid_column, storage_type};
 use pyql_executor::values::{self, stored_row};
 use pyql_types::name::quote;
-use pyql_types::overlay::KeyRange;
+use pyql_types::overlay::{INDEXES_MAX, KeyRange};
 use pyql_types::value::estimated_bytes;
 use pyql_types::{Row, Value};
 use rusqlite::types::{ToSql, ToSqlOutput, Value as SqlValue};
@@ -17,6 +18,9 @@ use rusqlite::{Connection, Statement, params_from_iter};
 
 /// The size in bytes at which a view ends a page of rows.
 pub(super) const VIEW_BYTES: usize = 4 << 20;
+
+/// The number of scans for values of the same columns that take about as long as building an index.
+const SCANS_BEFORE_INDEX: usize = 16;
 
 /// A version of a row in a scratch file.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,6 +41,14 @@ pub(crate) struct ScratchLayout {
     pub(super) supersede: String,
     pub(super) get: String,
     pub(super) holds: String,
+    searches: Mutex<Vec<Search>>,
+}
+
+/// Columns by whose values queries have searched the rows.
+struct Search {
+    positions: Vec<usize>,
+    count: usize,
+    has_index: bool,
 }
 
 impl ScratchLayout {
@@ -50,6 +62,7 @@ impl ScratchLayout {
             supersede: String::new(),
             get: String::new(),
             holds: String::new(),
+            searches: Mutex::default(),
         };
         let columns = layout.columns();
         let latest = layout.latest();
@@ -131,6 +144,44 @@ impl ScratchLayout {
         sql
     }
 
+    /// Counts a search that the primary key does not serve.
+    pub(super) fn note_search(&self, equal: &[(usize, Value)]) {
+        let positions = Vec::from_iter(equal.iter().map(|it| it.0));
+        if self
+            .key
+            .iter()
+            .take(positions.len())
+            .all(|it| positions.contains(it))
+        {
+            return;
+        }
+        let mut searches = self.searches.lock();
+        if let Some(known) = searches.iter_mut().find(|it| it.positions == positions) {
+            known.count += 1;
+        } else if searches.len() < INDEXES_MAX {
+            searches.push(Search {
+                positions,
+                count: 1,
+                has_index: false,
+            });
+        }
+    }
+
+    /// Returns the statements that index frequently searched columns, once for these columns.
+    pub(super) fn take_due_index(&self) -> Option<String> {
+        let mut searches = self.searches.lock();
+        let mut numbered = searches.iter_mut().enumerate();
+        let (number, search) =
+            numbered.find(|it| !it.1.has_index && it.1.count >= SCANS_BEFORE_INDEX)?;
+        search.has_index = true;
+        let (latest, older) = (self.latest(), self.older());
+        let [names, key] = [&search.positions, &self.key].map(|it| self.names(it.iter().copied()));
+        Some(format!(
+            "CREATE INDEX {latest}_searched_{number} ON {latest} ({names}, {key});
+             CREATE INDEX {older}_searched_{number} ON {older} ({names}, _pyql_over);"
+        ))
+    }
+
     pub(super) fn bind(&self, statement: &mut Statement<'_>, row: &Row, number: u64) -> Result<()> {
         let bound = row.iter().map(values::encode).chain(marks(true, number));
         bind(statement, bound)
@@ -210,7 +261,11 @@ impl ScratchLayout {
             conditions.push_str(&format!(" AND ({key}) > ({})", placeholders.join(", ")));
         }
         let latest = self.latest();
-        let older = self.older();
+        let mut older = self.older();
+        if after.is_some() {
+            // With another index, each page would read the earlier pages again.
+            older = format!("{older} INDEXED BY sqlite_autoindex_{older}_1");
+        }
         let mut sql = format!("SELECT {columns} FROM {latest} WHERE {conditions}");
         if number != u64::MAX {
             bound.push(ToSqlOutput::Owned(SqlValue::Integer(number as i64)));

@@ -16,11 +16,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use pyql_base::error::{Error, Result};
 use pyql_base::limits::offload_if_large;
 use pyql_catalog::schema::Table;
-use pyql_engine::copy::beside;
+use pyql_executor::memory::without_refusals;
 use pyql_executor::{collations, values};
 use pyql_types::id::TableId;
 use pyql_types::overlay::{KeyRange, SpilledRows};
@@ -33,14 +33,8 @@ use appended::{AppendedRows, CREATE_BLOCKS};
 pub(crate) use layout::{ScratchLayout, ScratchVersion};
 use layout::{VIEW_BYTES, broken, broken_ref, failed};
 
-/// The page cache of the connection that writes, in KiB.
-const WRITER_CACHE_KIB: i64 = 16_384;
-
-/// The page cache of each connection that reads, in KiB.
-const READER_CACHE_KIB: i64 = 2_048;
-
-/// The maximum number of idle connections that read.
-const READERS_IDLE: usize = 4;
+/// The page cache, in KiB.
+const CACHE_KIB: i64 = 16_384;
 
 /// The number of rows that a view returns at a time.
 const VIEW_ROWS: usize = 256;
@@ -55,9 +49,6 @@ const EXTENSION: &str = "scratch";
 /// A temporary file with the written rows of one transaction.
 pub struct Scratch {
     file: Arc<ScratchFile>,
-    /// Only the transaction uses this connection. The lock is needed because
-    /// `Scratch` must be `Sync`.
-    writer: Mutex<Connection>,
     /// The tables whose rows have only been appended so far.
     appended: Mutex<BTreeMap<TableId, AppendedRows>>,
     /// Why appended rows were lost. Nothing can be read after that.
@@ -67,14 +58,13 @@ pub struct Scratch {
     replaced: Vec<(usize, Arc<ScratchLayout>)>,
     /// The number of layouts created so far, which makes their names unique.
     layouts: i64,
-    /// Whether the file has a write-ahead log, which only views need.
-    has_wal: bool,
 }
 
 /// The file, which is deleted with its last user.
 struct ScratchFile {
     path: PathBuf,
-    readers: Mutex<Vec<Connection>>,
+    /// It always has an open transaction. Views share it, so that a query needs no commit.
+    connection: Mutex<Connection>,
 }
 
 impl Scratch {
@@ -84,28 +74,27 @@ impl Scratch {
             .map_err(|error| failed(&format!("{}: {error}", directory.display())))?;
         let path = directory.join(name).with_extension(EXTENSION);
         pyql_vfs::register().map_err(|error| failed(&error))?;
-        let writer = connect(&path, WRITER_CACHE_KIB).map_err(broken)?;
+        let writer = connect(&path).map_err(broken)?;
         // A flipped bit in this file would reach all replicas.
         pyql_vfs::checksum::reserve(&writer).map_err(broken)?;
         let setup = writer.execute_batch(&format!(
             "PRAGMA journal_mode = OFF; {CREATE_BLOCKS}
              CREATE TABLE uniques (lock BLOB, table_number INTEGER, key BLOB,
-                 PRIMARY KEY (lock, table_number, key)) WITHOUT ROWID;",
+                 PRIMARY KEY (lock, table_number, key)) WITHOUT ROWID;
+             BEGIN;",
         ));
         let file = Arc::new(ScratchFile {
             path,
-            readers: Mutex::default(),
+            connection: Mutex::new(writer),
         });
         setup.map_err(broken)?;
         Ok(Scratch {
             file,
-            writer: Mutex::new(writer),
             appended: Mutex::default(),
             failure: Mutex::default(),
             tables: BTreeMap::new(),
             replaced: Vec::new(),
             layouts: 0,
-            has_wal: false,
         })
     }
 
@@ -129,11 +118,10 @@ impl Scratch {
         if self.tables.contains_key(&table.id) {
             return Ok(());
         }
-        self.begin()?;
         self.layouts += 1;
         let layout = ScratchLayout::new(table, self.layouts);
-        self.writer
-            .lock()
+        self.file
+            .lock()?
             .execute_batch(&layout.create(searched))
             .map_err(broken)?;
         self.tables.insert(table.id, Arc::new(layout));
@@ -166,7 +154,7 @@ impl Scratch {
         after: Option<&[Value]>,
         live: bool,
     ) -> Result<Vec<(Vec<Value>, Option<Row>)>> {
-        let writer = self.writer.lock();
+        let writer = self.file.lock()?;
         let latest = layout.latest();
         let columns = layout.columns();
         let key = layout.names(layout.key.iter().copied());
@@ -207,7 +195,7 @@ impl Scratch {
             return Ok(None);
         }
         let layout = self.layout(table)?;
-        let writer = self.writer.lock();
+        let writer = self.file.lock()?;
         let mut statement = writer.prepare_cached(&layout.get).map_err(broken)?;
         let mut rows = statement.query(params_from_iter(key.iter().map(values::encode)));
         let rows = rows.as_mut().map_err(|error| broken_ref(error))?;
@@ -220,15 +208,14 @@ impl Scratch {
     /// Adds the first version of a row. Returns `false` and does nothing if
     /// there is one already.
     pub(crate) fn add(&mut self, table: TableId, row: &Row, number: u64) -> Result<bool> {
-        self.begin()?;
         let appended = self.appended.get_mut().get_mut(&table);
         if let Some((rows, layout)) = appended.zip(self.tables.get(&table))
-            && rows.append(self.writer.get_mut(), layout, row, number)?
+            && rows.append(&*self.file.lock()?, layout, row, number)?
         {
             return Ok(true);
         }
         let layout = self.layout(table)?;
-        let writer = self.writer.lock();
+        let writer = self.file.lock()?;
         let mut statement = writer.prepare_cached(&layout.insert).map_err(broken)?;
         layout.bind(&mut statement, row, number)?;
         Ok(statement.raw_execute().map_err(broken)? == 1)
@@ -244,9 +231,8 @@ impl Scratch {
         number: u64,
         previous: bool,
     ) -> Result<()> {
-        self.begin()?;
         let layout = self.layout(table)?;
-        let writer = self.writer.lock();
+        let writer = self.file.lock()?;
         if previous {
             let number = SqlValue::Integer(number as i64);
             let parameters = key.iter().map(values::encode);
@@ -269,12 +255,11 @@ impl Scratch {
     /// Deletes all written rows of a table. Rows that the transaction has not
     /// written are not affected.
     pub(crate) fn empty(&mut self, table: TableId, number: u64) -> Result<()> {
-        self.begin()?;
         let layout = self.layout(table)?;
         let latest = layout.latest();
         let older = layout.older();
         let columns = layout.columns();
-        let writer = self.writer.lock();
+        let writer = self.file.lock()?;
         writer
             .execute(
                 &format!(
@@ -296,7 +281,6 @@ impl Scratch {
         step: usize,
         has: impl Fn(TableId) -> bool,
     ) -> Result<()> {
-        self.begin()?;
         let appended = self.appended.get_mut();
         appended.retain(|table, _| has(*table));
         let undone = appended.iter().filter(|it| it.1.last > number);
@@ -313,8 +297,8 @@ impl Scratch {
             let latest = layout.latest();
             let older = layout.older();
             let columns = layout.columns();
-            self.writer
-                .lock()
+            self.file
+                .lock()?
                 .execute_batch(&format!(
                     "DELETE FROM {latest} WHERE _pyql_number > {number};
                      INSERT INTO {latest} ({columns}, _pyql_live, _pyql_number)
@@ -330,12 +314,11 @@ impl Scratch {
     /// Records that the row with this key may have the unique value that
     /// `lock` identifies.
     pub(crate) fn note_unique(&mut self, lock: u128, table: TableId, key: &[Value]) -> Result<()> {
-        self.begin()?;
         let mut bytes = Vec::with_capacity(16);
         encode::encode_row(key, &mut bytes);
         let table_number = self.packed_layout(table)?.number;
         let sql = "INSERT OR IGNORE INTO uniques (lock, table_number, key) VALUES (?1, ?2, ?3)";
-        let writer = self.writer.lock();
+        let writer = self.file.lock()?;
         let mut statement = writer.prepare_cached(sql).map_err(broken)?;
         statement
             .execute((&lock.to_be_bytes()[..], table_number, &bytes))
@@ -348,7 +331,7 @@ impl Scratch {
     pub(crate) fn noted(&self, lock: u128, table: TableId) -> Result<Vec<Vec<Value>>> {
         let table_number = self.packed_layout(table)?.number;
         let sql = "SELECT key FROM uniques WHERE lock = ?1 AND table_number = ?2";
-        let writer = self.writer.lock();
+        let writer = self.file.lock()?;
         let mut statement = writer.prepare_cached(sql).map_err(broken)?;
         let keys = statement.query_map((&lock.to_be_bytes()[..], table_number), |row| {
             row.get::<_, Vec<u8>>(0)
@@ -361,15 +344,15 @@ impl Scratch {
     /// All rows that are not deleted and have these values in these columns.
     pub(crate) fn rows_with(&self, table: TableId, equal: &[(usize, Value)]) -> Result<Vec<Row>> {
         let layout = self.layout(table)?;
-        layout.select(&self.writer.lock(), (equal, None), None, u64::MAX, None)
+        layout.select(&*self.file.lock()?, (equal, None), None, u64::MAX, None)
     }
 
     pub(crate) fn count_rows(&self, table: TableId) -> Result<u64> {
         let layout = self.layout(table)?;
         let sql = format!("SELECT count(*) FROM {} WHERE _pyql_live", layout.latest());
         let count: i64 = self
-            .writer
-            .lock()
+            .file
+            .lock()?
             .query_row(&sql, [], |row| row.get(0))
             .map_err(broken)?;
         Ok(count as u64)
@@ -381,13 +364,9 @@ impl Scratch {
         self.tables
             .keys()
             .try_for_each(|it| self.unpack(*it, u64::MAX))?;
-        self.commit()?;
-        if !self.has_wal {
-            let writer = self.writer.get_mut();
-            writer
-                .execute_batch("PRAGMA journal_mode = WAL; SELECT 1 FROM blocks LIMIT 0")
-                .map_err(broken)?;
-            self.has_wal = true;
+        for sql in self.tables.values().filter_map(|it| it.take_due_index()) {
+            let create = || self.file.lock()?.execute_batch(&sql).map_err(broken);
+            offload_if_large(&self.file.path.to_string_lossy(), usize::MAX, create)??;
         }
         Ok(Arc::new(ScratchView {
             file: self.file.clone(),
@@ -399,19 +378,10 @@ impl Scratch {
     /// Commits the open database transaction, which frees the memory that it
     /// uses.
     pub(crate) fn commit(&mut self) -> Result<()> {
-        let writer = self.writer.get_mut();
-        if !writer.is_autocommit() {
-            writer.execute_batch("COMMIT").map_err(broken)?;
-        }
-        Ok(())
-    }
-
-    fn begin(&self) -> Result<()> {
-        let writer = self.writer.lock();
-        if writer.is_autocommit() {
-            writer.execute_batch("BEGIN").map_err(broken)?;
-        }
-        Ok(())
+        self.file
+            .lock()?
+            .execute_batch("COMMIT; BEGIN")
+            .map_err(broken)
     }
 
     /// The layout of a table, with all its rows among the versions.
@@ -434,9 +404,8 @@ impl Scratch {
             return Ok(());
         };
         let layout = self.packed_layout(table)?;
-        self.begin()?;
         let (name, bytes) = (self.file.path.to_string_lossy(), rows.stored_bytes);
-        let unpack = || rows.unpack(&self.writer.lock(), &layout, upto);
+        let unpack = || rows.unpack(&*self.file.lock()?, &layout, upto);
         let unpacked = offload_if_large(&name, bytes, unpack).flatten();
         unpacked.inspect_err(|error| *self.failure.lock() = Some(error.clone()))
     }
@@ -474,6 +443,9 @@ impl SpilledRows for ScratchView {
         let Some(layout) = self.tables.get(&table) else {
             return Ok(Vec::new());
         };
+        if after.is_none() && keys.is_none() {
+            layout.note_search(equal);
+        }
         self.file.read(|connection| {
             layout.select(
                 connection,
@@ -488,34 +460,31 @@ impl SpilledRows for ScratchView {
 
 impl ScratchFile {
     fn read<T>(&self, body: impl FnOnce(&Connection) -> Result<T>) -> Result<T> {
-        let idle = self.readers.lock().pop();
-        let connection = match idle {
-            Some(connection) => connection,
-            None => connect(&self.path, READER_CACHE_KIB).map_err(broken)?,
-        };
-        let outcome = body(&connection);
-        let mut readers = self.readers.lock();
-        if readers.len() < READERS_IDLE {
-            readers.push(connection);
+        // A failed allocation would end the transaction.
+        without_refusals(|| body(&*self.lock()?))
+    }
+
+    /// Fails if an error, such as a full disk, has ended the transaction. Without a journal, any of
+    /// the rows may be missing then.
+    fn lock(&self) -> Result<MutexGuard<'_, Connection>> {
+        let connection = self.connection.lock();
+        if connection.is_autocommit() {
+            return Err(failed("an earlier write to the scratch file has failed"));
         }
-        outcome
+        Ok(connection)
     }
 }
 
 impl Drop for ScratchFile {
     fn drop(&mut self) {
-        self.readers.lock().clear();
-        for end in ["", "-wal", "-shm"] {
-            let _ = std::fs::remove_file(beside(&self.path, end));
-        }
+        let _ = std::fs::remove_file(&self.path);
     }
 }
 
-fn connect(path: &Path, cache_kib: i64) -> rusqlite::Result<Connection> {
+fn connect(path: &Path) -> rusqlite::Result<Connection> {
     let connection = Connection::open(path)?;
     connection.execute_batch(&format!(
-        "PRAGMA synchronous = OFF; PRAGMA cache_size = -{cache_kib}; PRAGMA mmap_size = 0; \
-         PRAGMA busy_timeout = 2000;"
+        "PRAGMA synchronous = OFF; PRAGMA cache_size = -{CACHE_KIB}; PRAGMA mmap_size = 0;"
     ))?;
     connection.set_prepared_statement_cache_capacity(STATEMENT_CACHE);
     collations::register(&connection)?;

@@ -132,7 +132,7 @@ fn a_long_view_comes_in_the_order_of_its_keys() {
     assert_eq!(seen(&view), (0..1000).collect::<Vec<i64>>());
     let after = scratch.view(1500).unwrap();
     assert_eq!(seen(&after).iter().filter(|n| **n == 5000).count(), 500);
-    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 3);
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
 }
 
 #[test]
@@ -189,4 +189,48 @@ fn unordered_keys_stay_appended_until_an_equal_key_comes() {
     assert!(scratch.appended.lock().contains_key(&T));
     assert!(!scratch.add(T, &row("7.00", 0), 1001).unwrap());
     assert_eq!(scratch.count_rows(T).unwrap(), 1000);
+}
+
+#[test]
+fn repeated_searches_get_an_index() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut scratch = Scratch::create(directory.path(), "one").unwrap();
+    scratch.add_table(&table(), &[]).unwrap();
+    for n in 1..=40 {
+        let added = row(&n.to_string(), n);
+        assert!(scratch.add(T, &added, n as u64).unwrap());
+        let view = scratch.view(n as u64).unwrap();
+        assert_eq!(
+            view.rows(T, &[(1, Value::Int(n))], None, None).unwrap(),
+            [added]
+        );
+    }
+    let sql = "SELECT count(*) FROM sqlite_schema WHERE name LIKE '%searched%'";
+    let indexes: i64 = scratch
+        .file
+        .lock()
+        .unwrap()
+        .query_row(sql, [], |it| it.get(0))
+        .unwrap();
+    assert_eq!(indexes, 2);
+}
+
+#[test]
+fn nothing_is_read_after_a_full_disk_has_lost_rows() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut scratch = Scratch::create(directory.path(), "one").unwrap();
+    scratch.add_table(&table(), &[]).unwrap();
+    scratch.commit().unwrap();
+    scratch
+        .file
+        .lock()
+        .unwrap()
+        .execute_batch("PRAGMA max_page_count = 1")
+        .unwrap();
+    assert!((1..9000_u64).any(|n| {
+        scratch
+            .put(T, &key(&n.to_string()), None, n, false)
+            .is_err()
+    }));
+    assert!(!matches!(scratch.get(T, &key("1")), Ok(None)));
 }
