@@ -95,6 +95,11 @@ const KEPT_ROWS: &str = "\
 0 | UPDATE parts SET whole = 5 - whole WHERE id IN (12, 13, 23); SAVEPOINT s; TRUNCATE parts; ROLLBACK TO s |
 0 | DELETE FROM parts WHERE id = 2; UPDATE parts SET whole = 3 WHERE id = 14; DELETE FROM parts WHERE id = 3 |
 0 | COMMIT; SELECT count(*) FROM parts | 279
+0 | CREATE TABLE posts (id int PRIMARY KEY, tags int[]); CREATE INDEX ON posts USING gin (tags) |
+0 | INSERT INTO posts SELECT g, ARRAY[g, -g] FROM generate_series(1, 900) g; SET enable_seqscan = off |
+0 | DELETE FROM posts WHERE id > 300 |
+0 | INSERT INTO posts VALUES (899, '{899}') |
+0 | SELECT id FROM posts WHERE tags && '{-899, 900}'; SELECT id FROM posts WHERE tags @> '{899}'; RESET ALL | 899
 1 | ALTER TABLE stock ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY |
 1 | CREATE POLICY few ON stock USING (n > current_setting('app.least')::int) |
 0 | BEGIN; SET app.least = 0; UPDATE stock SET n = 9 # = 8 RETURNING n; SET app.least = 10 | 9

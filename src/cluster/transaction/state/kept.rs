@@ -65,3 +65,29 @@ impl KeptRows {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use pyql_base::limits::NodeLimits;
+    use pyql_types::Value;
+
+    use super::*;
+
+    #[test]
+    fn kept_rows_are_bounded_and_count_as_memory() {
+        let node = Arc::new(NodeLimits::new(Some(256 << 20), &std::env::temp_dir()));
+        let limits = Arc::new(Limits::shared(&node));
+        let mut kept = KeptRows::default();
+        let mut keep = |key, bytes| {
+            let row = KeptRow::Whole(vec![Value::Bytes(vec![0_u8; bytes].into())]);
+            kept.keep(SchemaVersion(1), LockKey(key), row, &limits);
+            kept.rows.len()
+        };
+        let large = KEPT_BYTES_MAX * 2 / 5;
+        assert_eq!([1, 2, 3].map(|key| keep(key, large)), [1, 2, 1]);
+        assert_eq!(keep(4, KEPT_BYTES_MAX), 0);
+        let mut others = Reservation::new(&limits);
+        assert!(others.resize(node.process_bytes).is_err());
+        assert_eq!(keep(5, 2 * large), 0);
+    }
+}

@@ -355,7 +355,10 @@ fn a_large_delete_leaves_its_inverted_entries_to_the_upkeep() {
     assert_ne!(file.query(&count), ["0"]);
     // This row has the entries that a tombstone lists.
     assert_eq!(file.insert(numbered_row(321)), "ok");
+    // The tombstones outlast a restart.
+    file.writer = Writer::open(file.writer.path(), Index(0)).unwrap();
     assert!(file.settle() > 1);
+    assert_eq!(file.query(&count), ["3"]);
     let key = vec![Value::Int(321)];
     assert_eq!(file.write(Write::Delete { table: TABLE, key }), "ok");
     assert_eq!(file.query(&count), ["0"]);
