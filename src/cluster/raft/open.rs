@@ -6,7 +6,7 @@ use std::time::Duration;
 use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use pyql_base::error::{Error, Result};
-use pyql_base::runtime::TaskSet;
+use pyql_base::runtime::{TaskSet, chained};
 use pyql_catalog::placement::MemberId;
 use pyql_types::id::{ClusterId, Index};
 use tokio::sync::watch;
@@ -115,7 +115,7 @@ impl Log {
     /// Starts the task that publishes who leads, and the failure of openraft.
     fn follow_raft(&self, leaders: watch::Sender<Leadership>) {
         let log = self.clone();
-        self.tasks.spawn("log-leadership", async move {
+        let task = Box::pin(async move {
             let mut metrics = log.raft.server_metrics();
             let mut announced = log.election.announced.subscribe();
             let mut abandoned = log.election.abandoned.subscribe();
@@ -174,6 +174,7 @@ impl Log {
             }
             leaders.send_replace(Leadership::default());
         });
+        self.tasks.spawn("log-leadership", chained(task));
     }
 
     /// Deletes entries on this node when the replicated truncation index has passed them.

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::runtime::{Instant, TaskSet};
+use pyql_base::runtime::{Instant, TaskSet, chained};
 use pyql_catalog::ReplicaLocation;
 use pyql_catalog::change::SchemaChange;
 use pyql_raft::Log;
@@ -102,7 +102,7 @@ impl Sequencer {
             allocator,
             cluster,
         };
-        tasks.spawn("sequence", worker.run(receiver, stop));
+        tasks.spawn("sequence", chained(Box::pin(worker.run(receiver, stop))));
         Sequencer {
             queue: sender,
             ordering,

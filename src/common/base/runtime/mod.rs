@@ -13,6 +13,7 @@
 //! independently of the seed; code that runs in simulations must use `biased`.
 
 mod access;
+mod chain;
 mod disk;
 mod instant;
 mod offload;
@@ -37,6 +38,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rand::RngCore;
 
 pub use access::Unprotected;
+pub use chain::{chained, run_chain};
 pub use disk::{DirectoryLock, Disk, FileLock, OpenFile, SpaceClaim};
 pub use instant::Instant;
 pub use offload::offload;

@@ -20,7 +20,7 @@ use hyper_util::rt::TokioIo;
 use pyql_base::error::Error;
 use pyql_base::limits::{ClientId, watchdog};
 use pyql_base::msgpack;
-use pyql_base::runtime::{Scaled, Threads};
+use pyql_base::runtime::{Scaled, Threads, chained};
 use pyql_http::admission::{Admission, HttpLimits};
 use pyql_http::error::Failure;
 use pyql_http::server::until_shutdown;
@@ -167,7 +167,8 @@ impl PeerServer {
                 tracing::debug!(%peer, %error, "a connection stays on the threads for calls");
             }
             if has_commits {
-                return server.calls(*stream, caller, &slot).await;
+                let calls = async move { server.calls(*stream, caller, &slot).await };
+                return chained(Box::pin(calls)).await;
             }
             tokio::select! {
                 biased;
