@@ -111,7 +111,7 @@ impl Pipeline {
             Err(error) => self.refuse(&batch, refusals, &error),
         }
         if has_source {
-            self.drain().await;
+            self.prevent_overlap().await;
         }
     }
 
@@ -141,6 +141,15 @@ impl Pipeline {
         while !self.is_empty() {
             self.settle_oldest().await;
         }
+    }
+
+    /// Drains the pipeline for an entry that must be alone in it.
+    pub(super) async fn prevent_overlap(&mut self) {
+        #[cfg(any(test, feature = "testing"))]
+        if pyql_base::runtime::Rule::DrainedPipeline.is_off() {
+            return;
+        }
+        self.drain().await;
     }
 
     /// Logs the entry of one transaction, and waits for its commit. The pipeline must be drained.

@@ -559,7 +559,7 @@ impl SequencerTask {
     /// Logs a large transaction as chunks, followed by a last entry that names
     /// them.
     async fn propose_in_chunks(&mut self, admitted: Admitted) {
-        self.pipeline.drain().await;
+        self.pipeline.prevent_overlap().await;
         let Transaction { id, writes } = admitted.transaction;
         let mut chunks = Vec::new();
         let tables: BTreeSet<TableId> = writes.iter().flat_map(Write::tables).copied().collect();
@@ -597,7 +597,7 @@ impl SequencerTask {
         chunked: ChunkList,
         tables: BTreeSet<TableId>,
     ) {
-        self.pipeline.drain().await;
+        self.pipeline.prevent_overlap().await;
         let id = admitted.transaction.id;
         let of = chunked.of;
         self.count_logged(1);
@@ -630,7 +630,7 @@ impl SequencerTask {
         tables_in_chunks: BTreeSet<TableId>,
         refused: Refusal,
     ) {
-        self.pipeline.drain().await;
+        self.pipeline.prevent_overlap().await;
         schema.sequence_values = self.allocator.take_moved();
         schema.settled = self.replicas.acks.settled();
         let sequence_values = schema.sequence_values.clone();

@@ -38,6 +38,10 @@ pub enum Rule {
     EvaluationIndex,
     /// A SERIALIZABLE transaction is also validated against the entries that are not committed yet.
     InFlightWrites,
+    /// Schema changes, transactions in chunks and the entries for a source overlap no other entry.
+    DrainedPipeline,
+    /// An entry on which the log records the replicas' agreement is never skipped.
+    SettledEntries,
     /// A read by key waits until the last change of that key is stable.
     UnstableKeys,
     /// A candidate that learns of a node with a longer log lets that node win the election.

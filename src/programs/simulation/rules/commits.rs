@@ -6,6 +6,10 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use pyql_base::runtime::Rule;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::source::{Phase, Source};
+use pyql_raft::command::{Command, SchemaEntry};
+use pyql_types::id::{Boot, NodeId, TransactionId};
 
 use super::{begin_script, finished, needs, require};
 use crate::world::World;
@@ -87,33 +91,98 @@ fn a_commit_takes_two_calls_to_each_follower() {
     assert_eq!(run.verdict, Ok(()));
 }
 
+/// Starts the scripts during one fsync. All must succeed, with so many entries in flight together.
+async fn check_overlap(world: &World, scripts: &[&str], expected: usize) -> Verdict {
+    slow_down_disks(world);
+    world.sleep(100).await;
+    let mut clients = Vec::new();
+    for script in scripts {
+        clients.push(finished(begin_script(world, *script)));
+        world.sleep(10).await;
+    }
+    let count = entries_in_flight(world);
+    let ended = try_join_all(clients).await;
+    require(
+        count == expected && ended.is_ok(),
+        &format!("overlap of {count} entries for {scripts:?}: {ended:?}"),
+    )
+}
+
 #[test]
 fn only_a_few_well_filled_batches_are_in_flight_together() {
     let run = simulate(0, None, |world| async move {
         found(&world).await?;
-        slow_down_disks(&world);
-        for (scripts, expected) in [
-            (&[SMALL; 3][..], 1),
-            (&[LARGE; 5][..], 3),
-            (&["CREATE TABLE first (a int)", LARGE][..], 1),
-            (&[LARGE, "CREATE TABLE second (a int)", LARGE][..], 1),
-        ] {
-            world.sleep(100).await;
-            let mut clients = Vec::new();
-            for script in scripts {
-                clients.push(finished(begin_script(&world, *script)));
-                world.sleep(10).await;
-            }
-            let count = entries_in_flight(&world);
-            require(
-                count == expected,
-                &format!("{count} entries for {scripts:?}"),
-            )?;
-            try_join_all(clients).await?;
-        }
+        check_overlap(&world, &[SMALL; 3], 1).await?;
+        check_overlap(&world, &[LARGE; 5], 3).await?;
         world.judge().await
     });
     assert_eq!(run.verdict, Ok(()));
+}
+
+#[test]
+fn a_schema_change_drains_the_pipeline() {
+    needs(Rule::DrainedPipeline, "overlap", |world| async move {
+        found(&world).await?;
+        check_overlap(&world, &["CREATE TABLE first (a int)", LARGE], 1).await?;
+        check_overlap(&world, &[LARGE, "CREATE TABLE second (a int)", LARGE], 1).await?;
+        world.judge().await
+    });
+}
+
+#[test]
+fn a_transaction_in_chunks_drains_the_pipeline() {
+    needs(Rule::DrainedPipeline, "overlap", |world| async move {
+        found(&world).await?;
+        let huge = "INSERT INTO t (v) VALUES (repeat('x', 600000)), (repeat('y', 600000))";
+        check_overlap(&world, &[SMALL, huge, LARGE], 1).await
+    });
+}
+
+/// Gives the data cluster a source. The sequencer does not ask whether that has a replica.
+async fn name_a_source(world: &World) -> Verdict {
+    let source = Source {
+        database: world.runtime.random_uuid(),
+        phase: Phase::Serving,
+        number: 1,
+        location: String::new(),
+        has_stream: false,
+        chosen: Vec::new(),
+        automatic: None,
+        imported: Default::default(),
+        progress_table: None,
+        verification: None,
+        carried: Default::default(),
+        share: Default::default(),
+    };
+    let entry = SchemaEntry {
+        cluster: world.cluster,
+        id: TransactionId {
+            node: NodeId(1),
+            boot: Boot(1),
+            number: 1 << 40,
+        },
+        before: world.definition(1).schema.version,
+        changes: vec![SchemaChange::Source(Some(Arc::new(source)))],
+        writes: Vec::new(),
+        then: Vec::new(),
+        chunks: None,
+        sequence_values: Vec::new(),
+        settled: None,
+        idempotency_records: Vec::new(),
+    };
+    let log = world.replicas(1).unwrap().log.clone();
+    let proposed = log.propose(Command::Schema(Arc::new(entry))).await;
+    let accepted = proposed.is_ok_and(|it| it.answer.refused.is_none());
+    require(accepted, "the source is refused")
+}
+
+#[test]
+fn each_entry_for_a_source_drains_the_pipeline() {
+    needs(Rule::DrainedPipeline, "overlap", |world| async move {
+        found(&world).await?;
+        name_a_source(&world).await?;
+        check_overlap(&world, &[LARGE; 3], 1).await
+    });
 }
 
 /// Each transaction inserts a row because the table is empty.
