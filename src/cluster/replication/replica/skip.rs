@@ -60,9 +60,8 @@ impl Skipper<'_> {
     ) -> bool {
         let replicas = self.replicas;
         // A source that was restored can refuse what it has accepted under an earlier leader.
-        let settled = replicas.definition().and_then(|it| it.settled);
         let is_locked = failure.sql_state() == SqlState::LOCK_NOT_AVAILABLE;
-        if settled.is_some_and(|it| index <= it.index) || self.is_acknowledged(index, is_locked) {
+        if self.is_acknowledged(index, is_locked) {
             return false;
         }
         let deciding = replicas.deciding.lock().await;
@@ -160,9 +159,13 @@ impl Skipper<'_> {
     }
 
     /// Whether an entry that a restored database receives again was acknowledged to clients. For
-    /// entries before this leader's fencing entry that is unknown, and `in_doubt` is returned.
+    /// the last entries of an earlier leader that is unknown, and `in_doubt` is returned.
     pub(super) fn is_acknowledged(self, index: Index, in_doubt: bool) -> bool {
+        let settled = self.replicas.definition().and_then(|it| it.settled);
+        #[cfg(any(test, feature = "testing"))]
+        let settled = settled.filter(|_| !pyql_base::runtime::Rule::SettledEntries.is_off());
         index <= self.replicas.stable()
+            || settled.is_some_and(|it| index <= it.index)
             || in_doubt && Some(index) <= self.replicas.leases().fencing_index()
     }
 

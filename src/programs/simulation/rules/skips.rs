@@ -43,6 +43,23 @@ fn a_late_delivery_does_not_apply_what_was_skipped() {
     });
 }
 
+/// A power loss takes two acknowledged writes from the only replica, which then fails for a while.
+#[test]
+fn a_new_leader_does_not_skip_acknowledged_writes() {
+    needs(Rule::SettledEntries, "skipped", |world| async move {
+        world.found(1).await?;
+        world.back_up(1);
+        write(&world, 1).await?;
+        write(&world, 1).await?;
+        world.go_back(1);
+        world.next_directory(1).0.fail();
+        world.start(1).await;
+        world.sleep(4000).await;
+        require(world.definition(1).skips.is_empty(), "skipped")?;
+        world.judge().await
+    });
+}
+
 /// Forms a group in which the replica of node 2 keeps failing, and only node 3 can succeed node 1.
 async fn found_with_one_successor(world: &Arc<World>) -> Verdict {
     world.found(3).await?;
