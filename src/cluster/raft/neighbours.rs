@@ -60,6 +60,7 @@ struct Neighbour {
     called: Option<Instant>,
     /// Whether the last call to it has failed.
     is_unreachable: bool,
+    is_polled: bool,
     has_full_disk: bool,
     probe: LinkProbe,
     health: Option<HealthReport>,
@@ -200,6 +201,7 @@ impl Neighbours {
         let mut has_changed = false;
         for id in polled {
             let node = nodes.entry(*id).or_default();
+            node.is_polled = true;
             node.probe.begin_round();
             let rounds = &mut node.silent_rounds;
             *rounds = rounds.saturating_add(1);
@@ -245,7 +247,10 @@ impl Neighbours {
 
     pub(super) fn note_failure(&self, id: NodeId, error: &std::io::Error) {
         let mut nodes = self.nodes.lock();
-        if !std::mem::replace(&mut nodes.entry(id).or_default().is_unreachable, true) {
+        // A node that is not polled is forgotten in each round, and would be reported again.
+        if let Some(node) = nodes.get_mut(&id).filter(|it| it.is_polled)
+            && !std::mem::replace(&mut node.is_unreachable, true)
+        {
             tracing::warn!(node = id.0, %error, "a node cannot be reached");
         }
     }
