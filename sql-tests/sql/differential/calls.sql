@@ -39,6 +39,8 @@ insert into twins values (1, '1 mon', 1.0, '1.0', '{1.0}'), (2, '30 days', 1.00,
 
 create function sets(x int) returns text language plpgsql
   as $$ begin return set_config('app.n', x::text, true); end $$;
+create function sets_zone(x int) returns text language plpgsql
+  as $$ begin return set_config('timezone', 'Etc/GMT+' || x, true); end $$;
 create function executes_set(x int) returns int language plpgsql
   as $$ begin execute format('set local app.n = %s', x); return x; end $$;
 create function gets() returns int language plpgsql stable

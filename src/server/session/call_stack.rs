@@ -61,6 +61,7 @@ impl CallStack {
             text_order: Default::default(),
             routines: Some(self.routine_cache.clone()),
             replay: None,
+            has_own_path: false,
             is_replica,
             trigger_depth: self.nesting.trigger_depth,
             step_time: self.nesting.statement_time.map(|_| now()),

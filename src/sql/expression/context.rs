@@ -19,7 +19,7 @@ use pyql_types::settings::{Io, Settings};
 
 use super::effects::Effects;
 use super::invocation::Invocation;
-use super::replay::Replay;
+use super::replay::{PendingCall, Replay};
 use super::sequences::{JournaledSequences, Sequences};
 
 /// The work that may be spent on evaluating constant expressions while one
@@ -79,6 +79,8 @@ pub struct Calling {
     pub replay: Option<Arc<Replay>>,
     /// Whether `session_replication_role` is `replica`, which selects other triggers.
     pub is_replica: bool,
+    /// Whether the `search_path` is that of a routine's SET clause.
+    pub has_own_path: bool,
     /// The number of triggers whose routines are running.
     pub trigger_depth: u32,
     /// In a script, the start of its current step. The statement time remains that of the client's
@@ -183,6 +185,31 @@ impl Context {
             limits: self.limits.clone(),
             folding_units: AtomicUsize::new(FOLDING_UNITS),
             clock_read: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns the context for a cast or a stable function, if the statement has changed a setting
+    /// such as `TimeZone` up to this point.
+    pub(crate) fn with_changed_formats(&self) -> Option<Box<Context>> {
+        let mut settings = self.effects.as_ref()?.changed_formats()?;
+        if let Some(replay) = &self.calling.replay {
+            settings = replay.formats()?;
+        }
+        (!self.calling.has_own_path && settings != self.settings).then(|| {
+            Box::new(Context {
+                settings,
+                ..self.over(&self.schema)
+            })
+        })
+    }
+
+    /// Lets later rounds of the replay see the current settings after a routine's call, or else
+    /// from this point on.
+    pub fn record_formats(&self, after: Option<&PendingCall>) {
+        if let Some(replay) = &self.calling.replay
+            && let Some(settings) = self.effects.as_ref().and_then(|it| it.changed_formats())
+        {
+            replay.record_formats(after, settings);
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use pyql_base::error::Result;
 use pyql_catalog::authors::Authors;
+use pyql_types::settings::Settings;
 
 use super::monitor::{Interrupt, Monitor};
 
@@ -25,6 +26,8 @@ pub trait Effects: Send + Sync {
     fn set(&self, name: &str, value: Option<&str>, is_local: bool) -> Result<String>;
     /// The value of a setting, if the statement has changed any.
     fn setting(&self, name: &str) -> Option<String>;
+    /// The settings for reading and printing values, if the statement has changed them.
+    fn changed_formats(&self) -> Option<Arc<Settings>>;
     /// The number of the transaction. With `assigns`, it gets one if it has none.
     fn transaction_number(&self, assigns: bool) -> Option<i64>;
     /// `pg_export_snapshot`: returns the name under which the snapshot is exported after the statement.

@@ -9,12 +9,13 @@
 //! the missing result and collects further calls, if that cannot make a routine change
 //! something that it should not.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_types::encode::encode_row;
+use pyql_types::settings::Settings;
 use pyql_types::{Value, row_bytes};
 
 use super::invocation::Invocation;
@@ -63,6 +64,8 @@ pub struct PendingCall {
     /// Whether the routine must not see what its caller writes.
     pub is_stable: bool,
     position: usize,
+    /// The number of calls in the round, up to this call.
+    calls_made: usize,
 }
 
 struct ReplayState {
@@ -75,6 +78,8 @@ struct ReplayState {
     /// The positions of the counted calls of this round.
     trail: Vec<usize>,
     wanted: Vec<PendingCall>,
+    /// The changed settings, by the length of `trail` from which they apply.
+    formats: BTreeMap<usize, Arc<Settings>>,
     /// The steps that other routines have made since a result is missing.
     guessed_steps: usize,
     bytes: usize,
@@ -105,6 +110,7 @@ impl Replay {
             calls: Vec::new(),
             trail: Vec::new(),
             wanted: Vec::new(),
+            formats: BTreeMap::new(),
             guessed_steps: 0,
             bytes: 0,
         }))
@@ -149,6 +155,7 @@ impl Replay {
                 is_guess,
                 is_stable: is_same || repetition == Repetition::StableChanging,
                 position,
+                calls_made: state.trail.len(),
             });
         }
         if ends || state.wanted.len() >= state.room {
@@ -186,6 +193,22 @@ impl Replay {
     /// read the settings as they were at that point.
     pub fn keeps_order(&self) -> bool {
         self.0.lock().collecting == Collecting::Nothing
+    }
+
+    pub(crate) fn record_formats(&self, after: Option<&PendingCall>, settings: Arc<Settings>) {
+        let mut state = self.0.lock();
+        let from = after.map_or(state.trail.len(), |it| it.calls_made);
+        state.formats.insert(from, settings);
+    }
+
+    /// The settings that the calls of this round have left so far, if they have changed any.
+    pub(crate) fn formats(&self) -> Option<Arc<Settings>> {
+        let state = self.0.lock();
+        state
+            .formats
+            .range(..=state.trail.len())
+            .next_back()
+            .map(|it| it.1.clone())
     }
 
     /// Whether values may be wrong because a result is missing.

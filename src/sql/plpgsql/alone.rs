@@ -85,6 +85,7 @@ impl Routines for RoutineCache {
         }
         for (name, values) in &invocation.routine.options.settings {
             if name == "search_path" {
+                context.calling.has_own_path = true;
                 Arc::make_mut(&mut context.settings)
                     .search_path
                     .clone_from(values);

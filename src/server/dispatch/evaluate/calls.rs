@@ -43,7 +43,7 @@ impl WriteExecutor<'_> {
                 replay.rewind((0, 0));
                 work(&context, parameters)
             });
-            if !Box::pin(self.answer(&replay)).await? {
+            if !Box::pin(self.answer(&replay, &context)).await? {
                 return done;
             }
         }
@@ -116,7 +116,7 @@ impl WriteExecutor<'_> {
         loop {
             replay.rewind((0, 0));
             let rows = read::read_all(&cluster, &request).await;
-            if !self.answer(&replay).await? {
+            if !self.answer(&replay, &request.context).await? {
                 return rows.and_then(|rows| Ok(replay.check_complete().map(|()| rows)?));
             }
         }
@@ -180,11 +180,12 @@ impl WriteExecutor<'_> {
         let mut context = self.context.over(&self.context.schema);
         let replay = Arc::new(Replay::new(collecting));
         context.calling.replay = Some(replay.clone());
+        context.record_formats(None);
         (context, replay)
     }
 
     /// Runs the routine calls that a round has requested. Returns whether there were any.
-    async fn answer(&mut self, replay: &Replay) -> Result<bool> {
+    async fn answer(&mut self, replay: &Replay, context: &Context) -> Result<bool> {
         let all = replay.take_wanted();
         for wanted in &all {
             let outer = self.transaction.rows().frozen();
@@ -195,6 +196,7 @@ impl WriteExecutor<'_> {
             }
             let called = self.call(&wanted.invocation).await;
             self.transaction.rows_mut().freeze(outer);
+            context.record_formats(Some(wanted));
             match called {
                 Ok(result) => self
                     .context

@@ -26,6 +26,7 @@ use pyql_raft::command::CheckedCommand;
 use pyql_replication::cluster::DataCluster;
 use pyql_replication::logged_locks;
 use pyql_transaction::lock::Owner;
+use pyql_types::settings::Settings;
 use pyql_types::signal::{HeldLock, Notification, Turn};
 
 use crate::control::SessionControl;
@@ -50,6 +51,8 @@ pub(crate) struct SessionEffects {
     owner: Owner,
     /// Whether the session has ever asked for an advisory lock.
     has_locked: AtomicBool,
+    /// Whether any statement has had [`StatementEffects::formats`]. It spares casts the mutex.
+    has_changed_formats: AtomicBool,
     state: Mutex<EffectsState>,
 }
 
@@ -78,6 +81,8 @@ pub(crate) struct StatementEffects {
     /// The settings at the start of the statement. `None` if no such statement runs.
     variables: Option<Arc<SessionVariables>>,
     changed: Option<SessionVariables>,
+    /// The part of `changed` that reads and prints values, once that part has changed.
+    formats: Option<Arc<Settings>>,
     journal: Vec<SessionEffect>,
     /// For each lock operation of earlier evaluations, how often the current one has yet to repeat
     /// it.
@@ -156,6 +161,7 @@ impl OwnEffects {
             cluster,
             observer,
             has_locked: AtomicBool::new(owner.is_some()),
+            has_changed_formats: AtomicBool::new(false),
             state: Mutex::default(),
         }))
     }
@@ -291,9 +297,20 @@ impl SessionEffects {
             && !Arc::ptr_eq(before, &variables)
         {
             statement.changed = Some(SessionVariables::clone(&variables));
+            self.note_formats(&mut statement);
             statement.variables = Some(variables);
         }
         self.state.lock().statement = statement;
+    }
+
+    fn note_formats(&self, statement: &mut StatementEffects) {
+        if let (Some(changed), Some(before)) = (&statement.changed, &statement.variables) {
+            let formats = changed.settings();
+            if statement.formats.is_some() || formats != before.settings() {
+                statement.formats = Some(Arc::new(formats));
+                self.has_changed_formats.store(true, Ordering::Release);
+            }
+        }
     }
 
     /// Gives the running statement other settings.
@@ -537,7 +554,14 @@ impl Effects for SessionEffects {
             value: value.map(str::to_owned),
             is_local,
         });
-        changed.get(name)
+        let shown = changed.get(name);
+        self.note_formats(statement);
+        shown
+    }
+
+    fn changed_formats(&self) -> Option<Arc<Settings>> {
+        let may_have = self.has_changed_formats.load(Ordering::Acquire);
+        may_have.then(|| self.state.lock().statement.formats.clone())?
     }
 
     fn setting(&self, name: &str) -> Option<String> {
@@ -595,6 +619,7 @@ impl Effects for SessionEffects {
                 }
             }
         }
+        self.note_formats(statement);
     }
 }
 

@@ -248,6 +248,8 @@ fn value_of(
         Kind::Cast { operand, explicit } => {
             let value = value_of(operand, scope, context)?;
             limits::spend(handled_units(&value))?;
+            let changed = context.with_changed_formats();
+            let context = changed.as_deref().unwrap_or(context);
             let value = cast::cast(value, &operand.ty, &expression.ty, *explicit, context)?;
             nested::checked(value, &expression.ty)
         }
@@ -310,6 +312,13 @@ fn invoke(function: &Function, values: &[Value], call: &Call<'_>) -> Result<Valu
         FunctionBody::Scalar(body) => {
             limits::spend(CALL_UNITS + values.iter().map(handled_units).sum::<usize>())?;
             check_copies(function, values)?;
+            let reads_settings =
+                function.volatility == Volatility::Stable || function.calls_routine();
+            let changed = reads_settings
+                .then(|| call.context.with_changed_formats())
+                .flatten();
+            let context = changed.as_deref().unwrap_or(call.context);
+            let call = &Call { context, ..*call };
             let run = || nested::checked(body(call, values)?, call.result_type);
             match &call.context.calling.replay {
                 Some(replay)

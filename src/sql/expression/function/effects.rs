@@ -98,7 +98,9 @@ fn set_config(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     };
     let value = optional(&arguments[1]);
     let is_local = arguments[2] == Value::Bool(true);
-    call.effects()?.set(name, value, is_local).map(Value::text)
+    let shown = call.effects()?.set(name, value, is_local)?;
+    call.context.record_formats(None);
+    Ok(Value::text(shown))
 }
 
 fn number<const ASSIGNS: bool>(call: &Call<'_>) -> Result<Option<i64>> {

@@ -284,8 +284,9 @@ struct Printing {
 impl Printing {
     fn new(call: &Call<'_>) -> Printing {
         let has_names = (0..2).any(|index| prints_names(call.argument_type(index)));
+        let changed = call.context.with_changed_formats();
         Printing {
-            settings: Arc::clone(&call.context.settings),
+            settings: Arc::clone(&changed.as_deref().unwrap_or(call.context).settings),
             transaction_time: call.context.transaction_time,
             types: [call.argument_type(0).clone(), call.argument_type(1).clone()],
             names: has_names.then(|| call.context.over(&call.context.schema)),
