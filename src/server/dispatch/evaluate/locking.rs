@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_expression::evaluate::evaluate;
-use pyql_expression::expression::Expression;
+use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, CommonTable, From, Query, RowLock};
 use pyql_expression::visit;
 use pyql_parser::keywords::{JoinKind, LockStrength, LockWait};
@@ -30,6 +30,10 @@ use crate::snapshots;
 /// The minimum number of additional rows to read after some were skipped
 /// because other transactions had locked them.
 const SKIPPED_MIN: usize = 32;
+
+/// The maximum number of reads of a query with side effects. It reads only one more row for each
+/// skipped row, since nobody would release the advisory lock of a row that is not returned.
+const EXACT_ATTEMPTS_MAX: usize = 2_000;
 
 impl WriteExecutor<'_> {
     /// Returns the rows of a query that may lock rows, itself or in a subquery.
@@ -207,9 +211,33 @@ impl WriteExecutor<'_> {
         {
             return Ok(rows);
         }
+        self.read_and_lock(query, asked, keys).await
+    }
+
+    /// Reads `asked`, the query with its `keys`, until enough of its rows are locked and current.
+    async fn read_and_lock(
+        &mut self,
+        query: &Query,
+        asked: &Arc<Query>,
+        keys: &[LockedKey],
+    ) -> Result<Vec<Row>, StatementError> {
         let window = self.window(asked)?;
+        let has_effects = visit::any_within(
+            asked,
+            &mut |part| matches!(&part.kind, ExpressionKind::Call { function, .. } if function.has_effects),
+        );
+        let effects = self.context.effects.clone().filter(|_| has_effects);
+        let start = effects.map(|it| (it.mark(), it));
+        let attempts = if has_effects {
+            EXACT_ATTEMPTS_MAX
+        } else {
+            ATTEMPTS_MAX
+        };
         let mut extra = 0;
-        for _ in 0..ATTEMPTS_MAX {
+        for _ in 0..attempts {
+            if let Some((mark, effects)) = &start {
+                effects.rewind(*mark);
+            }
             let locks = self.transaction.cluster.locks.clone();
             let _watch = locks.watch_from(self.transaction.cluster.replicas.stable());
             let wanted = window.asked(extra);
@@ -222,7 +250,8 @@ impl WriteExecutor<'_> {
                 limited(asked, wanted)
             };
             let (index, rows) = self.rows_of(limited).await?;
-            let all = wanted.is_none_or(|wanted| rows.len() < wanted);
+            let read = rows.len();
+            let all = wanted.is_none_or(|wanted| read < wanted);
             let Some(kept) = self
                 .lock_until_limit(query, keys, index, rows, &window)
                 .await?
@@ -240,7 +269,11 @@ impl WriteExecutor<'_> {
             }
             // Some rows were skipped because other transactions had locked
             // them: read more.
-            extra = (extra * 2).max(SKIPPED_MIN);
+            extra = if has_effects {
+                read - kept.len()
+            } else {
+                (extra * 2).max(SKIPPED_MIN)
+            };
         }
         let message = "could not serialize access: the rows change too fast";
         Err(Error::new(SqlState::SERIALIZATION_FAILURE, message).into())
