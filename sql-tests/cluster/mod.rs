@@ -191,7 +191,27 @@ async fn fetched_in_parts(client: &mut tokio_postgres::Client) -> String {
     transaction.batch_execute(chained).await.expect("it ends");
     assert!(transaction.query_portal(&older, 1).await.is_err());
     transaction.rollback().await.expect("it ends");
+    writes_commit_only_with_all_rows(client).await;
     sizes.join(" ")
+}
+
+async fn writes_commit_only_with_all_rows(client: &mut tokio_postgres::Client) {
+    let create = "CREATE OR REPLACE FUNCTION touch() RETURNS void LANGUAGE sql
+        AS 'UPDATE orders SET id = id WHERE id = (SELECT min(id) FROM orders)'";
+    client.batch_execute(create).await.expect("it is created");
+    for (fetches, expected) in [(1, Some("0A000")), (2, None)] {
+        let transaction = client.transaction().await.expect("it begins");
+        let portal = transaction.bind("SELECT touch() FROM generate_series(1, 2)", &[]);
+        let portal = portal.await.expect("it is planned");
+        for _ in 0..fetches {
+            transaction.query_portal(&portal, 1).await.expect("it runs");
+        }
+        let error = transaction.commit().await.err();
+        assert_eq!(
+            error.as_ref().and_then(|it| it.code()).map(|it| it.code()),
+            expected
+        );
+    }
 }
 
 /// Cancels a statement that would take 20 seconds.

@@ -12,6 +12,7 @@ use pyql_expression::context::Context;
 use pyql_expression::evaluate::cast;
 use pyql_parser::command::TransactionStatement;
 use pyql_plan::Plan;
+use pyql_plan::fetch_calls::writes_for_each_row;
 use pyql_plan::statement::Statement;
 use pyql_session::{Reply, Tag, TransactionStatus};
 use pyql_types::packed::Kind;
@@ -128,8 +129,17 @@ impl Connection {
             PortalState::Bound(parameters) => {
                 self.is_last_of_query = None;
                 self.join_pipeline().await?;
+                let may_write_ahead = limit.is_some() && writes_for_each_row(&plan);
+                if may_write_ahead {
+                    // The writes must not commit before it is known whether all rows are fetched.
+                    self.begin_implicit();
+                    self.session.note_pipeline();
+                }
+                let written = self.session.block().write_mark();
                 let reply = self.run_plan(&plan, parameters).await?;
-                self.extended_reply(name, &described, &formats, reply, limit)
+                let has_written_ahead =
+                    may_write_ahead && self.session.block().write_mark() != written;
+                self.extended_reply(name, &described, &formats, reply, limit, has_written_ahead)
                     .await
             }
             PortalState::Rows { source, tag } => {
@@ -221,10 +231,14 @@ impl Connection {
         formats: &Formats,
         reply: Reply,
         limit: Option<usize>,
+        has_written_ahead: bool,
     ) -> Result<(), Stop> {
         match reply {
             Reply::Rows { rows, tag } => {
-                let source = RowSource::from(rows);
+                let mut source = RowSource::from(rows);
+                if has_written_ahead && !source.is_exhausted() {
+                    source.is_fetched = Some(self.session.require_all_rows());
+                }
                 return self
                     .portal_rows(name, plan, formats, source, tag, limit)
                     .await;

@@ -1,5 +1,8 @@
 //! The rows of a result that have not been sent yet.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use pyql_base::error::Result;
 use pyql_endpoint::RowStream;
 use pyql_session::Canceller;
@@ -10,6 +13,8 @@ use tokio::sync::mpsc;
 /// A stream of rows that can be interrupted and continued.
 pub(super) struct RowSource {
     ready: std::vec::IntoIter<Row>,
+    /// Tells the session when the last row has been taken, if its commit depends on that.
+    pub(super) is_fetched: Option<Arc<AtomicBool>>,
     pub(super) more: Option<mpsc::Receiver<Result<Vec<Row>>>>,
 }
 
@@ -19,10 +24,12 @@ impl From<RowStream> for RowSource {
             RowStream::Ready(rows) => RowSource {
                 ready: rows.into_iter(),
                 more: None,
+                is_fetched: None,
             },
             RowStream::Flowing(more) => RowSource {
                 ready: Vec::new().into_iter(),
                 more: Some(more),
+                is_fetched: None,
             },
         }
     }
@@ -41,7 +48,11 @@ impl RowSource {
 
     /// Returns the next row that was already received.
     pub(super) fn ready(&mut self) -> Option<Row> {
-        self.ready.next()
+        let row = self.ready.next();
+        if let Some(is_fetched) = &self.is_fetched {
+            is_fetched.store(self.ready.as_slice().is_empty(), Ordering::Relaxed);
+        }
+        row
     }
 
     /// Waits for more rows. Returns `false` at the end. Fails as soon as the

@@ -3,8 +3,10 @@
 
 use std::sync::Arc;
 
+use pyql_base::error::Error;
+use pyql_expression::evaluate::walk;
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::{From, RelationId};
+use pyql_expression::query::{Body, From, RelationId, SortBy};
 use pyql_expression::query_builder::{of_select, plain};
 use pyql_expression::replay::Repetition;
 use pyql_expression::visit;
@@ -21,6 +23,37 @@ const INPUT: RelationId = RelationId(0);
 
 /// The maximum number of values in one [`FetchCalls::plan`]. Each may become a parameter for SQLite.
 const VALUES_MAX: usize = 5_000;
+
+/// Whether a query calls a routine that may write for each of its rows. PostgreSQL would leave out
+/// the calls for rows that are never fetched, except below a sort or an aggregate, and for a lone
+/// function in FROM.
+pub fn writes_for_each_row(plan: &Plan) -> bool {
+    let (Statement::Query(query), true) = (&plan.statement, plan.calls_writer) else {
+        return false;
+    };
+    let mut writes = |part: &Expression| {
+        let is_writer = matches!(&part.kind, ExpressionKind::Call { function, .. }
+            if function.repetition() == Some(Repetition::Changing));
+        is_writer && (!part.is_set_call() || walk::names_column(part))
+    };
+    match &query.body {
+        Body::Select(select) if select.grouped || !query.order_by.is_empty() => {
+            let is_key = |at| query.order_by.iter().any(|it| it.by == SortBy::Column(at));
+            let mut columns = select.projection.iter().enumerate();
+            columns.any(|(at, it)| {
+                !is_key(at) && !visit::contains_aggregate(it) && visit::part_within(it, &mut writes)
+            })
+        }
+        _ => visit::any_within(query, &mut writes),
+    }
+}
+
+/// The error 0A000 for a query that [`writes_for_each_row`], and whose rows are not all fetched.
+pub fn unfetched_writes() -> Error {
+    Error::unsupported("fetching only some rows of this query")
+        .detail("The query calls a function that writes, also for the rows that are not fetched.")
+        .hint("Fetch all rows, or add a LIMIT.")
+}
 
 /// The columns of a cursor that FETCH computes.
 pub struct FetchCalls {

@@ -2,6 +2,7 @@
 //! only for the rows that it reaches.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_endpoint::RowStream;
@@ -30,11 +31,13 @@ impl Session {
             None => (plan.clone(), Vec::new()),
         };
         // COMMIT reads the remaining rows of these cursors, and cannot make calls.
-        let may_defer = !declared.hold && !declared.is_of_loop && self.env.block.is_open();
+        let may_be_held = declared.hold || declared.is_of_loop && self.env.calls.may_commit();
+        let may_defer = !may_be_held && self.env.block.is_open();
         let mut deferred = may_defer
             .then(|| self.deferred_calls(&extended, &parameters))
             .flatten();
         let input = deferred.as_ref().map_or(&extended, |it| &it.calls.input);
+        let written = self.env.block.write_mark();
         let mut rows = self.cursor_rows(input, parameters.clone()).await;
         // Only the whole query can be planned again after a concurrent schema change.
         if rows
@@ -45,9 +48,16 @@ impl Session {
         {
             rows = self.cursor_rows(&extended, parameters).await;
         }
+        let rows = (rows?, self.env.block.write_mark() != written);
         self.cursors
-            .add(&self.env, declared, plan, keys, rows?, deferred)
+            .add(&self.env, declared, plan, keys, rows, deferred)
             .await
+    }
+
+    /// Keeps the transaction from committing until the returned flag says that a portal's rows were all
+    /// fetched.
+    pub fn require_all_rows(&mut self) -> Arc<AtomicBool> {
+        self.cursors.add_portal(self.env.block.depth())
     }
 
     async fn cursor_rows(

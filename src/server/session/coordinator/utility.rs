@@ -115,6 +115,7 @@ impl Session {
             } => self.fetch(name, *count, *move_only).await,
             S::Close(Some(name)) => self.cursors.close(name).map(|()| done("CLOSE CURSOR")),
             S::Close(None) => {
+                self.cursors.check_fetched()?;
                 self.cursors.close_all();
                 Ok(done("CLOSE CURSOR ALL"))
             }

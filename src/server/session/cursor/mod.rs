@@ -8,11 +8,13 @@
 //! its fetched rows fit into [`rows::RECENT_BYTES_MAX`], and after that only
 //! forward. In PostgreSQL this depends on the query's plan.
 
+mod locked;
 pub(crate) mod pending;
 mod rows;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
@@ -25,6 +27,7 @@ use pyql_expression::evaluate::evaluate;
 use pyql_parser::command::{FetchCount, SessionStatement};
 use pyql_parser::keywords::LockStrength;
 use pyql_plan::evaluation::LockedKey;
+use pyql_plan::fetch_calls::{unfetched_writes, writes_for_each_row};
 use pyql_plan::statement::Statement;
 use pyql_plan::{Plan, cursor};
 use pyql_replication::cluster::DataCluster;
@@ -35,6 +38,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::environment::Environment;
 use crate::reply::{Reply, Tag, done};
+use locked::LockedRows;
 use pending::{DeferredCalls, Pending, PendingRows};
 use rows::{CursorMemory, CursorRows, RowRetention};
 
@@ -51,6 +55,9 @@ pub struct Cursors {
     /// The number of cursors that the session has ever opened.
     opened: u64,
     budget: CursorMemory,
+    /// For each portal whose query has written for all its rows: the number of open savepoints, and
+    /// whether the rows were fetched.
+    portals: Vec<(usize, Arc<AtomicBool>)>,
     /// Whether the query of a new cursor is being started.
     pub(crate) is_opening: bool,
 }
@@ -79,6 +86,10 @@ struct Cursor {
     authors: Authors,
     /// The positions of the tables' keys in each row, after the columns of `plan`.
     keys: Vec<LockedKey>,
+    /// Set if the query locks rows.
+    locked: Option<LockedRows>,
+    /// Whether DECLARE has called a routine that writes for all rows, which must then be fetched.
+    has_written_ahead: bool,
     binary: bool,
     /// `Some(true)` for SCROLL, `Some(false)` for NO SCROLL, `None` if DECLARE had neither.
     scroll: Option<bool>,
@@ -102,6 +113,7 @@ impl Cursors {
             is_opening: false,
             open: HashMap::new(),
             opened: 0,
+            portals: Vec::new(),
             budget: CursorMemory::new(limits),
         }
     }
@@ -137,14 +149,14 @@ impl Cursors {
     }
 
     /// Adds a cursor over the rows of a query. `keys` has the positions of the tables' keys in the
-    /// rows.
+    /// rows. `has_written` says whether computing them has written to a table.
     pub(crate) async fn add(
         &mut self,
         env: &Environment,
         declared: CursorOptions<'_>,
         plan: Arc<Plan>,
         keys: Vec<LockedKey>,
-        mut rows: RowStream,
+        (mut rows, has_written): (RowStream, bool),
         deferred: Option<DeferredCalls>,
     ) -> Result<()> {
         let keep = match declared.scroll {
@@ -155,6 +167,19 @@ impl Cursors {
             None if locks_rows(&plan) => RowRetention::Nothing,
             None => RowRetention::Recent,
         };
+        let locked = match (&rows, env.block.transaction()) {
+            (RowStream::Ready(rows), Some(open)) if locks_rows(&plan) => Some(LockedRows::new(
+                rows,
+                &keys,
+                env.schema()?,
+                open.write_set(),
+            )?),
+            _ => None,
+        };
+        // PostgreSQL also computes all rows of a cursor WITH HOLD.
+        let has_written_ahead = !declared.hold
+            && has_written
+            && writes_for_each_row(deferred.as_ref().map_or(&plan, |it| &it.calls.input));
         let pending = deferred.map_or(Pending::Nothing, |deferred| {
             let input = std::mem::replace(&mut rows, RowStream::Ready(Vec::new()));
             let width = deferred.calls.input.columns.len();
@@ -170,6 +195,8 @@ impl Cursors {
             rows: CursorRows::new(rows, plan.columns.len(), keep, self.budget.clone()),
             authors: env.identity.authors().clone(),
             keys,
+            locked,
+            has_written_ahead,
             plan,
             source: declared.source.to_owned(),
             scroll: declared.scroll,
@@ -181,6 +208,9 @@ impl Cursors {
             number: self.opened,
             depth: env.block.depth(),
         };
+        if has_written_ahead || cursor.locked.is_some() {
+            cursor.input().take_in(&env.control.token()).await?;
+        }
         if !env.block.is_open() {
             cursor.hold(&env.control.token()).await?;
         }
@@ -198,6 +228,7 @@ impl Cursors {
         count: FetchCount,
     ) -> Result<Option<Box<PendingRows>>> {
         let cursor = self.open.get_mut(name).ok_or_else(|| no_cursor(name))?;
+        cursor.skip_changed(env, count)?;
         if matches!(cursor.pending, Pending::Nothing) {
             return Ok(None);
         }
@@ -291,8 +322,32 @@ impl Cursors {
     }
 
     pub(crate) fn close(&mut self, name: &str) -> Result<()> {
-        let closed = self.open.remove(name);
-        closed.map(drop).ok_or_else(|| no_cursor(name))
+        self.open
+            .get_mut(name)
+            .ok_or_else(|| no_cursor(name))?
+            .check_fetched()?;
+        self.open.remove(name);
+        Ok(())
+    }
+
+    /// Fails if the writes of a cursor's query would outlast rows that nobody has fetched.
+    pub(crate) fn check_fetched(&self) -> Result<()> {
+        if !self.portals.iter().all(|it| it.1.load(Ordering::Relaxed)) {
+            return Err(unfetched_writes());
+        }
+        self.open.values().try_for_each(Cursor::check_fetched)
+    }
+
+    pub(crate) fn add_portal(&mut self, depth: usize) -> Arc<AtomicBool> {
+        // One closed portal with unfetched rows is enough to fail the commit.
+        let mut has_closed = false;
+        self.portals.retain(|(_, is_fetched)| {
+            !is_fetched.load(Ordering::Relaxed)
+                && (Arc::strong_count(is_fetched) > 1 || !std::mem::replace(&mut has_closed, true))
+        });
+        let is_fetched = Arc::new(AtomicBool::new(false));
+        self.portals.push((depth, is_fetched.clone()));
+        is_fetched
     }
 
     /// Closes a cursor for a script. Only its loop may close the cursor of a FOR loop.
@@ -341,17 +396,22 @@ impl Cursors {
 
     /// Closes the cursors that do not stay open after the transaction.
     pub(crate) fn end_transaction(&mut self) {
+        self.portals.clear();
         self.open.retain(|_, cursor| cursor.held);
     }
 
     /// Closes the cursors that were declared inside more than `depth` savepoints.
     pub(crate) fn roll_back_to(&mut self, depth: usize) {
+        self.portals.retain(|it| it.0 <= depth);
         self.open
             .retain(|_, cursor| cursor.held || cursor.depth <= depth);
     }
 
     /// Moves the cursors of released savepoints to the enclosing level, `depth`.
     pub(crate) fn release(&mut self, depth: usize) {
+        self.portals
+            .iter_mut()
+            .for_each(|it| it.0 = it.0.min(depth));
         for cursor in self.open.values_mut() {
             cursor.depth = cursor.depth.min(depth);
         }
@@ -375,6 +435,39 @@ impl Cursors {
 }
 
 impl Cursor {
+    /// The rows as the query has returned them at DECLARE.
+    fn input(&mut self) -> &mut CursorRows {
+        match &mut self.pending {
+            Pending::Rows(pending) => &mut pending.input,
+            Pending::Nothing | Pending::Taken => &mut self.rows,
+        }
+    }
+
+    fn check_fetched(&self) -> Result<()> {
+        let input = match &self.pending {
+            Pending::Rows(pending) => &pending.input,
+            Pending::Nothing | Pending::Taken => &self.rows,
+        };
+        if self.has_written_ahead && !self.held && input.unfetched() > 0 {
+            return Err(unfetched_writes());
+        }
+        Ok(())
+    }
+
+    /// Drops the [changed rows](locked) among those that a move reaches.
+    fn skip_changed(&mut self, env: &Environment, count: FetchCount) -> Result<()> {
+        let (Some(locked), Some(open), false) = (&self.locked, env.block.transaction(), self.held)
+        else {
+            return Ok(());
+        };
+        let (count, schema) = (self.rows.distance(count), env.schema()?);
+        let is_changed = |row: &Row| locked.is_changed(row, &self.keys, &schema, open.write_set());
+        match &mut self.pending {
+            Pending::Rows(pending) => pending.input.skip(count, is_changed),
+            Pending::Nothing | Pending::Taken => self.rows.skip(count, is_changed),
+        }
+    }
+
     /// Fails with 42501 if the cursor may have rows about other data clusters or users that an
     /// author of the running code could not have read.
     fn check_authors(&self, env: &Environment) -> Result<()> {

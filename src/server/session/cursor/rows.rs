@@ -193,6 +193,34 @@ impl CursorRows {
 
     /// How many rows a move may need after those that were read so far.
     pub(super) fn missing_for(&self, count: FetchCount) -> u64 {
+        self.distance(count).saturating_sub(self.unfetched())
+    }
+
+    /// The number of rows in memory after the current row.
+    pub(super) fn unfetched(&self) -> u64 {
+        (self.dropped + self.buffered.len() as u64).saturating_sub(self.position)
+    }
+
+    /// Drops rows of a forward-only cursor, until `count` rows in memory have failed the test.
+    pub(super) fn skip(&mut self, count: u64, test: impl Fn(&Row) -> Result<bool>) -> Result<()> {
+        let (mut kept, mut tested) = (0, 0);
+        while (kept as u64) < count && tested < self.buffered.len() {
+            if !test(&self.buffered[tested])? {
+                self.buffered.swap(kept, tested);
+                kept += 1;
+            }
+            tested += 1;
+        }
+        let bytes: usize = self
+            .buffered
+            .drain(kept..tested)
+            .map(|row| row_bytes(&row))
+            .sum();
+        self.account(self.bytes.saturating_sub(bytes))
+    }
+
+    /// How many rows a move may go forward.
+    pub(super) fn distance(&self, count: FetchCount) -> u64 {
         let last = match count {
             FetchCount::Rows(by) | FetchCount::Relative(by) => {
                 self.position.saturating_add_signed(by)
@@ -200,7 +228,7 @@ impl CursorRows {
             // A negative number counts from the end.
             FetchCount::Absolute(number) => u64::try_from(number).unwrap_or(u64::MAX),
         };
-        last.saturating_sub(self.dropped + self.buffered.len() as u64)
+        last.saturating_sub(self.position)
     }
 
     /// Returns up to `count` more rows, or fewer if they are large.

@@ -329,6 +329,12 @@ impl TransactionBlock {
         changing?.draft().schema().cloned()
     }
 
+    /// A number that changes when the open transaction writes a row.
+    pub fn write_mark(&self) -> usize {
+        self.transaction().map_or(0, |open| open.write_set().mark())
+    }
+
+    /// Whether the open transaction has uncommitted rows.
     pub(crate) fn has_written_rows(&self) -> bool {
         self.transaction()
             .is_some_and(|open| !open.write_set().is_empty())

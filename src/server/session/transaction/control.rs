@@ -183,6 +183,7 @@ impl TransactionControl<'_> {
             return Err(error.clone());
         }
         self.request.check_id(self.env.settings.parsed())?;
+        self.cursors.check_fetched()?;
         self.cursors.hold_declared(&self.env.control.token()).await
     }
 

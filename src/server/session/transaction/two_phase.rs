@@ -49,6 +49,7 @@ impl TransactionControl<'_> {
             let message = format!("transaction identifier \"{name}\" is too long");
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
+        self.cursors.check_fetched()?;
         Err(cannot_prepare(match env.effects.describe_pending() {
             Some(pending) => pending,
             None if env.database.has_temporary() => "has operated on temporary objects",
