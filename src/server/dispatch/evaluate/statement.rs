@@ -118,6 +118,7 @@ impl WriteExecutor<'_> {
         tables: &[TableId],
         restarts: bool,
     ) -> Result<(), StatementError> {
+        self.refuse_discarding("TRUNCATE", |_, table| tables.contains(&table))?;
         for id in tables {
             if let Some(table) = self
                 .schema

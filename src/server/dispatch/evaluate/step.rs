@@ -22,7 +22,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{Reservation, watchdog};
 use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::schema::{ForeignKey, Schema, Table};
 use pyql_endpoint::ReadLevel;
 use pyql_expression::evaluate::{RowScope, evaluate};
 use pyql_plan::constraints::Rules;
@@ -201,7 +201,7 @@ impl WriteExecutor<'_> {
             return Ok(());
         }
         let name = self.schema.table(table).map_or("", |table| &table.name);
-        Err(has_pending_events(name))
+        Err(has_pending_events("ALTER TABLE", name))
     }
 
     /// Fails if DROP CONSTRAINT would discard deferred checks of a foreign key. As in PostgreSQL,
@@ -222,17 +222,31 @@ impl WriteExecutor<'_> {
                 _ => return Ok(()),
             }
         }
-        let transaction = &self.transaction;
-        for (at, check) in transaction.constraints().checks().iter().enumerate() {
-            if let DeferredCheck::Foreign(ForeignCheck { reference, end, .. }) = check
-                && let Some(key) = dropped.iter().find(|it| it.id == reference.key.id)
-                && transaction.constraints().modes().is_pending(key, at)
+        self.refuse_discarding("ALTER TABLE", |key, _| {
+            dropped.iter().any(|it| it.id == key.id)
+        })
+    }
+
+    /// Fails if a statement would discard a deferred check, given its key and the written table.
+    pub(super) fn refuse_discarding(
+        &self,
+        verb: &str,
+        discards: impl Fn(&ForeignKey, TableId) -> bool,
+    ) -> Result<()> {
+        let constraints = self.transaction.constraints();
+        for (at, check) in constraints.checks().iter().enumerate() {
+            let DeferredCheck::Foreign(ForeignCheck { reference, end, .. }) = check else {
+                continue;
+            };
+            let table = match end {
+                ForeignKeySide::Child => &reference.child,
+                ForeignKeySide::Parent => &reference.parent,
+            };
+            if discards(&reference.key, table.id)
+                && constraints.modes().is_pending(&reference.key, at)
                 && !self.context.calling.is_replica
             {
-                return Err(has_pending_events(match end {
-                    ForeignKeySide::Child => &reference.child.name,
-                    ForeignKeySide::Parent => &reference.parent.name,
-                }));
+                return Err(has_pending_events(verb, &table.name));
             }
         }
         Ok(())
@@ -394,7 +408,7 @@ fn convert_rows(mut rows: Vec<Row>, conversions: &[Arc<TableConversion>]) -> Res
     Ok(rows)
 }
 
-fn has_pending_events(table: &str) -> Error {
-    let message = format!("cannot ALTER TABLE \"{table}\" because it has pending trigger events");
+fn has_pending_events(verb: &str, table: &str) -> Error {
+    let message = format!("cannot {verb} \"{table}\" because it has pending trigger events");
     Error::new(SqlState::OBJECT_IN_USE, message)
 }
