@@ -28,7 +28,7 @@ const PARTS_MAX: usize = 500;
 impl Binder<'_> {
     /// Returns the inlined body, or `None` if the routine must be called. Errors in the body are
     /// left to that call.
-    pub(crate) fn inlined(
+    pub fn inlined(
         &self,
         routine: &Routine,
         arguments: &[Expression],

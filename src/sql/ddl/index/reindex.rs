@@ -3,15 +3,19 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::mem::discriminant;
 use std::sync::Arc;
 
 use pyql_base::error::{Result, SqlState, StatementNotice};
 use pyql_binder::names::scope::Clause;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::inlined::InlinedCalls;
+use pyql_catalog::partition::KeyPart;
+use pyql_catalog::routine::Routine;
 use pyql_catalog::schema::{Index, IndexKey, Schema, Table};
 use pyql_catalog::stored_sql::{Semantics, StoredSql};
 use pyql_expression::entry_table::EntryTable;
+use pyql_expression::evaluate::walk;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::{stored, visit};
 use pyql_parser::parse;
@@ -74,6 +78,13 @@ impl DdlPlanner<'_> {
         let is_changed = |id: &ObjectId| {
             routine_hash(*id, &after).is_some_and(|it| Some(it) != routine_hash(*id, before))
         };
+        if let Some(old) = self
+            .replaced_routine
+            .filter(is_changed)
+            .and_then(|id| before.routines.get(&id))
+        {
+            self.warn_of_copied_body(old);
+        }
         for table in after.tables.values() {
             for index in &table.indexes {
                 if !index
@@ -98,6 +109,65 @@ impl DdlPlanner<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Partition keys and the unique indexes of version 0.4 have the body of a routine without a record
+    /// of the call. Warns of those that contain the body of a replaced routine.
+    fn warn_of_copied_body(&mut self, old: &Routine) {
+        let Some(body) = self.body_pattern(old) else {
+            return;
+        };
+        let schema = Arc::clone(&self.schema);
+        for table in schema.tables.values() {
+            let mut keys = Vec::new();
+            for part in schema
+                .partition_key(table.id)
+                .into_iter()
+                .flat_map(|it| &it.parts)
+            {
+                if let KeyPart::Expression(sql, _) = part {
+                    keys.push(("the partition key of table", &table.name, sql));
+                }
+            }
+            for index in &table.indexes {
+                if (index.unique || index.is_exclusion()) && index.options.inlined.is_none() {
+                    keys.extend(
+                        index
+                            .computed_expressions()
+                            .map(|sql| ("index", &index.name, sql)),
+                    );
+                }
+            }
+            for (kind, name, sql) in keys {
+                if self
+                    .stored(sql, table)
+                    .is_ok_and(|key| visit::any(&key, &mut |it| fits(it, &body)))
+                {
+                    let message = format!(
+                        "{kind} \"{name}\" keeps an expression that looks like the old body of the function; create it again if it should follow the function"
+                    );
+                    self.notices
+                        .push(StatementNotice::Warning(SqlState::WARNING, message));
+                }
+            }
+        }
+    }
+
+    /// The inlined body of an immutable routine, with a parameter for each argument.
+    fn body_pattern(&self, routine: &Routine) -> Option<Expression> {
+        let ty = |oid| self.schema.type_with(oid).map(|it| it.base());
+        let arguments = routine.inputs().map(|it| {
+            Some(Expression {
+                kind: ExpressionKind::Parameter(0),
+                ty: ty(it.ty)?,
+            })
+        });
+        let (arguments, result) = (arguments.collect::<Option<Vec<_>>>()?, ty(routine.result)?);
+        let body = self.binder(None, Clause::Index, |it| {
+            Ok(it.inlined(routine, &arguments, &result))
+        });
+        body.ok()?
+            .filter(|it| routine.is_immutable() && !walk::children(it).is_empty())
     }
 
     /// Rebuilds the outdated indexes among those that REINDEX names.
@@ -214,6 +284,29 @@ impl DdlPlanner<'_> {
     }
 }
 
+/// Whether an expression has the form of a pattern, whose parameters stand for anything.
+fn fits(part: &Expression, pattern: &Expression) -> bool {
+    use ExpressionKind as K;
+    let (parts, patterns) = (walk::children(part), walk::children(pattern));
+    let is_alike = match (&part.kind, &pattern.kind) {
+        (_, K::Parameter(_)) => return true,
+        // Casts of constants are folded only in stored expressions.
+        (K::Constant(_), _) => {
+            return !visit::any(pattern, &mut |it| matches!(it.kind, K::Parameter(_)));
+        }
+        (
+            K::Call { function, .. },
+            K::Call {
+                function: wanted, ..
+            },
+        ) => function == wanted,
+        (kind, wanted) => discriminant(kind) == discriminant(wanted),
+    };
+    is_alike
+        && parts.len() == patterns.len()
+        && parts.into_iter().zip(patterns).all(|(a, b)| fits(a, b))
+}
+
 /// A hash of what decides the results of a routine; `None` if the routine does not exist.
 fn routine_hash(id: ObjectId, schema: &Schema) -> Option<u64> {
     let routine = schema.routines.get(&id)?;
@@ -225,6 +318,8 @@ fn routine_hash(id: ObjectId, schema: &Schema) -> Option<u64> {
     digest.add(&[vec![
         Value::text(text),
         Value::Bool(routine.options.is_strict),
+        // These options prevent inlining, so a dump could not create the index.
+        Value::Bool(routine.options.is_security_definer || !routine.options.settings.is_empty()),
     ]]);
     Some(digest.hash as u64)
 }
