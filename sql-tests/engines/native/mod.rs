@@ -24,6 +24,7 @@ tests! {
     native_mode_gives_the_answers_of_postgresql: same_answers().await,
     native_mode_checks_replicas_and_ends_only_with_consent: checks_and_consent().await,
     mirrors_have_extra_indexes_until_a_row_is_refused: extra_indexes().await,
+    nodes_know_the_letters_of_the_server: ascii_letters().await,
     vectors_and_paths_are_pushed_down: extensions::are_pushed_down().await,
     random_statements_agree_in_native_mode: random_statements(Range { first: 1, count: 200 }).await,
 }
@@ -95,6 +96,30 @@ async fn compare(
     wrong
 }
 
+async fn ascii_letters() -> Result<Vec<String>, String> {
+    let testbed = Testbed::start().await;
+    run(
+        &testbed.database("postgres").await,
+        "CREATE DATABASE ascii TEMPLATE template0 LOCALE 'C'",
+    )
+    .await;
+    let source = testbed.database("ascii").await;
+    run(
+        &source,
+        "CREATE TABLE words (w text PRIMARY KEY); INSERT INTO words VALUES ('ÉA')",
+    )
+    .await;
+    let _agent = testbed
+        .join("ascii", &["--action", "init", "--no-embedded"])
+        .await?;
+    let ours = testbed.client("ascii").await;
+    becomes(&ours, IS_NATIVE, "t").await;
+    let query = r"SELECT lower(w), w ILIKE 'éa', w ILIKE '_a', w ~ '^\w' FROM words";
+    let mut wrong = compare(query, &ours, &source, Some(&ours)).await;
+    wrong.extend(compare(&format!("{query} WHERE random() < 2"), &ours, &source, None).await);
+    Ok(wrong)
+}
+
 async fn same_answers() -> Result<Vec<String>, String> {
     let testbed = Testbed::start().await;
     let _agents = start(&testbed, "shop", SCHEMA).await?;
@@ -107,7 +132,6 @@ async fn same_answers() -> Result<Vec<String>, String> {
         }
     }
     wrong.extend(compare(include_str!("on_node.sql"), &owner, &plain, None).await);
-    // Only the server sorts the strings in jsonb by the locale, so these must be pushed down.
     for slug in ["ab1", "missing"] {
         let returned = format!(
             "WITH changed AS (UPDATE posts SET price = price WHERE slug = '{slug}' RETURNING author) \

@@ -25,3 +25,4 @@ COMMIT
 ALTER TABLE posts ALTER price TYPE text
 SELECT price FROM posts WHERE author < 9 ORDER BY price, slug
 SELECT inverse(id - 1) FROM people ORDER BY id
+SELECT name, to_jsonb(name) < '"b"' FROM people WHERE random() < 2 ORDER BY to_jsonb(name)

@@ -44,3 +44,5 @@ SELECT mood, as_epoch(max(seen)) FROM people GROUP BY mood ORDER BY 2
 BEGIN ISOLATION LEVEL REPEATABLE READ
 SELECT name FROM people ORDER BY name
 COMMIT
+SELECT name, to_jsonb(name) < '"b"' FROM people ORDER BY to_jsonb(name)
+SELECT jsonb_agg(DISTINCT to_jsonb(name)) FROM people

@@ -77,6 +77,16 @@ impl ServerProfile {
         Some(format!("{name} \"{found}\" instead of \"{expected}\""))
     }
 
+    /// Whether the default collation has only the letters of ASCII.
+    pub fn knows_only_ascii(&self) -> bool {
+        let locale = if self.provider == "libc" {
+            &self.ctype
+        } else {
+            &self.locale
+        };
+        matches!(locale.as_str(), "C" | "POSIX")
+    }
+
     /// Whether the default collation sorts text by its bytes.
     pub fn orders_by_bytes(&self) -> bool {
         self.provider == "builtin"

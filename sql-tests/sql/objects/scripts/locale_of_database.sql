@@ -32,5 +32,8 @@ TABLE names;
 CREATE TABLE "Zones" (name text);
 SELECT relname FROM pg_class WHERE relkind = 'r' AND relnamespace = 'public'::regnamespace ORDER BY 1;
 \d people
+-- Strings in jsonb have the order of the database.
+SELECT j, j < '"b"', greatest(j, '"b"') FROM jsonb_array_elements('["b", "C", "a", 1, ["B"], ["a"], {"k": "B"}, {"k": "a"}]') j ORDER BY j;
+SELECT DISTINCT j FROM jsonb_array_elements('["b", "C", "a", "b"]') j ORDER BY 1;
 \c :first
 DROP DATABASE in_swedish WITH (FORCE);

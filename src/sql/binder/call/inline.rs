@@ -66,6 +66,7 @@ impl Binder<'_> {
         let mut binder = Binder::new(&self.binding, &parsed.text, &types);
         binder.declare(names.into());
         (binder.as_written, binder.inlined) = (self.as_written, self.inlined + 1);
+        binder.collations.is_inlined_in_definition = self.is_in_definition();
         binder.stored = routine.sql_body.is_some();
         let query = binder.query(query, true).ok()?;
         self.checked

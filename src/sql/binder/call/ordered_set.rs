@@ -16,6 +16,7 @@ use pyql_types::{Type, Value};
 
 use super::function::argument_locations;
 use crate::Binder;
+use crate::collation::comparison::unsupported_for;
 use crate::expression::node::boolean;
 
 /// The hypothetical-set aggregates.
@@ -103,6 +104,13 @@ impl Binder<'_> {
         let mut order_by = Vec::with_capacity(call.within.len());
         for (item, key) in call.within.iter().zip(&settled[direct..]) {
             self.sortable_by(key, item)?;
+            if direct == 0
+                && self
+                    .nondeterministic(key)?
+                    .is_some_and(|it| it.requires_keys())
+            {
+                return Err(unsupported_for(name));
+            }
             let nulls_first = item.nulls_first.unwrap_or(item.descending);
             order_by.push((key.clone(), item.descending, nulls_first));
         }

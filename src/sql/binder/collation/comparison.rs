@@ -5,6 +5,7 @@
 //! equality, joins and groups stay as they are.
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::collation::Collation;
 use pyql_expression::collated::{self, Comparer, from_sort_key};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::{CollationCall, FunctionRef, Intrinsic, resolve};
@@ -37,7 +38,7 @@ impl Binder<'_> {
     pub(crate) fn collated(&mut self, mut value: Expression) -> Result<Expression> {
         use ExpressionKind as K;
         self.compare_row_keys(&mut value)?;
-        if !self.collations.matter() {
+        if !self.collations.matter() && !self.knows_only_ascii(Collation::Default) {
             return Ok(value);
         }
         self.limit_to_ascii(&mut value)?;
@@ -56,7 +57,7 @@ impl Binder<'_> {
                 array,
                 operator,
                 ..
-            } => {
+            } if operand.ty != Type::Jsonb => {
                 self.compare_keys(operator, vec![&mut **operand, &mut **array])?;
             }
             K::AnyQuery {

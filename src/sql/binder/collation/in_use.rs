@@ -24,6 +24,8 @@ pub struct Collations {
     has_clauses: bool,
     /// Whether COLLATE clauses stay in an expression, because its text is to be stored.
     pub keeps_clauses: bool,
+    /// Whether the binder is for the body of a routine in the definition of a table.
+    pub(crate) is_inlined_in_definition: bool,
 }
 
 impl Collations {
@@ -35,6 +37,7 @@ impl Collations {
             has_others: false,
             has_clauses: false,
             keeps_clauses: false,
+            is_inlined_in_definition: false,
         }
     }
 

@@ -23,8 +23,13 @@ enum LetterUse {
 }
 
 impl Binder<'_> {
-    /// Whether a collation has only the letters of ASCII. The default always has those of Unicode.
+    /// Whether a collation has only the letters of ASCII. The default has those of Unicode,
+    /// unless the servers of native mode lack them.
     pub(crate) fn knows_only_ascii(&self, collation: Collation) -> bool {
+        if collation == Collation::Default {
+            let profile = self.binding.schema.native.profile();
+            return profile.is_some_and(|it| it.knows_only_ascii()) && !self.is_in_definition();
+        }
         let definition = self.binding.schema.collation_definition(collation);
         self.semantics >= Semantics::V0_5
             && definition.is_some_and(|it| matches!(it.ctype.as_deref(), Some("C" | "POSIX")))

@@ -6,12 +6,13 @@ use pyql_catalog::routine::Routine;
 use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::coerce::Strength;
 use pyql_expression::collated::{self, Comparer, has_texts, is_collatable};
-use pyql_expression::expression::Expression;
+use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::collation::{display_name, find, stored_collation};
 use pyql_expression::query::Derivation;
 use pyql_parser::syntax::{Expr, Location, Name};
 use pyql_types::{Type, Value};
 
+use crate::names::scope::Clause;
 use crate::{Binder, dotted};
 
 impl Binder<'_> {
@@ -251,12 +252,34 @@ impl Binder<'_> {
         }))
     }
 
+    /// Whether this may be a check or a key of an index, whose meaning must not change under its rows.
+    pub(crate) fn is_in_definition(&self) -> bool {
+        self.as_written
+            || self.collations.is_inlined_in_definition
+            || self
+                .scopes
+                .iter()
+                .any(|it| matches!(it.clause, Clause::Check | Clause::Index | Clause::Predicate))
+    }
+
+    /// How the strings in a value are sorted if it is jsonb: always by the default collation.
+    pub(crate) fn json_collator(&self, ty: &Type) -> Result<Option<Comparer>> {
+        if *ty != Type::Jsonb || self.semantics < Semantics::V0_5 || self.is_in_definition() {
+            return Ok(None);
+        }
+        self.collator(&Derivation::default(), &Type::Text)
+    }
+
     /// How an operation compares these values, which have one type.
     pub(crate) fn collator_of(&self, values: &[&Expression]) -> Result<Option<Comparer>> {
         match values.first() {
             Some(first) if self.collations.matter() && has_texts(&first.ty) => {
                 self.collator(&self.common_derivation(values.iter().copied())?, &first.ty)
             }
+            // The order of strings cannot matter beside a number.
+            Some(first) if !values.iter().any(|it| {
+                matches!(&it.kind, ExpressionKind::Constant(Value::Jsonb(json)) if !json.contains('"'))
+            }) => self.json_collator(&first.ty),
             _ => Ok(None),
         }
     }

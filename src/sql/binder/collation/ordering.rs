@@ -84,6 +84,7 @@ impl Binder<'_> {
                 compares_rows || query.order_by.iter().any(|it| it.by == SortBy::Column(at));
             collators.push(if is_used {
                 self.collator(&column.collation, &column.ty)?
+                    .or(self.json_collator(&column.ty)?)
             } else {
                 None
             });

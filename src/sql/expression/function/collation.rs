@@ -6,6 +6,7 @@ use pyql_catalog::collation::Collation;
 use pyql_catalog::schema::{Namespace, Schema};
 use pyql_types::Value;
 use pyql_types::collation::{self, KEY_VERSION};
+use pyql_types::json::{self, Json};
 use pyql_types::regex::ascii_pattern;
 
 use super::arguments::{int, text};
@@ -20,13 +21,13 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
         Ok(a[0].clone())
     })),
     internal(Kind::SortKey, untyped!(Kind::SortKey.name(), fn(anyelement, text) -> anyelement, |_, a| {
-        collation::sort_key(&a[0], text(&a[1])?)
+        map_json(&a[0], &|it| collation::sort_key(it, text(&a[1])?))
     })),
     internal(Kind::EqualityKey, untyped!(Kind::EqualityKey.name(), fn(anyelement, text) -> anyelement, |_, a| {
         collation::equality_key(&a[0], text(&a[1])?)
     })),
     internal(Kind::FromSortKey, untyped!(Kind::FromSortKey.name(), fn(anyelement) -> anyelement, |_, a| {
-        collation::from_sort_key(&a[0])
+        map_json(&a[0], &collation::from_sort_key)
     })),
     internal(Kind::Lower, scalar!(Kind::Lower.name(), fn(text, text) -> text, collation::lower)),
     internal(Kind::Upper, scalar!(Kind::Upper.name(), fn(text, text) -> text, collation::upper)),
@@ -50,7 +51,7 @@ pub(super) const TABLES: &[&[Definition]] = &[&[
     })),
     internal(Kind::ServerKey, untyped!(Kind::ServerKey.name(), fn(anyelement, text, oid) -> anyelement, |call, a| {
         let collation = with_oid(int(&a[2])?).unwrap_or_default();
-        crate::text_order::key(&a[0], text(&a[1])?, collation, call.context)
+        map_json(&a[0], &|it| crate::text_order::key(it, text(&a[1])?, collation, call.context))
     })).stable(),
     scalar!("pg_collation_actual_version", fn(Call, oid) -> text, |call, oid| {
         Ok(version(call.context, oid))
@@ -72,6 +73,27 @@ fn map_texts(value: &Value, map: fn(&str) -> String) -> Result<Value> {
         check_allocation(text.len())?;
         Ok(map(text))
     })
+}
+
+/// Applies `map` to each string of a jsonb value, or else to the value itself. Rows and arrays keep
+/// their jsonb, since indexes store their keys.
+fn map_json(value: &Value, map: &dyn Fn(&Value) -> Result<Value>) -> Result<Value> {
+    let Value::Jsonb(source) = value else {
+        return map(value);
+    };
+    let mut whole = json::parse(source)?;
+    let mut parts = vec![&mut whole];
+    while let Some(part) = parts.pop() {
+        match part {
+            Json::String(string) => {
+                *string = text(&map(&Value::text(string.as_str()))?)?.to_string()
+            }
+            Json::Array(elements) => parts.extend(elements),
+            Json::Object(pairs) => parts.extend(pairs.iter_mut().map(|it| &mut it.1)),
+            Json::Null | Json::Bool(_) | Json::Number(_) => {}
+        }
+    }
+    Ok(Value::Jsonb(whole.to_text().into()))
 }
 
 fn ascii_initcap(text: &str) -> String {

@@ -234,6 +234,9 @@ impl Translator<'_> {
     /// Translates the calls that the binder adds for collations. `None` for any other expression.
     pub(super) fn collation_call(&mut self, call: &Expression) -> Translated<Option<String>> {
         if let Some((text, collation)) = as_server_key(call) {
+            if text.ty == Type::Jsonb {
+                return self.expression(text).map(Some);
+            }
             if !is_collatable(&text.ty) || !is_built_in(&text.ty) {
                 return refuse(format_args!("the order of type {}", text.ty));
             }
@@ -243,15 +246,27 @@ impl Translator<'_> {
         let Some((kind, text)) = as_call(call) else {
             return Ok(None);
         };
+        // An index serves only its own collation, even if another collation has the same letters.
+        let is_default = self.server.profile.knows_only_ascii()
+            && !self.has_column_in(text, |it| it != Some(DEFAULT));
+        let ascii = if is_default {
+            Collation::Default
+        } else {
+            Collation::C
+        };
         let (name, collation) = match kind {
             CollationCall::FromSortKey | CollationCall::Clause => {
                 return self.expression(text).map(Some);
             }
+            _ if matches!(text.ty, Type::Array(_)) => {
+                return refuse("the case of letters in an array");
+            }
             CollationCall::Lower => ("lower", self.collation_for_case(call)?),
             CollationCall::Upper => ("upper", self.collation_for_case(call)?),
-            CollationCall::AsciiLower => ("lower", Collation::C),
-            CollationCall::AsciiUpper => ("upper", Collation::C),
-            CollationCall::AsciiInitcap => ("initcap", Collation::C),
+            CollationCall::AsciiLower => ("lower", ascii),
+            CollationCall::AsciiUpper => ("upper", ascii),
+            CollationCall::AsciiInitcap => ("initcap", ascii),
+            CollationCall::AsciiPattern if is_default => return self.expression(text).map(Some),
             CollationCall::AsciiPattern => {
                 return refuse("a computed pattern under the collation \"C\"");
             }
