@@ -412,6 +412,8 @@ pub enum AddedBy {
     MixedTypes,
     /// The optimizer's other forms of joins.
     Alternatives,
+    /// The items that are stored for a join without a plan.
+    StoredItems,
 }
 
 impl RelationId {

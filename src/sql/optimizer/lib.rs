@@ -14,6 +14,7 @@
 mod alternatives;
 mod cost;
 mod early;
+pub mod endless;
 mod entries;
 mod explain;
 pub mod join;

@@ -11,6 +11,7 @@ use pyql_expression::query::{From, Query, RelationId};
 use pyql_expression::visit;
 use pyql_optimizer::join::relation_of;
 use pyql_optimizer::plan::TablePart;
+use pyql_optimizer::subquery_order::first_item;
 use pyql_parser::keywords::JoinKind;
 use pyql_types::Type;
 
@@ -34,9 +35,8 @@ pub(crate) const MAX_SOURCE_ARGUMENTS: usize = 32;
 impl Renderer<'_> {
     pub(super) fn items(&mut self, items: &[From]) -> Result<String> {
         let mut beside = BTreeSet::new();
-        let separator = self
-            .joins()
-            .sorted_first(items)
+        let separator = first_item(items)
+            .filter(|it| self.sorted.contains(it))
             .map_or(", ", |_| " CROSS JOIN ");
         let mut sql = String::new();
         for item in items {
@@ -195,10 +195,8 @@ impl Renderer<'_> {
         beside: &mut BTreeSet<RelationId>,
     ) -> Result<String> {
         let sides = [left, right];
-        let keeps_order = self
-            .joins()
-            .sorted_first(std::slice::from_ref(left))
-            .is_some();
+        let keeps_order =
+            first_item(std::slice::from_ref(left)).is_some_and(|it| self.sorted.contains(&it));
         let left = self.item(left, beside)?;
         let rendered = self.item(right, beside)?;
         let right = match right {

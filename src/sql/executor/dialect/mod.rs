@@ -21,7 +21,6 @@ mod aggregate;
 mod arithmetic;
 mod compute;
 mod conditions;
-mod endless;
 mod expression;
 pub(crate) mod from;
 mod guards;
@@ -54,10 +53,10 @@ use pyql_expression::query::{CommonTableId, Query, RelationId, copied_queries};
 use pyql_expression::visit;
 use pyql_expression::visit::any_within;
 use pyql_optimizer::changes_setting;
+use pyql_optimizer::endless::Endless;
 use pyql_optimizer::plan::{Optimized, Plans, TableParts};
-use pyql_optimizer::subquery_order::sorted_items;
-use pyql_optimizer::unplanned::joins::{FromColumn, JoinRewrite};
-pub use pyql_optimizer::unplanned::joins::{Overlaid, OverlaidTable};
+use pyql_optimizer::unplanned::{self, Memberships, Setting};
+pub use pyql_optimizer::unplanned::{Overlaid, OverlaidTable};
 use pyql_types::id::TableId;
 use pyql_types::{Type, Value};
 
@@ -327,6 +326,15 @@ fn render_as(
 ) -> Result<(Rendered, HashedColumns)> {
     let is_volatile = visit::is_volatile_query(query);
     let changes_settings = is_volatile && any_within(query, &mut changes_setting);
+    let common_uses = walk::common_uses(query);
+    let setting = Setting {
+        plans: form.plans,
+        hashes: form.hashes,
+        parts: form.parts,
+        overlaid,
+        common_uses: &common_uses,
+    };
+    let (rewritten, marks) = unplanned::rewrite(query, setting)?;
     let mut renderer = Renderer {
         out: Rendered::default(),
         overlaid,
@@ -334,8 +342,8 @@ fn render_as(
         parameters: HashMap::new(),
         side_by_side: HashMap::new(),
         hashed: BTreeSet::new(),
-        untyped: BTreeSet::new(),
-        sorted: sorted_items(query),
+        untyped: marks.untyped,
+        sorted: marks.sorted,
         schedule: if form.hashes && form.plans.is_some() {
             Schedule::First
         } else {
@@ -352,16 +360,16 @@ fn render_as(
         postpones: guards::depends_on_order(query) && !guards::needs_pushdown(query),
         filtered_once: BTreeSet::new(),
         rescanned: BTreeSet::new(),
-        common_uses: walk::common_uses(query),
-        common_columns: HashMap::new(),
-        endless: endless::Endless::default(),
+        common_uses,
+        memberships: marks.memberships,
+        endless: marks.endless,
         counted_recursion: None,
         copied_before: copied_queries(),
     };
     let query = &*if form.hashes {
-        renderer.with_hashed_groups(query)
+        renderer.with_hashed_groups(&rewritten)
     } else {
-        Cow::Borrowed(query)
+        Cow::Borrowed(&*rewritten)
     };
     let sql = renderer.query(query)?;
     renderer.out.identity = xxhash_rust::xxh3::xxh3_64(sql.as_bytes());
@@ -398,7 +406,7 @@ struct Renderer<'a> {
     /// The items that are stored for a join and have written rows or computed keys. Their integers need
     /// a declared type, without which SQLite makes no index for a comparison with a stored integer.
     untyped: BTreeSet<RelationId>,
-    /// The items whose order their joins keep; see [`sorted_items`].
+    /// The items whose order their joins keep.
     sorted: BTreeSet<RelationId>,
     schedule: Schedule,
     plans: Option<&'a Plans>,
@@ -421,9 +429,8 @@ struct Renderer<'a> {
     rescanned: BTreeSet<RelationId>,
     /// How often the query refers to each CTE.
     common_uses: HashMap<CommonTableId, usize>,
-    /// The columns of the CTEs rendered so far.
-    common_columns: HashMap<CommonTableId, Vec<FromColumn>>,
-    endless: endless::Endless,
+    memberships: Memberships,
+    endless: Endless,
     /// The CTE whose recursive term is the next SELECT, which counts its rows.
     counted_recursion: Option<CommonTableId>,
     /// The value of [`copied_queries`] when rendering began.
@@ -455,19 +462,6 @@ impl Renderer<'_> {
             return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message));
         }
         Ok(())
-    }
-
-    fn joins(&mut self) -> JoinRewrite<'_> {
-        JoinRewrite {
-            is_optimized: self.plans.is_some(),
-            sorted: &self.sorted,
-            parts: self.parts,
-            overlaid: self.overlaid,
-            common_columns: &self.common_columns,
-            side_by_side: &self.side_by_side,
-            made: &mut self.made,
-            untyped: &mut self.untyped,
-        }
     }
 
     fn bind(&mut self, binding: BoundParameter) -> String {

@@ -100,9 +100,12 @@ impl Renderer<'_> {
         query: &Query,
         select: &Select,
     ) -> Result<Option<(String, String)>> {
-        let is_possible = !self.is_volatile && is_nearest_search(query, select)
-// FROM is rendered twice, but a hash table can be read only once.
-&& self.plan_of(select).is_some_and(|it| it.0.steps.iter().all(|step| !step.is_hashed));
+        // FROM is rendered twice, but a hash table can be read only once.
+        let is_possible = !self.is_volatile
+            && is_nearest_search(query, select)
+            && self
+                .plan_of(select)
+                .is_some_and(|it| it.0.steps.iter().all(|step| !step.is_hashed));
         let divided = is_possible
             .then(|| self.scanned_table(query, select))
             .flatten();
@@ -127,8 +130,8 @@ impl Renderer<'_> {
             aggregates: Vec::new(),
         }));
         let grouped = self.in_ranges(&divided, &from, &filter, |rows| {
-format!("SELECT pyql_group({number}, k) FROM (SELECT {key} AS k {rows} ORDER BY {order}{limit})")
-})?;
+            format!("SELECT pyql_group({number}, k) FROM (SELECT {key} AS k {rows} ORDER BY {order}{limit})")
+        })?;
         let keys = rows_call(number, &[format!("({grouped})")], 1)?;
         let condition = filter.strip_prefix(" WHERE ").unwrap_or("1");
         Ok(Some((

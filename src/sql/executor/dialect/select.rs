@@ -8,7 +8,6 @@ use pyql_expression::visit;
 use pyql_optimizer::reads_first;
 use pyql_optimizer::terms::all_of;
 use pyql_optimizer::terms::mentioned;
-use pyql_optimizer::unplanned::joins;
 use pyql_parser::keywords::{JoinKind, SetOperator};
 use pyql_types::{Type, Value};
 
@@ -94,7 +93,6 @@ impl Renderer<'_> {
                 (false, _) => ", ",
             });
             let volatile = visit::is_volatile_query(&common.query);
-            self.endless.note(common);
             let is_lazy = volatile && self.is_ended_by_limit(common, outer);
             let materialized = match common.materialized {
                 _ if is_lazy || self.is_on_demand(common, outer) => "NOT MATERIALIZED ",
@@ -113,8 +111,6 @@ impl Renderer<'_> {
             } else {
                 Schedule::Later
             };
-            let described = joins::columns_of(&common.query, materialized == "MATERIALIZED ");
-            self.common_columns.insert(common.id, described);
             let columns: Vec<String> = (0..common.query.columns.len().max(1))
                 .map(|position| format!("c{position}"))
                 .collect();
@@ -255,12 +251,10 @@ impl Renderer<'_> {
             return Ok(rendered);
         }
         self.out.has_joins |= is_join;
-        let select = &*self.joins().with_kept_order(select);
         if let Some((plan, loops)) = self.plan_of(select) {
             return self.planned_join(plan, &loops);
         }
         let select = &*self.with_one_condition(select);
-        let select = &*self.joins().with_stored_items(select);
         self.note_rescans(select);
         if let [item] = &select.from[..]
             && let Some(join) = self.hashed_full_join(item)?

@@ -6,10 +6,9 @@ use std::collections::BTreeSet;
 use pyql_base::error::{Error, Result};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::{FunctionRef, Parameter, registry};
-use pyql_expression::query::{Body, Query, RelationId};
+use pyql_expression::query::{Body, Distinct, Query, RelationId};
 use pyql_expression::visit;
 use pyql_optimizer::terms::mentioned;
-use pyql_optimizer::unplanned::exists::{as_membership, without_values};
 use pyql_types::{Array, Type, Value};
 
 use super::compute::call;
@@ -71,14 +70,11 @@ impl Renderer<'_> {
     }
 
     fn exists(&mut self, query: &Query, negated: bool) -> Result<String> {
-        // IN would collect all rows first.
-        let membership = as_membership(query).filter(|_| !self.endless.is_read_by(query));
-        let Some(membership) = membership else {
+        let Some(membership) = self.memberships.of(query) else {
             return self.search(query, negated);
         };
-        // The plan of the subquery is for the conditions that this form lacks.
         let plans = self.plans.take();
-        let found = self.membership(&membership.operands, &membership.query, false)?;
+        let found = self.membership(membership.operands, membership.rows, false)?;
         self.plans = plans;
         // Outside a condition, SQLite reads all rows to tell whether a missing row value is false or NULL.
         let found = if membership.operands.len() > 1 {
@@ -87,10 +83,10 @@ impl Renderer<'_> {
             found
         };
         let scan = format!("({found} IS{} 1)", not(negated));
-        if !membership.has_index {
+        let Some(search) = membership.search else {
             return Ok(scan);
-        }
-        let search = self.search(query, negated)?;
+        };
+        let search = self.search(search, negated)?;
         Ok(format!(
             "(CASE WHEN pyql_should_scan() THEN {scan} ELSE {search} END)"
         ))
@@ -278,6 +274,39 @@ impl Renderer<'_> {
              ELSE {otherwise} END FROM ({each}))"
         ))
     }
+}
+
+/// Returns the query of an EXISTS with NULL in place of its computed columns, if it has any and
+/// they cannot affect whether it has rows. PostgreSQL does not evaluate them, so they never fail.
+fn without_values(query: &Query) -> Option<Query> {
+    let Body::Select(select) = &query.body else {
+        return None;
+    };
+    let is_computed = |it: &Expression| {
+        !matches!(
+            it.kind,
+            ExpressionKind::Column { .. } | ExpressionKind::Constant(_)
+        )
+    };
+    let columns = &select.projection;
+    if select.grouped
+        || query.offset.is_some()
+        || !columns.iter().any(is_computed)
+        || columns
+            .iter()
+            .any(|it| visit::any(it, &mut Expression::is_set_call))
+    {
+        return None;
+    }
+    let mut query = query.clone();
+    query.order_by.clear();
+    if let Body::Select(select) = &mut query.body {
+        select.distinct = Distinct::No;
+        for column in &mut select.projection {
+            column.kind = ExpressionKind::Constant(Value::Null);
+        }
+    }
+    Some(query)
 }
 
 /// The columns of outer queries that a subquery uses, if it has a few and they decide its result.

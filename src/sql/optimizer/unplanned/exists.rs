@@ -10,22 +10,84 @@
 use std::collections::BTreeSet;
 
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select};
+use pyql_expression::query::{Body, From, Query, RelationId, Select};
 use pyql_expression::query_builder::{of_select, plain};
 use pyql_expression::visit;
+use pyql_parser::keywords::SetOperator;
 use pyql_types::{Type, Value};
 
+use crate::early::first_relation;
+use crate::entries::set_operation;
 use crate::join::stored_column;
-use crate::terms::{conjuncts, relations, sides};
+use crate::terms::{conjuncts, is_among, relations, sides};
+use crate::unions::select_of;
 
 /// An IN test that is equivalent to an EXISTS.
-pub struct Membership {
-    /// The values of the outer query.
-    pub operands: Vec<Expression>,
-    /// The uncorrelated query among whose rows they are searched.
-    pub query: Query,
+pub(super) struct InTest {
+    operands: Vec<Expression>,
+    pub(super) rows: Query,
     /// Whether SQLite can also find the rows by an index.
-    pub has_index: bool,
+    has_index: bool,
+}
+
+/// The rewritten EXISTS of a query, by the first relation of their rows.
+///
+/// Each has the query `SELECT WHERE operands IN (rows)`, or the UNION ALL of the written query and
+/// that. It so remains a correlated subquery, on which the order of conditions depends.
+#[derive(Default)]
+pub struct Memberships(BTreeSet<RelationId>);
+
+/// The parts of a rewritten EXISTS.
+pub struct Membership<'q> {
+    /// The values of the outer query.
+    pub operands: &'q [Expression],
+    /// The uncorrelated query among whose rows they are searched. Its plans must not be followed.
+    pub rows: &'q Query,
+    /// The written query, if it has an index and is therefore tried first.
+    pub search: Option<&'q Query>,
+}
+
+impl Memberships {
+    pub(super) fn replace(&mut self, query: &mut Query, test: InTest) {
+        if let Some(relation) = first_relation(&test.rows)
+            && let Some(filter) = is_among(test.operands, test.rows)
+        {
+            self.0.insert(relation);
+            let nulls = query
+                .columns
+                .iter()
+                .map(|it| Expression::constant(Value::Null, it.ty.clone()));
+            let scan = of_select(plain(nulls.collect(), Vec::new(), Some(filter)));
+            *query = if test.has_index {
+                set_operation(SetOperator::Union, query.clone(), scan)
+            } else {
+                scan
+            };
+        }
+    }
+
+    /// Takes the query of an EXISTS apart, if it was rewritten.
+    pub fn of<'q>(&self, query: &'q Query) -> Option<Membership<'q>> {
+        let (search, scan) = match &query.body {
+            Body::SetOperation { left, right, .. } => (Some(&**left), &**right),
+            _ => (None, query),
+        };
+        let ExpressionKind::AnyQuery {
+            operands,
+            query: rows,
+            ..
+        } = &select_of(scan)?.filter.as_ref()?.kind
+        else {
+            return None;
+        };
+        self.0
+            .contains(&first_relation(rows)?)
+            .then_some(Membership {
+                operands,
+                rows,
+                search,
+            })
+    }
 }
 
 /// The SELECT of an EXISTS, if only its FROM and WHERE decide whether it has rows.
@@ -47,7 +109,7 @@ pub(crate) fn tested_select(query: &Query) -> Option<&Select> {
 }
 
 /// Returns `None` if there is no such test, or if an index makes the EXISTS itself fast.
-pub fn as_membership(query: &Query) -> Option<Membership> {
+pub(super) fn as_in_test(query: &Query) -> Option<InTest> {
     let select = tested_select(query)?;
     let own = visit::relations_of(&select.from);
     let from_alone = of_select(plain(Vec::new(), select.from.clone(), None));
@@ -81,44 +143,11 @@ pub fn as_membership(query: &Query) -> Option<Membership> {
         kind: ExpressionKind::And(rest),
         ty: Type::Bool,
     });
-    Some(Membership {
+    Some(InTest {
         operands: outer,
-        query: of_select(plain(inner, select.from.clone(), filter)),
+        rows: of_select(plain(inner, select.from.clone(), filter)),
         has_index,
     })
-}
-
-/// Returns the query of an EXISTS with NULL in place of its computed columns, if it has any and
-/// they cannot affect whether it has rows. PostgreSQL does not evaluate them, so they never fail.
-pub fn without_values(query: &Query) -> Option<Query> {
-    let Body::Select(select) = &query.body else {
-        return None;
-    };
-    let is_computed = |it: &Expression| {
-        !matches!(
-            it.kind,
-            ExpressionKind::Column { .. } | ExpressionKind::Constant(_)
-        )
-    };
-    let columns = &select.projection;
-    if select.grouped
-        || query.offset.is_some()
-        || !columns.iter().any(is_computed)
-        || columns
-            .iter()
-            .any(|it| visit::any(it, &mut Expression::is_set_call))
-    {
-        return None;
-    }
-    let mut query = query.clone();
-    query.order_by.clear();
-    if let Body::Select(select) = &mut query.body {
-        select.distinct = Distinct::No;
-        for column in &mut select.projection {
-            column.kind = ExpressionKind::Constant(Value::Null);
-        }
-    }
-    Some(query)
 }
 
 /// The sides of an equality that correlates the subquery with its outer query.

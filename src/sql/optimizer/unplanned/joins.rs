@@ -14,40 +14,20 @@
 //! optimized query such a table becomes a subquery too, and so does a joined one in a scratch file.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use pyql_expression::expression::{AddedBy, Expression, ExpressionKind};
-use pyql_expression::query::{Body, CommonTableId, Distinct, From, Query, RelationId, Select};
+use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select};
 use pyql_expression::query_builder::{of_select, plain};
 use pyql_expression::visit;
 use pyql_parser::keywords::JoinKind;
 use pyql_types::id::TableId;
 use pyql_types::{Type, Value};
 
+use super::JoinRewrite;
 use crate::join::{all_terms, null_extended, relation_of, stored_column};
-use crate::plan::TableParts;
 use crate::subquery_order::first_item;
 use crate::terms::{as_column, conjuncts, nulled_by, relations, sides};
-
-/// What the rewrites need to know of the query that is being rendered.
-pub struct JoinRewrite<'a> {
-    /// Whether the query is long, so that storing a table is worth its cost.
-    pub is_optimized: bool,
-    /// The items whose order their joins keep.
-    pub sorted: &'a BTreeSet<RelationId>,
-    /// The relations that read only a part of their table.
-    pub parts: &'a TableParts,
-    /// The tables for which the transaction has written rows.
-    pub overlaid: &'a Overlaid,
-    /// The columns of the CTEs that are in scope.
-    pub common_columns: &'a HashMap<CommonTableId, Vec<FromColumn>>,
-    /// The functions that were moved from a select list into FROM.
-    pub side_by_side: &'a HashMap<RelationId, Vec<Expression>>,
-    /// Counts the added relations.
-    pub made: &'a mut u32,
-    /// Receives the stored items that have written rows or computed keys.
-    pub untyped: &'a mut BTreeSet<RelationId>,
-}
 
 /// The tables for which the transaction has written rows.
 pub type Overlaid = BTreeMap<TableId, OverlaidTable>;
@@ -63,7 +43,7 @@ pub struct OverlaidTable {
 
 /// A column of an item of FROM.
 #[derive(Clone)]
-pub struct FromColumn {
+pub(super) struct FromColumn {
     ty: Type,
     /// Whether SQLite can make an index over it.
     stored: bool,
@@ -90,7 +70,7 @@ struct MaterializedItem {
 
 impl JoinRewrite<'_> {
     /// Rewrites a SELECT so that its joins on computed values use materialized subqueries.
-    pub fn with_stored_items<'s>(&mut self, select: &'s Select) -> Cow<'s, Select> {
+    pub(super) fn with_stored_items<'s>(&mut self, select: &'s Select) -> Cow<'s, Select> {
         if !is_join(select) && !is_correlated(select) {
             return Cow::Borrowed(select);
         }
@@ -109,7 +89,7 @@ impl JoinRewrite<'_> {
             leaf.columns.iter_mut().for_each(|it| it.stored = false);
         }
         let equalities = equalities(&select);
-        if self.is_optimized {
+        if self.setting.plans.is_some() {
             ignore_preserved_columns(&equalities, &mut leaves);
         }
         let slow: Vec<&Expression> = equalities
@@ -122,7 +102,9 @@ impl JoinRewrite<'_> {
             })
             .collect();
         let scanned = self
-            .is_optimized
+            .setting
+            .plans
+            .is_some()
             .then(|| scanned_each_time(&select, &equalities, &leaves))
             .flatten();
         let mut scanned = BTreeSet::from_iter(scanned);
@@ -140,7 +122,21 @@ impl JoinRewrite<'_> {
                 use_column(condition, &leaves, extended, &mut stored);
             }
         });
-        let filters: Vec<Expression> = select.filter.iter().flat_map(conjuncts).cloned().collect();
+        // A term in ON may guard a computed key too.
+        let mut filters = Vec::new();
+        for item in &mut changed.from {
+            visit::each_item_mut(item, &mut |item| {
+                if let From::Join {
+                    kind: JoinKind::Inner,
+                    on: Some(on),
+                    ..
+                } = item
+                {
+                    filters.extend(conjuncts(on).into_iter().cloned());
+                }
+            });
+        }
+        filters.extend(select.filter.iter().flat_map(conjuncts).cloned());
         for item in &mut changed.from {
             self.store(item, &leaves, &stored, &filters);
         }
@@ -148,15 +144,18 @@ impl JoinRewrite<'_> {
     }
 
     /// The first item of a join, if it must be read in its order in the outermost loop.
-    pub fn sorted_first(&self, from: &[From]) -> Option<RelationId> {
-        first_item(from).filter(|it| self.sorted.contains(it))
+    fn sorted_first(&self, from: &[From]) -> Option<RelationId> {
+        first_item(from).filter(|it| self.marks.sorted.contains(it))
     }
 
     /// Wraps the sorted first item of a join in a subquery of its own, since SQLite drops the ORDER BY
     /// of a subquery that is joined directly.
-    pub fn with_kept_order<'s>(&mut self, select: &'s Select) -> Cow<'s, Select> {
-        let Some(relation) = self.sorted_first(&select.from).filter(|_| is_join(select)) else {
-            return Cow::Borrowed(select);
+    pub(super) fn keep_order(&mut self, select: &mut Select) {
+        // The executor joins the set-returning functions of the select list.
+        let has_set_call = |it| visit::any(it, &mut Expression::is_set_call);
+        let is_joined = is_join(select) || select.projection.iter().any(has_set_call);
+        let Some(relation) = self.sorted_first(&select.from).filter(|_| is_joined) else {
+            return;
         };
         let mut leaves = Vec::new();
         self.leaves(&select.from[0], true, &mut leaves);
@@ -165,9 +164,7 @@ impl JoinRewrite<'_> {
             relation,
             keys: Vec::new(),
         }];
-        let mut changed = select.clone();
-        self.store(&mut changed.from[0], &leaves, &stored, &filters);
-        Cow::Owned(changed)
+        self.store(&mut select.from[0], &leaves, &stored, &filters);
     }
 
     /// The tables whose rows are all in a scratch file, and which are joined but not by their key.
@@ -181,6 +178,7 @@ impl JoinRewrite<'_> {
         for [side, other] in both_ways(equalities) {
             if let Some((table, position)) = stored_column(side, &select.from)
                 && self
+                    .setting
                     .overlaid
                     .get(&table.id)
                     .is_some_and(|it| it.is_whole && it.is_spilled)
@@ -219,7 +217,7 @@ impl JoinRewrite<'_> {
                 (
                     *relation,
                     columns.collect(),
-                    !self.parts.contains_key(relation),
+                    !self.setting.parts.contains_key(relation),
                 )
             }
             From::Common {
@@ -241,7 +239,7 @@ impl JoinRewrite<'_> {
                     ty: column.ty.clone(),
                     stored: false,
                 });
-                let movable = !self.side_by_side.contains_key(relation)
+                let movable = !relation.is_added_by(AddedBy::GroupKeys)
                     && !visit::depends_on_outside(&alone(item));
                 (*relation, computed.collect(), movable)
             }
@@ -278,8 +276,8 @@ impl JoinRewrite<'_> {
         let Some(leaf) = leaves.iter().find(|it| is_this(&it.relation)) else {
             return;
         };
-        *self.made += 1;
-        let inside = RelationId::added(AddedBy::Dialect, *self.made);
+        let next = RelationId::added(AddedBy::StoredItems, self.inner_ids.len() as u32);
+        let inside = *self.inner_ids.entry(relation).or_insert(next);
         let moved = |expression: &Expression| {
             let mut moved = expression.clone();
             visit::rename_relation(&mut moved, relation, inside);
@@ -298,9 +296,9 @@ impl JoinRewrite<'_> {
             ty: Type::Bool,
         });
         if !wanted.keys.is_empty()
-            || matches!(item, From::Table { table, .. } if self.overlaid.contains_key(&table.id))
+            || matches!(item, From::Table { table, .. } if self.setting.overlaid.contains_key(&table.id))
         {
-            self.untyped.insert(inside);
+            self.marks.untyped.insert(inside);
         }
         let mut from = item.clone();
         set_relation(&mut from, inside);
@@ -318,7 +316,7 @@ impl JoinRewrite<'_> {
     }
 }
 
-fn is_join(select: &Select) -> bool {
+pub(super) fn is_join(select: &Select) -> bool {
     matches!(select.from[..], [_, _, ..] | [From::Join { .. }])
 }
 
@@ -416,7 +414,7 @@ fn with_left_joins(select: &Select) -> Cow<'_, Select> {
 
 /// The columns of a subquery. Unless it is materialized, SQLite may merge it into
 /// the query around it, which then has the expressions instead of the columns.
-pub fn columns_of(query: &Query, materialized: bool) -> Vec<FromColumn> {
+pub(super) fn columns_of(query: &Query, materialized: bool) -> Vec<FromColumn> {
     let merged = match &query.body {
         Body::Select(select)
             if !materialized

@@ -4,23 +4,23 @@ use std::collections::BTreeSet;
 
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{Body, CommonTable, CommonTableId, From, Query};
+use pyql_expression::visit;
 use pyql_parser::keywords::SetOperator;
-
-use super::walk;
 
 /// The CTEs that produce infinitely many rows.
 #[derive(Default)]
-pub(super) struct Endless(BTreeSet<CommonTableId>);
+pub struct Endless(BTreeSet<CommonTableId>);
 
 impl Endless {
     /// Records a table if it is endless, by its own recursion or by one that it reads.
-    pub(super) fn note(&mut self, common: &CommonTable) {
+    pub(crate) fn note(&mut self, common: &CommonTable) {
         if recurses_unconditionally(common) || self.is_query(&common.query) {
             self.0.insert(common.id);
         }
     }
 
-    pub(super) fn contains(&self, table: CommonTableId) -> bool {
+    /// Whether a CTE is endless.
+    pub fn contains(&self, table: CommonTableId) -> bool {
         self.0.contains(&table)
     }
 
@@ -29,7 +29,8 @@ impl Endless {
         query.limit.is_none() && self.is_read_by(query)
     }
 
-    pub(super) fn is_read_by(&self, query: &Query) -> bool {
+    /// Whether the query reads an endless table, with or without a LIMIT.
+    pub fn is_read_by(&self, query: &Query) -> bool {
         if self.0.is_empty() {
             return false;
         }
@@ -40,7 +41,8 @@ impl Endless {
         }
     }
 
-    pub(super) fn is_item(&self, item: &From) -> bool {
+    /// Whether an item of FROM has infinitely many rows.
+    pub fn is_item(&self, item: &From) -> bool {
         match item {
             From::Common { common, .. } => self.0.contains(common),
             From::Subquery { query, .. } => self.is_query(query),
@@ -70,5 +72,5 @@ fn recurses_unconditionally(common: &CommonTable) -> bool {
     (*all || starts_without_tables)
         && step.filter.is_none()
         && matches!(step.from[..], [From::Common { common: read, .. }] if read == common.id)
-        && !(step.projection.iter()).any(|column| walk::any(column, &Expression::is_set_call))
+        && !(step.projection.iter()).any(|column| visit::any(column, &mut Expression::is_set_call))
 }
