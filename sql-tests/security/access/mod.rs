@@ -8,6 +8,7 @@ mod guests;
 pub(crate) mod large_commands;
 mod large_objects;
 mod names;
+mod neighbours;
 mod predefined;
 mod role_options;
 mod routes;
@@ -62,6 +63,7 @@ pub(crate) async fn tenants(sandbox: &Sandbox) -> Vec<String> {
     checks.connection_limits().await;
     checks.large_objects_are_private().await;
     checks.monitors_stay_in_their_database().await;
+    checks.long_names_are_not_truncated().await;
     checks.wrong
 }
 

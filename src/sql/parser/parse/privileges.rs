@@ -196,7 +196,7 @@ impl Parser<'_> {
     }
 
     fn grant_on_database(&mut self, mut grant: Grant) -> Result<Statement> {
-        let database = self.name()?.text;
+        let database = self.database_name()?;
         if self.is_mark(",") {
             return self.unsupported(&format!("{} on several databases at once", grant.tag()));
         }
@@ -250,10 +250,28 @@ impl Parser<'_> {
         super::parse_statement(&format!("DO {}", super::literal(&body)))
     }
 
+    /// Parses the name of an existing database.
+    pub(super) fn database_name(&mut self) -> Result<String> {
+        match self.take_database_with_owner() {
+            Some(name) => Ok(name),
+            None => Ok(self.name()?.text),
+        }
+    }
+
+    /// Takes `"owner/name"` in full. Truncated like other identifiers, it could name another database.
+    pub(super) fn take_database_with_owner(&mut self) -> Option<String> {
+        let token = self.tokens.get(self.at)?;
+        let written = &self.text[token.start - self.base..token.end - self.base];
+        let name = written.strip_prefix('"')?.strip_suffix('"')?;
+        let name = name.contains('/').then(|| name.replace("\"\"", "\""))?;
+        self.advance();
+        Some(name)
+    }
+
     /// Parses the rest of ALTER DATABASE.
     pub(super) fn alter_database(&mut self) -> Result<Statement> {
         self.advance();
-        let name = self.name()?.text;
+        let name = self.database_name()?;
         let statement = match self.take_one_of(&["rename", "owner"]) {
             Some("rename") => {
                 self.expect_keyword("to")?;

@@ -32,8 +32,8 @@ impl Parser<'_> {
         }
         if matches!(self.word(0), Some("set" | "reset" | "in")) {
             let database = self.take_keywords(&["in", "database"]);
-            let database = database.then(|| self.name()).transpose()?;
-            return self.alter_defaults(database.map(|it| it.text), Some(name));
+            let database = database.then(|| self.database_name()).transpose()?;
+            return self.alter_defaults(database, Some(name));
         }
         let options = self.user_options(false)?;
         Ok(Statement::Admin(AdminStatement::AlterUser {

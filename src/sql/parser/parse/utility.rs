@@ -333,8 +333,10 @@ impl Parser<'_> {
                     }
                 }
                 "template" => {
-                    let is_named = !self.take_keyword("default");
-                    template = is_named.then(|| self.option_value()).transpose()?;
+                    template = self.take_database_with_owner();
+                    if template.is_none() && !self.take_keyword("default") {
+                        template = Some(self.option_value()?);
+                    }
                 }
                 "tablespace" | "allow_connections" | "is_template" | "strategy" => {
                     self.advance();
@@ -405,7 +407,7 @@ impl Parser<'_> {
             Some("database") => {
                 self.advance();
                 let if_exists = self.if_exists();
-                let name = self.name()?.text;
+                let name = self.database_name()?;
                 self.take_keyword("with");
                 let force = self.is_mark("(");
                 if force {

@@ -1,0 +1,31 @@
+//! What users who share a cluster or a database cannot do to each other.
+
+use super::Checks;
+use crate::harness::query::{answer, check};
+
+impl Checks<'_> {
+    pub(super) async fn long_names_are_not_truncated(&mut self) {
+        let owner = "o".repeat(58);
+        self.admin(&format!("CREATE ROLE {owner}")).await;
+        self.admin(&format!("CREATE DATABASE shop OWNER {owner}"))
+            .await;
+        for sql in [
+            "ALTER DATABASE ? RENAME TO other",
+            "ALTER ROLE eve IN DATABASE ? SET work_mem = '8MB'",
+            "GRANT CONNECT ON DATABASE ? TO eve",
+            "CREATE DATABASE other TEMPLATE ?",
+            "DROP DATABASE ?",
+        ] {
+            let sql = sql.replace('?', &format!("\"{owner}/shop_copy\""));
+            check(&self.admin, &[(sql.as_str(), "3D000")], &mut self.wrong).await;
+        }
+        self.admin(&format!(
+            "ALTER DATABASE \"{owner}/shop\" RENAME TO shop_copy"
+        ))
+        .await;
+        let listed = "SELECT count(*) FROM pg_database WHERE datname = 'shop_copy'";
+        assert_eq!(answer(&self.admin, listed).await, "1");
+        self.admin(&format!("DROP DATABASE \"{owner}/shop_copy\""))
+            .await;
+    }
+}
