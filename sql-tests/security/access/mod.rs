@@ -64,6 +64,7 @@ pub(crate) async fn tenants(sandbox: &Sandbox) -> Vec<String> {
     checks.large_objects_are_private().await;
     checks.monitors_stay_in_their_database().await;
     checks.long_names_are_not_truncated().await;
+    checks.hidden_databases_stay_hidden().await;
     checks.wrong
 }
 

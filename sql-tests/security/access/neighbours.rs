@@ -28,4 +28,15 @@ impl Checks<'_> {
         self.admin(&format!("DROP DATABASE \"{owner}/shop_copy\""))
             .await;
     }
+
+    pub(super) async fn hidden_databases_stay_hidden(&mut self) {
+        let oid = "SELECT oid FROM pg_database WHERE datname = 'closed'";
+        let oid = answer(&self.admin, oid).await;
+        let sql =
+            format!("SELECT has_database_privilege('watched', {oid}::oid, 'CONNECT') IS NULL");
+        for (user, is_hidden) in [("watched", "f"), ("watcher", "t")] {
+            let client = self.client(user, "pyql").await;
+            check(&client, &[(sql.as_str(), is_hidden)], &mut self.wrong).await;
+        }
+    }
 }

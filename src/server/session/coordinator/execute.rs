@@ -205,14 +205,10 @@ impl Session {
                 command,
                 needs_own_transaction,
                 analyzes,
+                skipped,
             } => {
-                Box::pin(maintain(
-                    &mut self.env,
-                    *command,
-                    *needs_own_transaction,
-                    *analyzes,
-                ))
-                .await
+                let (env, is_alone) = (&mut self.env, *needs_own_transaction);
+                Box::pin(maintain(env, *command, is_alone, *analyzes, skipped)).await
             }
             Statement::Nothing { tag, notice } => Ok(self.nothing(plan, tag, notice.as_ref())),
             Statement::Empty => Ok(Reply::Empty),
@@ -270,12 +266,18 @@ async fn maintain(
     command: MaintenanceCommand,
     needs_own_transaction: bool,
     analyzes: bool,
+    skipped: &[String],
 ) -> Result<Reply> {
     // PostgreSQL allows some of the others in a pipeline, which is an implicit block here.
     let in_block =
         env.block.is_explicit() || command == MaintenanceCommand::Vacuum && env.block.is_open();
     if needs_own_transaction && in_block {
         return Err(not_in_block(command.tag()));
+    }
+    for table in skipped {
+        let verb = command.tag().to_lowercase();
+        let message = format!("permission denied to {verb} \"{table}\", skipping it");
+        env.warning(SqlState::WARNING, &message);
     }
     if analyzes {
         let cluster = env.database.cluster();

@@ -28,12 +28,11 @@ impl Binder<'_> {
             concurrently,
         } = statement;
         let schema = self.binding.schema;
+        let (mut analyzes, mut skipped) = (false, Vec::new());
         // PostgreSQL commits after each of several tables.
         let has_several = match target {
             Maintained::Tables(tables) => {
-                for (path, columns) in tables {
-                    check_columns(&*self.maintained(path)?, columns)?;
-                }
+                (analyzes, skipped) = self.check_analyzed(tables)?;
                 *command == MaintenanceCommand::Vacuum
             }
             Maintained::Clustered(path, index) => {
@@ -71,9 +70,40 @@ impl Binder<'_> {
         let planned = Planned::Maintenance {
             command: *command,
             needs_own_transaction: has_several || *concurrently,
-            analyzes: matches!(target, Maintained::Tables(_)),
+            analyzes,
+            skipped,
         };
         Ok((planned, Vec::new()))
+    }
+
+    /// Returns whether ANALYZE has work to do, and the named tables for which it lacks the privilege.
+    fn check_analyzed(&mut self, tables: &[(Path, Vec<Name>)]) -> Result<(bool, Vec<String>)> {
+        let is_owner = self.checked.actor.is_database_owner();
+        let (mut named, mut skipped) = (Vec::new(), Vec::new());
+        for (path, columns) in tables {
+            let table = self.maintained(path)?;
+            if is_owner || self.maintains(table.id.0) {
+                check_columns(&table, columns)?;
+                named.push(table.id);
+            } else {
+                skipped.push(table.name.clone());
+            }
+        }
+        // The samples of all tables are discarded, and everybody can have a temporary table.
+        let mut stored = self
+            .binding
+            .schema
+            .tables
+            .keys()
+            .filter(|it| !it.is_temporary());
+        let analyzes = is_owner
+            || stored.any(|it| named.contains(it) || tables.is_empty() && self.maintains(it.0));
+        Ok((analyzes, skipped))
+    }
+
+    fn maintains(&self, oid: u32) -> bool {
+        let (actor, schema) = (&self.checked.actor, self.binding.schema);
+        actor.owns(schema, oid) || actor.may(schema, oid, Kind::Table, Privileges::MAINTAIN)
     }
 
     /// Finds a table or a view of either kind.
@@ -196,8 +226,7 @@ impl Binder<'_> {
     }
 
     fn expect_maintainer(&self, oid: u32, kind: &str, name: &str) -> Result<()> {
-        let (actor, schema) = (&self.checked.actor, self.binding.schema);
-        if actor.owns(schema, oid) || actor.may(schema, oid, Kind::Table, Privileges::MAINTAIN) {
+        if self.maintains(oid) {
             return Ok(());
         }
         let message = match kind {

@@ -291,9 +291,11 @@ fn on_database(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let system = open(Privileges::CONNECT);
     // For stored code, other data clusters exist only if all its authors see them.
     let authors = &call.context.calling.authors;
+    let own = catalog.user_named(&call.context.actor.login);
     let is_seen = |cluster: &Cluster| {
         cluster.id.oid() == call.context.database_oid
-            || authors.all(&catalog.users, |author| cluster.is_visible_to(author))
+            || own.is_some_and(|user| cluster.is_visible_to(user))
+                && authors.all(&catalog.users, |author| cluster.is_visible_to(author))
     };
     let on = |id: ClusterId| {
         let Some((user, cluster)) = grantee.user.as_ref().zip(catalog.cluster(id)) else {
@@ -315,7 +317,6 @@ fn on_database(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         }
         name => {
             let name = &**text(name)?;
-            let own = catalog.user_named(&call.context.actor.login);
             let found = own.map(|user| catalog.clusters_named(name, user));
             let mut found = found.unwrap_or_default();
             found.retain(|it| is_seen(it));

@@ -148,6 +148,8 @@ pub enum Statement {
         needs_own_transaction: bool,
         /// Whether the optimizer's statistics are to be taken again.
         analyzes: bool,
+        /// The named tables that the role may not maintain.
+        skipped: Vec<String>,
     },
     /// A statement with nothing to do, for example because of IF NOT EXISTS or
     /// IF EXISTS.
