@@ -65,6 +65,7 @@ pub(crate) async fn tenants(sandbox: &Sandbox) -> Vec<String> {
     checks.monitors_stay_in_their_database().await;
     checks.long_names_are_not_truncated().await;
     checks.hidden_databases_stay_hidden().await;
+    checks.guests_do_not_use_up_the_quota().await;
     checks.wrong
 }
 

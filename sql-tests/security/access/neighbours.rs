@@ -39,4 +39,26 @@ impl Checks<'_> {
             check(&client, &[(sql.as_str(), is_hidden)], &mut self.wrong).await;
         }
     }
+
+    pub(super) async fn guests_do_not_use_up_the_quota(&mut self) {
+        self.create_users(&["host", "crowd CREATEROLE"]).await;
+        let (host, crowd) = (
+            self.client("host", "pyql").await,
+            self.client("crowd", "pyql").await,
+        );
+        self.admin("CALL pyql.set_limit('catalog_bytes_per_user', 1500, 'host')")
+            .await;
+        let members =
+            String::from_iter((0..16).map(|it| format!("CREATE ROLE fan{it} IN ROLE fans;")));
+        for (client, sql, state) in [
+            (&host, "CREATE DATABASE hosted", ""),
+            (&crowd, "CREATE ROLE fans", ""),
+            (&host, "GRANT CONNECT ON DATABASE hosted TO fans", ""),
+            (&crowd, members.as_str(), ""),
+            (&host, "CREATE DATABASE unshared", ""),
+            (&host, "GRANT CONNECT ON DATABASE unshared TO fans", "53400"),
+        ] {
+            self.expect(client, sql, state).await;
+        }
+    }
 }

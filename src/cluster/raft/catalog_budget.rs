@@ -87,7 +87,13 @@ fn check_payers(
             && used > value
             && used > old.used(limit, holder)
         {
-            return Err(limit.exceeded(value));
+            // What strangers use only keeps more strangers out, so they cannot block the holder.
+            let of_strangers = new.used_by_strangers(holder);
+            if used.saturating_sub(of_strangers) > value
+                || of_strangers > old.used_by_strangers(holder)
+            {
+                return Err(limit.exceeded(value));
+            }
         }
     }
     Ok(())

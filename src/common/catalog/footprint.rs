@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pyql_types::id::UserId;
 
-use super::Catalog;
 use super::budget::Limit;
+use super::{Catalog, UserKind};
 
 /// A role with its service account and a usual password verifier.
 const ROLE_BYTES: usize = 512;
@@ -60,6 +60,22 @@ impl<'a> Footprint<'a> {
         }
         let holder = self.catalog.quota_holder(limit, user);
         self.by_holder.get(&holder).copied().unwrap_or(0)
+    }
+
+    /// The part of a quota holder's usage that unrelated users take by having access to its data
+    /// clusters. Whoever manages a role with such access can raise it.
+    pub fn used_by_strangers(&self, holder: UserId) -> u64 {
+        let catalog = self.catalog;
+        let is_own = |user| catalog.quota_holder(Limit::CatalogBytesPerUser, user) == holder;
+        let users = catalog.users.values();
+        let related = users.filter(|it| it.kind == UserKind::Admin || is_own(it.id));
+        let related = BTreeSet::from_iter(related.map(|it| it.id));
+        let guests = catalog.clusters.values().map(|it| (it.owner, &it.guests));
+        let lists = guests.chain(catalog.names.iter().map(|it| (it.owner, &it.users)));
+        let entries = lists
+            .filter(|it| is_own(it.0))
+            .flat_map(|it| it.1.difference(&related));
+        (entries.count() * ENTRY_BYTES) as u64
     }
 }
 
@@ -119,7 +135,7 @@ fn measure(catalog: &Catalog, mut charge: impl FnMut(Option<UserId>, usize)) {
     for token in joins.tokens.values() {
         charge(Some(token.user), TOKEN_BYTES);
     }
-    for node in nodes.values() {
-        charge(None, node.tombstones.len() * ENTRY_BYTES);
+    for tombstone in nodes.values().flat_map(|it| &it.tombstones) {
+        charge(tombstone.charged_to, ENTRY_BYTES);
     }
 }

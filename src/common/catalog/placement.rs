@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_macros::Msgpack;
-use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId};
+use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId, UserId};
 use serde::{Deserialize, Serialize};
 
 use super::replica::{Replica, ReplicaLocation, ReplicaState};
@@ -190,6 +190,9 @@ pub struct Tombstone {
     /// When the data cluster was dropped, in microseconds since 1970; `None` if only this member
     /// was removed. The log of a dropped one is kept as long as any other, for restores.
     pub dropped_at: Option<i64>,
+    /// The user towards whose quota the tombstone counts; `None` before format 0.5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub charged_to: Option<UserId>,
 }
 
 impl Placement {

@@ -355,6 +355,7 @@ impl Groups {
             cluster,
             number,
             dropped_at,
+            ..
         } = tombstone;
         self.finish_closing(cluster).await;
         if let Some(serving) = self

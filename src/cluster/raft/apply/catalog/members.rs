@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::Node;
+use pyql_catalog::group::Format;
 use pyql_catalog::placement::{
     Assignment, Founder, GroupRecord, GroupReport, MemberId, MemberRole, PendingRecovery,
     Placement, Tombstone,
@@ -132,10 +133,11 @@ impl CatalogMachine {
     }
 
     pub(super) fn drop_cluster(&mut self, id: ClusterId, at: i64) -> Result<()> {
-        let dropped = Arc::make_mut(&mut self.catalog).clusters.remove(&id);
-        for member in dropped.ok_or_else(no_cluster)?.group.members() {
+        let dropped = self.cluster(id)?.clone();
+        for member in dropped.group.members() {
             self.bury(id, member, Some(at));
         }
+        Arc::make_mut(&mut self.catalog).clusters.remove(&id);
         Ok(())
     }
 
@@ -316,11 +318,17 @@ impl CatalogMachine {
     }
 
     fn bury(&mut self, cluster: ClusterId, member: MemberId, dropped_at: Option<i64>) {
+        let catalog = &self.catalog;
+        let listed = catalog
+            .cluster(cluster)
+            .filter(|_| catalog.common_format() >= Format::V0_5);
+        let charged_to = listed.map(|it| catalog.account_of(it.owner));
         if let Ok(node) = self.node_mut(member.node) {
             node.tombstones.push(Tombstone {
                 cluster,
                 number: member.number,
                 dropped_at,
+                charged_to,
             });
         }
     }

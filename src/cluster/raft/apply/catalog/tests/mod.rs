@@ -264,3 +264,11 @@ fn a_change_that_ignores_revocations_still_obeys_barriers_and_conditions() {
     });
     assert_eq!(send(&mut run, &share, after_barrier), (true, false));
 }
+
+#[test]
+fn tombstones_are_charged_to_the_owner() {
+    let mut run = Run::ready();
+    run.apply(&CatalogCommand::DropCluster { id: CLUSTER, at: 0 });
+    let node = &run.machine.catalog.nodes[&NodeId(1)];
+    assert_eq!(node.tombstones[0].charged_to, Some(OWNER));
+}
