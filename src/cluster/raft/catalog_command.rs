@@ -41,8 +41,8 @@ pub struct CatalogChange {
     /// The command is refused with 40001 unless all of these hold.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
-    /// Whether only [`CatalogCommand::BarChanges`] makes the change outdated. A sender sets this
-    /// after some refusals, so that other users cannot starve it with revocations.
+    /// Whether only [`CatalogCommand::BarChanges`] and a revocation of what the change grants make it
+    /// outdated. A sender sets this after some refusals, so that other users cannot starve it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ignores_revocations: bool,
 }

@@ -2,6 +2,7 @@
 
 mod members;
 mod nodes;
+mod revocations;
 mod roles;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use pyql_catalog::{Catalog, Cluster, SYSTEM_CLUSTER, User, UserKind};
 use pyql_types::id::{ClusterId, Index, UserId};
 use serde::{Deserialize, Serialize};
 
+use self::revocations::Revocations;
 pub(super) use crate::catalog_command::no_cluster;
 use crate::command::{Answer, CatalogChange, CatalogCommand, CheckedCommand, Condition};
 
@@ -33,6 +35,8 @@ pub(super) struct CatalogMachine {
     /// agree on it only from the entry on with which the last of them was upgraded.
     #[serde(default)]
     barred_at: Index,
+    #[serde(default, skip_serializing_if = "Revocations::is_empty")]
+    revocations: Revocations,
 }
 
 /// Returns the catalog as it would be after commands, or the error with which the log would refuse
@@ -93,7 +97,9 @@ impl CatalogMachine {
         if pyql_base::runtime::Rule::CheckedRights.is_off() {
             return None;
         }
-        let is_barred = change.checked_at.is_some_and(|at| at < self.barred_at);
+        let is_barred = change.checked_at.is_some_and(|at| {
+            at < self.barred_at || self.revocations.overtake(&change.command, at)
+        });
         if is_barred || change.is_outdated_in(&self.catalog) {
             let message = "could not serialize access due to a concurrent change of roles";
             return Some(Answer {
@@ -115,6 +121,7 @@ impl CatalogMachine {
         self.change(index, command)?;
         if command.may_revoke() {
             Arc::make_mut(&mut self.catalog).revoked_at = index;
+            self.revocations.note(index, command, &self.catalog);
             if matches!(command, CatalogCommand::BarChanges) {
                 self.barred_at = index;
             }

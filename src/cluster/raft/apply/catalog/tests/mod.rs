@@ -272,3 +272,32 @@ fn tombstones_are_charged_to_the_owner() {
     let node = &run.machine.catalog.nodes[&NodeId(1)];
     assert_eq!(node.tombstones[0].charged_to, Some(OWNER));
 }
+
+#[test]
+fn late_grant_does_not_undo_a_revoke_of_the_same_privilege() {
+    let share = |cluster, change, number| CatalogCommand::Share {
+        cluster,
+        change,
+        users: vec![user(number)],
+    };
+    let other = ClusterId(uuid::Uuid::from_u128(101));
+    for (revoke, is_outdated) in [
+        (share(CLUSTER, Sharing::Revoke, 2), true),
+        (share(CLUSTER, Sharing::Replace, 3), true),
+        (share(CLUSTER, Sharing::Revoke, 3), false),
+        (share(other, Sharing::Revoke, 2), false),
+    ] {
+        let mut run = Run::ready();
+        run.apply(&create_user(2, "two", None));
+        run.apply(&create_user(3, "three", None));
+        run.apply(&create_cluster(101, "other", OWNER));
+        let late = CatalogChange {
+            checked_at: Some(Index(run.applied)),
+            ignores_revocations: true,
+            ..CatalogChange::new(share(CLUSTER, Sharing::Grant, 2))
+        };
+        assert_eq!(run.apply(&revoke), Answer::default());
+        let answer = run.machine.apply(Index(run.applied + 1), &late);
+        assert_eq!(answer.is_outdated, is_outdated, "{revoke:?}");
+    }
+}
