@@ -10,10 +10,10 @@ use std::sync::Arc;
 use pyql_base::error::Result;
 use pyql_catalog::budget::Limit;
 use pyql_catalog::{Catalog, ClusterState};
-use pyql_types::id::{ClusterId, SchemaVersion};
+use pyql_types::id::{ClusterId, SchemaVersion, UserId};
 
 use super::bounds::{check_schema_work, encoded_size, too_large};
-use super::command::{Command, SchemaEntry};
+use super::command::{Command, Condition, SchemaEntry};
 
 /// The maximum number of external replicas in a data cluster.
 const JOINED_MAX: usize = 32;
@@ -42,6 +42,17 @@ pub(super) fn concerns(command: &Command) -> bool {
         Command::Schema(_) | Command::AddReplica { .. } => true,
         Command::Catalog(change) => change.command.concerns_clients(),
         _ => false,
+    }
+}
+
+/// The user who has logged in and asked for a change of the catalog.
+pub(super) fn sender(command: &Command) -> Option<UserId> {
+    match command {
+        Command::Catalog(change) => match change.conditions.first()? {
+            Condition::Has(user, _) => Some(*user),
+            _ => None,
+        },
+        _ => None,
     }
 }
 

@@ -52,6 +52,7 @@ mod damaged_members;
 mod demand;
 mod disk_space;
 mod election;
+mod fair_lock;
 mod fenced_term;
 mod health;
 mod leadership;
@@ -156,7 +157,7 @@ pub struct Log {
     /// See [`Log::note_oldest_work`].
     oldest_work: Arc<Mutex<Duration>>,
     /// Held from the check of a command until it is applied, so that the next check counts it.
-    budget: Arc<tokio::sync::Mutex<()>>,
+    budget: Arc<fair_lock::FairLock>,
     partial_snapshot: Arc<Mutex<PartialSnapshot>>,
     /// The fenced term under which this handle proposes.
     fenced_term: Option<Arc<FencedTerm>>,

@@ -85,7 +85,9 @@ impl Log {
         bounds::check(&proposal.command, proposal.size())?;
         let mut alone = None;
         if budget::concerns(&proposal.command) {
-            alone = Some(self.budget.clone().lock_owned().await);
+            let account =
+                budget::sender(&proposal.command).map(|it| self.node.catalog().account_of(it));
+            alone = Some(self.budget.lock(account).await);
             self.check_leading()?;
             self.check_budget(&proposal.command).await?;
         }

@@ -1,0 +1,48 @@
+//! A lock at which users take turns, however many sessions each of them has.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use pyql_types::id::UserId;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+#[derive(Default)]
+pub(super) struct FairLock {
+    lock: Arc<Mutex<()>>,
+    /// Only the first waiter of each account queues for `lock`.
+    queues: parking_lot::Mutex<BTreeMap<Option<UserId>, Arc<Mutex<()>>>>,
+}
+
+impl FairLock {
+    /// Waits for the lock. The calls for one account get it in their order.
+    pub(super) async fn lock(&self, account: Option<UserId>) -> OwnedMutexGuard<()> {
+        let _first = self.queue_of(account).lock_owned().await;
+        self.lock.clone().lock_owned().await
+    }
+
+    fn queue_of(&self, account: Option<UserId>) -> Arc<Mutex<()>> {
+        let mut queues = self.queues.lock();
+        queues.retain(|_, queue| Arc::strong_count(queue) > 1);
+        queues.entry(account).or_default().clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn many_waiters_of_one_user_delay_another_user_once() {
+        let lock = FairLock::default();
+        let held = lock.lock(None).now_or_never().unwrap();
+        let mut waiting =
+            [1, 1, 1, 2].map(|it| Box::pin(lock.lock(Some(UserId(uuid::Uuid::from_u128(it))))));
+        assert!(waiting.iter_mut().all(|it| it.now_or_never().is_none()));
+        drop(held);
+        for next in [0, 3, 1, 2] {
+            assert!(waiting[next].as_mut().now_or_never().is_some());
+        }
+    }
+}
