@@ -1,5 +1,5 @@
 //! Threads for long queries. They have a low priority, so that point reads
-//! remain fast, unless other transactions may be waiting for their locks.
+//! remain fast. If others may be waiting for its locks, a query begins with the normal priority.
 //!
 //! Each query has its own thread from start to end, but only a few of them
 //! compute at the same time. After a query has computed for `SLICE`, another
@@ -18,6 +18,9 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// The time that a query computes before another one may continue.
 const SLICE: Duration = Duration::from_millis(50);
+
+/// The computing time after which a query loses [`Priority::Normal`]. Any user can hold a lock.
+const NORMAL_PRIORITY_MAX: Duration = Duration::from_millis(200);
 
 /// The maximum number of queries of one replica that compute at the same time.
 /// It is lower on machines with fewer CPUs, but at least
@@ -116,11 +119,12 @@ pub struct ComputePermit {
     shared: Arc<SlowPool>,
     user: Arc<str>,
     unwanted: Unwanted,
-    priority: Priority,
     time: Mutex<Time>,
 }
 
 struct Time {
+    /// The current priority of the job's thread.
+    priority: Priority,
     /// Whether the job is allowed to compute now.
     computes: bool,
     /// The time at which its time slice began.
@@ -205,10 +209,8 @@ impl SlowPool {
             }
         }
         state.enter(user);
-        let turn = ComputePermit {
-            priority,
-            ..ComputePermit::new(self, user, unwanted)
-        };
+        let mut turn = ComputePermit::new(self, user, unwanted);
+        turn.time.get_mut().priority = priority;
         state.workers[priority as usize]
             .queue
             .push_back((Arc::new(turn), job));
@@ -247,7 +249,7 @@ impl Drop for SlowThreads {
     }
 }
 
-fn work(shared: &SlowPool, priority: Priority) {
+fn work(shared: &Arc<SlowPool>, priority: Priority) {
     if priority == Priority::Low {
         lower_priority();
     }
@@ -261,6 +263,10 @@ fn work(shared: &SlowPool, priority: Priority) {
             state = shared.state.lock();
             turn.stop(&mut state);
             state.leave(&turn.user);
+            if turn.priority() != priority && start(shared, priority).is_ok() {
+                // The new thread counts in the place of this one.
+                return;
+            }
             continue;
         }
         if state.closed {
@@ -282,14 +288,18 @@ impl ComputePermit {
             shared: shared.clone(),
             user: user.clone(),
             unwanted,
-            priority: Priority::Low,
             time: Mutex::new(Time {
+                priority: Priority::Low,
                 computes: false,
                 since: Instant::now(),
                 computed: Duration::ZERO,
                 yielded: Instant::now(),
             }),
         }
+    }
+
+    fn priority(&self) -> Priority {
+        self.time.lock().priority
     }
 
     /// Called by a job from time to time while it computes. If its time slice
@@ -302,7 +312,11 @@ impl ComputePermit {
         let now = Instant::now();
         let mut time = self.time.lock();
         let slice = now - time.since;
-        let is_urgent = self.priority == Priority::Normal && time.computed + slice < SLICE;
+        if time.priority == Priority::Normal && time.computed + slice >= NORMAL_PRIORITY_MAX {
+            time.priority = Priority::Low;
+            lower_priority();
+        }
+        let is_urgent = time.priority == Priority::Normal && time.computed + slice < SLICE;
         let must_yield = !is_urgent && now - time.yielded >= YIELD_AFTER;
         if must_yield {
             time.yielded = now;
@@ -357,7 +371,7 @@ impl ComputePermit {
         let unwanted = move || unwanted() || own.upgrade().is_none_or(|it| it.is_unwanted());
         let _ = self
             .shared
-            .run(self.priority, &self.user, Box::new(unwanted), job);
+            .run(self.priority(), &self.user, Box::new(unwanted), job);
     }
 
     /// Waits until the job may compute. If its result is no longer needed, the
@@ -536,6 +550,24 @@ mod tests {
         };
         let lowered = [Priority::Low; 5].map(thread_at);
         assert!(!lowered.contains(&thread_at(Priority::Normal)));
+    }
+
+    #[test]
+    fn a_long_job_loses_its_priority_and_its_thread() {
+        let threads = SlowThreads::computing(1);
+        let [first, second] = [(); 2].map(|()| {
+            let (tell, told) = mpsc::channel();
+            let job = Box::new(move |turn: &Arc<ComputePermit>| {
+                turn.time.lock().computed = NORMAL_PRIORITY_MAX;
+                assert!(!turn.is_over() && turn.priority() == Priority::Low);
+                tell.send(std::thread::current().id()).unwrap();
+            });
+            threads
+                .run_at(Priority::Normal, &user("a"), Box::new(|| false), job)
+                .unwrap();
+            told.recv_timeout(PATIENCE).unwrap()
+        });
+        assert_ne!(first, second);
     }
 
     #[test]

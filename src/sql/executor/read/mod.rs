@@ -133,7 +133,7 @@ pub type UntilRows = Arc<dyn Send + Sync>;
 pub struct ReadOptions {
     /// The replica's applied index. A short query may then use any kept snapshot that contains it.
     pub applied: Option<Index>,
-    /// Whether other transactions may be waiting for the query, which then keeps its priority.
+    /// Whether other transactions may be waiting for the query, which then starts at normal priority.
     pub holds_locks: bool,
     /// Tells the caller when a stream has its first rows.
     pub until_rows: Option<UntilRows>,
