@@ -66,6 +66,7 @@ pub(crate) async fn tenants(sandbox: &Sandbox) -> Vec<String> {
     checks.long_names_are_not_truncated().await;
     checks.hidden_databases_stay_hidden().await;
     checks.guests_do_not_use_up_the_quota().await;
+    checks.guests_leave_room_for_prepared_transactions().await;
     checks.wrong
 }
 

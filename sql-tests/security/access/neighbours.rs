@@ -61,4 +61,16 @@ impl Checks<'_> {
             self.expect(client, sql, state).await;
         }
     }
+
+    pub(super) async fn guests_leave_room_for_prepared_transactions(&mut self) {
+        let guest = self.client("watcher", "watched/opened").await;
+        for number in 0..=80 {
+            let sql = format!("BEGIN; PREPARE TRANSACTION '{number}'");
+            self.expect(&guest, &sql, if number < 80 { "" } else { "53200" })
+                .await;
+        }
+        let owner = self.client("watched", "opened").await;
+        self.expect(&owner, "BEGIN; PREPARE TRANSACTION 'own'", "")
+            .await;
+    }
 }

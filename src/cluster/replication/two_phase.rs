@@ -56,7 +56,8 @@ pub async fn prepare(
     if bytes > BYTES_MAX {
         return Err(too_large());
     }
-    check_budget(&cluster, bytes)?;
+    let guest = guest_account(&cluster, participant.user.id);
+    check_budget(&cluster, bytes, guest.is_some())?;
     if logged(&cluster, name).is_some() {
         return Err(name_in_use(name));
     }
@@ -77,7 +78,7 @@ pub async fn prepare(
         bytes,
         growth: transaction.rows().growth(),
     });
-    cluster.prepared.add(name, transaction.owner())?;
+    cluster.prepared.add(name, transaction.owner(), guest)?;
     // Up to here an error drops the transaction and its locks. From here on, `settle` releases
     // them.
     let owner = transaction.keep_locks();
@@ -102,9 +103,17 @@ fn lasting_locks(cluster: &DataCluster, owner: Owner) -> Result<Vec<(LockKey, Mo
     Ok(kept)
 }
 
+/// The account of a user who must leave room for others; `None` for the owner and for admins.
+fn guest_account(cluster: &DataCluster, user: UserId) -> Option<UserId> {
+    let catalog = cluster.log.node.catalog();
+    let both = catalog.cluster(cluster.id).zip(catalog.users.get(&user));
+    let administers = both.is_some_and(|(entry, user)| entry.is_administered_by(user));
+    (!administers).then(|| catalog.account_of(user))
+}
+
 /// Fails if the prepared transactions together would exceed the size limit of definitions. Every
-/// node keeps them in memory.
-fn check_budget(cluster: &DataCluster, bytes: usize) -> Result<()> {
+/// node keeps them in memory. Guests leave a fifth to the owner.
+fn check_budget(cluster: &DataCluster, bytes: usize, is_guest: bool) -> Result<()> {
     let catalog = cluster.log.node.catalog();
     let owner = cluster.entry()?.owner;
     for limit in [Limit::DefinitionBytesPerUser, Limit::DefinitionBytes] {
@@ -112,7 +121,7 @@ fn check_budget(cluster: &DataCluster, bytes: usize) -> Result<()> {
         let prepared = counted.map(|other| cluster.log.node.prepared_bytes(other.id));
         let used = bytes + prepared.sum::<usize>();
         if let Some(value) = catalog.limit(limit, owner, None)
-            && used as u64 > value
+            && used as u64 > value - if is_guest { value / 5 } else { 0 }
         {
             return Err(limit
                 .exceeded(value)
@@ -131,7 +140,10 @@ pub async fn finish(participant: Participant, name: &str, commits: bool) -> Resu
         return Err(unknown(name));
     };
     check_right(&participant, prepared.user)?;
-    let owner = cluster.prepared.enter(name, || lock(&cluster, &prepared))?;
+    let guest = guest_account(&cluster, prepared.user);
+    let owner = cluster
+        .prepared
+        .enter(name, guest, || lock(&cluster, &prepared))?;
     // Another session may have finished it meanwhile.
     if logged(&cluster, name).is_none_or(|it| it.number != prepared.number) {
         settle(&cluster, (name, owner), None);
@@ -154,9 +166,10 @@ pub async fn finish(participant: Participant, name: &str, commits: bool) -> Resu
 /// Takes the locks of the prepared transactions, before a new leader serves any session.
 pub fn restore(cluster: &DataCluster) {
     for prepared in cluster.log.with_signals(|it| it.prepared.all()) {
+        let guest = guest_account(cluster, prepared.user);
         if cluster
             .prepared
-            .enter(&prepared.name, || lock(cluster, &prepared))
+            .enter(&prepared.name, guest, || lock(cluster, &prepared))
             .is_ok()
         {
             cluster.prepared.leave(&prepared.name, true);

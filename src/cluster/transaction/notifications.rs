@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::limits::{FairPool, PoolPermit, QuotaUser};
 use pyql_types::signal::Notification;
 use tokio::sync::Notify;
 
@@ -19,16 +20,32 @@ use crate::lock::Owner;
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// The LISTEN/NOTIFY channels of a data cluster.
-#[derive(Default)]
-pub struct Channels(Mutex<ChannelState>);
+pub struct Channels {
+    state: Mutex<ChannelState>,
+    queued_bytes: Arc<FairPool>,
+}
+
+impl Default for Channels {
+    fn default() -> Channels {
+        Channels {
+            state: Mutex::default(),
+            queued_bytes: FairPool::new(QUEUE_BYTES_MAX as u64, 0),
+        }
+    }
+}
+
+/// The notifications of a transaction, with its outcome once it has ended.
+struct Queued {
+    notifications: Vec<Arc<Notification>>,
+    outcome: Option<CommitOutcome>,
+    _bytes: PoolPermit,
+}
 
 #[derive(Default)]
 struct ChannelState {
     listeners: HashMap<String, HashMap<Owner, Arc<Inbox>>>,
-    /// The queued notifications by ticket, with the outcome of their transaction once it has
-    /// ended.
-    queue: BTreeMap<u64, (Vec<Arc<Notification>>, Option<CommitOutcome>)>,
-    queued_bytes: usize,
+    /// The queued notifications by ticket.
+    queue: BTreeMap<u64, Queued>,
     tickets: u64,
     /// The last ticket whose notifications are in the inboxes.
     delivered: u64,
@@ -67,7 +84,7 @@ struct Unread {
 impl Channels {
     /// Runs LISTEN: later notifications of the channel go to `inbox`.
     pub fn listen(&self, channel: &str, session: Owner, inbox: &Arc<Inbox>) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state
             .listeners
             .entry(channel.to_owned())
@@ -83,7 +100,7 @@ impl Channels {
         session: Owner,
         missed: impl FnOnce(u64) -> Option<Vec<Arc<Notification>>>,
     ) -> Option<Arc<Inbox>> {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let inbox = Arc::<Inbox>::default();
         for notification in missed(state.delivered)?
             .iter()
@@ -104,13 +121,13 @@ impl Channels {
     /// Empties an inbox and returns its notifications and the last delivered ticket. Fails if
     /// notifications were lost; the session must then end.
     pub fn take(&self, inbox: &Inbox) -> Result<(Vec<Arc<Notification>>, u64)> {
-        let state = self.0.lock();
+        let state = self.state.lock();
         Ok((inbox.take()?, state.delivered))
     }
 
     /// Runs UNLISTEN. Notifications that are already in the inbox stay there.
     pub fn unlisten(&self, channel: &str, session: Owner) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if let Some(listeners) = state.listeners.get_mut(channel) {
             listeners.remove(&session);
             if listeners.is_empty() {
@@ -120,16 +137,23 @@ impl Channels {
     }
 
     /// Queues the notifications of a transaction that is about to commit.
-    pub fn enqueue(&self, notifications: Vec<Arc<Notification>>) -> Result<QueueTicket<'_>> {
+    pub fn enqueue(
+        &self,
+        user: &QuotaUser,
+        notifications: Vec<Arc<Notification>>,
+    ) -> Result<QueueTicket<'_>> {
         let bytes = Notification::bytes_of(&notifications);
-        let mut state = self.0.lock();
-        if state.queued_bytes + bytes > QUEUE_BYTES_MAX {
-            return Err(queue_full());
-        }
-        state.queued_bytes += bytes;
+        let mut permit = self.queued_bytes.empty_permit(user);
+        permit.resize(bytes as u64).map_err(|_| queue_full())?;
+        let queued = Queued {
+            notifications,
+            outcome: None,
+            _bytes: permit,
+        };
+        let mut state = self.state.lock();
         state.tickets += 1;
         let number = state.tickets;
-        state.queue.insert(number, (notifications, None));
+        state.queue.insert(number, queued);
         Ok(QueueTicket {
             channels: self,
             number,
@@ -152,15 +176,16 @@ impl QueueTicket<'_> {
 
 impl Drop for QueueTicket<'_> {
     fn drop(&mut self) {
-        let state = &mut *self.channels.0.lock();
-        state.queue.entry(self.number).or_default().1 = Some(self.outcome);
+        let state = &mut *self.channels.state.lock();
+        if let Some(queued) = state.queue.get_mut(&self.number) {
+            queued.outcome = Some(self.outcome);
+        }
         // Deliver in ticket order: stop at the first transaction that is still committing.
         while let Some(first) = state.queue.first_entry()
-            && let Some(outcome) = first.get().1
+            && let Some(outcome) = first.get().outcome
         {
             state.delivered = *first.key();
-            for notification in first.remove().0 {
-                state.queued_bytes -= notification.bytes();
+            for notification in first.remove().notifications {
                 let listeners = state.listeners.get(&notification.channel);
                 for inbox in listeners.into_iter().flat_map(HashMap::values) {
                     inbox.put(&notification, outcome);

@@ -116,7 +116,12 @@ impl TransactionControl<'_> {
         let cluster = self.env.database.cluster().clone();
         let checked = self.check_actions(&actions).await;
         let ticket = checked.and_then(|all| {
-            let ticket = cluster.channels.enqueue(all.clone())?;
+            let user = self
+                .env
+                .services
+                .catalog()
+                .quota_user(self.env.identity.user());
+            let ticket = cluster.channels.enqueue(&user, all.clone())?;
             // The log carries the notifications, so that listeners still get them after a failover.
             if !all.is_empty() && self.env.effects.logs_signals() {
                 let logged =
