@@ -62,6 +62,7 @@ async fn refusals(kind: Kind) {
         refusals_of_postgres(&moved, &client).await;
     }
     if kind == Kind::Mysql {
+        values_need_privileges(&moved, &client).await;
         // MySQL allows no blank at the end of a name.
         assert!(
             failure(&client, "CREATE TABLE \"blank \" (id int)")
@@ -84,6 +85,21 @@ async fn refusals(kind: Kind) {
     for (sql, expected) in [(IDS, "1 2 10 12 14"), ("SELECT count(*) FROM notes", "0")] {
         assert_eq!(answer(&client, sql).await, expected);
         assert_eq!(moved.direct().await.run(sql).await, expected);
+    }
+}
+
+async fn values_need_privileges(moved: &Move, owner: &Client) {
+    let grants = "CREATE USER clerk PASSWORD 'clerk-one'; GRANT CONNECT ON DATABASE strict TO clerk; GRANT INSERT ON t TO clerk";
+    run(owner, grants).await;
+    let clerk = moved
+        .bed
+        .node
+        .client_as("clerk", "clerk-one", "strict")
+        .await;
+    for (client, sees_values) in [(owner, true), (&clerk.expect("it may connect"), false)] {
+        let said = format!("{:?}", client.batch_execute(DUPLICATE).await);
+        assert!(said.contains("23505"), "{said}");
+        assert_eq!(said.contains("entry '1'"), sees_values, "{said}");
     }
 }
 

@@ -200,6 +200,9 @@ pub struct Failure {
     pub schema: Option<String>,
 }
 
+/// The message of a [`Failure`] whose detail is a source's own message, which can quote the row.
+pub const REFUSED_BY_SOURCE: &str = "the source has refused a row";
+
 impl Failure {
     /// The error code as a [`SqlState`].
     pub fn sql_state(&self) -> SqlState {

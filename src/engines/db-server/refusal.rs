@@ -5,6 +5,7 @@
 
 use pyql_engine::StorageError;
 use pyql_engine::apply::{ApplyContent, ApplyEntry};
+use pyql_types::write::REFUSED_BY_SOURCE;
 
 /// Like [`super::groups::groups`], with a group for each transaction.
 pub(super) fn single_groups<'a>(entries: &[ApplyEntry<'a>]) -> Vec<Vec<ApplyEntry<'a>>> {
@@ -41,9 +42,16 @@ pub(super) fn attribute(error: StorageError, entry: &ApplyEntry<'_>) -> StorageE
         } => (only.id, error.data_error()),
         ApplyContent::Transactions { .. } => return error,
     };
-    let Some(failure) = failure.cloned() else {
+    let Some(mut failure) = failure.cloned() else {
         return error;
     };
+    // Only PostgreSQL's errors for constraints name their table, and their messages have no values.
+    if failure.table.is_none() && matches!(entry.content, ApplyContent::Transactions { .. }) {
+        failure.detail = Some(std::mem::replace(
+            &mut failure.message,
+            REFUSED_BY_SOURCE.to_owned(),
+        ));
+    }
     StorageError::Refused {
         index: entry.index,
         transaction,

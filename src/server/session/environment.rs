@@ -27,6 +27,7 @@ use pyql_types::datetime::UNIX_EPOCH;
 use pyql_types::id::UserId;
 use pyql_types::packed::Kind;
 use pyql_types::settings::Io;
+use pyql_types::write::REFUSED_BY_SOURCE;
 
 use crate::call_stack::CallStack;
 use crate::control::SessionControl;
@@ -405,7 +406,9 @@ impl Environment {
     /// Removes the values of rows from the error of a constraint, unless the role could read them.
     pub(crate) fn redact(&self, error: Error) -> Error {
         let report = error.report();
-        if report.detail.is_none() || !matches!(&error.state().class(), b"23" | b"44") {
+        let may_have_values =
+            matches!(&error.state().class(), b"23" | b"44") || error.message() == REFUSED_BY_SOURCE;
+        if report.detail.is_none() || !may_have_values {
             return error;
         }
         let Ok(schema) = self.schema() else {
