@@ -21,7 +21,7 @@ use reqwest::RequestBuilder;
 use super::administration::{as_json, fails, pyql, remove_node, succeeds};
 use super::changes::{data, under_load};
 use crate::harness::agent::Agent;
-use crate::harness::group::Group;
+use crate::harness::group::{Group, join_token};
 use crate::harness::proxy::Proxy;
 use crate::harness::query::run;
 use crate::harness::sandbox::{Sandbox, http};
@@ -50,7 +50,7 @@ impl StolenDisk {
         let admin = self.0.user_named("admin").expect("it has the users");
         let key = token::key_of(self.cluster_key(), admin.verifier.as_ref().expect("a hash"));
         let listed = *self.0.joins.tokens.keys().next().expect("a join token");
-        let join = token::join_token(&key, admin.id, 0.0, listed).expect("it is signed");
+        let join = token::join_token(&key, admin.id, 0.0, listed, 0).expect("it is signed");
         let forever = token::service_token(&key, admin.id).expect("it is signed");
         let ticket = Ticket::new(admin.id, u32::MAX.into(), 1);
         let console = http()
@@ -155,6 +155,7 @@ async fn rotation_locks_out_the_disk_of_a_removed_node() {
     let mut group = Group::start(4).await;
     let mut running = Mirror::start(&group, "running").await;
     let mut absent = Mirror::start(&group, "absent").await;
+    let old_token = join_token(&group.nodes[0]).await;
     let mut removed = group.nodes.remove(3);
     remove_node(&group.nodes[0], 4).await;
     removed.kill();
@@ -215,7 +216,33 @@ async fn rotation_locks_out_the_disk_of_a_removed_node() {
     assert_eq!(disk.opens_agent(&running).await, [false, true]);
     run(&group.nodes[0].client().await, "DELETE FROM numbers").await;
     group.is_whole().await;
+    old_join_token_is_not_used(&group, &mut absent, &old_token).await;
     older_key_is_ignored(&mut group, &mut running, &disk).await;
+}
+
+async fn old_join_token_is_not_used(group: &Group, mirror: &mut Mirror, old: &str) {
+    let (data, url) = (data(group, mirror.name), group.nodes[0].url());
+    let new = join_token(&group.nodes[0]).await;
+    for (token, said) in [
+        (old, "from before a key rotation"),
+        (new.as_str(), "It joined"),
+    ] {
+        mirror.agent = None;
+        let flags = [
+            "--cluster=company",
+            "--cluster-svc",
+            &url,
+            "--join-token",
+            token,
+        ];
+        let agent = Agent::start(&format!("sqlite:{}.db", data.display()), &data, &flags);
+        mirror
+            .agent
+            .insert(agent)
+            .says(said)
+            .await
+            .expect("it starts");
+    }
 }
 
 /// Calls an agent as a node does that has applied only the first step of a rotation.

@@ -74,6 +74,9 @@ struct Claims {
     /// The id under which the catalog lists a join token.
     #[serde(skip_serializing_if = "Option::is_none")]
     jti: Option<Uuid>,
+    /// The number of key rotations before a join token was created, if there were any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rotations: Option<u64>,
 }
 
 impl Claims {
@@ -84,6 +87,7 @@ impl Claims {
             create_time: None,
             tls: None,
             jti: None,
+            rotations: None,
         }
     }
 }
@@ -102,6 +106,11 @@ pub fn claimed_id(token: &str) -> Option<UserId> {
 /// The id under which the catalog must list a token. The token must have been checked.
 pub fn listed_id(token: &str) -> Option<Uuid> {
     claims_of(token)?.jti
+}
+
+/// The unverified number of key rotations before a join token was created.
+pub fn rotations_before(token: &str) -> u64 {
+    claims_of(token).and_then(|it| it.rotations).unwrap_or(0)
 }
 
 fn claims_of(token: &str) -> Option<Claims> {
@@ -129,10 +138,17 @@ pub fn user_token(key: &[u8], id: UserId, now: f64) -> Option<String> {
 
 /// Creates a token that only permits joining endpoints, on behalf of a service account. It is valid
 /// as long as the catalog lists it under `id`.
-pub fn join_token(key: &[u8], service: UserId, now: f64, id: Uuid) -> Option<String> {
+pub fn join_token(
+    key: &[u8],
+    service: UserId,
+    now: f64,
+    id: Uuid,
+    rotations: u64,
+) -> Option<String> {
     let claims = Claims {
         create_time: Some(now),
         jti: Some(id),
+        rotations: (rotations > 0).then_some(rotations),
         ..Claims::new(service, Value::from("join"))
     };
     encode(key, &claims)
@@ -203,7 +219,7 @@ mod tests {
         assert_eq!(check(KEY, &token, NOW + 3599.0), Ok(good));
         assert_eq!(check(KEY, &token, NOW + 3600.0), Err(TokenError::Expired));
         assert_eq!(check(b"other", &token, NOW), Err(TokenError::Invalid));
-        let join = join_token(KEY, user(), NOW, Uuid::nil()).unwrap();
+        let join = join_token(KEY, user(), NOW, Uuid::nil(), 0).unwrap();
         assert_eq!(
             check(KEY, &join, NOW + 1e6).map(|token| token.purpose),
             Ok(Purpose::Join)

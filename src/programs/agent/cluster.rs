@@ -210,7 +210,10 @@ pub(super) async fn join(
         answer_max: ANSWER_MAX,
         attempts_max: JOIN_MAX,
     };
-    let mut asked = joining::ask(&request, runtime).await;
+    let mut asked = match served.access.pairing.check_login(&joining.login) {
+        Ok(()) => joining::ask(&request, runtime).await,
+        Err(error) => Err(error),
+    };
     if asked
         .as_ref()
         .is_err_and(|error| error.state() == SqlState::PAIRED_ELSEWHERE)

@@ -8,11 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use pyql_auth::token::rotations_before;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::TlsError;
 use pyql_endpoint::directory::{failed, keep};
 use pyql_http::server::OverTls;
+use pyql_rpc::joining::JoinCredentials;
 use pyql_rpc::keys::{AcceptedClient, Key, TOKEN_SUFFIX_SEPARATOR};
 use tokio::sync::Mutex;
 use tokio_rustls::TlsAcceptor;
@@ -122,6 +124,19 @@ impl Pairing {
     /// The agent's current token. It is valid until the next key rotation.
     pub(super) fn token(&self) -> String {
         self.unpaired.load().credential.clone()
+    }
+
+    /// Fails with 28P01 if a join token names a key that the nodes have retired. Whoever has that key
+    /// could pose as a node, and would receive the agent's token.
+    pub(super) fn check_login(&self, login: &JoinCredentials) -> Result<()> {
+        let rotations = self.paired.load().as_deref().map_or(0, |it| it.rotations);
+        if matches!(login, JoinCredentials::Token(token) if rotations_before(token) < rotations) {
+            let message = format!(
+                "the join token is from before a key rotation; to join another cluster, delete the file {PAIRING_FILE}"
+            );
+            return Err(Error::new(SqlState::INVALID_PASSWORD, message));
+        }
+        Ok(())
     }
 
     pub(super) fn acceptor(&self) -> TlsAcceptor {

@@ -222,8 +222,8 @@ async fn issue_join_token(
         })?;
     let key = signing_key(&http, &caller)?;
     let id = list_token(&http, &caller, scope).await?;
-    let mut token = token::join_token(&key, service, now(), id);
     let catalog = http.services.catalog();
+    let mut token = token::join_token(&key, service, now(), id, catalog.key_rotation.completed);
     // Its holder then insists on TLS, at whichever node.
     if let Some(secret) = &catalog.token_key {
         token = token.and_then(|it| {
