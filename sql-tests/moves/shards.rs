@@ -136,6 +136,13 @@ async fn second_shard_keeps_to_itself(moved: &Move, events: &Client) {
     let names = "SELECT table_names FROM pyql.shards WHERE shard = 1";
     assert_eq!(moved.direct().await.run(names).await, "events\nx\\norders");
     run(events, "DROP TABLE \"x\norders\"").await;
+    run(events, "CREATE USER eve").await;
+    run(events, "CREATE DATABASE of_eve OWNER eve").await;
+    let joined = moved
+        .give("of_eve", "unlisted", &[])
+        .says("It joined")
+        .await;
+    refused(joined.map(|()| String::new()), "shard of another owner");
 }
 
 /// A pushdown must find the hidden keys of the deleted rows among those of its own shard.

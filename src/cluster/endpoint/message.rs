@@ -438,6 +438,9 @@ pub struct DatabaseDescription {
     /// What the answers of a PostgreSQL database depend on; `None` for other engines.
     #[serde(default)]
     pub profile: Option<ServerProfile>,
+    /// The endpoint ids of all table shards in the database.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shards: Vec<uuid::Uuid>,
 }
 
 /// The disk space that a node needs for tables of these sizes: in its log and in its replica.

@@ -1,6 +1,6 @@
 //! Adds databases of other processes to data clusters, and removes them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -263,7 +263,29 @@ impl JoinManager {
         if let Some(ReplicaLocation::Remote(earlier)) = location {
             self.refuse_second(cluster.id, earlier, &found).await?;
         }
+        if location.is_none() {
+            self.refuse_other_owner(cluster.id, &found)?;
+        }
         Ok(found)
+    }
+
+    /// Refuses a shard beside the shard of another owner. Both would use the database as the same user.
+    fn refuse_other_owner(&self, cluster: ClusterId, found: &DatabaseDescription) -> Result<()> {
+        let catalog = self.group.catalog();
+        let owner = catalog.cluster(cluster).map(|it| it.owner);
+        let others = catalog
+            .clusters
+            .values()
+            .filter(|it| Some(it.owner) != owner);
+        let of_others = BTreeSet::from_iter(others.flat_map(|it| &it.joined));
+        if found.shards.iter().any(|it| of_others.contains(it)) {
+            let message = "the database has a table shard of another owner: all its shards must have the same owner";
+            return Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                message,
+            ));
+        }
+        Ok(())
     }
 
     /// Refuses an agent if another one serves its database. The nodes could call only

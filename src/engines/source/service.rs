@@ -107,6 +107,16 @@ impl SourceService {
         Ok(claim)
     }
 
+    /// The endpoint ids of all shards in the database.
+    pub async fn shards(&self) -> Result<Vec<uuid::Uuid>, StorageError> {
+        let mut connection = self.engine.connect(&self.runtime).await?;
+        let mut found = Vec::new();
+        for holding in holdings::read(&mut *connection).await? {
+            found.extend(holdings::identity(&mut *connection, holding.shard).await?);
+        }
+        Ok(found)
+    }
+
     /// The source's tables as a replica.
     pub fn replica(&self) -> Arc<dyn Server> {
         Arc::new(InPlace::new(

@@ -393,6 +393,7 @@ impl AgentReplica {
                 .map_err(failed)?
                 .map(|it| it.cluster),
             location: self.source.location(),
+            shards: self.source.shards().await.map_err(failed)?,
             profile: self.database.profile(&self.runtime).await.map_err(failed)?,
             engine: self.database.engine(),
             database: self.uuid,
