@@ -5,7 +5,7 @@ use tokio_postgres::Client;
 use super::missing;
 use crate::harness::proxied::Proxied;
 use crate::harness::query::{answer, check, run};
-use crate::moves::{FOLLOW, Kind, Move};
+use crate::moves::{FOLLOW, Kind, Move, refused};
 
 const PASSWORD: &str = "in-pyql-1";
 const NOTES: &str = "TABLE pyql.source_notes";
@@ -165,7 +165,7 @@ pub(super) async fn ordinary_importer() -> Vec<String> {
 }
 
 pub(super) async fn behind_the_proxy() -> Vec<String> {
-    let moved = start().await;
+    let mut moved = start().await;
     let more =
         "GRANT readers TO app; ALTER ROLE app SET timezone = 'Asia/Tokyo'; DROP TABLE guarded";
     run(&moved.bed.database("shop").await, more).await;
@@ -177,7 +177,10 @@ pub(super) async fn behind_the_proxy() -> Vec<String> {
         traps.concat()
     );
     run(&moved.bed.database("shop").await, &traps).await;
-    let proxy = Proxied::start(&moved.url(), &[]).await;
+    for flags in [FOLLOW, &["--action", "init"]] {
+        refused(moved.try_join(flags).await, "such as eve");
+    }
+    let proxy = Proxied::start(&moved.url(), &["--set-aside"]).await;
     let expected = [
         ("INSERT INTO notes (author) VALUES ('new')", ""),
         ("DELETE FROM notes WHERE author = 'new'", ""),
