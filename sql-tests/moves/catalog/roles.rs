@@ -127,6 +127,8 @@ pub(super) async fn ordinary_importer() -> Vec<String> {
         .output()
         .expect("pyql starts");
     assert!(created.status.success(), "{created:?}");
+    let view = "CREATE VIEW peek AS TABLE notes; GRANT SELECT ON peek TO PUBLIC; ALTER VIEW peek OWNER TO auditor";
+    run(&moved.bed.database("shop").await, view).await;
     moved.bed.token = String::from_utf8_lossy(&created.stdout).trim().to_owned();
     moved.join(FOLLOW).await;
     let (admin, node) = (moved.bed.client("pyql").await, &moved.bed.node);
@@ -143,6 +145,8 @@ pub(super) async fn ordinary_importer() -> Vec<String> {
     );
     let roles = "SELECT count(*) FROM pg_roles WHERE rolname IN ('app', 'clerk', 'readers')";
     check(&admin, &[(roles, "0")], &mut wrong).await;
+    let open = "SELECT has_table_privilege('public', 'peek', 'SELECT'), has_function_privilege('public', 'who()', 'EXECUTE')";
+    check(&eve, &[(open, "f f")], &mut wrong).await;
     let rows = ("SELECT count(*) FROM notes", "2");
     check(&eve, &[rows, ("CREATE ROLE more", "42501")], &mut wrong).await;
 

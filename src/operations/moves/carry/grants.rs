@@ -54,6 +54,18 @@ pub(super) async fn carry(
         };
         report.set_aside.extend(mapping.lost_definer(oid, object));
         let (old, mut new) = (schema.privileges_of(oid), mapping.privileges(oid, object));
+        if let Some(kind) = mapping.gains_privileges(oid, object) {
+            let (word, name, _) = schema.describe(oid);
+            report.notes.push(format!(
+                "{word} {name} is limited: it gets no grants, since role {} is not carried",
+                object.owner
+            ));
+            new.grants = Some(Grants(vec![Grant::by_owner(
+                Role::Owner,
+                kind.privileges(),
+            )]));
+            new.columns.clear();
+        }
         if unprotected.contains(&oid) {
             (new.grants, new.columns) = (None, BTreeMap::new());
         }
@@ -158,6 +170,17 @@ impl Mapping<'_> {
     fn owner_of(&self, object: &ObjectAccess) -> Option<UserId> {
         let id = self.roles.get(&object.owner).copied();
         id.filter(|it| *it != self.owner)
+    }
+
+    /// The kind of a view or routine that would lend its users the privileges of the data cluster's
+    /// owner, because its own owner is not carried.
+    fn gains_privileges(&self, oid: u32, object: &ObjectAccess) -> Option<Kind> {
+        let view = self.schema.views.get(&TableId(oid));
+        let reads_as_owner =
+            view.is_some_and(|it| !it.is_materialized() && !it.has_option("security_invoker"));
+        let gains = reads_as_owner && !self.roles.contains_key(&object.owner)
+            || self.lost_definer(oid, object).is_some();
+        self.schema.privilege_kind(oid).filter(|_| gains)
     }
 
     /// Names a routine that would gain privileges, because its owner is not carried.
