@@ -29,6 +29,29 @@ use crate::work::{Site, Work};
 
 pub(crate) use self::views::recompute_views;
 
+/// The maximum number of memberships and settings that a source adds to the cluster's catalog, and the
+/// size of the settings. No quota applies if an admin has joined the source.
+const ENTRIES_MAX: usize = 10_000;
+const SETTING_BYTES_MAX: usize = 1 << 20;
+
+fn check_size(definitions: &Definitions) -> Result<()> {
+    let (roles, settings) = (
+        definitions.access.iter().flat_map(|it| &it.roles),
+        &definitions.settings,
+    );
+    let entries = settings.len() + roles.map(|it| it.member_of.len()).sum::<usize>();
+    let bytes: usize = settings
+        .iter()
+        .map(|it| it.name.len() + it.value.len())
+        .sum();
+    if entries > ENTRIES_MAX || bytes > SETTING_BYTES_MAX {
+        return Err(Failure::refused(format!(
+            "a source can have {ENTRIES_MAX} role memberships and settings, and {SETTING_BYTES_MAX} bytes of settings: remove some"
+        )));
+    }
+    Ok(())
+}
+
 /// Completes an import whose tables have their rows.
 pub(crate) async fn complete(
     mut work: Work,
@@ -36,6 +59,7 @@ pub(crate) async fn complete(
     definitions: &Definitions,
     report: &mut Report,
 ) -> Result<Work> {
+    check_size(definitions)?;
     let mut carried = work.source.carried.clone();
     let importer = Importer::new(site, carried.admin)?;
     let mut roles = roles::RoleIds::new();
@@ -185,4 +209,31 @@ fn hash(text: &str) -> u128 {
 /// A number that changes when an item does.
 fn version(item: &dyn Debug) -> u64 {
     hash(&format!("{item:?}")) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use pyql_introspection::access::Setting;
+
+    use super::*;
+
+    #[test]
+    fn source_cannot_fill_the_catalog() {
+        for (count, bytes, fits) in [
+            (100, 100, true),
+            (ENTRIES_MAX + 1, 1, false),
+            (200, 8000, false),
+        ] {
+            let setting = Setting {
+                role: None,
+                name: "a.b".to_owned(),
+                value: "x".repeat(bytes),
+            };
+            let definitions = Definitions {
+                settings: vec![setting; count],
+                ..Definitions::default()
+            };
+            assert_eq!(check_size(&definitions).is_ok(), fits);
+        }
+    }
 }
