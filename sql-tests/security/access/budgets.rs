@@ -217,8 +217,7 @@ impl Checks<'_> {
         self.admin("CALL pyql.set_limit('storage_bytes_per_user', 12000000, 'ida')")
             .await;
         let ida = self.client("ida", "grows").await;
-        // Index keys of just over 1,000 bytes would take an overflow page each.
-        let rows = "SELECT repeat('x', 950) || n FROM generate_series(1, 1580) n";
+        let rows = "SELECT repeat('x', 1000) || n FROM generate_series(1, 1500) n";
         let create = format!("CREATE TABLE t (a text); INSERT INTO t {rows}");
         self.expect(&ida, &create, "").await;
         let indexes = |table: &str| format!("CREATE INDEX ON {table} (a); ").repeat(10);
@@ -233,6 +232,8 @@ impl Checks<'_> {
             "ALTER TABLE t ALTER a TYPE text USING repeat(a, 10)",
             "CREATE UNIQUE INDEX ON t (repeat(a, 10))",
             &indexes("t"),
+            // Each of these keys takes an overflow page.
+            "CREATE INDEX ON t (a); CREATE INDEX ON t (a)",
             &format!(
                 "{table}; CREATE UNIQUE INDEX ON u (repeat(a, 9999)); INSERT INTO u SELECT generate_series(1, 400)"
             ),

@@ -51,6 +51,13 @@ impl OpenTransaction {
         self.at_commit.has_evaluated && !self.isolation().keeps_snapshot()
     }
 
+    /// Whether the storage limit allows for a [build](crate::builds). Its pages count once when the
+    /// file is measured, and once more at COMMIT.
+    pub fn has_room_to_build(&self) -> bool {
+        let room = self.cluster.sequencer.storage.room();
+        room.is_none_or(|it| it / 2 >= self.rows.growth())
+    }
+
     /// Logs the changes and waits until every in-sync replica has applied them.
     /// The caller has already checked deferred constraints. `cancel` has an
     /// effect only until the transaction is proposed to the log.

@@ -29,6 +29,9 @@ const ROW_BYTES_MIN: u64 = 4;
 /// this number, so that they do not crowd out the owner's other writes.
 const BOUNDED_PART: u64 = 4;
 
+/// A key that just overflows its page takes almost this many times its length.
+const OVERFLOW_FACTOR: u64 = 5;
+
 impl WriteExecutor<'_> {
     /// Adds the estimated growth of the stored rows by pending schema changes to the transaction.
     /// Fails with 53400 if that exceeds the storage limit.
@@ -129,7 +132,7 @@ impl WriteExecutor<'_> {
                     if index.needs_entries() {
                         return None;
                     }
-                    tables_bytes.saturating_mul(index.columns.len() as u64 + 1)
+                    tables_bytes.saturating_mul(index.columns.len() as u64 * OVERFLOW_FACTOR)
                 }
                 _ => return None,
             };

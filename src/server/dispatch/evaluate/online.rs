@@ -111,7 +111,8 @@ impl WriteExecutor<'_> {
         &mut self,
         change: &SchemaChange,
     ) -> Result<Option<bool>, StatementError> {
-        let Some(planned) = self.planned(change) else {
+        let has_room = self.transaction.has_room_to_build();
+        let Some(planned) = self.planned(change).filter(|_| has_room) else {
             return Ok(None);
         };
         // A server's build would wait for this transaction's snapshot, and knows only committed names.

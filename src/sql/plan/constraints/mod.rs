@@ -73,8 +73,8 @@ pub struct Rules {
     pub partitions: Option<Arc<Partitions>>,
     entry_tables: Vec<EntryTable>,
     sizes: EntrySizes,
-    /// For each column, how often the table and its indexes store its value.
-    copies: Vec<u64>,
+    /// For each index, the positions of the values in its entries.
+    indexed: Vec<Vec<usize>>,
     context: Arc<Context>,
 }
 
@@ -258,7 +258,7 @@ impl Rules {
             children: Reference::all_to(table, schema)?,
             entry_tables: EntryTable::all(table, schema)?,
             sizes: EntrySizes::new(table, has_entry_limit.clone()),
-            copies: copies(table),
+            indexed: footprint::indexed_positions(table),
             context: for_keys,
         })
     }
@@ -611,21 +611,4 @@ fn unique_of(
         deferrable: index.options.deferrable,
         initially_deferred: index.options.initially_deferred,
     })
-}
-
-/// For each column, how often a table and its indexes store its value.
-fn copies(table: &Table) -> Vec<u64> {
-    let mut copies = vec![1; table.columns.len()];
-    let key = table.key_positions();
-    for index in &table.indexes {
-        let columns = index.columns.iter().filter_map(|part| match part.key {
-            IndexKey::Column(id) => table.position(id),
-            IndexKey::Expression(..) => None,
-        });
-        // Each entry also has the primary key.
-        for position in columns.chain(key.iter().copied()) {
-            copies[position] += 1;
-        }
-    }
-    copies
 }
