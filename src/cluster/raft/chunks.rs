@@ -31,6 +31,10 @@ impl ChunkReader for LogChunks {
         self.chunks.len()
     }
 
+    fn entries(&self) -> &[ChunkRef] {
+        &self.chunks
+    }
+
     fn read(&self, position: usize) -> Result<Vec<Write>, String> {
         let Some(ChunkRef { index, changes }) = self.chunks.get(position) else {
             return Err(format!("there is no chunk {position}"));

@@ -1,5 +1,5 @@
 //! Has the replicas [build](pyql_engine::index_build) an index or a table before its schema change is
-//! logged.
+//! logged, or before a large load commits.
 //!
 //! Of the external replicas, the servers build indexes concurrently. A replica that declines does the
 //! work when it applies the change. If that takes long, it is taken out of sync so that writes go
@@ -11,8 +11,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::EngineKind;
-use pyql_engine::index_build::{BUILD_UNWANTED, BuildId, BuildRequest, BuildState, PlannedChange};
+use pyql_catalog::group::Format;
+use pyql_engine::index_build::{
+    BUILD_UNWANTED, BuildId, BuildRequest, BuildState, PlannedChange, PlannedLoad,
+};
 use pyql_transaction::error::cancelled;
+use pyql_transaction::write_set::SpilledWrites;
 use pyql_types::id::ReplicaId;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -25,7 +29,12 @@ const POLL_PERIOD: Duration = Duration::from_millis(25);
 /// The number of calls in a row that a replica in sync may fail before nobody waits for its build.
 const FAILURES_MAX: u32 = 40;
 
-/// The builds for one schema change. They end when this is dropped.
+/// The number of chunks from which a load is built ahead if others write meanwhile, and from which it
+/// always is. One database transaction ends sooner, but all its pages wait in the write-ahead log.
+const CONTENDED_LOAD_CHUNKS: usize = 8;
+const LARGE_LOAD_CHUNKS: usize = 512;
+
+/// The builds for one schema change or load. They end when this is dropped.
 pub struct Build {
     calls: BuildCalls,
     _end: DropGuard,
@@ -52,7 +61,7 @@ impl Drop for DeclinedBuild {
 struct BuildCalls {
     cluster: Arc<DataCluster>,
     id: BuildId,
-    planned: Arc<PlannedChange>,
+    request: BuildRequest,
     asks_servers: bool,
 }
 
@@ -64,12 +73,63 @@ impl Build {
         planned: PlannedChange,
         asks_servers: bool,
     ) -> Option<Build> {
+        let id = BuildId(cluster.runtime.random_u64());
         let calls = BuildCalls {
             cluster: cluster.clone(),
-            id: BuildId(cluster.runtime.random_u64()),
+            id,
             asks_servers: asks_servers && planned.index().is_some(),
-            planned: Arc::new(planned),
+            request: BuildRequest::Continue(id, Arc::new(planned)),
         };
+        Build::start(calls).await
+    }
+
+    /// Has the replicas build the table that a transaction fills, if that is worthwhile, and waits
+    /// for them. The transaction's commit then does not hold up other writers.
+    pub(crate) async fn load(
+        cluster: &Arc<DataCluster>,
+        written: &mut SpilledWrites,
+        cancel: &CancellationToken,
+    ) -> Result<Option<Build>> {
+        let logged = written.logged_chunks().await?;
+        let (tables, definition) = (Vec::from_iter(written.tables()), cluster.definition()?);
+        let chunks_min = match logged.chunks.first() {
+            Some(first) if definition.last_write > first.index => CONTENDED_LOAD_CHUNKS,
+            _ => LARGE_LOAD_CHUNKS,
+        };
+        // Writers would wait for an external replica anyway.
+        if tables.len() != 1
+            || logged.chunks.len() < chunks_min
+            || cluster
+                .replicas
+                .handles_in_sync()
+                .iter()
+                .any(|it| is_external(it))
+            || cluster.log.node.catalog().common_format() < Format::V0_5
+        {
+            return Ok(None);
+        }
+        let id = BuildId(cluster.runtime.random_u64());
+        let planned = PlannedLoad {
+            schema: definition.schema.version,
+            table: tables[0],
+            of: logged.of,
+            chunks: logged.chunks,
+        };
+        let calls = BuildCalls {
+            cluster: cluster.clone(),
+            id,
+            asks_servers: false,
+            request: BuildRequest::Load(id, Arc::new(planned)),
+        };
+        let build = Build::start(calls).await;
+        if let Some(build) = &build {
+            build.wait(cancel).await?;
+        }
+        Ok(build)
+    }
+
+    async fn start(calls: BuildCalls) -> Option<Build> {
+        let cluster = calls.cluster.clone();
         let states = calls.poll().await.into_iter();
         let (mut declined, building): (Vec<_>, Vec<_>) =
             states.partition(|it| it.1 == Some(BuildState::Declined));
@@ -81,6 +141,8 @@ impl Build {
             let source = calls.adopter();
             declined.retain(|it| is_external(&it.0) && Some(it.0.id) != source);
         }
+        // A load is no reason to do without any replica.
+        declined.retain(|_| calls.change().is_some());
         let end = cluster.tasks.token().child_token();
         (cluster.tasks).spawn("index build", calls.clone().keep_until(end.clone()));
         Some(Build {
@@ -90,9 +152,11 @@ impl Build {
         })
     }
 
-    /// The name of the index or the table.
+    /// The name of the index or the table that a schema change builds.
     pub fn name(&self) -> &str {
-        let planned = &self.calls.planned;
+        let Some(planned) = self.calls.change() else {
+            return "";
+        };
         planned.index().map_or(&planned.table.name, |it| &it.name)
     }
 
@@ -100,8 +164,10 @@ impl Build {
     /// the index valid for all rows that were committed before the call.
     pub async fn wait(&self, cancel: &CancellationToken) -> Result<bool> {
         let cluster = &self.calls.cluster;
-        let kind = (self.calls.planned.index()).map_or("rewrite_table", |_| "create_index");
-        let _job = cluster.schema_job.begin(kind, self.name());
+        let _job = self.calls.change().map(|planned| {
+            let kind = planned.index().map_or("rewrite_table", |_| "create_index");
+            cluster.schema_job.begin(kind, self.name())
+        });
         tokio::select! {
             biased;
             () = cancel.cancelled() => Err(cancelled()),
@@ -111,10 +177,28 @@ impl Build {
 }
 
 impl BuildCalls {
+    /// `None` for a load.
+    fn change(&self) -> Option<&PlannedChange> {
+        match &self.request {
+            BuildRequest::Continue(_, planned) => Some(planned),
+            _ => None,
+        }
+    }
+
+    /// Each request for a load lists all its chunks, so a larger load is polled less often.
+    fn poll_period(&self) -> Duration {
+        match &self.request {
+            BuildRequest::Load(_, it) => {
+                POLL_PERIOD * it.chunks.len().div_ceil(LARGE_LOAD_CHUNKS) as u32
+            }
+            _ => POLL_PERIOD,
+        }
+    }
+
     /// The source that holds the table in place.
     fn adopter(&self) -> Option<ReplicaId> {
         let definition = self.cluster.replicas.definition()?;
-        let endpoint = definition.schema.adopter(self.planned.table.id.0)?;
+        let endpoint = definition.schema.adopter(self.change()?.table.id.0)?;
         let replica = definition
             .replicas
             .values()
@@ -139,7 +223,7 @@ impl BuildCalls {
     /// The replicas in sync with their states; `None` for those whose call has failed.
     async fn poll(&self) -> Vec<(Arc<ReplicaHandle>, Option<BuildState>)> {
         let handles = self.cluster.replicas.handles_in_sync();
-        let request = BuildRequest::Continue(self.id, self.planned.clone());
+        let request = &self.request;
         let (asked, others): (Vec<_>, Vec<_>) = handles.into_iter().partition(|it| self.asks(it));
         let calls = asked.iter();
         let states = join_all(calls.map(|it| it.endpoint.build_ahead(request.clone()))).await;
@@ -181,6 +265,7 @@ impl BuildCalls {
                 BuildState::Declined | BuildState::Blocked | BuildState::Ready { .. } => None,
             });
             match steps.min() {
+                Some(_) if self.change().is_none() => {}
                 Some((_, done, total, unit)) => cluster.schema_job.advance(done, total, unit),
                 None if (1..FAILURES_MAX).contains(&failures) => {}
                 None => {
@@ -195,7 +280,7 @@ impl BuildCalls {
                     }));
                 }
             }
-            cluster.runtime.sleep(POLL_PERIOD).await;
+            cluster.runtime.sleep(self.poll_period()).await;
         }
     }
 

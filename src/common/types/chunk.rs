@@ -33,6 +33,11 @@ pub trait ChunkReader: Send + Sync {
     /// The number of chunks.
     fn count(&self) -> usize;
 
+    /// The entries of the chunks, or none if they are not read from the log.
+    fn entries(&self) -> &[ChunkRef] {
+        &[]
+    }
+
     /// Returns the writes of a chunk that apply.
     fn read(&self, position: usize) -> Result<Vec<Write>, String>;
 }

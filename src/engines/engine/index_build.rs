@@ -7,20 +7,36 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Index as TableIndex, Table};
 use pyql_macros::Msgpack;
 use pyql_types::Value;
-use pyql_types::id::{ColumnId, Index, SchemaVersion};
+use pyql_types::chunk::ChunkRef;
+use pyql_types::id::{ColumnId, Index, SchemaVersion, TableId, TransactionId};
 use serde::{Deserialize, Serialize};
 
 /// A random number that identifies a build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
 pub struct BuildId(pub u64);
 
-/// A request to build an index or a table before its schema change is logged.
+/// A request to build an index or a table before its transaction is logged.
 #[derive(Clone, Debug, Serialize, Deserialize, Msgpack)]
 pub enum BuildRequest {
     /// Begins the build unless it has begun, and says that it is still wanted.
     Continue(BuildId, Arc<PlannedChange>),
     /// Abandons the build.
     End(BuildId),
+    /// Like `Continue`, for a load. Only embedded replicas get this, once all nodes are upgraded.
+    Load(BuildId, Arc<PlannedLoad>),
+}
+
+/// The logged rows of a large transaction that has written only one table, and is about to commit.
+#[derive(Debug, Serialize, Deserialize, Msgpack)]
+pub struct PlannedLoad {
+    /// The schema that the rows have.
+    pub schema: SchemaVersion,
+    /// A replica declines unless the chunks make all rows of this table.
+    pub table: TableId,
+    /// The id that the chunks have in common.
+    pub of: TransactionId,
+    /// The first chunks that the transaction's last entry will name.
+    pub chunks: Vec<ChunkRef>,
 }
 
 /// A schema change that an open transaction will make.

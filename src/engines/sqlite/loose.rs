@@ -74,7 +74,7 @@ fn names_of_index(id: ObjectId) -> [String; 3] {
 
 /// Exchanges the trees with these names for empty ones. Names that the file lacks are ignored.
 fn empty(database: &ApplyConnection, names: impl Iterator<Item = String>) -> rusqlite::Result<()> {
-    let mut roots = Vec::new();
+    let mut pairs = Vec::new();
     for name in names {
         let full = match definitions::root_page(database, &name) {
             Err(rusqlite::Error::QueryReturnedNoRows) => continue,
@@ -85,8 +85,17 @@ fn empty(database: &ApplyConnection, names: impl Iterator<Item = String>) -> rus
         } else {
             create(database, "(c PRIMARY KEY) WITHOUT ROWID")?
         };
-        roots.push((name, definitions::root_page(database, &loose)?));
-        roots.push((loose, full));
+        pairs.push([name, loose]);
+    }
+    exchange(database, &pairs)
+}
+
+/// Exchanges the contents of the trees with these names.
+pub(crate) fn exchange(database: &ApplyConnection, pairs: &[[String; 2]]) -> rusqlite::Result<()> {
+    let mut roots = Vec::new();
+    for [one, other] in pairs {
+        roots.push((one, definitions::root_page(database, other)?));
+        roots.push((other, definitions::root_page(database, one)?));
     }
     definitions::edit(database, || {
         let sql = "UPDATE sqlite_schema SET rootpage = ?2 WHERE name = ?1";

@@ -1,9 +1,12 @@
-//! What an embedded replica needs of its node to create and to convert its file.
+//! What an embedded replica needs of its node to create, load and convert its file.
 
 use std::sync::{Arc, Weak};
 
 use pyql_catalog::group::Format;
+use pyql_engine::index_build::PlannedLoad;
 use pyql_raft::Logs;
+use pyql_raft::command::ChunkList;
+use pyql_types::chunk::ChunkReader;
 use pyql_types::id::{ClusterId, Index};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
@@ -35,6 +38,25 @@ impl HostLink {
     /// Returns `None` while the node converts another file. Each conversion takes disk space.
     pub fn begin_conversion(&self) -> Option<OwnedMutexGuard<()>> {
         self.converting.clone().try_lock_owned().ok()
+    }
+
+    /// The chunks of a load. Fails until this node knows that all are committed, since its log may
+    /// have other entries at their indexes before.
+    pub fn chunks(
+        &self,
+        cluster: ClusterId,
+        load: &PlannedLoad,
+    ) -> Result<Arc<dyn ChunkReader>, Fault> {
+        let log = self.logs.upgrade().and_then(|it| it.get(cluster));
+        let log = log.ok_or_else(not_open)?;
+        let applied = *log.applied().borrow();
+        let list = ChunkList {
+            of: load.of,
+            chunks: load.chunks.clone(),
+        };
+        let has_all = list.chunks.iter().all(|it| it.index <= applied);
+        let behind = || Fault::Unreachable("its node lacks chunks of a load".to_owned());
+        log.chunks(has_all.then_some(&list)).ok_or_else(behind)
     }
 
     /// Reads the next entries after `after`, but none beyond `upto`. Also returns the last index read.

@@ -133,7 +133,13 @@ impl WriterThread {
 
     fn build_ahead(&mut self, request: &BuildRequest) -> Result<BuildState, Fault> {
         let runtime = self.runtime.clone();
-        let state = self.writer()?.build_ahead(request, &runtime);
+        let chunks = match (request, &self.config.host) {
+            (BuildRequest::Load(_, load), Some(host)) => {
+                Some(host.chunks(self.config.cluster, load)?)
+            }
+            _ => None,
+        };
+        let state = self.writer()?.build_ahead(request, chunks, &runtime);
         state.map_err(|error| self.fault(error))
     }
 

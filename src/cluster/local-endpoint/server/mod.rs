@@ -452,7 +452,7 @@ impl ApplyEndpoint for ServerEndpoint {
         };
         let (id, planned) = match request {
             BuildRequest::Continue(id, planned) => (id, planned),
-            BuildRequest::End(id) => {
+            BuildRequest::End(id) | BuildRequest::Load(id, _) => {
                 builds.end(id);
                 return Ok(BuildState::Declined);
             }

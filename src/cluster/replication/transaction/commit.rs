@@ -6,16 +6,18 @@ use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_parser::command::Isolation;
 use pyql_raft::command::SchemaEntry;
-use pyql_transaction::commit::{CommitContent, CommitRequest};
+use pyql_transaction::commit::{ChunkedCommit, CommitContent, CommitRequest};
 use pyql_transaction::error::StatementError;
 use pyql_transaction::lock::{HeldLocks, LockKey, Mode};
 use pyql_transaction::read_set::ReadSet;
+use pyql_transaction::write_set::SpilledWrites;
 use pyql_types::id::{Index, TableId};
 use pyql_types::idempotency::IdempotencyRecord;
 use pyql_types::write::Write;
 use tokio_util::sync::CancellationToken;
 
 use super::OpenTransaction;
+use crate::builds::Build;
 use crate::submit::submit;
 
 /// What COMMIT must do besides logging the changes. No savepoint undoes it.
@@ -67,9 +69,9 @@ impl OpenTransaction {
 
     async fn log_and_wait(mut self, cancel: &CancellationToken) -> Result<Option<Index>> {
         let mut write_set = std::mem::take(self.write_set_mut());
-        let bulk = match write_set.take_bulk() {
-            Some(bulk) => Some(bulk.complete().await?),
-            None => None,
+        let (_load, bulk) = match write_set.take_bulk() {
+            Some(bulk) => Box::pin(self.complete_chunks(bulk, cancel)).await?,
+            None => (None, None),
         };
         let writes = write_set.into_writes();
         let logged = !writes.is_empty() || !self.draft.changes().is_empty() || bulk.is_some();
@@ -139,6 +141,19 @@ impl OpenTransaction {
         self.snapshot = None;
         let (index, _) = decided.map_err(StatementError::into_error)?;
         Ok(Some(index))
+    }
+
+    /// Returns the last entry of a large transaction, and the build that must last until it is applied.
+    async fn complete_chunks(
+        &mut self,
+        mut bulk: SpilledWrites,
+        cancel: &CancellationToken,
+    ) -> Result<(Option<Build>, Option<ChunkedCommit>)> {
+        let mut load = None;
+        if self.draft.changes().is_empty() && self.has_room_to_build() {
+            load = Build::load(&self.cluster, &mut bulk, cancel).await?;
+        }
+        Ok((load, Some(bulk.complete().await?)))
     }
 
     /// Logs changes that the caller has put together under the locks of this transaction.

@@ -159,7 +159,7 @@ impl SpilledWrites {
     }
 
     /// The tables that were written, loaded or truncated.
-    pub(crate) fn tables(&self) -> BTreeSet<TableId> {
+    pub fn tables(&self) -> BTreeSet<TableId> {
         let emptied = self.emptied.iter().map(|(_, table)| *table);
         let known = self.rules.keys().chain(&self.whole).copied();
         known.chain(emptied).collect()
@@ -546,24 +546,29 @@ impl SpilledWrites {
         }
     }
 
-    /// Returns the content of the last entry after everything was written.
-    pub async fn complete(mut self) -> Result<ChunkedCommit> {
+    /// The logged chunks that take effect, once the last of them is committed.
+    pub async fn logged_chunks(&mut self) -> Result<ChunkList> {
         self.await_chunk().await?;
         self.sent.retain(|sent| sent.changes > 0);
+        let chunks = self.sent.iter().map(|sent| ChunkRef {
+            index: sent.index,
+            changes: sent.changes,
+        });
+        Ok(ChunkList {
+            of: self.of,
+            chunks: chunks.collect(),
+        })
+    }
+
+    /// Returns the content of the last entry after everything was written.
+    pub async fn complete(mut self) -> Result<ChunkedCommit> {
+        let chunked = self.logged_chunks().await?;
         let step = |step: &BulkStep| {
             let before = self.sent.partition_point(|sent| sent.from < step.number);
             (step.changes, before)
         };
         let steps = self.steps.iter().map(step);
         let steps = std::iter::once((self.began, 0)).chain(steps).collect();
-        let chunks = self.sent.iter().map(|sent| ChunkRef {
-            index: sent.index,
-            changes: sent.changes,
-        });
-        let chunked = ChunkList {
-            of: self.of,
-            chunks: chunks.collect(),
-        };
         // From here on, the caller abandons the chunks if the last entry is not
         // logged.
         self.open = false;

@@ -16,6 +16,7 @@ mod deferred;
 mod entries;
 mod foreign;
 mod holders;
+mod load;
 mod partial;
 mod postponed;
 mod read_set;
@@ -43,7 +44,7 @@ use pyql_types::write::{Applied, Failure, Outcome, RowHash, Write};
 use pyql_types::{Row, Value};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::build::Builds;
+use super::build::{Build, Builds};
 use super::schema;
 
 pub(super) use database::{ApplyConnection, DatabaseKind};
@@ -51,6 +52,7 @@ pub(super) use database::{ApplyConnection, DatabaseKind};
 pub(super) use database::{Injection, InjectionMode};
 pub(super) use entries::StoredEntries;
 use foreign::{CheckTime, WrittenRow};
+pub(super) use load::LoadedChunks;
 pub use partial::partial_replica;
 use postponed::PostponedIndexes;
 pub(super) use side::{SideLookup, fill as fill_side_table};
@@ -80,6 +82,7 @@ impl From<rusqlite::Error> for ApplyError {
 pub(super) fn transactions(
     database: &ApplyConnection,
     tables: &mut StoredTables,
+    builds: &mut Builds,
     entry: &ApplyEntry<'_>,
     changed: &mut BTreeMap<TableId, Index>,
     savepoints: bool,
@@ -101,7 +104,11 @@ pub(super) fn transactions(
         }
         let mut note = |write: &Write| note_table(write, index, changed);
         let chunks = chunks.take();
+        let load = chunks.map_or(Ok(None), |chunks| {
+            builds.take(database, |it| it.has_loaded(chunks))
+        });
         let whole = TransactionWrites {
+            load: load.map_err(ApplyError::Failed)?.map(Box::new),
             chunks,
             positions: 0..chunks.map_or(0, |chunks| chunks.count()),
             writes: &transaction.writes,
@@ -129,6 +136,8 @@ pub(super) fn transactions(
 /// All writes of a client transaction, or of one step of a schema change.
 struct TransactionWrites<'a> {
     chunks: Option<&'a dyn ChunkReader>,
+    /// The trees that were built ahead from the first chunks.
+    load: Option<Box<Build>>,
     /// The range of chunks that belong to the transaction.
     positions: Range<usize>,
     writes: &'a [Write],
@@ -205,6 +214,7 @@ fn write_step(
     let mut running = TransactionApplier::new(database, tables);
     running.hash = written.hash.take();
     let whole = TransactionWrites {
+        load: None,
         chunks: step.chunks,
         positions: step.positions.clone(),
         writes: step.writes,
@@ -259,7 +269,11 @@ impl<'a> TransactionApplier<'a> {
         if let Some(chunks) = whole.chunks {
             let mut postponed = PostponedIndexes::default();
             let schema = self.tables.schema().clone();
-            for position in whole.positions.clone() {
+            let loaded = match &whole.load {
+                Some(load) => self.adopt(load, &mut *whole.note, rows)?,
+                None => 0,
+            };
+            for position in whole.positions.clone().skip(loaded) {
                 let writes = chunks.read(position).map_err(WriteError::Storage)?;
                 let left = whole.positions.end - position;
                 let small = postponed.before(self.database, &schema, &writes, left)?;

@@ -31,6 +31,7 @@ use super::side::owner;
 use super::{
     ApplyConnection, ApplyError, StoredTable, StoredTables, read_set, transactions, write_step,
 };
+use crate::build::Builds;
 
 /// The page cache, in KiB. Rows beyond it are moved to a temporary file.
 const CACHE_KIB: i64 = 65_536;
@@ -151,10 +152,10 @@ impl PartialReplica for PartialDatabase {
             self.begin_attempt(true)?;
             let database = &self.database;
             let tables = &mut self.tables;
-            let savepoints = self.savepoints;
+            let (builds, savepoints) = (&mut Builds::default(), self.savepoints);
             let outcomes = entries
                 .iter()
-                .map(|entry| transactions(database, tables, entry, changed, savepoints));
+                .map(|entry| transactions(database, tables, builds, entry, changed, savepoints));
             match outcomes.collect::<Result<Vec<_>, ApplyError>>() {
                 Err(ApplyError::NeedsSavepoints) if !savepoints => {
                     self.savepoints = true;

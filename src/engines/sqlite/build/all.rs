@@ -1,8 +1,6 @@
 //! The builds of one replica.
 
 use pyql_base::runtime::Instant;
-use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::Table;
 use pyql_engine::StorageError;
 use pyql_engine::index_build::{BUILD_UNWANTED, BuildId};
 
@@ -77,17 +75,14 @@ impl Builds {
         builds.any(|it| it.uses(loose_tree))
     }
 
-    /// Takes the build for a change of a table, if there is one with all its current rows.
+    /// Takes a build, if there is one with all current rows of its table.
     pub(crate) fn take(
         &mut self,
         database: &ApplyConnection,
-        table: &Table,
-        change: &SchemaChange,
+        is_wanted: impl Fn(&Build) -> bool,
     ) -> Result<Option<Build>, StorageError> {
         let is_ready = |it: &mut Build| {
-            it.is_for(table, change)
-                && it.is_loaded()
-                && database.row_logs().is_complete(&it.row_log)
+            is_wanted(it) && it.is_loaded() && database.row_logs().is_complete(&it.row_log)
         };
         let mut known = self.all.iter_mut();
         let Some(mut build) = known.find_map(|it| it.build.take_if(is_ready)) else {

@@ -9,6 +9,9 @@
 //! A table that gets another key or type is built anew in the same way, with all its indexes. Its
 //! writers wait, so its row log must stay empty.
 //!
+//! So is a table that gets all its rows from one large transaction, a *load*. Its records come from
+//! the chunks in the log, and the transaction's last entry exchanges the trees.
+//!
 //! A build only saves time. It has no effect on any outcome, and a replica without one does the
 //! work when it applies the change. So none is resumed after a restart or a failure.
 //!
@@ -16,6 +19,7 @@
 //! Large Tables Without Quiescing Updates", 1992.
 
 mod all;
+mod goal;
 mod growing;
 mod one;
 mod parts;
@@ -25,4 +29,5 @@ mod sorter;
 mod tree;
 
 pub(crate) use all::Builds;
+pub(crate) use goal::BuildGoal;
 pub(crate) use one::Build;

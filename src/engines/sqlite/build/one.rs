@@ -1,4 +1,4 @@
-//! The build for one schema change.
+//! The build for one schema change or load.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,31 +9,35 @@ use pyql_base::runtime::{Next, Runtime, Worker};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_engine::StorageError;
-use pyql_engine::index_build::{BuildState, PlannedChange};
+use pyql_engine::index_build::BuildState;
 use pyql_executor::layout::Layout;
 use pyql_executor::values::stored_row;
 use pyql_executor::{sizes, values};
-use pyql_types::id::Index;
+use pyql_types::chunk::ChunkReader;
+use pyql_types::id::{Index, TableId};
 use pyql_types::{Row, Value};
 use rusqlite::types::ToSqlOutput;
 
+use super::goal::BuildGoal;
 use super::growing::GrowingTree;
 use super::parts::{IndexPart, RowConversion};
 use super::record;
 use super::sort::{Sort, SortOutput, SortProgress};
 use super::tree::Tree;
-use crate::apply::ApplyConnection;
+use crate::apply::{ApplyConnection, LoadedChunks};
 use crate::row_log::Projection;
 use crate::{definitions, loose};
 
 /// The number of batches that a sort may be ahead of the writer.
-const BATCHES_AHEAD: usize = 4;
+const BATCHES_AHEAD: usize = 16;
 
 /// The number of records that one step changes from the row log, at random places of the trees.
 const REPLAYED_RECORDS: usize = 512;
 
 pub(crate) struct Build {
-    planned: Arc<PlannedChange>,
+    goal: BuildGoal,
+    /// The table whose rows are read, after the earlier changes of the transaction.
+    table: Arc<Table>,
     parts: Arc<[IndexPart]>,
     /// The trees of all parts, in their order.
     trees: Vec<GrowingTree>,
@@ -66,25 +70,26 @@ impl Build {
     pub(crate) fn create(
         database: &ApplyConnection,
         (path, schema): (&Path, &Arc<Schema>),
-        planned: &Arc<PlannedChange>,
+        (stored, goal): (&Arc<Table>, BuildGoal),
         serials: &mut u64,
     ) -> Result<Option<Build>, StorageError> {
-        let Some(stored) = schema.table(planned.table.id) else {
-            return Ok(None);
-        };
         let stored_layout = Layout::stored(database.connection(), stored)?;
-        let (layout, conversion) = match planned.index() {
-            Some(_) => (stored_layout, None),
-            None => (
-                database.format.layout_for(&planned.changed_table),
-                Some(RowConversion::new(planned, schema).map_err(StorageError::of)?),
-            ),
+        let mut conversion = None;
+        let parts = match &goal {
+            BuildGoal::Load(_) => IndexPart::of_table(stored, stored_layout, schema),
+            BuildGoal::Change(it) if it.index().is_some() => {
+                IndexPart::all(it, stored_layout, schema)
+            }
+            BuildGoal::Change(it) => {
+                conversion = Some(RowConversion::new(it, schema).map_err(StorageError::of)?);
+                IndexPart::all(it, database.format.layout_for(&it.changed_table), schema)
+            }
         };
-        let parts = IndexPart::all(planned, layout, schema).map_err(StorageError::of)?;
+        let parts = parts.map_err(StorageError::of)?;
         if parts.is_empty() {
             return Ok(None);
         }
-        let projection = Arc::new(projection(planned, &parts, stored_layout));
+        let projection = Arc::new(projection(&goal, stored, &parts, stored_layout));
         let mut trees = Vec::new();
         for tree in parts.iter().flat_map(|it| &it.trees) {
             *serials += 1;
@@ -94,7 +99,8 @@ impl Build {
         let (output, received) = sync_channel(BATCHES_AHEAD);
         let sort = Sort {
             path: path.to_owned(),
-            stored: (stored.clone(), schema.version),
+            stored: (stored.clone(), schema.clone()),
+            goal: goal.clone(),
             projection,
             conversion,
             parts: parts.into(),
@@ -104,7 +110,8 @@ impl Build {
         };
         let size = sizes::estimate_named(database.connection(), &stored.storage_name());
         Ok(Some(Build {
-            planned: planned.clone(),
+            goal,
+            table: sort.projection.table.clone(),
             parts: sort.parts.clone(),
             trees,
             row_log,
@@ -195,13 +202,13 @@ impl Build {
 
     /// Moves the oldest changes from the row log into the trees.
     fn replay(&mut self, database: &ApplyConnection) -> Result<(), StorageError> {
-        if self.planned.index().is_none() && self.has_work(database)? {
+        if self.goal.index().is_none() && self.has_work(database)? {
             return Err(StorageError::failed(
                 "a table has changed while it was converted",
             ));
         }
         self.trees.iter().try_for_each(|it| it.open(database))?;
-        let table = self.planned.table.clone();
+        let table = self.table.clone();
         let sql = format!("SELECT *, rowid FROM {} ORDER BY rowid", self.row_log);
         let mut select = database.prepare(&sql)?;
         let mut changes = select.query([])?;
@@ -277,7 +284,7 @@ impl Build {
             return Ok(BuildState::Loading(self.loaded_records, records));
         }
         let counts_duplicates = self.trees.iter().any(|it| it.tree.unique_columns > 0);
-        let is_valid = (counts_duplicates || self.planned.index().is_some_and(|it| !it.unique))
+        let is_valid = (counts_duplicates || self.goal.index().is_some_and(|it| !it.unique))
             && !self.has_duplicates()
             && !self.progress.has_doubts.load(Ordering::Relaxed);
         Ok(BuildState::Ready { applied, is_valid })
@@ -288,18 +295,36 @@ impl Build {
     }
 
     /// Whether this build is for a change of a table that has this definition before it.
-    pub(super) fn is_for(&self, table: &Table, change: &SchemaChange) -> bool {
-        let planned = &self.planned.table;
-        self.planned.change == *change
+    pub(crate) fn is_for(&self, table: &Table, change: &SchemaChange) -> bool {
+        let planned = &self.table;
+        matches!(&self.goal, BuildGoal::Change(it) if it.change == *change)
             && (&planned.key, &planned.columns) == (&table.key, &table.columns)
             && planned.storage_name() == table.storage_name()
-            && (self.planned.index().is_some() || planned.indexes == table.indexes)
+            && (self.goal.index().is_some() || planned.indexes == table.indexes)
+    }
+
+    /// Whether this is a load of the first of these chunks.
+    pub(crate) fn has_loaded(&self, chunks: &dyn ChunkReader) -> bool {
+        matches!(&self.goal, BuildGoal::Load(own)
+            if !own.entries().is_empty() && chunks.entries().starts_with(own.entries()))
+    }
+
+    pub(crate) fn loaded_chunks(&self) -> Option<&LoadedChunks> {
+        self.progress.loaded.get()
+    }
+
+    /// Exchanges the trees of a load for those of its table, and returns the table.
+    pub(crate) fn replace_rows(&self, database: &ApplyConnection) -> rusqlite::Result<TableId> {
+        database.row_logs().end(self.table.id);
+        let names = |it: &GrowingTree| [it.tree.definition.name.clone(), it.name.clone()];
+        loose::exchange(database, &Vec::from_iter(self.trees.iter().map(names)))?;
+        Ok(self.table.id)
     }
 
     /// Replays the rest of the row log. Returns whether the trees can then be used.
     pub(super) fn complete(&mut self, database: &ApplyConnection) -> Result<bool, StorageError> {
         while self.has_work(database)? {
-            if self.planned.index().is_none() {
+            if self.goal.index().is_none() {
                 return Ok(false);
             }
             self.replay(database)?;
@@ -314,18 +339,26 @@ impl Build {
     }
 }
 
-fn projection(planned: &PlannedChange, parts: &[IndexPart], layout: Layout) -> Projection {
+fn projection(
+    goal: &BuildGoal,
+    stored: &Arc<Table>,
+    parts: &[IndexPart],
+    layout: Layout,
+) -> Projection {
+    let (table, fills) = match goal {
+        BuildGoal::Change(planned) => (&planned.table, &planned.fills[..]),
+        BuildGoal::Load(_) => (stored, &[][..]),
+    };
     let fill = |id| {
-        let found = planned.fills.iter().find(|it| it.0 == id);
+        let found = fills.iter().find(|it| it.0 == id);
         (id, found.map_or(Value::Null, |it| it.1.clone()))
     };
-    let table = &planned.table;
-    let used = match planned.index() {
+    let used = match goal.index() {
         Some(_) => Vec::from_iter(parts.iter().flat_map(|it| it.used_columns(table))),
         None => Vec::from_iter(table.columns.iter().map(|it| it.id)),
     };
     Projection {
-        table: planned.table.clone(),
+        table: table.clone(),
         needed: used.into_iter().map(fill).collect(),
         layout,
     }

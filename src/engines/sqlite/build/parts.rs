@@ -87,16 +87,25 @@ impl RowConversion {
 }
 
 impl IndexPart {
-    /// Everything that a change makes. A table comes before its indexes.
+    /// Everything that a change makes.
     pub(super) fn all(
         planned: &PlannedChange,
         layout: Layout,
         schema: &Arc<Schema>,
     ) -> Result<Vec<IndexPart>> {
         let table = &planned.changed_table;
-        if let Some(index) = planned.index() {
-            return IndexPart::of_index(table, layout, index, schema);
+        match planned.index() {
+            Some(index) => IndexPart::of_index(table, layout, index, schema),
+            None => IndexPart::of_table(table, layout, schema),
         }
+    }
+
+    /// A table, followed by its indexes.
+    pub(super) fn of_table(
+        table: &Arc<Table>,
+        layout: Layout,
+        schema: &Arc<Schema>,
+    ) -> Result<Vec<IndexPart>> {
         let mut parts = vec![IndexPart {
             source: RecordSource::Row,
             trees: Tree::of_table(table, layout, schema),

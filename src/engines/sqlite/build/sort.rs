@@ -4,23 +4,25 @@
 //! consist of the number of the tree, the sort key, the record, and a [`Trailer`].
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::SyncSender;
+use std::sync::{Arc, OnceLock};
 
-use pyql_catalog::schema::Table;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_engine::StorageError;
 use pyql_executor::layout::{Layout, ROW_NUMBER};
 use pyql_executor::values;
-use pyql_types::id::SchemaVersion;
+use pyql_types::chunk::ChunkReader;
 use pyql_types::name::quote;
 use pyql_types::{Row, Value};
 use rusqlite::Connection;
 
+use super::goal::BuildGoal;
 use super::parts::{IndexPart, RowConversion};
 use super::record::{damaged, put_key, put_value};
 use super::sorter::Sorter;
 use super::tree::Tree;
+use crate::apply::LoadedChunks;
 use crate::row_log::Projection;
 use crate::{file, position};
 
@@ -40,6 +42,7 @@ pub(super) struct SortProgress {
     pub(super) records: AtomicU64,
     pub(super) has_doubts: AtomicBool,
     pub(super) is_cancelled: AtomicBool,
+    pub(super) loaded: OnceLock<LoadedChunks>,
 }
 
 pub(super) enum SortOutput {
@@ -63,10 +66,11 @@ type Trailer = [[u8; 4]; 3];
 
 pub(super) struct Sort {
     pub(super) path: PathBuf,
-    /// The table in the file, and the version of its schema.
-    pub(super) stored: (Arc<Table>, SchemaVersion),
+    /// The table in the file, and its schema.
+    pub(super) stored: (Arc<Table>, Arc<Schema>),
+    pub(super) goal: BuildGoal,
     pub(super) projection: Arc<Projection>,
-    /// `None` if only an index is built.
+    /// `None` unless the table is converted.
     pub(super) conversion: Option<RowConversion>,
     pub(super) parts: Arc<[IndexPart]>,
     pub(super) row_log: String,
@@ -86,7 +90,10 @@ impl Sort {
         let is_cancelled = move || progress.is_cancelled.load(Ordering::Relaxed);
         scratch.progress_handler(STEPS_PER_CHECK, Some(is_cancelled))?;
         let mut sorter = Sorter::new(scratch, MEMORY_BYTES)?;
-        let logged = self.scan(&mut sorter)?;
+        let logged = match &self.goal {
+            BuildGoal::Change(_) => self.scan(&mut sorter)?,
+            BuildGoal::Load(chunks) => self.scan_chunks(&**chunks, &mut sorter).map(|()| 0)?,
+        };
         self.send_sorted(sorter)?;
         Ok(logged)
     }
@@ -96,7 +103,7 @@ impl Sort {
         let losses = pyql_vfs::wal_index::losses();
         let source = file::open_reader(&self.path)?;
         source.execute_batch("BEGIN")?;
-        if position::load(&source)?.schema != self.stored.1 {
+        if position::load(&source)?.schema != self.stored.1.version {
             return Err(StorageError::failed("the schema has changed"));
         }
         let sql = format!("SELECT coalesce(max(rowid), 0) FROM {}", self.row_log);
@@ -105,12 +112,57 @@ impl Sort {
         self.for_each_row(&source, |row| {
             let converted = self.conversion.as_ref().map(|it| it.of(row)).transpose();
             let converted = converted.map_err(StorageError::of)?;
-            self.push(converted.as_ref().unwrap_or(row), &mut item, sorter)
+            self.push(converted.as_ref().unwrap_or(row), &mut item, |item| {
+                sorter.push(item)
+            })
         })?;
         if pyql_vfs::wal_index::losses() != losses {
             return Err(StorageError::failed("the index of its log was truncated"));
         }
         Ok(logged)
+    }
+
+    /// Passes the records of a load to the sorter. The table's own tree needs no sort while the rows
+    /// come in its order, as they always do for a heap.
+    fn scan_chunks(
+        &self,
+        chunks: &dyn ChunkReader,
+        sorter: &mut Sorter,
+    ) -> Result<(), StorageError> {
+        let (mut item, mut last, mut ascends) = (Vec::new(), Vec::<u8>::new(), true);
+        let mut batch = SortedBatch::default();
+        let mut sink = |item: &[u8]| {
+            let (tree, _, record) = decode_item(item).ok_or_else(damaged)?;
+            ascends &= tree > 0 || last.as_slice() < item;
+            if tree > 0 || !ascends {
+                return sorter.push(item);
+            }
+            item.clone_into(&mut last);
+            batch.records.extend_from_slice(record);
+            if batch.records.len() >= BATCH_BYTES {
+                self.send(std::mem::take(&mut batch))?;
+            }
+            Ok(())
+        };
+        let loaded = LoadedChunks::scan(chunks, (&self.stored.0, &self.stored.1), |mut row| {
+            row.push(Value::Int(self.count_row()?));
+            self.push(&row, &mut item, &mut sink)
+        })?;
+        self.progress.loaded.get_or_init(|| loaded);
+        self.send(batch)
+    }
+
+    /// Returns the number of the next row. Fails once the build has ended.
+    fn count_row(&self) -> Result<i64, StorageError> {
+        if self.progress.is_cancelled.load(Ordering::Relaxed) {
+            return Err(ended());
+        }
+        Ok(self
+            .progress
+            .rows
+            .fetch_add(1, Ordering::Relaxed)
+            .cast_signed()
+            + 1)
     }
 
     /// Reads the projection of each row, followed by its number.
@@ -132,18 +184,15 @@ impl Sort {
         let mut rows = select.query([])?;
         let mut row = projection.of(stored, &vec![Value::Null; stored.columns.len()]);
         while let Some(found) = rows.next()? {
-            if self.progress.is_cancelled.load(Ordering::Relaxed) {
-                return Err(ended());
-            }
             for (from, (to, column)) in read.iter().enumerate() {
                 row[*to] =
                     values::decode(found.get_ref(from)?, &column.ty).map_err(StorageError::of)?;
             }
-            let count = self.progress.rows.fetch_add(1, Ordering::Relaxed) + 1;
+            let count = self.count_row()?;
             let number = if is_heap {
                 found.get(read.len())?
             } else {
-                count.cast_signed()
+                count
             };
             row.push(Value::Int(number));
             visit(&row)?;
@@ -152,7 +201,12 @@ impl Sort {
         Ok(())
     }
 
-    fn push(&self, row: &Row, item: &mut Vec<u8>, sorter: &mut Sorter) -> Result<(), StorageError> {
+    fn push(
+        &self,
+        row: &Row,
+        item: &mut Vec<u8>,
+        mut sink: impl FnMut(&[u8]) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
         let (mut number, mut count) = (0, 0);
         for part in &*self.parts {
             let records = part.records(row).map_err(StorageError::of)?;
@@ -162,7 +216,7 @@ impl Sort {
             for tree in &part.trees {
                 for record in &*records.rows {
                     encode_item(number, tree, record, item);
-                    sorter.push(item)?;
+                    sink(item)?;
                 }
                 number += 1;
                 count += records.rows.len() as u64;
@@ -172,12 +226,12 @@ impl Sort {
         Ok(())
     }
 
+    fn send(&self, batch: SortedBatch) -> Result<(), StorageError> {
+        let sent = self.output.send(Ok(SortOutput::Batch(batch)));
+        sent.map_err(|_| ended())
+    }
+
     fn send_sorted(&self, sorter: Sorter) -> Result<(), StorageError> {
-        let send = |batch| {
-            self.output
-                .send(Ok(SortOutput::Batch(batch)))
-                .map_err(|_| ended())
-        };
         let trees: usize = self.parts.iter().map(|it| it.trees.len()).sum();
         let mut batch = SortedBatch::default();
         let mut last_unique: Vec<u8> = Vec::new();
@@ -185,7 +239,7 @@ impl Sort {
             let decoded = decode_item(item).filter(|it| it.0 < trees);
             let (tree, unique, record) = decoded.ok_or_else(damaged)?;
             if tree != batch.tree || batch.records.len() >= BATCH_BYTES {
-                send(std::mem::take(&mut batch))?;
+                self.send(std::mem::take(&mut batch))?;
                 batch.tree = tree;
             }
             if !unique.is_empty() {
@@ -195,7 +249,7 @@ impl Sort {
             batch.records.extend_from_slice(record);
             Ok(())
         })?;
-        send(batch)
+        self.send(batch)
     }
 }
 

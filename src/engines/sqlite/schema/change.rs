@@ -94,7 +94,7 @@ impl FileSchemaChange<'_> {
         let Some(old) = change.table().and_then(|id| self.before.table(id)) else {
             return Ok(false);
         };
-        let Some(build) = builds.take(self.database, old, change)? else {
+        let Some(build) = builds.take(self.database, |it| it.is_for(old, change))? else {
             return Ok(false);
         };
         if let SchemaChange::AddIndex { index, .. } = change {

@@ -436,8 +436,8 @@ impl Writer {
                 schema: version, ..
             } => {
                 self.expect_version(version)?;
-                let tables = &mut self.tables;
-                apply::transactions(&self.database, tables, entry, changed, savepoints)
+                let (tables, builds) = (&mut self.tables, &mut self.builds);
+                apply::transactions(&self.database, tables, builds, entry, changed, savepoints)
             }
             ApplyContent::Schema {
                 before,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use pyql_base::limits::scope;
 use pyql_engine::StorageError;
-use pyql_engine::apply::{Announce, ApplyBatch, ApplyEntry};
+use pyql_engine::apply::{Announce, ApplyBatch, ApplyContent, ApplyEntry};
 use pyql_types::write::Outcome;
 
 use super::Writer;
@@ -44,6 +44,19 @@ impl Writer {
         // The files are checked before the commit.
         self.watch.check_commits(self.database.connection())?;
         let follows = batch.after == self.log_position.applied && batch.is_in_order();
+        // A rollback would lose the trees of a load.
+        let may_use_load = |it: &ApplyEntry<'_>| {
+            matches!(
+                it.content,
+                ApplyContent::Transactions {
+                    chunks: Some(_),
+                    ..
+                }
+            )
+        };
+        if self.is_building() && batch.entries.iter().any(may_use_load) {
+            return Ok(());
+        }
         if !follows || batch.entries.iter().any(ApplyEntry::is_schema) {
             return Ok(());
         }

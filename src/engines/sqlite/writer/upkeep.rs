@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use pyql_base::runtime::Runtime;
 use pyql_engine::StorageError;
-use pyql_engine::index_build::{BuildId, BuildRequest, BuildState, PlannedChange};
+use pyql_engine::index_build::{BuildId, BuildRequest, BuildState};
+use pyql_types::chunk::ChunkReader;
 use pyql_vfs::wal_index;
 
 use super::Writer;
-use crate::build::Build;
+use crate::build::{Build, BuildGoal};
 use crate::loose;
 
 impl Writer {
@@ -53,29 +54,41 @@ impl Writer {
         Ok(true)
     }
 
-    /// Begins, continues or ends the build of an index, and returns its state.
+    /// Begins, continues or ends a build, and returns its state. `chunks` are those of a load.
     pub fn build_ahead(
         &mut self,
         request: &BuildRequest,
+        chunks: Option<Arc<dyn ChunkReader>>,
         runtime: &Runtime,
     ) -> Result<BuildState, StorageError> {
-        let (id, planned) = match request {
-            BuildRequest::Continue(id, planned) => (*id, planned),
-            BuildRequest::End(id) => {
+        let (id, version, table, goal) = match (request, chunks) {
+            (BuildRequest::Continue(id, it), _) => {
+                (*id, it.schema, it.table.id, BuildGoal::Change(it.clone()))
+            }
+            (BuildRequest::Load(id, it), Some(chunks)) => {
+                (*id, it.schema, it.table, BuildGoal::Load(chunks))
+            }
+            (BuildRequest::End(id) | BuildRequest::Load(id, _), _) => {
                 self.builds.end(&self.database, *id);
                 return Ok(BuildState::Declined);
             }
         };
         self.discard()?;
-        let stored = self.schema.table(planned.table.id);
-        let Some(stored) = stored.filter(|_| planned.schema == self.schema.version) else {
+        let stored = self.schema.table(table).cloned();
+        let Some(stored) = stored.filter(|_| version == self.schema.version) else {
             return Ok(BuildState::Declined);
         };
-        if self.builds.slot(id).is_none() && !loose::is_large(&self.database, stored)? {
+        if self.builds.slot(id).is_none() && !goal.suits(&self.database, &stored)? {
             return Ok(BuildState::Declined);
         }
         if self.builds.want(id) {
-            self.begin_build(id, planned, runtime)?;
+            let build = self.in_own_transaction(|it| {
+                let file = (&*it.path, &it.schema);
+                Build::create(&it.database, file, (&stored, goal), &mut it.builds.serials)
+            })?;
+            if let Some((slot, build)) = self.builds.slot(id).zip(build) {
+                slot.insert(build).start(&self.database, runtime)?;
+            }
         } else if matches!(self.builds.slot(id), Some(Some(it)) if it.is_loaded()) {
             // This takes the changes since the last step.
             self.step_build(id)?;
@@ -84,22 +97,6 @@ impl Writer {
             Some(Some(build)) => Ok(build.state(&self.database, self.log_position.applied)?),
             _ => Ok(BuildState::Declined),
         }
-    }
-
-    fn begin_build(
-        &mut self,
-        id: BuildId,
-        planned: &Arc<PlannedChange>,
-        runtime: &Runtime,
-    ) -> Result<(), StorageError> {
-        let build = self.in_own_transaction(|it| {
-            let file = (&*it.path, &it.schema);
-            Build::create(&it.database, file, planned, &mut it.builds.serials)
-        })?;
-        if let Some((slot, build)) = self.builds.slot(id).zip(build) {
-            slot.insert(build).start(&self.database, runtime)?;
-        }
-        Ok(())
     }
 
     fn step_build(&mut self, id: BuildId) -> Result<(), StorageError> {

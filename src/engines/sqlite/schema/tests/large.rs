@@ -11,13 +11,13 @@ use super::*;
 const ROWS: i64 = 4000;
 
 /// The keys with which `t` is stored by rowid, WITHOUT ROWID and as a heap.
-const LAYOUTS: [(FileFormat, &[u16]); 3] = [
+pub(super) const LAYOUTS: [(FileFormat, &[u16]); 3] = [
     (FileFormat::Current, &[1]),
     (FileFormat::Portable, &[2, 1]),
     (FileFormat::Current, &[2, 1]),
 ];
 
-fn numbered_row(id: i64) -> Vec<Value> {
+pub(super) fn numbered_row(id: i64) -> Vec<Value> {
     let mut row = row(id, &format!("{id:060}"), &format!("{}.5", id % 97));
     if id % 10 == 0 {
         row[2] = Value::Null;
@@ -73,7 +73,11 @@ impl File {
         let id = BuildId(planned.schema.0);
         let request = BuildRequest::Continue(id, planned.clone());
         loop {
-            match self.writer.build_ahead(&request, &Runtime::real()).unwrap() {
+            match self
+                .writer
+                .build_ahead(&request, None, &Runtime::real())
+                .unwrap()
+            {
                 BuildState::Ready { is_valid, .. } => return is_valid,
                 BuildState::Declined => panic!("it is declined"),
                 _ => between(self),
@@ -92,7 +96,7 @@ impl File {
         assert_eq!(self.insert(new), "ok");
     }
 
-    fn root_of(&self, name: &str) -> Vec<String> {
+    pub(super) fn root_of(&self, name: &str) -> Vec<String> {
         self.query(&format!(
             "SELECT rootpage FROM sqlite_schema WHERE name = '{name}'"
         ))

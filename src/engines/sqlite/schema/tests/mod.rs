@@ -2,6 +2,7 @@
 
 mod large;
 mod layouts;
+mod loads;
 
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::index_method::IndexMethod;
