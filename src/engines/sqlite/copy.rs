@@ -37,15 +37,16 @@ pub fn copy_out(
     copy_from(&file::open_reader(path)?, target, on_progress)
 }
 
-/// Like [`copy_out`], but copies from a connection that has no open
-/// transaction.
+/// Like [`copy_out`], but copies from a connection, and ends its snapshot if it has one.
 pub(super) fn copy_from(
     source: &Connection,
     target: &Path,
     on_progress: &dyn Fn(u64, u64),
 ) -> Result<(LogPosition, Arc<Schema>), StorageError> {
     let losses = wal_index::losses();
-    source.execute_batch("BEGIN")?;
+    if source.is_autocommit() {
+        source.execute_batch("BEGIN")?;
+    }
     // The first read opens the snapshot that is then copied.
     let log_position = position::load(source)?;
     let schema = stored_schema::load(source)?;

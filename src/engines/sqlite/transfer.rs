@@ -10,12 +10,16 @@ use pyql_engine::StorageError;
 use pyql_engine::hash::{TableChunk, key_of};
 use pyql_engine::position::LogPosition;
 use pyql_engine::transfer::{CopyBounds, CopyReader, CopyWriter, READ_BYTES};
-use pyql_executor::layout::{Layout, all_names, create_index, create_side_table, has_side_table};
+use pyql_executor::layout::{
+    Layout, ROW_NUMBER, all_names, create_index, create_side_table, has_side_table, key_columns,
+    names,
+};
 use pyql_executor::sizes::FileSize;
 use pyql_executor::values::stored_row;
 use pyql_executor::{collations, values};
 use pyql_types::id::Index;
 use pyql_types::{Row, row_bytes};
+use pyql_vfs::wal_index;
 use rusqlite::{Connection, params, params_from_iter};
 
 use super::apply::{ApplyConnection, DatabaseKind, StoredEntries, fill_side_table};
@@ -26,6 +30,9 @@ use super::{file, stored_schema};
 
 /// The number of values that one statement inserts, unless a single row has more.
 const INSERT_VALUES: usize = 128;
+
+/// The largest page cache for a new file, in KiB. The keys of a heap may come in any order.
+const BUILDER_CACHE_KIB: i64 = 16_384;
 
 /// Writes a [portable](FileFormat::Portable) copy of a replica, without a user's own tables, to
 /// `target`, which must not exist. Its progress is passed to `on_progress`: the rows copied
@@ -131,6 +138,7 @@ impl CopyBuilder {
         connection.execute_batch(
             "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA foreign_keys = OFF",
         )?;
+        connection.pragma_update(None, "cache_size", -BUILDER_CACHE_KIB)?;
         collations::register(&connection)?;
         position::prepare(&connection, log_position.applied, false)?;
         connection.execute_batch("BEGIN")?;
@@ -197,6 +205,8 @@ impl CopyWriter for CopyBuilder {
 /// A snapshot of a replica's file.
 pub struct TransferSource {
     pub(super) connection: Connection,
+    /// The value of [`wal_index::losses`] before the snapshot was opened.
+    pub(super) losses: u64,
     /// The position in the log that the snapshot's rows correspond to.
     pub log_position: LogPosition,
     /// The schema in the snapshot.
@@ -209,10 +219,84 @@ impl TransferSource {
         let connection = file::open_reader(path)?;
         connection.execute_batch("BEGIN")?;
         Ok(TransferSource {
+            losses: wal_index::losses(),
             log_position: position::load(&connection)?,
             schema: stored_schema::load(&connection)?,
             connection,
         })
+    }
+
+    /// Reads all pages, and so fails if one has a wrong checksum.
+    pub fn verify_pages(&self) -> Result<(), StorageError> {
+        let sql = "SELECT count(data) FROM sqlite_dbpage";
+        Ok(self.connection.query_row(sql, [], |_| Ok(()))?)
+    }
+
+    /// Copies the snapshot to a new file, and reads that from now on. After an error, nothing may be read.
+    pub fn move_to(
+        &mut self,
+        target: &Path,
+        on_progress: &dyn Fn(u64, u64),
+    ) -> Result<(), StorageError> {
+        super::copy::copy_from(&self.connection, target, on_progress)?;
+        self.check_snapshot()?;
+        *self = TransferSource::open(target)?;
+        Ok(())
+    }
+
+    /// Fails if another program has truncated the index of any write-ahead log since the opening.
+    pub fn check_snapshot(&self) -> Result<(), StorageError> {
+        if wal_index::losses() != self.losses {
+            return Err(StorageError::failed("the index of its log was truncated"));
+        }
+        Ok(())
+    }
+
+    /// Like [`CopyReader::rows`], but in the order of the file. In the order of a heap's key, each
+    /// row could cost a page read.
+    pub fn stored_rows(
+        &mut self,
+        table: &Table,
+        after: Option<Row>,
+    ) -> Result<Vec<Row>, StorageError> {
+        if Layout::stored(&self.connection, table)? == Layout::Heap {
+            let name = pyql_types::name::quote(&table.storage_name());
+            let condition = after.as_ref().map_or(String::new(), |after| {
+                let key = names(table, &key_columns(table));
+                let marks = vec!["?"; after.len()].join(", ");
+                format!("WHERE {ROW_NUMBER} > (SELECT {ROW_NUMBER} FROM {name} WHERE ({key}) = ({marks}))")
+            });
+            let columns = all_names(table);
+            let sql =
+                format!("SELECT {columns} FROM {name} {condition} ORDER BY {ROW_NUMBER} LIMIT ?");
+            self.page(table, &sql, after.as_ref())
+        } else {
+            self.rows(table, after)
+        }
+    }
+
+    fn page(
+        &self,
+        table: &Table,
+        sql: &str,
+        after: Option<&Row>,
+    ) -> Result<Vec<Row>, StorageError> {
+        let mut statement = self.connection.prepare_cached(sql)?;
+        let after = after.into_iter().flatten().map(values::encode);
+        let limit = rusqlite::types::ToSqlOutput::from(i64::MAX);
+        let mut rows = statement.query(params_from_iter(after.chain([limit])))?;
+        let mut read = Vec::new();
+        let mut bytes = 0;
+        while let Some(row) = rows.next()? {
+            let row = stored_row(row, table);
+            let row = row.map_err(|error| StorageError::Unreadable(error.to_string()))?;
+            bytes += row_bytes(&row);
+            read.push(row);
+            if bytes >= READ_BYTES {
+                break;
+            }
+        }
+        Ok(read)
     }
 
     /// The number of rows in the tables of a schema.
@@ -258,22 +342,7 @@ impl CopyReader for TransferSource {
             limit: u64::MAX,
         };
         let sql = select(table, Layout::stored(&self.connection, table)?, &chunk);
-        let mut statement = self.connection.prepare_cached(&sql)?;
-        let after = chunk.after.iter().flatten().map(values::encode);
-        let limit = rusqlite::types::ToSqlOutput::from(i64::MAX);
-        let mut rows = statement.query(params_from_iter(after.chain([limit])))?;
-        let mut read = Vec::new();
-        let mut bytes = 0;
-        while let Some(row) = rows.next()? {
-            let row = stored_row(row, table);
-            let row = row.map_err(|error| StorageError::Unreadable(error.to_string()))?;
-            bytes += row_bytes(&row);
-            read.push(row);
-            if bytes >= READ_BYTES {
-                break;
-            }
-        }
-        Ok(read)
+        self.page(table, &sql, chunk.after.as_ref())
     }
 
     fn outcomes(&mut self, after: Index) -> Result<Vec<(Index, Vec<u8>)>, StorageError> {

@@ -60,6 +60,7 @@ pub fn rewrite(
         return Err(StorageError::failed("it has another position"));
     }
     let source = TransferSource {
+        losses: pyql_vfs::wal_index::losses(),
         connection,
         log_position,
         schema: schema.clone(),

@@ -62,10 +62,10 @@ pub(super) async fn run(job: &Arc<Job>, order: &CloneOrder) -> Result<()> {
         cancel: &job.cancel,
         begin: &|| job.begin("copying", "rows"),
     };
-    let snapshot = snapshot::take(&request).await?;
+    let snapshot = snapshot::take_or_pin(&request, true).await?;
     let (id, owner, catalog, entry) = (job.id, order.owner, services.catalog(), template.entry()?);
     let opened = job.work(move || {
-        let export = Export::open(id, snapshot, &catalog, &entry)?;
+        let export = Export::of(id, snapshot, &catalog, &entry)?;
         let mut schema = Schema::clone(&export.definitions.schema);
         if owner != entry.owner {
             check_has_no_routines(&schema)?;
@@ -74,10 +74,9 @@ pub(super) async fn run(job: &Arc<Job>, order: &CloneOrder) -> Result<()> {
         Ok((
             StagedRestore::new(export.source, export.definitions)?,
             schema,
-            export.file,
         ))
     });
-    let (staged, schema, _file) = opened.await?;
+    let (staged, schema) = opened.await?;
     job.check_client()?;
     let (admin, name) = (
         services.admin().on_behalf_of(vec![job.user]),

@@ -1,6 +1,7 @@
 //! Makes a backup: takes a snapshot, and reads the parts from it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
@@ -8,7 +9,7 @@ use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{Catalog, Cluster, SequenceValues};
-use pyql_engine::transfer::CopyReader;
+use pyql_manager::LeadershipPin;
 use pyql_sqlite::transfer::TransferSource;
 use pyql_types::Row;
 use pyql_types::id::UserId;
@@ -18,8 +19,9 @@ use super::check::checked;
 use super::format::{Definitions, Head, Header, PartKind, encode};
 use super::job::{Calls, Job, JobCall, wrong_call};
 use super::privileges::check_reader;
+use super::row_source::RowSource;
 use super::rows::{self, failed, key_of};
-use super::snapshot::{self, CopyFile, Snapshot, SnapshotRequest};
+use super::snapshot::{self, Snapshot, SnapshotRequest};
 
 /// The size of the rows in a part before compression. The last page may exceed it.
 const PART_BYTES: usize = 4 << 20;
@@ -27,8 +29,19 @@ const PART_BYTES: usize = 4 << 20;
 /// The number of the first part that contains rows.
 const FIRST_ROWS: u32 = 2;
 
+/// The interval at which a backup that waits for its client looks at what it holds up.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// After this time without its client, a backup no longer keeps the leader from moving.
+const PINNING_SILENCE_MAX: Duration = Duration::from_secs(60);
+
 /// Answers the calls of a backup until its job is to end.
-pub(super) async fn run(job: &Job, name: &str, calls: &mut Calls) -> Result<()> {
+pub(super) async fn run(
+    job: &Job,
+    name: &str,
+    lead: LeadershipPin,
+    calls: &mut Calls,
+) -> Result<()> {
     let cluster = job.services.cluster.named(name, &*job.user()?)?;
     if cluster.is_system() {
         return Err(Error::unsupported("a backup of the system's own database"));
@@ -42,10 +55,10 @@ pub(super) async fn run(job: &Job, name: &str, calls: &mut Calls) -> Result<()> 
         begin: &|| job.begin("copying", "rows"),
     };
     let entry = cluster.entry()?;
-    let snapshot = snapshot::take(&request).await?;
+    let snapshot = snapshot::take_or_pin(&request, true).await?;
     let (id, catalog) = (job.id, job.services.catalog());
     let export = job
-        .work(move || Export::open(id, snapshot, &catalog, &entry))
+        .work(move || Export::of(id, snapshot, &catalog, &entry))
         .await?;
     let schema = export.definitions.schema.clone();
     let export = Arc::new(Mutex::new(export));
@@ -59,7 +72,25 @@ pub(super) async fn run(job: &Job, name: &str, calls: &mut Calls) -> Result<()> 
         );
         job.update(|it| it.notes.push(note));
     }
-    while let Some((call, reply)) = job.next_call(calls).await {
+    let mut lead = Some(lead);
+    loop {
+        cluster.replicas.idle.note_use();
+        if job.silence() > PINNING_SILENCE_MAX {
+            lead.take();
+        }
+        let own = export.clone();
+        let unpin = move || own.lock().source.unpin_if_costly();
+        cluster.runtime.blocking(unpin).await?;
+        let (call, reply) = match cluster
+            .runtime
+            .timeout(CHECK_EVERY, job.next_call(calls))
+            .await
+        {
+            Ok(Some(call)) => call,
+            Ok(None) => break,
+            Err(_) => continue,
+        };
+        lead.get_or_insert_with(|| job.services.group.pin_leadership());
         let part = async {
             let (JobCall::Read(number), export) = (call, export.clone()) else {
                 return Err(wrong_call());
@@ -112,11 +143,9 @@ pub struct Export {
     /// The schema, roles and settings that the second part holds.
     pub definitions: Definitions,
     tables: Vec<Arc<Table>>,
-    pub(super) source: TransferSource,
+    pub(super) source: RowSource,
     /// Where the parts with rows begin, up to the first one that was not read yet.
     starts: Vec<PartStart>,
-    /// The file that `source` reads, which is deleted with this.
-    pub(super) file: CopyFile,
 }
 
 #[derive(Clone, Default)]
@@ -138,6 +167,16 @@ impl Export {
         catalog: &Catalog,
         cluster: &Cluster,
     ) -> Result<Export> {
+        Export::of(id, (snapshot, None), catalog, cluster)
+    }
+
+    /// Like [`Export::open`], for a snapshot that may be pinned.
+    pub(super) fn of(
+        id: Uuid,
+        (snapshot, pinned): (Snapshot, Option<RowSource>),
+        catalog: &Catalog,
+        cluster: &Cluster,
+    ) -> Result<Export> {
         let Snapshot {
             file,
             head,
@@ -151,8 +190,14 @@ impl Export {
             schema.locale.clone_from(&cluster.locale);
         }
         let definitions = definitions(catalog, cluster, schema, sequence_values);
-        let source = TransferSource::open(file.path()).map_err(failed)?;
-        let rows = source.count(&definitions.schema).map_err(failed)?;
+        let source = match pinned {
+            Some(pinned) => pinned,
+            None => RowSource::of_file(
+                TransferSource::open(file.path()).map_err(failed)?,
+                Some(file),
+            ),
+        };
+        let rows = source.reader.count(&definitions.schema).map_err(failed)?;
         Ok(Export {
             id,
             head: Head { rows, ..head },
@@ -160,7 +205,6 @@ impl Export {
             definitions,
             source,
             starts: vec![PartStart::default()],
-            file,
         })
     }
 
@@ -202,7 +246,7 @@ impl Export {
         while let Some(table) = self.tables.get(at.table) {
             let mut content = rows::begin(table);
             while content.len() < PART_BYTES {
-                let page = self.source.rows(table, at.after.take()).map_err(failed)?;
+                let page = self.source.rows(table, at.after.take())?;
                 let Some(last) = page.last() else {
                     at.table += 1;
                     break;

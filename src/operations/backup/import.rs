@@ -18,6 +18,7 @@ use super::message::{JobFailure, Restore};
 use super::point_in_time::PointInTime;
 use super::privileges::{RestoreTarget, check_new_owner, with_own_roles};
 use super::reader::BackupReader;
+use super::row_source::RowSource;
 use super::stage::Stage;
 
 type SharedStage = Arc<Mutex<Stage>>;
@@ -162,7 +163,7 @@ async fn complete(job: &Job, restore: &Restore, stage: &SharedStage) -> Result<S
             checked(&source.schema.without_imports(), &system)?
         };
         StagedRestore::new(
-            source,
+            RowSource::of_file(source, None),
             Definitions {
                 schema,
                 ..definitions

@@ -1,7 +1,7 @@
 //! Backups and restores, on the node that leads their data cluster. A client such as `pyql backup` moves the
 //! parts ([`format`](mod@format)); no node knows where they are stored.
 //!
-//! A backup ([`export`]) takes the same copy of a replica as a repair does ([`snapshot`]), and reads its
+//! A backup ([`export`]) takes a [`snapshot`] of a replica, and reads its
 //! parts from that.
 //!
 //! A restore (`import`) trusts nothing in the parts. It checks the definitions (`check`),
@@ -37,6 +37,7 @@ mod privileges;
 pub mod reader;
 mod renumber;
 pub mod replay;
+mod row_source;
 mod rows;
 pub mod snapshot;
 mod stage;
@@ -63,7 +64,7 @@ use message::JobRequest;
 pub use privileges::check_name;
 
 /// The maximum number of jobs of a user, and of all users, which does not hold back admins.
-/// Each has a copy on disk.
+/// Each may have a copy on disk.
 const USER_JOBS_MAX: usize = 4;
 const JOBS_MAX: usize = 32;
 
@@ -134,9 +135,11 @@ impl Backups {
         services.group.spawn("backup or restore", async move {
             let _slot = slot;
             let work = async {
-                let _lead = own.services.group.pin_leadership();
+                let lead = own.services.group.pin_leadership();
                 match &own.request {
-                    JobRequest::Backup { cluster } => export::run(&own, cluster, &mut calls).await,
+                    JobRequest::Backup { cluster } => {
+                        export::run(&own, cluster, lead, &mut calls).await
+                    }
                     JobRequest::Clone(order) => Box::pin(clone::run(&own, order)).await,
                     JobRequest::Restore(restore) => import::run(&own, restore, &mut calls).await,
                 }

@@ -12,7 +12,6 @@ use pyql_catalog::change::SchemaStep;
 use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{ClusterState, EngineKind, ReplicaState, SequenceValue};
-use pyql_engine::transfer::CopyReader;
 use pyql_expression::context::constant_context;
 use pyql_manager::budget;
 use pyql_manager::restoring::{drop_unfinished, restoring_name};
@@ -20,7 +19,6 @@ use pyql_parser::command::Isolation;
 use pyql_raft::command::{CatalogCommand, ChunkList, SchemaEntry};
 use pyql_replication::cluster::DataCluster;
 use pyql_replication::transaction::{OpenTransaction, ReadState, WaitLimits};
-use pyql_sqlite::transfer::TransferSource;
 use pyql_transaction::chunks::{ENTRY_BYTES_MAX, abandon, log_restored_chunk};
 use pyql_transaction::commit::{CommitContent, CommitRequest};
 use pyql_transaction::lock::{Contended, LockKey, Mode};
@@ -36,6 +34,7 @@ use super::job::{Job, no_job};
 use super::message::Restore;
 use super::privileges::{RestoreTarget, access_notes, with_own_roles};
 use super::renumber::Renumbering;
+use super::row_source::RowSource;
 use super::rows::{failed, key_of};
 
 /// The timeout for waiting for a transaction that uses the old tables.
@@ -43,7 +42,8 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The checked contents of a restore.
 pub(super) struct StagedRestore {
-    source: Arc<Mutex<TransferSource>>,
+    /// `None` once the rows of a clone are logged.
+    source: Arc<Mutex<Option<RowSource>>>,
     definitions: Definitions,
     rows: u64,
     /// The size of the file, with its indexes.
@@ -51,11 +51,11 @@ pub(super) struct StagedRestore {
 }
 
 impl StagedRestore {
-    pub(super) fn new(source: TransferSource, definitions: Definitions) -> Result<StagedRestore> {
+    pub(super) fn new(source: RowSource, definitions: Definitions) -> Result<StagedRestore> {
         Ok(StagedRestore {
-            rows: source.count(&definitions.schema).map_err(failed)?,
-            bytes: source.bytes().map_err(failed)?,
-            source: Arc::new(Mutex::new(source)),
+            rows: source.reader.count(&definitions.schema).map_err(failed)?,
+            bytes: source.reader.bytes().map_err(failed)?,
+            source: Arc::new(Mutex::new(Some(source))),
             definitions,
         })
     }
@@ -198,11 +198,10 @@ pub(super) async fn replace(
     let growth = growth(job, &cluster, staged).await?;
     let of = cluster.ids.next();
     let prepared = async {
-        let empty = ChunkList {
-            of,
-            chunks: Vec::new(),
-        };
-        let chunks = log_rows(job, &cluster, staged, &ids, empty).await?;
+        let chunks = Vec::new();
+        let chunks = log_rows(job, &cluster, staged, &ids, ChunkList { of, chunks }).await?;
+        // A restore can be tried again, but a clone must not keep its template's snapshot.
+        staged.source.lock().take_if(|_| requested.is_none());
         job.begin("waiting for other transactions", "");
         for table in old.tables.keys() {
             lock(LockKey::table(*table)).await?;
@@ -351,6 +350,11 @@ async fn log_rows(
     if !writes.is_empty() {
         list.chunks.push(log(writes).await?);
     }
+    if done != staged.rows {
+        return Err(Error::internal(
+            "not all rows that were counted can be read",
+        ));
+    }
     Ok(list)
 }
 
@@ -366,7 +370,10 @@ async fn page(
     let table = table.clone();
     let schema = staged.definitions.schema.clone();
     job.work(move || {
-        let rows = source.lock().rows(&table, after).map_err(failed)?;
+        let mut source = source.lock();
+        let source = source.as_mut().ok_or_else(no_job)?;
+        source.unpin_if_costly()?;
+        let rows = source.rows(&table, after)?;
         if has_entry_limit && !rows.is_empty() {
             let context = Arc::new(constant_context(&schema));
             if let Some(rules) = rules_of(&table, &context, true)? {

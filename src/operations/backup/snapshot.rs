@@ -1,4 +1,4 @@
-//! Copies a data cluster to a file at one index of its log, while clients go on.
+//! Pins or copies a data cluster at one index of its log, while clients go on.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,7 +9,7 @@ use pyql_catalog::schema::Schema;
 use pyql_catalog::source::Phase;
 use pyql_catalog::{Replica, ReplicaLocation, ReplicaState, SequenceValues};
 pub use pyql_endpoint::CopyFile;
-use pyql_endpoint::{CopyProgress, CopySource};
+use pyql_endpoint::{CopyProgress, CopySource, Fault};
 use pyql_manager::GroupServices;
 use pyql_manager::source::Order;
 use pyql_replication::cluster::DataCluster;
@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::format::Head;
 use super::history;
+use super::row_source::RowSource;
 
 /// The timeout for the replicas in sync to apply an entry.
 const STABLE_MAX: Duration = Duration::from_secs(60);
@@ -55,6 +56,15 @@ pub struct Snapshot {
 
 /// Copies the data cluster with all writes that were acknowledged before.
 pub async fn take(request: &SnapshotRequest<'_>) -> Result<Snapshot> {
+    Ok(take_or_pin(request, false).await?.0)
+}
+
+/// Like [`take`]. With `may_pin`, a replica of this node is not copied. The rows must then be read
+/// from the returned source, since the snapshot's file is that of the replica.
+pub(super) async fn take_or_pin(
+    request: &SnapshotRequest<'_>,
+    may_pin: bool,
+) -> Result<(Snapshot, Option<RowSource>)> {
     let cluster = request.cluster;
     request.services.group.prove_leadership().await?;
     cluster.replicas.idle.note_use();
@@ -70,7 +80,7 @@ pub async fn take(request: &SnapshotRequest<'_>) -> Result<Snapshot> {
     // Replicas that were just opened pass the fencing entry only after their checks.
     let fencing_index = cluster.log.fencing_index().unwrap_or_default();
     wait_until_stable(cluster, before.last_write.max(fencing_index)).await?;
-    let copy = copy_any(request, before.last_write).await?;
+    let (copy, pinned) = copy_any(request, before.last_write, may_pin).await?;
     // The positions of sequences are not in the replicas, and may have moved since.
     let mut sequence_values = before.sequence_values.clone();
     history::scan(&cluster.log, state.applied, copy.index, |entry| {
@@ -110,12 +120,13 @@ pub async fn take(request: &SnapshotRequest<'_>) -> Result<Snapshot> {
         rows: 0,
         lacks_imports: copy.schema.without_imports().tables.len() != copy.schema.tables.len(),
     };
-    Ok(Snapshot {
+    let snapshot = Snapshot {
         file: copy.file,
         head,
         schema: copy.schema,
         sequence_values,
-    })
+    };
+    Ok((snapshot, pinned))
 }
 
 /// The positions of sequences after the rows that were followed. These arrive before their counters.
@@ -135,7 +146,11 @@ async fn counters_of_source(request: &SnapshotRequest<'_>) -> Result<SequenceVal
 }
 
 /// Copies a replica in sync, if possible one of this node.
-async fn copy_any(request: &SnapshotRequest<'_>, at_least: Index) -> Result<CopySource> {
+async fn copy_any(
+    request: &SnapshotRequest<'_>,
+    at_least: Index,
+    may_pin: bool,
+) -> Result<(CopySource, Option<RowSource>)> {
     let state = request.cluster.definition()?;
     let mut sources: Vec<&Replica> = state.in_sync().collect();
     let here = ReplicaLocation::Embedded(request.services.node());
@@ -143,7 +158,7 @@ async fn copy_any(request: &SnapshotRequest<'_>, at_least: Index) -> Result<Copy
     let mut copied = Err(Error::unavailable("no replica is in sync"));
     for replica in sources {
         if copied.is_err() && !request.cancel.is_cancelled() {
-            copied = copy(request, replica, at_least).await;
+            copied = copy(request, replica, at_least, may_pin).await;
         }
     }
     copied
@@ -153,7 +168,8 @@ async fn copy(
     request: &SnapshotRequest<'_>,
     replica: &Replica,
     at_least: Index,
-) -> Result<CopySource> {
+    may_pin: bool,
+) -> Result<(CopySource, Option<RowSource>)> {
     let cluster = request.cluster;
     let unusable = |reason: &dyn std::fmt::Display| {
         Error::unavailable(format!("replica {} cannot be copied: {reason}", replica.id))
@@ -164,13 +180,31 @@ async fn copy(
     };
     let handle = cluster.replicas.handle(replica.id);
     let handle = handle.ok_or_else(|| unusable(&"it is not served yet"))?;
-    let copying = handle.endpoint.copy_out((request.begin)());
+    let local = request.services.group.parts.host.replica(replica.id);
+    let (progress, runtime) = ((request.begin)(), cluster.runtime.clone());
+    let copying = async {
+        let Some(local) = local.filter(|_| may_pin) else {
+            return handle
+                .endpoint
+                .copy_out(progress)
+                .await
+                .map(|it| (it, None));
+        };
+        match cluster
+            .runtime
+            .blocking(move || RowSource::pin(local, runtime))
+            .await
+        {
+            Ok((described, pinned)) => Ok((described, Some(pinned))),
+            Err(error) => Err(Fault::Failed(error.to_string())),
+        }
+    };
     let copied = cluster.runtime.timeout(COPY_MAX, copying).await;
     let copied = copied.map_err(|_| unusable(&"it takes too long"))?;
     if copied.is_err() && !cluster.replicas.readers().has_intact() {
         return Err(pyql_executor::query::damaged_page());
     }
-    let copy = copied.map_err(failed)?;
+    let (copy, pinned) = copied.map_err(failed)?;
     handle.endpoint.check().await.map_err(failed)?;
     // The replica may have been ahead of the others, and diverge from them in its last entries.
     wait_until_stable(cluster, copy.index.min(cluster.definition()?.last_write)).await?;
@@ -180,7 +214,7 @@ async fn copy(
             && (it.since == replica.since || replica.incarnation.is_none())
     });
     if has_stayed && copy.index >= at_least && !handle.damaged.load(Ordering::Relaxed) {
-        Ok(copy)
+        Ok((copy, pinned))
     } else {
         Err(unusable(&"it has not stayed in sync"))
     }
