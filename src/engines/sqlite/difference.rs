@@ -8,13 +8,15 @@ use std::path::Path;
 use pyql_catalog::schema::Table;
 use pyql_engine::StorageError;
 use pyql_engine::difference::DifferingRows;
+use pyql_engine::hash::key_of;
+use pyql_executor::layout::{all_names, key_columns, names};
 use pyql_executor::values::{self, stored_row};
 use pyql_types::difference::{ChangedKeys, Difference};
 use pyql_types::encode::{encode_key, encode_row};
 use pyql_types::name::quote;
 use pyql_types::settings::{Io, Settings};
 use pyql_types::{Row, Value, text};
-use rusqlite::{Connection, ToSql};
+use rusqlite::{Connection, Statement, params_from_iter};
 
 use super::background::Throttle;
 use super::{file, stored_schema};
@@ -41,6 +43,7 @@ pub fn find(
     let own = file::open_unchecked(own)?;
     let agreed = file::open_reader(agreed)?;
     own.execute_batch("BEGIN")?;
+    agreed.execute_batch("BEGIN")?;
     let own_schema = stored_schema::load(&own)?;
     let schema = stored_schema::load(&agreed)?;
     let mut search = DifferenceScan {
@@ -54,19 +57,13 @@ pub fn find(
         let same = own_schema.table(table.id).is_some_and(|known| {
             known.storage_name() == table.storage_name() && known.columns == table.columns
         });
-        if same {
-            search.compare(table, &own, &agreed, ScannedFile::Own)?;
-            search.compare(table, &agreed, &own, ScannedFile::Agreed)?;
+        let is_written =
+            written.everything || written.tables.get(&table.id).is_some_and(Option::is_none);
+        if same && !is_written {
+            search.compare(table, &own, &agreed)?;
         }
     }
     Ok(search.found)
-}
-
-/// The file whose rows are read. The other file is searched for each of them.
-#[derive(Clone, Copy, PartialEq)]
-enum ScannedFile {
-    Own,
-    Agreed,
 }
 
 struct DifferenceScan<'a> {
@@ -78,51 +75,73 @@ struct DifferenceScan<'a> {
 }
 
 impl DifferenceScan<'_> {
+    /// Reads both tables side by side. Files mostly have their rows in the same order, so only the
+    /// rows without an identical counterpart there are decoded and looked up.
     fn compare(
         &mut self,
         table: &Table,
-        one: &Connection,
-        other: &Connection,
-        side: ScannedFile,
+        own: &Connection,
+        agreed: &Connection,
     ) -> Result<(), StorageError> {
-        let positions = table.key_positions();
         let all = format!(
             "SELECT {} FROM {}",
-            pyql_executor::layout::all_names(table),
+            all_names(table),
             quote(&table.storage_name())
         );
-        let mut rows = one.prepare(&all)?;
-        let names = pyql_executor::layout::names(table, &pyql_executor::layout::key_columns(table));
-        let marks = vec!["?"; positions.len()].join(", ");
-        let mut lookup = other.prepare(&format!("{all} WHERE ({names}) = ({marks})"))?;
-        let mut rows = rows.query([])?;
-        while let Some(row) = rows.next()? {
-            let row = read(row, table)?;
+        let key = key_columns(table);
+        let (names, marks) = (names(table, &key), vec!["?"; key.len()].join(", "));
+        let lookup = format!("{all} WHERE ({names}) = ({marks})");
+        let (mut in_own, mut in_agreed) = (own.prepare(&lookup)?, agreed.prepare(&lookup)?);
+        let (mut own, mut agreed) = (own.prepare(&all)?, agreed.prepare(&all)?);
+        let (mut own, mut agreed) = (own.query([])?, agreed.query([])?);
+        let (mut left, mut right) = (own.next()?, agreed.next()?);
+        while left.is_some() || right.is_some() {
             self.throttle();
-            let key: Vec<Value> = positions
-                .iter()
-                .map(|position| row[*position].clone())
-                .collect();
-            let bound: Vec<_> = key.iter().map(values::encode).collect();
-            let bound: Vec<&dyn ToSql> = bound.iter().map(|value| value as &dyn ToSql).collect();
-            let mut hits = lookup.query(bound.as_slice())?;
-            let counterpart = hits.next()?.map(|hit| read(hit, table)).transpose()?;
-            let unlike = match (side, &counterpart) {
-                (_, None) => true,
-                (ScannedFile::Own, Some(other)) => encoded(&row) != encoded(other),
-                // This difference was found when the rows of the other file
-                // were read.
-                (ScannedFile::Agreed, Some(_)) => false,
-            };
-            if unlike && !self.written.has(table.id, &encode_key(&key)) {
-                let (held, agreed) = match side {
-                    ScannedFile::Own => (Some(&row), counterpart.as_ref()),
-                    ScannedFile::Agreed => (None, Some(&row)),
-                };
-                self.keep(table, held, agreed);
+            if !left.zip(right).is_some_and(|it| are_identical(it, table)) {
+                let held = left.map(|it| read(it, table)).transpose()?;
+                let mut counterpart = None;
+                if let Some(held) = &held {
+                    counterpart = self.counterpart(table, held, &mut in_agreed, true)?;
+                    if counterpart.is_none() {
+                        left = own.next()?;
+                        continue;
+                    }
+                }
+                if let Some(row) = right
+                    && self
+                        .counterpart(table, &read(row, table)?, &mut in_own, false)?
+                        .is_none()
+                {
+                    right = agreed.next()?;
+                    continue;
+                }
+                if held.as_ref().map(encoded) != counterpart.as_ref().map(encoded) {
+                    self.keep(table, held.as_ref(), counterpart.as_ref());
+                }
             }
+            (left, right) = (own.next()?, agreed.next()?);
         }
         Ok(())
+    }
+
+    /// Looks up a row in the other file, unless the log has written it. Keeps it if it is not there.
+    fn counterpart(
+        &mut self,
+        table: &Table,
+        row: &Row,
+        lookup: &mut Statement<'_>,
+        is_own: bool,
+    ) -> Result<Option<Row>, StorageError> {
+        let key = key_of(table, row);
+        if self.written.has(table.id, &encode_key(&key)) {
+            return Ok(None);
+        }
+        let mut hits = lookup.query(params_from_iter(key.iter().map(values::encode)))?;
+        let found = hits.next()?.map(|hit| read(hit, table)).transpose()?;
+        if found.is_none() {
+            self.keep(table, is_own.then_some(row), (!is_own).then_some(row));
+        }
+        Ok(found)
     }
 
     fn keep(&mut self, table: &Table, held: Option<&Row>, agreed: Option<&Row>) {
@@ -150,6 +169,10 @@ impl DifferenceScan<'_> {
             self.pace.throttle();
         }
     }
+}
+
+fn are_identical((one, other): (&rusqlite::Row<'_>, &rusqlite::Row<'_>), table: &Table) -> bool {
+    (0..table.columns.len()).all(|at| one.get_ref(at) == other.get_ref(at))
 }
 
 fn read(row: &rusqlite::Row<'_>, table: &Table) -> Result<Row, StorageError> {

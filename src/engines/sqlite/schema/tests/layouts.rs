@@ -153,3 +153,31 @@ fn a_crash_during_the_exchange_of_files_loses_no_rows() {
         assert_eq!(file.query("SELECT count(_pyql_rowid) FROM t"), ["200"]);
     }
 }
+
+#[test]
+fn differing_rows_are_found_in_any_order() {
+    let key = |id: i64| vec![Value::text(format!("{id:060}")), Value::Int(id)];
+    let changed = |id: i64| row(id, &format!("{id:060}"), "-1");
+    for format in [FileFormat::Portable, FileFormat::Current] {
+        let mut own = File::large_in(format, &[2, 1], 33);
+        let agreed = File::large_in(FileFormat::Current, &[2, 1], 30);
+        for key in [1, 7, 8, 20].map(key) {
+            assert_eq!(own.write(Write::Delete { table: TABLE, key }), "ok");
+        }
+        assert_eq!(own.insert(changed(20)), "ok");
+        assert_eq!(own.insert(super::large::numbered_row(7)), "ok");
+        let [own, agreed] = [&own, &agreed].map(|it| it.writer.path());
+        let found = crate::difference::find(own, agreed, &Default::default(), 0).unwrap();
+        let sides = Vec::from_iter(
+            found
+                .rows
+                .iter()
+                .map(|it| [it.held.is_some(), it.agreed.is_some()]),
+        );
+        let count = |wanted: [bool; 2]| sides.iter().filter(|it| **it == wanted).count();
+        assert_eq!(
+            [[true, false], [false, true], [true, true]].map(count),
+            [3, 2, 1]
+        );
+    }
+}
