@@ -22,6 +22,8 @@ pub(super) struct WalPages {
     written: u64,
     /// The pages at the start that are known to be in the file.
     moved: u64,
+    /// The pages of the largest commit since the last checkpoint.
+    largest_commit: u64,
     /// `written` at the last update of the claim; `None` if the log may have restarted since.
     claimed_at: Option<u64>,
     claim: SpaceClaim,
@@ -34,6 +36,7 @@ impl WalPages {
             page_bytes,
             written: 0,
             moved: 0,
+            largest_commit: 0,
             claimed_at: None,
             claim: SpaceClaim::default(),
         }
@@ -41,6 +44,11 @@ impl WalPages {
 
     pub(super) fn written(&self) -> u64 {
         self.written
+    }
+
+    /// All pages but those of one commit that no checkpoint has had a chance to move.
+    pub(super) fn accumulated(&self) -> u64 {
+        self.written - self.largest_commit
     }
 
     /// The number of pages that a checkpoint has yet to move into the file.
@@ -57,7 +65,9 @@ impl WalPages {
         if written < self.written.max(self.moved) {
             // The writer has restarted the log from its beginning.
             (self.moved, self.claimed_at) = (0, None);
+            (self.written, self.largest_commit) = (0, 0);
         }
+        self.largest_commit = self.largest_commit.max(written - self.written);
         self.written = written;
         if self.claimed_at.is_none_or(|it| written >= it + CLAIM_EVERY) {
             self.claimed_at = Some(written);
@@ -66,7 +76,7 @@ impl WalPages {
     }
 
     pub(super) fn note_checkpoint(&mut self, moved: u64) {
-        (self.moved, self.claimed_at) = (moved, None);
+        (self.moved, self.claimed_at, self.largest_commit) = (moved, None, 0);
         self.claim.set(self.growth().unwrap_or(0));
     }
 

@@ -53,7 +53,8 @@ const UNITS_PER_COUNT: usize = scope::BRIEF_UNITS / 4;
 /// from its beginning.
 const LOG_BYTES_KEPT: u64 = 16 << 20;
 
-/// The size of the write-ahead log at which the writer itself runs a checkpoint.
+/// The size of the write-ahead log at which the writer itself runs a checkpoint. A single large
+/// commit does not count, since all writes would wait while its pages are copied and synced.
 const LOG_BYTES_MAX: u64 = 32 << 20;
 
 /// A replica's file, opened for writing.
@@ -557,7 +558,7 @@ impl Writer {
     }
 
     fn is_log_long(&self) -> bool {
-        self.watch.log_pages().written() * self.watch.frame_bytes >= threshold(LOG_BYTES_MAX)
+        self.watch.log_pages().accumulated() * self.watch.frame_bytes >= threshold(LOG_BYTES_MAX)
     }
 
     /// Truncates the write-ahead log if that was requested, and runs a
