@@ -57,9 +57,10 @@ impl CallHandler<'_> {
                 state.map(EndpointAnswer::Build)
             }
             EndpointRequest::SavedRows => Ok(self.saved_rows(0)),
-            EndpointRequest::ConvertFile => {
-                replica.convert_file().await.map(|()| EndpointAnswer::Done)
-            }
+            EndpointRequest::ConvertFile => replica
+                .convert_file(self.copy_progress.clone())
+                .await
+                .map(|()| EndpointAnswer::Done),
             EndpointRequest::RestoreDeleted => replica
                 .restore_deleted()
                 .await

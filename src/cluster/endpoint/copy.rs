@@ -30,7 +30,7 @@ pub trait CopyEndpoint: Send + Sync {
 
     /// Writes the file of an embedded replica anew if its format or layout is outdated. The replica
     /// keeps serving, and the caller must keep the log after its applied index.
-    async fn convert_file(&self) -> Result<(), Fault>;
+    async fn convert_file(&self, copy_progress: Arc<CopyProgress>) -> Result<(), Fault>;
 
     /// Restores a file that was deleted while it was in use, from the connection
     /// that still has it open. The incarnation changes.

@@ -118,8 +118,8 @@ impl CopyEndpoint for Fenced {
             .await
     }
 
-    async fn convert_file(&self) -> Result<(), Fault> {
-        self.admitted()?.convert_file().await
+    async fn convert_file(&self, copy_progress: Arc<CopyProgress>) -> Result<(), Fault> {
+        self.admitted()?.convert_file(copy_progress).await
     }
 
     async fn restore_deleted(&self) -> Result<ReplicaPosition, Fault> {

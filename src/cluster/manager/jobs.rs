@@ -1,5 +1,6 @@
 //! Collects the state of the work in the background.
 
+use pyql_replication::replica::ReplicaHandle;
 use pyql_system_views::ReplicaView;
 use pyql_system_views::work::JobView;
 
@@ -32,6 +33,13 @@ impl ClusterManager {
             jobs.extend([backup, log].map(of_cluster));
         }
         jobs.extend(self.cluster.schema_job.view(now).map(of_cluster));
+        let handles = self.cluster.replicas.handles();
+        jobs.extend(
+            handles
+                .iter()
+                .filter_map(|it| conversion_of(it))
+                .map(of_cluster),
+        );
         jobs.extend(self.clones.views().into_iter().map(of_cluster));
         if entry.group.is_moving() {
             let (members, assigned) = (self.group.log.members(), &entry.group.assignment.members);
@@ -64,6 +72,20 @@ impl ClusterManager {
         }
         jobs
     }
+}
+
+/// The job that writes a replica's file anew, once it has counted its rows.
+fn conversion_of(replica: &ReplicaHandle) -> Option<JobView> {
+    let (done, total) = replica.status().conversion?.1.get();
+    (total > 0).then(|| JobView {
+        kind: "convert".into(),
+        replica: Some(replica.id),
+        state: "running".into(),
+        done: Some(done),
+        total: Some(total),
+        unit: Some("rows".into()),
+        ..JobView::default()
+    })
 }
 
 /// The job that brings a replica in sync, if it needs one.

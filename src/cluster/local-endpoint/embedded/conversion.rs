@@ -6,9 +6,12 @@
 //!
 //! After a failure or a crash, the old file is still in use and the conversion starts over.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use pyql_endpoint::{ApplyEndpoint, CopyFile, EmbeddedConfig, Fault, HostLink, apply_batch};
+use pyql_endpoint::{
+    ApplyEndpoint, CopyFile, CopyProgress, EmbeddedConfig, Fault, HostLink, apply_batch,
+};
 use pyql_engine::apply::ApplyBatch;
 use pyql_engine::copy::copy_path;
 use pyql_sqlite::background::{Background, Throttle};
@@ -62,7 +65,10 @@ pub(super) struct ConvertedFile {
 }
 
 impl Embedded {
-    pub(super) async fn convert_if_outdated(&self) -> Result<(), Fault> {
+    pub(super) async fn convert_if_outdated(
+        &self,
+        progress: Arc<CopyProgress>,
+    ) -> Result<(), Fault> {
         let host = self.conversion.host.as_ref();
         let Some(host) = host.filter(|it| it.allows_current_format()) else {
             return Ok(());
@@ -77,16 +83,16 @@ impl Embedded {
         let converted = self
             .conversion
             .closed
-            .run_until_cancelled(self.convert(host));
+            .run_until_cancelled(self.convert(host, progress));
         let closed = || Fault::Unreachable("the replica is closed".to_owned());
         converted.await.ok_or_else(closed)??;
         tracing::info!(path = %self.path.display(), "a replica's file is converted");
         Ok(())
     }
 
-    async fn convert(&self, host: &HostLink) -> Result<(), Fault> {
+    async fn convert(&self, host: &HostLink, progress: Arc<CopyProgress>) -> Result<(), Fault> {
         let losses = wal_index::losses();
-        let mut new = self.write_snapshot().await?;
+        let mut new = self.write_snapshot(progress).await?;
         if wal_index::losses() != losses {
             return Err(Fault::Failed(
                 "the index of its log was truncated meanwhile".to_owned(),
@@ -110,7 +116,10 @@ impl Embedded {
         ))
     }
 
-    async fn write_snapshot(&self) -> Result<Box<ConvertedFile>, Fault> {
+    async fn write_snapshot(
+        &self,
+        progress: Arc<CopyProgress>,
+    ) -> Result<Box<ConvertedFile>, Fault> {
         let file = CopyFile::owned(copy_path(&self.path, self.runtime.random_u64()));
         let (gate, disk, path) = (self.gate.clone(), self.runtime.disk(), self.path.clone());
         let (incarnation, before) = (gate.incarnation(), gate.applied());
@@ -130,7 +139,8 @@ impl Embedded {
         // Repairs and comparisons must not queue behind this.
         let background = Background::on(&self.runtime);
         let written = background.run(move || {
-            let writer = Writer::open_converted(&path, file.path(), goes_on)?;
+            let report = |rows, of_rows| progress.set(rows, of_rows);
+            let writer = Writer::open_converted(&path, file.path(), &report, goes_on)?;
             Ok(Box::new(ConvertedFile {
                 writer,
                 file,

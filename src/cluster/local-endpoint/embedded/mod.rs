@@ -441,8 +441,8 @@ impl CopyEndpoint for Embedded {
             .await
     }
 
-    async fn convert_file(&self) -> Result<(), Fault> {
-        self.convert_if_outdated().await
+    async fn convert_file(&self, copy_progress: Arc<CopyProgress>) -> Result<(), Fault> {
+        self.convert_if_outdated(copy_progress).await
     }
 
     async fn restore_deleted(&self) -> Result<ReplicaPosition, Fault> {

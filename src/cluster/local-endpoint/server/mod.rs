@@ -532,7 +532,7 @@ impl CopyEndpoint for ServerEndpoint {
             .await
     }
 
-    async fn convert_file(&self) -> Result<(), Fault> {
+    async fn convert_file(&self, _: Arc<CopyProgress>) -> Result<(), Fault> {
         Err(Fault::Failed("a server has no file to convert".to_owned()))
     }
 

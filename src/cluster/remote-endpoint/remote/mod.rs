@@ -383,8 +383,11 @@ impl CopyEndpoint for Remote {
         self.copies.copy_in(source, &copy_progress).await
     }
 
-    async fn convert_file(&self) -> Result<(), Fault> {
-        self.ask(EndpointRequest::ConvertFile).await.map(drop)
+    async fn convert_file(&self, copy_progress: Arc<CopyProgress>) -> Result<(), Fault> {
+        self.calls
+            .ask(EndpointRequest::ConvertFile, &copy_progress)
+            .await
+            .map(drop)
     }
 
     async fn restore_deleted(&self) -> Result<ReplicaPosition, Fault> {

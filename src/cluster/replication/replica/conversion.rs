@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_catalog::group::Format;
-use pyql_endpoint::Fault;
+use pyql_endpoint::{CopyProgress, Fault};
 
 use super::{ReplicaHandle, Replicas};
 
@@ -69,8 +69,8 @@ async fn run(replicas: &Replicas) {
 }
 
 async fn convert(replicas: &Replicas, handle: &ReplicaHandle) -> Result<(), Fault> {
-    let applied = handle.applied();
-    handle.update(|status| status.converting_after = Some(applied));
+    let (applied, progress) = (handle.applied(), Arc::<CopyProgress>::default());
+    handle.update(|status| status.conversion = Some((applied, progress.clone())));
     let stay_awake = async {
         loop {
             replicas.runtime.sleep(WAKE_EVERY).await;
@@ -79,11 +79,11 @@ async fn convert(replicas: &Replicas, handle: &ReplicaHandle) -> Result<(), Faul
     };
     let converted = tokio::select! {
         biased;
-        converted = handle.endpoint.convert_file() => converted,
+        converted = handle.endpoint.convert_file(progress) => converted,
         _ = replicas.runtime.timeout(CONVERSION_MAX, stay_awake) => {
             Err(Fault::Failed("it takes too long".to_owned()))
         }
     };
-    handle.update(|status| status.converting_after = None);
+    handle.update(|status| status.conversion = None);
     converted
 }

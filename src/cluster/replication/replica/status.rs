@@ -1,7 +1,9 @@
 //! The leader's knowledge of a replica, which is not in the log.
 
+use std::sync::Arc;
+
 use pyql_base::runtime::Instant;
-use pyql_endpoint::{ReplicaPosition, Stamp};
+use pyql_endpoint::{CopyProgress, ReplicaPosition, Stamp};
 use pyql_types::id::{Incarnation, Index, ReplicaId, TransactionId};
 
 use super::lag::Lag;
@@ -47,8 +49,8 @@ pub struct ReplicaStatus {
     pub last_synced_incarnation: Option<Incarnation>,
     /// The index of a copy in progress, which needs the log entries after it.
     pub copying_after: Option<Index>,
-    /// The same for a conversion of the replica's file.
-    pub converting_after: Option<Index>,
+    /// The same for a conversion of the replica's file, with its progress.
+    pub conversion: Option<(Index, Arc<CopyProgress>)>,
     /// A transaction that the replica cannot apply.
     pub poisoned: Option<(Index, TransactionId)>,
     /// The index since which the source was in sync when this replica last answered a delivery

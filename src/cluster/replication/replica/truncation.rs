@@ -99,7 +99,12 @@ fn needs_after(
             let is_bounded = can_be_copied && replica.location.is_remote();
             let oldest = if is_bounded { reach.away() } else { Index(0) };
             let needed = position.durable.max(oldest).min(position.applied);
-            Some(status.converting_after.map_or(needed, |it| it.min(needed)))
+            Some(
+                status
+                    .conversion
+                    .as_ref()
+                    .map_or(needed, |it| it.0.min(needed)),
+            )
         }
         ReplicaState::Copying | ReplicaState::CatchingUp => {
             let stands = status.position.as_ref().map(|position| position.durable);

@@ -56,6 +56,7 @@ impl Writer {
     pub fn open_converted(
         path: &Path,
         target: &Path,
+        on_progress: &dyn Fn(u64, u64),
         mut goes_on: impl FnMut() -> bool + Send + 'static,
     ) -> Result<Writer, StorageError> {
         let source = TransferSource::open(path)?;
@@ -82,7 +83,7 @@ impl Writer {
             growing.sync_data()
         };
         connection.progress_handler(STEPS_PER_CALL, Some(move || sync().is_err() || !goes_on()))?;
-        fill(builder, source, &|_, _| {})?;
+        fill(builder, source, on_progress)?;
         file.sync_all().map_err(io)?;
         // Closing it later would release the writer's locks.
         drop(file);

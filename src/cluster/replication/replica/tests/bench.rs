@@ -271,7 +271,7 @@ impl CopyEndpoint for Fake {
         Ok(position.clone())
     }
 
-    async fn convert_file(&self) -> Result<(), Fault> {
+    async fn convert_file(&self, _: Arc<CopyProgress>) -> Result<(), Fault> {
         Ok(())
     }
 

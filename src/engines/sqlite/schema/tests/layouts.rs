@@ -47,7 +47,8 @@ impl File {
 
     fn convert(&mut self) {
         let target = self.directory.path().join("converted");
-        self.writer = Writer::open_converted(self.writer.path(), &target, || true).unwrap();
+        self.writer =
+            Writer::open_converted(self.writer.path(), &target, &|_, _| {}, || true).unwrap();
     }
 
     /// The most pages that a lookup by key reads with an empty cache.
