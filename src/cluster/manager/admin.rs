@@ -319,6 +319,21 @@ impl CatalogAdmin {
             .await
     }
 
+    /// Returns the id for a new role or data cluster. Sessions and statistics name these by an oid, which
+    /// is so short that a user could try until it equals somebody else's.
+    pub fn new_id(&self) -> uuid::Uuid {
+        let catalog = self.group.catalog();
+        loop {
+            let id = self.group.runtime.random_uuid();
+            let mut clusters = catalog.clusters.keys().chain(&catalog.system_cluster);
+            if clusters.all(|it| it.oid() != ClusterId(id).oid())
+                && catalog.users.keys().all(|it| it.oid() != UserId(id).oid())
+            {
+                return id;
+            }
+        }
+    }
+
     /// Creates a user and its service account. Fails with 42710 if the name or
     /// the email address is already in use.
     pub async fn create_user(
@@ -328,7 +343,7 @@ impl CatalogAdmin {
         kind: UserKind,
         verifier: Option<ScramVerifier>,
     ) -> Result<UserId> {
-        let id = UserId(self.group.runtime.random_uuid());
+        let id = UserId(self.new_id());
         let command =
             self.role_creation(id, (name, email), kind, verifier, RoleOptions::default())?;
         self.change(command).await?;
@@ -416,7 +431,7 @@ impl CatalogAdmin {
     ) -> BoxFuture<'a, Result<ClusterId>> {
         Box::pin(async move {
             let group = &self.group;
-            let id = ClusterId(group.runtime.random_uuid());
+            let id = ClusterId(self.new_id());
             let catalog = group.catalog();
             let days = group.runtime.unix_micros().div_euclid(MICROSECONDS_PER_DAY);
             let created_by = catalog.nodes.get(&group.node).map(|node| node.name.clone());

@@ -43,7 +43,7 @@ impl Administration<'_> {
             .member_of
             .extend(roles.into_iter().map(|it| (it, false)));
         let kind = kind(given.admin == Some(true));
-        let id = UserId(self.env.services.runtime().random_uuid());
+        let id = UserId(self.admin.new_id());
         let command = self
             .admin
             .role_creation(id, (name, None), kind, verifier, options)?;
