@@ -90,3 +90,30 @@ async fn large_copy_of_a_compared_replica_is_compared_once_it_is_in_sync() {
     let whole = "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync' AND reason IS NULL";
     becomes(&client, whole, "3").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "run by ./test all"]
+async fn next_leader_compares_an_uncompared_copy_nightly() {
+    let mut group = Group::start(3).await;
+    let client = group.nodes[1].client().await;
+    let leader = "SELECT node FROM pyql.members WHERE cluster = 'company' AND state = 'leader'";
+    becomes(&client, leader, "1").await;
+    eventually("the replicas are compared", async || {
+        run(&client, "CREATE TABLE busy (); DROP TABLE busy").await;
+        group.nodes[0].metric("pyql_comparison_seconds_count").await > Some(0)
+    })
+    .await;
+    let large = "CREATE TABLE large AS SELECT repeat('x', 50) FROM generate_series(1, 200000)";
+    run(&client, large).await;
+    std::fs::remove_file(replicas::file(group.nodes[2].data(), 0)).expect("it exists");
+    let uncompared = "SELECT count(*) FROM pyql.replicas WHERE reason LIKE '%being compared%'";
+    becomes(&client, uncompared, "1").await;
+    group.nodes[0].kill();
+    let client = group.nodes[2].client().await;
+    assert_eq!(
+        answer(&client, "SELECT count(*) FROM large").await,
+        "200000"
+    );
+    let whole = "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync' AND reason IS NULL";
+    becomes(&client, &format!("{uncompared}; {whole}"), "0 2").await;
+}

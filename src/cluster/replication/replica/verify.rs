@@ -149,7 +149,12 @@ impl Verifier<'_> {
                 .job
                 .end(Err(note.to_owned()), replicas.runtime.now());
         }
-        let mut round = VerificationRound::default();
+        // The urgent round for a copy may have failed, or ended with an earlier leader.
+        let definition = replicas.definition();
+        let mut round = VerificationRound {
+            hurries: definition.is_some_and(|it| it.in_sync().any(|it| it.is_uncompared())),
+            ..VerificationRound::default()
+        };
         let began = replicas.runtime.now();
         self.run(&mut round).await;
         let outcome = if round.incomplete {
