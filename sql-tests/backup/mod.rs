@@ -8,6 +8,7 @@ mod hostile;
 mod mistakes;
 mod old;
 mod outages;
+mod pinned;
 mod point_in_time;
 mod stores;
 

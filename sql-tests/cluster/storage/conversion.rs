@@ -1,4 +1,4 @@
-//! Replicas get new files, by a conversion or a copy of pages, while clients go on.
+//! Replicas get new files or trees, by a conversion, a copy of pages or a load, while clients go on.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -116,4 +116,36 @@ async fn next_leader_compares_an_uncompared_copy_nightly() {
     );
     let whole = "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync' AND reason IS NULL";
     becomes(&client, &format!("{uncompared}; {whole}"), "0 2").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "run by ./test"]
+async fn load_into_an_empty_table_is_built_while_others_write() {
+    let group = Group::start(3).await;
+    let client = group.nodes[1].client().await;
+    let table = "CREATE TABLE notes (id uuid PRIMARY KEY, n int UNIQUE, body text)";
+    run(&client, table).await;
+    let root_page = |node: &Sandbox| -> i64 {
+        let file = replicas::open_sealing(&replicas::file(node.data(), 0));
+        let sql = "SELECT rootpage FROM sqlite_schema WHERE name = 'notes'";
+        file.query_row(sql, [], |row| row.get(0))
+            .expect("it exists")
+    };
+    let before = root_page(&group.nodes[0]);
+    let load = "BEGIN; INSERT INTO notes
+        SELECT md5(n::text)::uuid, n, repeat('x', 4000) FROM generate_series(1, 5000) n";
+    let other = group.nodes[0].client().await;
+    under_load(group.nodes[2].client().await, async {
+        run(&client, load).await;
+        run(&other, "UPDATE stocks SET qty = qty + 1").await;
+        run(&client, "COMMIT").await;
+    })
+    .await;
+    assert_ne!(root_page(&group.nodes[0]), before);
+    for node in &group.nodes {
+        assert_eq!(answer(&node.client().await, TOTAL).await, "5000 20000000");
+    }
+    let twin = "INSERT INTO notes VALUES (gen_random_uuid(), 7)";
+    assert_eq!(answer(&client, twin).await, "23505");
+    assert!(!has_logged("differ"));
 }

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use pyql_endpoint::{Fault, VerifyEndpoint};
+use pyql_endpoint::{CopyEndpoint, Fault, VerifyEndpoint};
+use pyql_sqlite::hash::HashConnection;
 use pyql_types::id::Index;
 
 use super::{Replica, hash_request, insert, schema};
+use crate::embedded::job::{SnapshotRequest, WriterJob};
 
 #[tokio::test]
 async fn rows_are_hashed_at_the_index_that_was_asked_for() {
@@ -58,4 +60,24 @@ async fn chunks_of_a_table_add_up_to_it() {
         after = chunk.last;
     }
     assert_eq!((rows, hash, after), (whole.rows, whole.hash, None));
+}
+
+/// A connection that was opened before a conversion would report a replica as damaged.
+#[tokio::test]
+async fn a_connection_to_an_earlier_file_gets_no_snapshot() {
+    let replica = Replica::new().await;
+    replica.apply(vec![schema(5)]).await.unwrap();
+    let earlier = replica.embedded.copy_out(Default::default()).await.unwrap();
+    replica.apply(vec![insert(6)]).await.unwrap();
+    let request = Box::new(SnapshotRequest {
+        incarnation: replica.position().await.incarnation,
+        from: Index(6),
+        at: Index(6),
+        waiting: HashConnection::open(earlier.file.path()).unwrap(),
+    });
+    let pinned = replica
+        .embedded
+        .ask(|reply| WriterJob::Pin(request, reply))
+        .await;
+    assert!(matches!(pinned, Err(Fault::Failed(_))));
 }
