@@ -13,8 +13,8 @@ use crate::harness::agent::Agent;
 use crate::harness::group::{PASSWORD, join_token};
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::sandbox::{Sandbox, ServerLog, has_logged};
-use crate::harness::tests;
 use crate::harness::wait::eventually;
+use crate::harness::{replicas, tests};
 
 const TABLES: &str =
     "CREATE TABLE items (id int PRIMARY KEY, name varchar(20) UNIQUE, price decimal(6, 2));
@@ -28,6 +28,7 @@ enum Process {
     Node,
     Source,
     Mirror,
+    SecondMirror,
 }
 
 struct Upgrade {
@@ -337,6 +338,56 @@ async fn new_features() {
     eventually("the import is refused", async || has_logged(REFUSAL)).await;
 }
 
+/// Files keep the old format while a node of the previous release is a member. After that, an agent
+/// of that release can still load a copy of them.
+async fn file_formats(kind: Kind) {
+    let mut upgrade = Upgrade::start(kind, &["--action=init"]).await;
+    let (status, text) = register_absent(&upgrade.moved.bed.node, Format::OLDEST.0).await;
+    assert_eq!(status, 200, "{text}");
+    upgrade.upgrade(Process::Node).await;
+    let client = upgrade.in_sync().await;
+    run(&client, "CREATE DATABASE later").await;
+    let clients = [client, upgrade.moved.bed.client("later").await];
+    let on_both = async |sql: &str| {
+        for client in &clients {
+            run(client, sql).await;
+        }
+    };
+    on_both("CREATE TABLE wide (id varchar(20) PRIMARY KEY, body text)").await;
+    // A new replica would replay fewer entries.
+    for n in 0..100 {
+        on_both(&format!(
+            "INSERT INTO wide VALUES ('{n}', repeat('x', 30000))"
+        ))
+        .await;
+    }
+    upgrade.work().await;
+    let data = upgrade.moved.bed.node.data().to_owned();
+    let has_heap = |number| {
+        let file = replicas::open_sealing(&replicas::file(&data, number));
+        file.execute_batch("SELECT _pyql_rowid FROM wide LIMIT 0")
+            .is_ok()
+    };
+    assert_eq!([0, 1].map(has_heap), [false; 2]);
+    run(&clients[0], "CALL pyql.remove_node(2)").await;
+    let count = "SELECT count(*) FROM wide";
+    eventually("both files are converted", async || {
+        on_both(count).await;
+        [0, 1].map(has_heap) == [true; 2]
+    })
+    .await;
+    let (source, _first) = (upgrade.moved.agent.take(), upgrade.mirror.take());
+    upgrade.moved.create("second", "SELECT 1").await;
+    upgrade.mirror_url = upgrade.moved.url();
+    (upgrade.moved.name, upgrade.moved.agent) = ("shop", source);
+    let previous = upgrade.previous.clone();
+    let joined = upgrade.start_agent(Process::SecondMirror, &previous).await;
+    joined.expect("it joins");
+    upgrade.work().await;
+    let mut mirror = Direct::open(&upgrade.mirror_url).await.expect("it serves");
+    assert_eq!(mirror.run(count).await, "100");
+}
+
 tests! {
     #![ignore = "run by ./test all"]
     upgraded_source_gets_a_second_shard_nightly: second_shard(Kind::Postgres).await,
@@ -347,5 +398,7 @@ tests! {
     postgresql_is_followed_through_an_upgrade_nightly: following(Kind::Postgres).await,
     mysql_is_followed_through_an_upgrade_nightly: following(Kind::Mysql).await,
     restores_and_imports_wait_for_the_upgrade_nightly: new_features().await,
+    old_sqlite_agent_loads_a_converted_file_nightly: file_formats(Kind::File).await,
+    old_postgresql_agent_loads_a_converted_file_nightly: file_formats(Kind::Postgres).await,
     second_source_waits_for_the_upgrade_nightly: second_source().await,
 }
