@@ -67,6 +67,7 @@ pub(crate) async fn tenants(sandbox: &Sandbox) -> Vec<String> {
     checks.hidden_databases_stay_hidden().await;
     checks.guests_do_not_use_up_the_quota().await;
     checks.guests_leave_room_for_prepared_transactions().await;
+    checks.recursive_domain_leaves_the_node_running().await;
     checks.wrong
 }
 

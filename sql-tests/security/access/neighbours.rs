@@ -73,4 +73,11 @@ impl Checks<'_> {
         self.expect(&owner, "BEGIN; PREPARE TRANSACTION 'own'", "")
             .await;
     }
+
+    pub(super) async fn recursive_domain_leaves_the_node_running(&mut self) {
+        let owner = self.client("watched", "closed").await;
+        let create = "CREATE DOMAIN endless AS text CHECK (pg_input_is_valid(VALUE, 'endless'))";
+        self.expect(&owner, create, "").await;
+        self.expect(&owner, "SELECT 'a'::endless", "54001").await;
+    }
 }

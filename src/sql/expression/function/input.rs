@@ -1,5 +1,7 @@
 //! `pg_input_is_valid` and `pg_input_error_info`, which try to read a text as a type.
 
+use std::cell::Cell;
+
 use pyql_base::error::{Error, Result};
 use pyql_types::{Row, Type, Value};
 
@@ -7,6 +9,23 @@ use super::Call;
 use super::definition::{Definition, rows, scalar};
 use crate::binding::{Binding, type_named};
 use crate::evaluate::cast::cast;
+use crate::invocation::too_deep;
+
+/// The maximum number of nested calls. The check of a domain can test its value against that domain.
+const DEPTH_MAX: u32 = 3;
+
+thread_local! {
+    static DEPTH: Cell<u32> = const { Cell::new(0) };
+}
+
+/// Restores the depth from before a call when it is dropped.
+struct OuterDepth(u32);
+
+impl Drop for OuterDepth {
+    fn drop(&mut self) {
+        DEPTH.set(self.0);
+    }
+}
 
 #[rustfmt::skip]
 pub(super) const TABLE: &[Definition] = &[
@@ -26,6 +45,10 @@ pub(super) fn is_of_input(error: &Error) -> bool {
 }
 
 fn refusal(call: &Call<'_>, text: &str, ty: &str) -> Result<Option<Error>> {
+    let outer = OuterDepth(DEPTH.replace(DEPTH.get() + 1));
+    if outer.0 >= DEPTH_MAX {
+        return Err(too_deep());
+    }
     let context = call.context;
     let binding = Binding {
         schema: &context.schema,
