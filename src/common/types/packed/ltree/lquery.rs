@@ -51,7 +51,7 @@ impl<'a> Lquery<'a> {
         // The numbers of labels that the items so far can match, in ascending order.
         let mut reached = vec![0_usize];
         for item in &self.0 {
-            spend(labels.len())?;
+            spend(1 + labels.len())?;
             let (least, most) = item.counts.unwrap_or(if item.words.is_empty() {
                 (0, LABELS_MAX)
             } else {

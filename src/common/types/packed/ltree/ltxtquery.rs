@@ -101,6 +101,7 @@ impl<'a> Ltxtquery<'a> {
 
     /// Whether the path with these labels matches.
     pub fn matches(&self, labels: &[&str]) -> Result<bool> {
+        spend(self.0.len())?;
         let mut results: Vec<bool> = Vec::new();
         for step in &self.0 {
             let mut operand = || results.pop() == Some(true);
