@@ -57,14 +57,49 @@ pub(crate) async fn ownership(kind: Kind) -> Vec<String> {
             &format!("{ORDERS}; CREATE VIEW report AS SELECT 7 AS id"),
         )
         .await;
-    moved.bed.create_cluster("mirror", USERS).await;
-    moved.join(&[]).await;
-    in_sync(&moved).await;
-    let client = moved.client().await;
+    let client = with_mirror(&mut moved).await;
     taken_names_are_refused(&moved, &client).await;
     late_clash_waits_for_the_owner(&moved, &client).await;
     copy_and_release_spare_a_replaced_table(&moved, &client).await;
     Vec::new()
+}
+
+/// Starts a data cluster with the table `users`, and a mirror of it.
+async fn with_mirror(moved: &mut Move) -> Client {
+    moved.bed.create_cluster(moved.name, USERS).await;
+    moved.join(&[]).await;
+    in_sync(moved).await;
+    moved.client().await
+}
+
+/// The owner replaces a table between two writes, by a copy that has its comment.
+pub(crate) async fn replaced_between_writes() {
+    let mut moved = Move::new(Kind::Mysql, "source", USERS).await;
+    moved.join(&["--action=init"]).await;
+    for is_mirror in [false, true] {
+        if is_mirror {
+            moved.create("mirror", ORDERS).await;
+            with_mirror(&mut moved).await;
+        }
+        let (client, mut owner) = (moved.client().await, moved.direct().await);
+        owner
+            .run("CREATE TABLE mine LIKE users; INSERT INTO mine VALUES (7)")
+            .await;
+        run(&client, "INSERT INTO users VALUES (1)").await;
+        owner
+            .run("RENAME TABLE users TO former, mine TO users")
+            .await;
+        run(&client, "INSERT INTO users VALUES (2)").await;
+        if is_mirror {
+            let kept = eventually("the copy is moved aside", async || {
+                owner.answer("SELECT id FROM _pyql_kept_users").await
+            });
+            assert_eq!(kept.await, "7");
+        } else {
+            conflict_is_reported(&client, "users").await;
+            assert_untouched(&moved, "users").await;
+        }
+    }
 }
 
 async fn in_sync(moved: &Move) {

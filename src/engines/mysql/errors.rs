@@ -51,6 +51,9 @@ pub(crate) fn storage_error(error: mysql_async::Error) -> StorageError {
         mysql_async::Error::Io(error) => return StorageError::failed(error.to_string()),
         other => return StorageError::failed(other.to_string()),
     };
+    if let Some(conflict) = crate::ownership::failed_proof(&found) {
+        return conflict.into();
+    }
     let message = format!("{} (MySQL error {})", found.message, found.code);
     let mut reason = Reason::new(message.clone(), ErrorCode::Mysql(found.code));
     let mut words = found.message.split(['\'', '.']);

@@ -1,13 +1,10 @@
 //! Looks up names in a mirror or a source for the [ownership checks](pyql_engine::ownership).
 
-use std::collections::HashMap;
-use std::time::Duration;
-
-use pyql_base::runtime::Instant;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_engine::ownership::{Conflict, Inventory, LABEL, Mark, ObjectName};
 use pyql_source::shard::Shard;
+use pyql_types::name::quote;
 
 use super::names::{OWN, is_table_name, table_name};
 use super::native::Literal;
@@ -16,9 +13,11 @@ use super::session::Session;
 /// The table that exists if the database has joined with the option `replace`.
 pub(crate) const MAY_REPLACE: &str = "_pyql_may_replace";
 
-/// The time for which rows are written to a table after its write fence was seen. Looking for the
-/// fence takes the server longer than a small write, so a busy writer cannot do it every time.
-const PROOF_LIFETIME: Duration = Duration::from_millis(50);
+/// The server's error for a value that a variable cannot have.
+const WRONG_VALUE: u16 = 1231;
+
+/// Precedes the name of the table in the error of a [`proof`].
+const UNFENCED: &str = "no fence of pyql on ";
 
 /// With `=` on one name the server opens only that table, and applies its own rules for case.
 fn comment_query(table: &str) -> String {
@@ -77,40 +76,42 @@ async fn mark(session: &mut Session, table: &str) -> Result<Option<Mark>> {
         return Ok(Some(Mark::Foreign));
     }
     // In a mirror whose user may not create triggers, the label is the only mark.
-    let can_fence = has_rows(session, &fence_query("_pyql_edits", shard)).await?;
-    Ok(Some(if can_fence {
+    Ok(Some(if can_fence(session).await? {
         Mark::Labelled
     } else {
         Mark::Fenced
     }))
 }
 
-/// The tables that a writer has recently found to be pyql's, with the time of each check.
-#[derive(Default)]
-pub(crate) struct RecentProofs(HashMap<String, Instant>);
+/// Whether the user of a mirror may create triggers.
+pub(crate) async fn can_fence(session: &mut Session) -> Result<bool> {
+    let query = fence_query("_pyql_edits", session.config.shard);
+    has_rows(session, &query).await
+}
 
-impl RecentProofs {
-    /// Fails unless rows may be written to the table. A table that is emptied is always looked up.
-    pub(crate) async fn check(
-        &mut self,
-        session: &mut Session,
-        table: &str,
-        is_emptied: bool,
-    ) -> Result<()> {
-        let now = session.runtime.now();
-        self.0
-            .retain(|_, checked| now.since(*checked) < PROOF_LIFETIME);
-        if self.0.contains_key(table) && !is_emptied {
-            return Ok(());
-        }
-        match mark(session, table).await? {
-            None | Some(Mark::Fenced) => {}
-            Some(Mark::Labelled) if !is_emptied => {}
-            Some(_) => return Err(Conflict::Replaced(ObjectName::flat(table)).into()),
-        }
-        self.0.insert(table.to_owned(), now);
-        Ok(())
-    }
+/// The statement that fails if a table is not pyql's. It locks the table, so that nobody can replace
+/// it before the transaction ends. Unless `is_fenced`, the label is enough.
+pub(crate) fn proof(table: &str, shard: Shard, is_fenced: bool) -> String {
+    let mark = if is_fenced {
+        fence_query(table, shard)
+    } else {
+        format!(
+            "{} AND instr(table_comment, '{LABEL}') = 1",
+            comment_query(table)
+        )
+    };
+    // MySQL has no conditional SIGNAL outside stored programs. The session has this value already.
+    format!(
+        "SET completion_type = if(EXISTS (SELECT 1 FROM {} WHERE false FOR UPDATE) OR EXISTS ({mark}), 'NO_CHAIN', {})",
+        quote(table),
+        Literal::text(&format!("{UNFENCED}{table}"))
+    )
+}
+
+/// Recognizes the error of a [`proof`].
+pub(crate) fn failed_proof(error: &mysql_async::ServerError) -> Option<Conflict> {
+    let table = error.message.split_once(UNFENCED)?.1.rsplit_once('\'')?.0;
+    (error.code == WRONG_VALUE).then(|| Conflict::Replaced(ObjectName::flat(table)))
 }
 
 /// The names of a mirror's tables on the server.

@@ -26,7 +26,7 @@ use super::session::Session;
 use super::{ownership, room};
 
 /// The beginning of the names of tables that are not in use yet, or not any more.
-const SPARE: &str = "_pyql_spare_";
+pub(super) const SPARE: &str = "_pyql_spare_";
 
 /// The server's errors for dropping a table to which a foreign key refers.
 const REFERRED_TO: [u16; 3] = [1217, 1451, 3730];

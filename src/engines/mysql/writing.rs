@@ -1,6 +1,7 @@
 //! The connection that writes to a replica's database.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_base::runtime::Runtime;
@@ -24,11 +25,11 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::config::Config;
 use super::fetch::{Matching, VALUES_MAX};
 use super::layout::{Layout, Layouts};
-use super::ownership::{self, RecentProofs};
+use super::ownership;
 use super::position::{self, PositionRow, STATE, SchemaRow};
 use super::session::{LONG_IDLE, SHORT_IDLE, Session};
 use super::stage::StagedTables;
-use super::switch::Switch;
+use super::switch::{SPARE, Switch};
 use super::{copy, edits, entries, release, table_cache};
 
 /// A transaction must see the tables that are created while it runs. Foreign keys that users
@@ -59,7 +60,8 @@ pub(super) struct MysqlWriter {
     stage: Option<StagedTables>,
     /// The DDL that remains after the staged steps are committed.
     switch: Switch,
-    proofs: RecentProofs,
+    /// Whether the user may create triggers.
+    can_fence: bool,
 }
 
 impl MysqlWriter {
@@ -85,6 +87,7 @@ impl MysqlWriter {
         *config.shared.writer.lock() = Some(session.name);
         position::prepare(&mut session, born).await?;
         edits::fence(&mut session).await?;
+        let can_fence = ownership::can_fence(&mut session).await?;
         Ok(MysqlWriter {
             session,
             layouts: Layouts::default(),
@@ -93,7 +96,7 @@ impl MysqlWriter {
             has_long_timeout: false,
             stage: None,
             switch: Switch::default(),
-            proofs: RecentProofs::default(),
+            can_fence,
         })
     }
 
@@ -262,9 +265,12 @@ impl WriteConnection for MysqlWriter {
     async fn write(&mut self, changes: &TableChanges) -> Result<()> {
         let layout = self.rows_of(&changes.table).await?;
         let session = &mut self.session;
-        self.proofs
-            .check(session, &layout.name, changes.emptied)
-            .await?;
+        if !layout.name.starts_with(SPARE) {
+            let was_denied = &session.config.shared.has_warned_of_triggers;
+            let is_fenced = self.can_fence && !was_denied.load(Ordering::Relaxed);
+            let proof = ownership::proof(&layout.name, session.config.shard, is_fenced);
+            session.queue(&proof).await?;
+        }
         if changes.emptied {
             // TRUNCATE would commit.
             session

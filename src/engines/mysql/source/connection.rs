@@ -1,6 +1,6 @@
 //! A session of a source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use pyql_macros::boxed_async;
 use pyql_source::engine::Queries;
 use pyql_source::layout::{StoredColumn, Syntax};
 use pyql_source::shard::Shard;
-use pyql_source::statement::{Statement, Text, texts};
+use pyql_source::statement::{Action, Statement, Text, texts};
 use pyql_types::name::quote;
 use pyql_types::{Row, Value};
 use tokio::sync::mpsc;
@@ -21,7 +21,7 @@ use super::reading::ReaderState;
 use super::values;
 use crate::Config;
 use crate::errors::is_among;
-use crate::ownership::RecentProofs;
+use crate::ownership::proof;
 use crate::session::{Record, SETTINGS, Session};
 
 /// The time for which writers may queue behind a statement that waits for a table's lock. The
@@ -70,7 +70,6 @@ pub(super) struct SourceConnection {
     pub(super) runtime: Runtime,
     /// The temporary tables that have the snapshot's rows of tables without transactions.
     pub(super) copies: BTreeMap<String, String>,
-    pub(super) proofs: RecentProofs,
     pub(super) reader: ReaderState,
 }
 
@@ -97,7 +96,6 @@ impl SourceConnection {
             config: config.clone(),
             runtime: runtime.clone(),
             copies: BTreeMap::new(),
-            proofs: RecentProofs::default(),
         })
     }
 
@@ -150,6 +148,12 @@ pub(super) fn closed() -> StorageError {
     StorageError::failed("the connection to MySQL is closed")
 }
 
+/// Undoes [`quote`].
+fn unquoted(name: &str) -> String {
+    let inner = name.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+    inner.unwrap_or(name).replace("\"\"", "\"")
+}
+
 fn decoded(record: &Record, columns: &[StoredColumn]) -> Result<Row> {
     let mut row = Row::with_capacity(columns.len() + 1);
     for (position, column) in columns.iter().enumerate() {
@@ -185,8 +189,16 @@ impl Queries for SourceConnection {
             .map(|it| texts(&SYNTAX, it))
             .collect::<Result<_>>()?;
         let session = self.session().await?;
-        let mut queries = Vec::new();
+        let (mut queries, mut proven) = (Vec::new(), BTreeSet::new());
         for (number, parts) in all.into_iter().enumerate() {
+            if let Statement::Rows(target, action, _) = &statements[number]
+                && target.is_fenced
+                && !matches!(action, Action::Search { .. })
+                && proven.insert(&target.name)
+            {
+                let sql = proof(&unquoted(&target.name), session.config.shard, true);
+                session.queue(&sql).await?;
+            }
             for text in parts {
                 let (Text::Query(sql, _) | Text::Write(sql, _)) = &text;
                 session.queue(sql).await?;

@@ -172,11 +172,10 @@ impl WriteFence for SourceConnection {
     }
 
     async fn prove_ownership(&mut self, table: &Table, is_whole: bool) -> Result<()> {
-        let mut proofs = std::mem::take(&mut self.proofs);
-        proofs
-            .check(self.session().await?, &table.name, is_whole)
-            .await?;
-        self.proofs = proofs;
+        if is_whole {
+            let sql = crate::ownership::proof(&table.name, self.config.shard, true);
+            self.run(&sql).await?;
+        }
         Ok(())
     }
 

@@ -400,6 +400,8 @@ async fn fill(
 ) -> Result<()> {
     let target = Target {
         name: name.to_owned(),
+        // MySQL gets the write fence after the rows.
+        is_fenced: readable.target.name == name,
         ..readable.target.clone()
     };
     let mut pages = Pages::after(None);
