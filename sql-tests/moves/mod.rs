@@ -277,6 +277,8 @@ tests! {
     unmanaged_tables_stay_untouched_in_mysql: self::ownership::ownership(Kind::Mysql).await,
     unmanaged_tables_stay_untouched_in_sqlite: self::ownership::ownership(Kind::File).await,
     table_replaced_between_writes_stays_untouched_in_mysql: self::ownership::replaced_between_writes().await,
+    mirror_in_postgresql_runs_no_cascade_of_its_owner: self::ownership::cascade_in_a_mirror(Kind::Postgres).await,
+    mirror_in_sqlite_runs_no_cascade_of_its_owner: self::ownership::cascade_in_a_mirror(Kind::File).await,
     rest_contract_on_tables_imported_from_postgresql: self::rest_contract::rest_contract(Kind::Postgres).await,
     rest_contract_on_tables_imported_from_mysql: self::rest_contract::rest_contract(Kind::Mysql).await,
     rest_contract_on_tables_imported_from_sqlite: self::rest_contract::rest_contract(Kind::File).await,

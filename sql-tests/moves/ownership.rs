@@ -102,6 +102,27 @@ pub(crate) async fn replaced_between_writes() {
     }
 }
 
+/// The owner's table refers to a mirror whose agent cannot switch foreign keys off.
+pub(crate) async fn cascade_in_a_mirror(kind: Kind) {
+    let mut moved = Move::new(kind, "mirror", ORDERS).await;
+    if kind == Kind::Postgres {
+        let revoke = "REVOKE SET ON PARAMETER session_replication_role FROM app";
+        run(&moved.bed.database("postgres").await, revoke).await;
+    }
+    let client = with_mirror(&mut moved).await;
+    run(&client, "INSERT INTO users VALUES (7)").await;
+    in_sync(&moved).await;
+    moved.agent = None;
+    let child = "CREATE TABLE child (id int REFERENCES users ON DELETE CASCADE); INSERT INTO child VALUES (7)";
+    moved.direct().await.run(child).await;
+    moved.join(&[]).await;
+    in_sync(&moved).await;
+    run(&client, "DELETE FROM users").await;
+    in_sync(&moved).await;
+    assert_eq!(moved.direct().await.run("SELECT id FROM users").await, "");
+    assert_untouched(&moved, "child").await;
+}
+
 async fn in_sync(moved: &Move) {
     moved
         .bed

@@ -60,6 +60,15 @@ fn is_fenced(oid: &str) -> String {
     )
 }
 
+/// The condition that the session's writes to the table with this oid would fire the action of a
+/// foreign key, and so change another table.
+fn cascades(oid: &str) -> String {
+    format!(
+        "(current_setting('session_replication_role') <> 'replica' AND EXISTS (SELECT FROM pg_trigger \
+         WHERE tgrelid = {oid} AND tgisinternal AND tgenabled <> 'D' AND tgfoid::regproc::text ~ 'RI_FKey_(cascade|set)'))"
+    )
+}
+
 /// The function of the triggers of a source's write fence.
 pub(crate) const FUNCTION: &str = "guard_write";
 
@@ -155,9 +164,13 @@ pub(crate) fn create_proof() -> String {
                 RAISE 'a change of table % would reach table %, which pyql did not import or create. \
                     Detach it directly in the database', name, other USING ERRCODE = '23000';
             END IF;
+            IF {} THEN
+                RAISE 'a write to table % would cascade to a table which pyql did not import or create', name USING ERRCODE = '23000';
+            END IF;
         END $$",
         is_fenced("own"),
-        is_fenced("inhrelid")
+        is_fenced("inhrelid"),
+        cascades("own")
     )
 }
 
@@ -178,9 +191,10 @@ pub(crate) fn proving(table: &str) -> String {
     let name = quote_literal(table);
     let oid = format!("{name}::regclass");
     format!(
-        "(SELECT CASE WHEN {} AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhparent = {oid}) \
+        "(SELECT CASE WHEN {} AND NOT {} AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhparent = {oid}) \
          THEN true ELSE pyql.expect_own({name})::text = '' END)",
-        is_fenced(&oid)
+        is_fenced(&oid),
+        cascades(&oid)
     )
 }
 

@@ -1,12 +1,15 @@
 //! Triggers that refuse the writes of other programs to the replica's tables, unless the owner
 //! has switched that off in `_pyql_guard`. pyql's own connection runs no triggers.
 
+use std::collections::BTreeSet;
+
 use pyql_catalog::schema::Schema;
 use pyql_engine::StorageError;
 use pyql_types::name::quote;
 use rusqlite::Connection;
 
 use super::inventory::{MIRROR, inventory};
+use super::load::referred_to;
 
 /// The table with the switch. The names of the triggers begin with its name.
 pub(super) const FENCE: &str = "_pyql_guard";
@@ -44,7 +47,27 @@ pub(crate) fn restore(
     if let Err(error) = install(connection, schema) {
         tracing::warn!(%error, "writes of other programs are not refused until the next repair");
     }
-    Ok(None)
+    outside_reference(connection, schema)
+}
+
+/// Returns the error for all writes if a foreign key of the user's tables refers to the replica's,
+/// since SQLite would run its actions. A repair then moves the referenced table aside.
+pub(crate) fn outside_reference(
+    connection: &Connection,
+    schema: &Schema,
+) -> Result<Option<StorageError>, StorageError> {
+    let own = BTreeSet::from_iter(
+        schema
+            .tables
+            .values()
+            .map(|it| it.storage_name().to_ascii_lowercase()),
+    );
+    let referred = referred_to(connection, &|name: &str| own.contains(name))?;
+    Ok(referred.first().map(|name| {
+        StorageError::tampered(format!(
+            "a table which pyql did not create refers to table {name}"
+        ))
+    }))
 }
 
 /// Drops the triggers of one table, or of all tables.

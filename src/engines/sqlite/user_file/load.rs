@@ -121,7 +121,7 @@ fn drop_tables(connection: &Connection, own: &[ObjectName]) -> Result<(), Storag
 
 /// The replica's tables to which foreign keys of other programs' tables lead, also
 /// through other tables of the replica. The names are in lower case.
-fn referred_to(
+pub(super) fn referred_to(
     connection: &Connection,
     is_own: &impl Fn(&str) -> bool,
 ) -> Result<BTreeSet<String>, StorageError> {

@@ -72,7 +72,7 @@ pub struct Writer {
     speculative: Option<UncommittedEntries>,
     /// A counter that grows while this writer works.
     work: Option<Arc<AtomicU64>>,
-    /// The error for all entries, if a user has replaced one of the replica's tables.
+    /// The error for all entries, if a user has replaced one of the replica's tables, or refers to it.
     refusal: Option<StorageError>,
 }
 
@@ -487,8 +487,7 @@ impl Writer {
                 self.builds.end_all(&self.database);
                 let (after, applied) = applied.map_err(failed)?;
                 if self.database.is_users() {
-                    user_file::fence::install(self.database.connection(), &after)
-                        .map_err(failed)?;
+                    self.fence(&after).map_err(failed)?;
                 }
                 let steps: Vec<_> = work.steps().iter().map(|it| it.changes).collect();
                 stored_schema::store_changed(&self.database, &steps, &after).map_err(failed)?;
@@ -499,6 +498,14 @@ impl Writer {
                 }])
             }
         }
+    }
+
+    /// Fences the new tables of a user's file. One of the user's foreign keys may have waited for them.
+    fn fence(&mut self, schema: &Schema) -> Result<(), StorageError> {
+        let connection = self.database.connection();
+        user_file::fence::install(connection, schema)?;
+        self.refusal = user_file::fence::outside_reference(connection, schema)?;
+        Ok(())
     }
 
     fn expect_version(&self, version: SchemaVersion) -> Result<(), ApplyError> {
