@@ -279,6 +279,7 @@ tests! {
     table_replaced_between_writes_stays_untouched_in_mysql: self::ownership::replaced_between_writes().await,
     mirror_in_postgresql_runs_no_cascade_of_its_owner: self::ownership::cascade_in_a_mirror(Kind::Postgres).await,
     mirror_in_sqlite_runs_no_cascade_of_its_owner: self::ownership::cascade_in_a_mirror(Kind::File).await,
+    objects_changed_in_the_source_are_reported_and_not_dropped: self::ownership::changed_objects().await,
     rest_contract_on_tables_imported_from_postgresql: self::rest_contract::rest_contract(Kind::Postgres).await,
     rest_contract_on_tables_imported_from_mysql: self::rest_contract::rest_contract(Kind::Mysql).await,
     rest_contract_on_tables_imported_from_sqlite: self::rest_contract::rest_contract(Kind::File).await,

@@ -37,6 +37,7 @@ pub(crate) async fn ownership(kind: Kind) -> Vec<String> {
         .await
         .run("CREATE VIEW report AS SELECT 7 AS id")
         .await;
+    added_column_is_reported(&moved, &client).await;
     taken_names_are_refused(&moved, &client).await;
     if kind == Kind::Postgres {
         other_objects_of_a_source_are_protected(&moved, &client).await;
@@ -121,6 +122,80 @@ pub(crate) async fn cascade_in_a_mirror(kind: Kind) {
     in_sync(&moved).await;
     assert_eq!(moved.direct().await.run("SELECT id FROM users").await, "");
     assert_untouched(&moved, "child").await;
+}
+
+/// Each object with its definition, and a statement that changes it.
+const UNMARKED: [[&str; 3]; 5] = [
+    [
+        "VIEW v",
+        "AS TABLE users",
+        "CREATE OR REPLACE VIEW v AS SELECT 7 AS id",
+    ],
+    [
+        "MATERIALIZED VIEW m",
+        "AS TABLE users",
+        "REFRESH MATERIALIZED VIEW m",
+    ],
+    [
+        "FUNCTION f()",
+        "RETURNS int LANGUAGE sql AS 'SELECT 1'",
+        "CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 7'",
+    ],
+    ["TYPE t", "AS ENUM ('a')", "ALTER TYPE t ADD VALUE 'b'"],
+    ["SEQUENCE s", "", "ALTER SEQUENCE s INCREMENT 7"],
+];
+
+pub(crate) async fn changed_objects() {
+    let objects = UNMARKED.map(|[name, definition, _]| format!("; CREATE {name} {definition}"));
+    let mut moved = Move::new(
+        Kind::Postgres,
+        "source",
+        &format!("{USERS}{}", objects.concat()),
+    )
+    .await;
+    moved.join(&["--action=init"]).await;
+    let (client, mut owner) = (moved.client().await, moved.direct().await);
+    let verify = "CALL pyql.verify()";
+    owner.run("REVOKE ALL ON FUNCTION f FROM PUBLIC").await;
+    run(&client, "ALTER TABLE users RENAME TO people").await;
+    for [name, _, change] in UNMARKED {
+        run(&client, verify).await;
+        owner.run(change).await;
+        run(&client, "CREATE INDEX ON people (id)").await;
+        refused(failure(&client, verify).await, "changed or refreshed");
+        refused(
+            failure(&client, &format!("DROP {name}")).await,
+            "was changed in the source",
+        );
+        if name == "VIEW v" {
+            becomes(
+                &client,
+                "SELECT error LIKE '%\"v\" was changed%' FROM pyql.source",
+                "t",
+            )
+            .await;
+        }
+        run(&client, change).await;
+    }
+    run(&client, verify).await;
+    run(
+        &client,
+        &UNMARKED.map(|[name, ..]| format!("DROP {name};")).concat(),
+    )
+    .await;
+}
+
+/// A repair leaves the owner's column in place, so the tables are not equal.
+async fn added_column_is_reported(moved: &Move, client: &Client) {
+    let mut owner = moved.direct().await;
+    owner.run("ALTER TABLE users ADD extra int").await;
+    becomes(client, STATE, "quarantined").await;
+    moved.step(&["repair"]).expect("the rows are repaired");
+    refused(moved.step(&["verify"]), "column extra of table users");
+    owner.run("ALTER TABLE users DROP COLUMN extra").await;
+    becomes(client, STATE, "quarantined").await;
+    moved.step(&["repair"]).expect("the rows are repaired");
+    in_sync(moved).await;
 }
 
 async fn in_sync(moved: &Move) {

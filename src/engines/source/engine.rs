@@ -217,6 +217,16 @@ pub trait Catalog: Send {
     /// Returns the relations that depend on these objects, such as by a foreign key.
     async fn dependents(&mut self, names: &[ObjectName]) -> Result<Vec<ObjectName>>;
 
+    /// Hashes an aspect of each of these objects that exists, if the database runs the data cluster's
+    /// own definitions. It may clear the search path of an open transaction.
+    async fn versions(
+        &mut self,
+        _objects: &BTreeMap<u32, ObjectName>,
+        _aspect: Aspect,
+    ) -> Result<BTreeMap<u32, u64>> {
+        Ok(BTreeMap::new())
+    }
+
     /// Returns each partition or inheriting table, with its parent.
     async fn partitions(&mut self) -> Result<Vec<[ObjectName; 2]>> {
         Ok(Vec::new())
@@ -240,6 +250,15 @@ pub trait Catalog: Send {
 
     /// Translates a schema change. The inner error names what the database cannot do.
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>>;
+}
+
+/// What tells two versions of an object apart.
+#[derive(Clone, Copy)]
+pub enum Aspect {
+    /// The identities of its rows in the server's catalog.
+    CatalogRows,
+    /// Its definition, and the last refresh of a materialized view.
+    Text,
 }
 
 /// The statements for each table and view. The first statement creates the relation itself.

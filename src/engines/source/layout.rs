@@ -65,6 +65,8 @@ pub struct Layout {
     pub columns: Arc<[StoredColumn]>,
     /// A hash of the source's own description of the columns.
     pub shape: u64,
+    /// A column that the data cluster lacks, and that the source does not compute.
+    pub unknown_column: Option<String>,
 }
 
 /// A column of the source. In its templates, `{}` stands for its name or for a literal.

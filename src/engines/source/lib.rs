@@ -17,6 +17,7 @@
 mod arrival;
 pub mod capture;
 pub mod compare;
+mod drift;
 pub mod engine;
 pub mod holdings;
 pub mod import;

@@ -80,42 +80,6 @@ pub(crate) async fn check_tables(connection: &mut dyn Connection, schema: &Schem
     Ok(names.iter().try_for_each(|it| inventory.check_table(it))?)
 }
 
-/// Describes a partition that another program has added to a replica's tables, or detached from them.
-pub(crate) async fn changed_partition(connection: &mut dyn Connection) -> Result<Option<String>> {
-    // The stored schema and the catalog must be of the same moment.
-    connection.run(connection.syntax().begin_read).await?;
-    let schema = stored_schema(connection).await?;
-    let found = connection.partitions().await?;
-    connection.run("ROLLBACK").await?;
-    let table = |it: &ObjectName| schema.table_named(schema.namespace_named(&it.schema)?, &it.name);
-    let parent_of = |it: &Table| schema.partition_parent(it.id).map(|(parent, _)| parent);
-    let mut attached = BTreeSet::new();
-    for [child, parent] in &found {
-        match (table(child), table(parent)) {
-            (_, None) => {}
-            (Some(own), Some(parent)) if parent_of(own) == Some(parent.id) => {
-                attached.insert(own.id);
-            }
-            (_, Some(parent)) => {
-                return Ok(Some(format!(
-                    "partition {} of table {} was added directly in the source, so pyql lacks its rows and does not fence it. \
-                     Drop it and create it through pyql, or import it with a cutback",
-                    child.name,
-                    parent.flat_name()
-                )));
-            }
-        }
-    }
-    let mut tables = schema.tables.values();
-    let detached = tables.find(|it| parent_of(it).is_some() && !attached.contains(&it.id));
-    Ok(detached.map(|it| {
-        format!(
-            "partition {} was detached directly in the source. Attach it again",
-            it.flat_name()
-        )
-    }))
-}
-
 fn fenced_names(kind: ReplicaKind, schema: &Schema) -> Vec<ObjectName> {
     schema
         .tables

@@ -167,6 +167,7 @@ pub async fn prepare(
     let syntax = connection.syntax();
     let reset = [
         state::removal(syntax, entry::POSITION),
+        state::removal(syntax, entry::VERSIONS),
         state::put_statements(syntax, entry::SCHEMA, 0, schema)?,
     ];
     let mut switch = Switch {

@@ -18,6 +18,7 @@ use pyql_types::id::ClusterId;
 use tokio::sync::Mutex;
 
 use crate::capture;
+use crate::drift;
 use crate::engine::{Connection, Engine};
 use crate::holdings;
 use crate::import::Examination;
@@ -277,8 +278,7 @@ impl SourceService {
                 self.may_repair.store(true, Ordering::Relaxed);
                 SourceAnswer::Done
             }
-            SourceRequest::CheckPartitions => match ownership::changed_partition(connection).await?
-            {
+            SourceRequest::CheckDrift => match drift::find(connection).await? {
                 Some(change) => return Err(SourceError::Refused(change)),
                 None => SourceAnswer::Done,
             },

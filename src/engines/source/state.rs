@@ -45,6 +45,8 @@ pub(crate) mod entry {
     /// Exists from the adoption of more tables until their triggers are set aside.
     pub(crate) const ARRIVED: &str = "arrived";
     pub(crate) const SHAPES: &str = "shapes";
+    /// The versions of the objects that cannot carry a mark; see [`crate::drift`].
+    pub(crate) const VERSIONS: &str = "versions";
     /// Exists from a suspension until the log has accepted the changes of other programs. It has
     /// the tables whose shapes are not checked meanwhile.
     pub(crate) const ALTERED: &str = "altered";

@@ -180,7 +180,11 @@ fn layout(connection: &Connection, table: &Arc<Table>) -> rusqlite::Result<Optio
         });
     }
     let shape = xxh3_64(format!("{listed:?}").as_bytes());
+    let unknown = listed
+        .iter()
+        .find(|it| !it.2 && table.column_named(&it.0).is_none());
     Ok(Some(Layout {
+        unknown_column: unknown.map(|it| it.0.clone()),
         table: table.clone(),
         name: quote(&table.name),
         columns: columns.into(),

@@ -79,9 +79,9 @@ impl Agent {
         ask!(self, SourceRequest::Poll, SourceAnswer::Polled(it) => it)
     }
 
-    /// Fails only if partitions are known to differ. An agent of version 0.4.0 cannot tell.
-    pub(crate) async fn check_partitions(&self) -> Result<()> {
-        match self.tell(SourceRequest::CheckPartitions).await {
+    /// Fails only if definitions are known to differ. An agent of version 0.4.0 cannot tell.
+    pub(crate) async fn check_drift(&self) -> Result<()> {
+        match self.tell(SourceRequest::CheckDrift).await {
             Err(failure) if failure.is_lasting() => Err(failure),
             _ => Ok(()),
         }

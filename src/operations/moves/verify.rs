@@ -44,6 +44,8 @@ pub(crate) struct Comparison {
     time: i64,
     /// The views that are translations, and so have to be compared too.
     translations: Vec<Arc<Table>>,
+    /// Fails if definitions were changed directly in the source.
+    drift: Result<()>,
     runtime: Runtime,
 }
 
@@ -51,6 +53,7 @@ pub(crate) struct Comparison {
 pub(crate) struct Compared {
     tables: Verification,
     views: ViewResults,
+    drift: Result<()>,
 }
 
 impl Compared {
@@ -64,6 +67,7 @@ impl Compared {
     /// Describes the result, as an error if something differs. `sets_aside` excuses views.
     pub(crate) fn verdict(&self, sets_aside: bool) -> Result<Vec<String>> {
         let mut notices = vec![verdict(&self.tables)?];
+        self.drift.clone()?;
         notices.extend(self.views.verdict(sets_aside)?);
         Ok(notices)
     }
@@ -90,7 +94,7 @@ impl Migration {
         let cluster = self.site.cluster.clone();
         let agent = self.agent()?;
         let time = cluster.runtime.unix_micros();
-        let mut left_out = BTreeSet::new();
+        let (mut left_out, mut drift) = (BTreeSet::new(), Ok(()));
         let (source, statements) = match (self.site.source()?.phase, self.known.clone()) {
             (Phase::Following, Some(known)) => {
                 let schema = self.site.schema()?;
@@ -107,7 +111,7 @@ impl Migration {
             }
             (Phase::Serving, _) => {
                 self.await_sync().await?;
-                agent.check_partitions().await?;
+                drift = agent.check_drift().await;
                 let opened = cluster.runtime.timeout(PAUSE_MAX, async {
                     let _paused = cluster.sequencer.pause().await;
                     while cluster.replicas.end_of_writes().is_none() {
@@ -147,13 +151,13 @@ impl Migration {
         let views = adopted.view_headings().filter(|it| {
             has_translations && own.imported.contains_key(&format!("view {}", it.name))
         });
-        let translations = views.cloned().collect();
         Ok(Comparison {
             source,
             cluster: statements,
             tables,
             time,
-            translations,
+            translations: views.cloned().collect(),
+            drift,
             runtime: cluster.runtime.clone(),
         })
     }
@@ -191,7 +195,11 @@ impl Comparison {
             .await;
         }
         self.source.close().await;
-        Ok(Compared { tables, views })
+        Ok(Compared {
+            tables,
+            views,
+            drift: self.drift,
+        })
     }
 
     async fn compare(&mut self, table: &Arc<Table>) -> Result<VerifiedTable> {

@@ -5,7 +5,7 @@
 //! repair or a release, the engine looks up the names concerned, and the resulting [`Inventory`]
 //! decides. The leader makes the same check before it logs a new name.
 //!
-//! Not handled: views, functions and types cannot carry a mark, so replacing one goes unnoticed.
+//! Views, functions and types cannot carry a mark. A source records their versions instead.
 
 mod names;
 

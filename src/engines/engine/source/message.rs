@@ -65,9 +65,9 @@ pub enum SourceRequest {
     AllowReplace(bool),
     /// Fails with [`SourceError::Refused`] if a repair with this schema would touch a table of the owner.
     CheckRepair(Arc<Schema>),
-    /// Fails with [`SourceError::Refused`] if the source is a replica, and another program has added or
-    /// detached a partition.
-    CheckPartitions,
+    /// Fails with [`SourceError::Refused`] if the source is a replica, and another program has changed
+    /// its partitions, columns, views, routines, types or sequences.
+    CheckDrift,
     /// Stores the endpoint id and a description of each other replica of the data cluster.
     ListReplicas(Vec<(uuid::Uuid, String)>),
     /// Creates the tables that the source has lost. Answered by [`SourceAnswer::Refilling`], or by

@@ -122,7 +122,11 @@ pub(super) fn layouts(catalog: &ServerCatalog, schema: &Schema) -> Layouts {
                     .iter()
                     .map(|it| (&it.name, &it.declared, &it.collation)),
             );
+            let unknown = listed.fields.iter().find(|it| {
+                !it.extra.contains(" generated") && table.column_named(&it.name).is_none()
+            });
             let layout = Layout {
+                unknown_column: unknown.map(|it| it.name.clone()),
                 table: table.clone(),
                 name: quote(&table.name),
                 columns: columns.collect::<Option<_>>()?,

@@ -1,5 +1,7 @@
 //! Reads and changes the definitions of a source.
 
+use std::collections::BTreeMap;
+
 use pyql_catalog::SequenceValue;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
@@ -9,7 +11,7 @@ use pyql_engine::source::message::{Counter, Scope};
 use pyql_macros::boxed_async;
 use pyql_plan::Planner;
 use pyql_source::engine::{
-    Alteration, Catalog, Creation, ForeignKey, Queries, SchemaStep, Translation,
+    Alteration, Aspect, Catalog, Creation, ForeignKey, Queries, SchemaStep, Translation,
 };
 use pyql_source::import::{Examination, SourceNames};
 use pyql_source::layout::Layouts;
@@ -85,6 +87,14 @@ impl Catalog for SourceConnection {
 
     async fn dependents(&mut self, names: &[ObjectName]) -> Result<Vec<ObjectName>> {
         ownership::dependents(self.idle_session(), names).await
+    }
+
+    async fn versions(
+        &mut self,
+        objects: &BTreeMap<u32, ObjectName>,
+        aspect: Aspect,
+    ) -> Result<BTreeMap<u32, u64>> {
+        ownership::versions(self.idle_session(), objects, aspect).await
     }
 
     async fn partitions(&mut self) -> Result<Vec<[ObjectName; 2]>> {

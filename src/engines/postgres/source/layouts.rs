@@ -41,7 +41,11 @@ pub(super) async fn read(connection: &mut SourceConnection, schema: &Schema) -> 
             let columns = table.visible().map(|(_, column)| {
                 Some(stored(column, own.iter().find(|it| it[2] == column.name)?))
             });
+            let unknown = own.iter().find(|it| {
+                !it[2].is_empty() && it[5].is_empty() && table.column_named(&it[2]).is_none()
+            });
             let layout = Layout {
+                unknown_column: unknown.map(|it| it[2].clone()),
                 table: table.clone(),
                 name: table.qualified(),
                 columns: columns.collect::<Option<_>>()?,

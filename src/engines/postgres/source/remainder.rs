@@ -78,7 +78,7 @@ const PROPERTIES: &str = "
     SELECT NULL, format('materialized view %s is limited: %s', flat, CASE
         WHEN NOT has_table_privilege(oid, 'SELECT') THEN 'the user may not read it, so its rows are not copied'
         WHEN NOT pg_has_role(relowner, 'USAGE') THEN 'the user does not own it, so pyql cannot refresh it after a cutover'
-        ELSE 'after a cutover, refresh it through pyql, which does not notice a refresh in the source' END)
+        ELSE 'after a cutover, refresh it through pyql, which only reports a refresh in the source' END)
     FROM relations WHERE relkind = 'm'
     UNION ALL
     SELECT NULL, format('the privileges on %s are not carried: it has its default privileges in pyql', pg_describe_object(class, id, 0))

@@ -40,6 +40,11 @@ pub(crate) async fn accept(
             "a change that affects {name}, which pyql did not import or create,"
         )));
     }
+    if let Some(name) = crate::drift::changed_object(connection, schema, last).await? {
+        return Err(SourceError::Refused(format!(
+            "dropping {name}, which was changed in the source,"
+        )));
+    }
     let mut before = schema.clone();
     let mut has_managed = false;
     for change in changes {

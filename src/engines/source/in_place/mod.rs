@@ -116,6 +116,7 @@ pub(crate) async fn adoption(
     let shapes: BTreeMap<_, _> = shapes(schema, &connection.layouts(schema).await?)?;
     let statements = [
         format!("DELETE FROM {}", syntax.own("source_outcomes")),
+        state::removal(syntax, entry::VERSIONS),
         state::put_statements(syntax, entry::SCHEMA, 0, schema)?,
         state::put_statements(syntax, entry::SHAPES, 0, &shapes)?,
         state::put_statements(syntax, entry::POSITION, position.applied.0, position)?,

@@ -1,6 +1,6 @@
 //! The connection that writes to the source as a replica.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -27,6 +27,7 @@ use super::sequences::FreeSequences;
 use super::tables::{Search, Tables, shapes};
 use super::{referenced, repair, rows};
 use crate::arrival;
+use crate::drift;
 use crate::engine::{Connection, ForeignKey};
 use crate::holdings;
 use crate::keyless;
@@ -50,6 +51,8 @@ pub(super) struct Writer {
     runtime: Runtime,
     may_repair: Arc<AtomicBool>,
     altering: SchemaEntry,
+    /// The oids of the objects that the open schema entry has defined.
+    redefined: BTreeSet<u32>,
     /// When the source's definitions are checked next.
     shapes_due: Instant,
     /// The shapes that the open schema entry must keep, so that the next check fails.
@@ -78,6 +81,7 @@ impl Writer {
             runtime: runtime.clone(),
             may_repair,
             altering: SchemaEntry::default(),
+            redefined: BTreeSet::new(),
             shapes_due: runtime.now(),
             lost_shapes: BTreeMap::new(),
             outside_keys: Vec::new(),
@@ -135,6 +139,16 @@ impl Writer {
         let now = self.runtime.now();
         self.shapes_due = now + SHAPE_PERIOD.max(now.since(began) * SHAPE_PAUSE_FACTOR);
         Ok(())
+    }
+
+    async fn record_versions(&mut self) -> Result<()> {
+        let redefined = std::mem::take(&mut self.redefined);
+        drift::record(
+            &mut *self.tables.connection,
+            &self.tables.adopted,
+            &redefined,
+        )
+        .await
     }
 
     pub(super) async fn flush(&mut self) -> Result<()> {
@@ -387,6 +401,8 @@ impl WriteConnection for Writer {
         self.readable.want(syntax, &schema, self.tables.database);
         self.is_unfinished = true;
         self.tables.use_schema(&schema);
+        self.redefined.clear();
+        self.record_versions().await?;
         Ok(Some((position, schema)))
     }
 
@@ -558,6 +574,8 @@ impl WriteConnection for Writer {
             self.tables.use_schema(schemas.after);
             return Ok(());
         }
+        self.redefined
+            .extend(drift::redefined(schemas.before, change));
         let changed = self
             .altering
             .change(&mut self.tables, change, schemas)
@@ -581,6 +599,7 @@ impl WriteConnection for Writer {
             let sql = self.storing(schema).await?;
             self.connection().run(&sql).await?;
             self.update_readable().await?;
+            self.record_versions().await?;
         }
         let position = vec![
             Value::text(entry::POSITION),

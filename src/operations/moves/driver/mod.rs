@@ -60,6 +60,7 @@ pub(crate) fn start(services: &GroupServices) {
             awaiting: Vec::new(),
             verifying: Arc::default(),
             told_counters: BTreeMap::new(),
+            drift: BTreeMap::new(),
             acceptance: None,
             was_stalled: false,
             examined: None,
@@ -80,6 +81,7 @@ struct Driver {
     /// Shared with a verification that runs.
     verifying: Arc<()>,
     told_counters: BTreeMap<uuid::Uuid, Vec<(Counter, SequenceValue)>>,
+    drift: BTreeMap<uuid::Uuid, sources::Drift>,
     /// How the last attempt to accept direct changes of the source has ended; `None` before the first.
     acceptance: Option<Result<()>>,
     /// Whether the only replica has failed at the last look.

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, SqlState};
+use pyql_base::runtime::Instant;
 use pyql_catalog::source::{Phase, Source};
 use pyql_catalog::{EngineKind, ReplicaState};
 use pyql_engine::source::message::{SourceError, SwitchStep};
 use pyql_manager::source::{Order, Reply};
+use pyql_types::id::SchemaVersion;
 use uuid::Uuid;
 
 use super::{AUTOMATIC_FAILURES_MAX, COUNTERS_PAUSE, Driver};
@@ -17,6 +19,16 @@ use crate::verify::Comparison;
 
 /// The interval at which an arrival looks whether its source is in sync.
 const ARRIVAL_POLL: Duration = Duration::from_millis(100);
+
+/// The factor by which the pause after a search for direct changes is longer than the search.
+const DRIFT_PAUSE_FACTOR: u32 = 50;
+
+/// The result of the last search for direct changes of a source's definitions.
+pub(super) struct Drift {
+    found: Option<Failure>,
+    schema: SchemaVersion,
+    valid_until: Instant,
+}
 
 impl Driver {
     fn sources(&self) -> Result<Vec<Arc<Source>>> {
@@ -74,7 +86,7 @@ impl Driver {
     }
 
     /// Keeps the sequences of a PostgreSQL source near those of the data cluster, in case that is lost.
-    /// The other engines raise their counters with the rows. Returns a report on partitions of other
+    /// The other engines raise their counters with the rows. Returns a report on definitions of other
     /// programs. The replica's own tables are then intact, so it stays in sync.
     pub(super) async fn tend(&mut self, source: &Source) -> Result<Option<Failure>> {
         let migration = self.migration.of(source.database);
@@ -93,10 +105,28 @@ impl Driver {
                 .await?;
             *told = counters;
         }
-        if schema.partitioning.is_empty() {
+        let has_only_tables = schema.partitioning.is_empty()
+            && schema.views.is_empty()
+            && schema.routines.is_empty()
+            && schema.types.is_empty();
+        if has_only_tables || agent.0.engine() != EngineKind::Postgres {
             return Ok(None);
         }
-        Ok(agent.check_partitions().await.err())
+        let began = migration.now();
+        self.drift
+            .retain(|_, it| it.schema == schema.version && began < it.valid_until);
+        if let Some(known) = self.drift.get(&source.database) {
+            return Ok(known.found.clone());
+        }
+        let found = agent.check_drift().await.err();
+        let now = migration.now();
+        let drift = Drift {
+            found: found.clone(),
+            schema: schema.version,
+            valid_until: now + now.since(began) * DRIFT_PAUSE_FACTOR,
+        };
+        self.drift.insert(source.database, drift);
+        Ok(found)
     }
 
     /// Gives a source back; with `None`, the only source.

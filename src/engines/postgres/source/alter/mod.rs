@@ -128,7 +128,7 @@ fn of_object(step: SchemaStep<'_>, context: &Context) -> Translation<Vec<String>
                 .routines
                 .get(id)
                 .filter(|it| !it.is_constructor())
-                .map(|it| format!("DROP {}", signature(it))),
+                .map(|it| format!("DROP {}", signature(it).replacen(' ', " IF EXISTS ", 1))),
         ),
         SchemaChange::PutTriggers {
             table,

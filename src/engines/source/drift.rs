@@ -1,0 +1,172 @@
+//! Finds the direct changes of a source that no write fence stops, and that leave pyql's rows intact.
+//!
+//! Views, routines, types and sequences cannot carry a mark, so the source records their versions.
+//! One counts as changed if both [aspects](Aspect) differ: a restore changes only the catalog rows,
+//! and the new name of a table changes only the text.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pyql_catalog::EngineKind;
+use pyql_catalog::change::SchemaChange;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_db_server::connection::Result;
+use pyql_engine::ownership::{NameClass, ObjectName};
+
+use crate::engine::{Aspect, Connection};
+use crate::ownership::stored_schema;
+use crate::state::{self, entry};
+
+/// The names of objects, by their oids in the data cluster.
+type Objects = BTreeMap<u32, ObjectName>;
+
+/// The hashes of the [`ASPECTS`] of each object, by its oid.
+type Versions = BTreeMap<u32, [u64; 2]>;
+
+const ASPECTS: [Aspect; 2] = [Aspect::CatalogRows, Aspect::Text];
+
+fn unmarked(schema: &Schema) -> Objects {
+    let mut all = Objects::new();
+    for it in schema.views.keys().filter_map(|id| schema.heading(*id)) {
+        all.insert(it.id.0, ObjectName::relation(it.namespace, &it.name));
+    }
+    for it in schema
+        .sequences
+        .values()
+        .filter(|it| it.owner.is_none() && !it.hidden)
+    {
+        all.insert(it.id.0, ObjectName::relation(it.namespace, &it.name));
+    }
+    for it in schema.routines.values() {
+        all.insert(it.id.0, ObjectName::routine(it, schema));
+    }
+    for it in schema.types.values() {
+        all.insert(
+            it.id().0,
+            ObjectName::new(NameClass::Type, it.namespace, &it.defined.name),
+        );
+    }
+    all
+}
+
+async fn recorded(connection: &mut dyn Connection) -> Result<Versions> {
+    let stored = state::get::<Versions>(connection, entry::VERSIONS).await?;
+    Ok(stored.unwrap_or_default().1)
+}
+
+/// The oids of the objects to which a change gives pyql's definition.
+pub(crate) fn redefined(before: &Schema, change: &SchemaChange) -> Vec<u32> {
+    match change {
+        SchemaChange::Privileges(_) | SchemaChange::Comment { .. } => Vec::new(),
+        SchemaChange::PutTypes(types) => types.iter().map(|it| it.id().0).collect(),
+        other => Vec::from_iter(before.subject_of(other)),
+    }
+}
+
+/// Records the versions of the objects that are new or `redefined`. No definition may follow in an
+/// open transaction, which may have lost its search path.
+pub(crate) async fn record(
+    connection: &mut dyn Connection,
+    schema: &Schema,
+    redefined: &BTreeSet<u32>,
+) -> Result<()> {
+    if connection.syntax().engine != EngineKind::Postgres {
+        return Ok(());
+    }
+    let (mut objects, stored) = (unmarked(schema), recorded(connection).await?);
+    let mut versions = stored.clone();
+    versions.retain(|oid, _| !redefined.contains(oid) && objects.remove(oid).is_some());
+    for (at, aspect) in ASPECTS.into_iter().enumerate() {
+        for (oid, hash) in connection.versions(&objects, aspect).await? {
+            versions.entry(oid).or_default()[at] = hash;
+        }
+    }
+    if versions != stored {
+        let sql = state::put_statements(connection.syntax(), entry::VERSIONS, 0, &versions)?;
+        connection.run(&sql).await?;
+    }
+    Ok(())
+}
+
+/// Returns an object that another program has changed, among those of `schema` which are not `kept`.
+pub(crate) async fn changed_object(
+    connection: &mut dyn Connection,
+    schema: &Schema,
+    kept: &Schema,
+) -> Result<Option<ObjectName>> {
+    let (mut objects, kept) = (unmarked(schema), unmarked(kept));
+    objects.retain(|oid, _| !kept.contains_key(oid));
+    if objects.is_empty() {
+        return Ok(None);
+    }
+    let stored = recorded(connection).await?;
+    for (at, aspect) in ASPECTS.into_iter().enumerate() {
+        let found = connection.versions(&objects, aspect).await?;
+        objects.retain(|oid, _| {
+            stored
+                .get(oid)
+                .zip(found.get(oid))
+                .is_some_and(|(old, new)| old[at] != *new)
+        });
+    }
+    Ok(objects.into_values().next())
+}
+
+/// Describes a direct change of a replica's partitions, columns or other objects, with the way out.
+pub(crate) async fn find(connection: &mut dyn Connection) -> Result<Option<String>> {
+    // The stored schema and the catalog must be of the same moment.
+    connection.run(connection.syntax().begin_read).await?;
+    let schema = stored_schema(connection).await?;
+    let partition = changed_partition(connection, &schema).await?;
+    let layouts = connection.layouts(&schema).await?;
+    let object = changed_object(connection, &schema, &Schema::empty()).await?;
+    connection.run("ROLLBACK").await?;
+    let column = layouts.values().find_map(|it| {
+        Some(format!(
+            "column {} of table {} was added directly in the source, so pyql lacks its values. \
+             Drop it there, or import it with a cutback",
+            it.unknown_column.as_ref()?,
+            it.table.flat_name()
+        ))
+    });
+    let object = object.map(|name| {
+        format!(
+            "{name} was changed or refreshed in the source, and pyql still uses its earlier version. \
+             Repeat that statement through pyql, or import the change with a cutback"
+        )
+    });
+    Ok(partition.or(column).or(object))
+}
+
+async fn changed_partition(
+    connection: &mut dyn Connection,
+    schema: &Schema,
+) -> Result<Option<String>> {
+    let found = connection.partitions().await?;
+    let table = |it: &ObjectName| schema.table_named(schema.namespace_named(&it.schema)?, &it.name);
+    let parent_of = |it: &Table| schema.partition_parent(it.id).map(|(parent, _)| parent);
+    let mut attached = BTreeSet::new();
+    for [child, parent] in &found {
+        match (table(child), table(parent)) {
+            (_, None) => {}
+            (Some(own), Some(parent)) if parent_of(own) == Some(parent.id) => {
+                attached.insert(own.id);
+            }
+            (_, Some(parent)) => {
+                return Ok(Some(format!(
+                    "partition {} of table {} was added directly in the source, so pyql lacks its rows and does not fence it. \
+                     Drop it and create it through pyql, or import it with a cutback",
+                    child.name,
+                    parent.flat_name()
+                )));
+            }
+        }
+    }
+    let mut tables = schema.tables.values();
+    let detached = tables.find(|it| parent_of(it).is_some() && !attached.contains(&it.id));
+    Ok(detached.map(|it| {
+        format!(
+            "partition {} was detached directly in the source. Attach it again",
+            it.flat_name()
+        )
+    }))
+}
