@@ -155,6 +155,20 @@ async fn pending_rows() {
     assert_eq!(answer(&moved.bed.client("events").await, sql).await, "899");
 }
 
+async fn shared_sequence() {
+    let moved = Move::new(
+        Kind::Postgres,
+        "shop",
+        &format!("{TABLES}; CREATE SEQUENCE s"),
+    )
+    .await;
+    let _agents = [moved.shard("orders").await, moved.shard("events").await];
+    for (cluster, drawn) in [("orders", "1"), ("events", "42P01")] {
+        let client = moved.bed.client(cluster).await;
+        assert_eq!(answer(&client, "SELECT nextval('s')").await, drawn);
+    }
+}
+
 /// The owner swaps the names of two tables, so that each data cluster would write to the other's.
 async fn swapped_tables(kind: Kind) {
     let same = "CREATE TABLE orders (id int PRIMARY KEY, n int); CREATE TABLE events (id int PRIMARY KEY, n int);
@@ -448,6 +462,7 @@ async fn join_survives_all_kills(kind: Kind) {
 tests! {
     #![ignore = "run by ./test"]
     transaction_in_a_second_shard_sees_its_own_deletes: pending_rows().await,
+    only_one_shard_draws_from_a_sequence: shared_sequence().await,
     mysql_gives_tables_to_two_data_clusters: two_data_clusters(Kind::Mysql).await,
     sqlite_gives_tables_to_two_data_clusters: two_data_clusters(Kind::File).await,
     shard_on_postgresql_leaves_other_shards_alone: swapped_tables(Kind::Postgres).await,

@@ -120,6 +120,53 @@ pub async fn others(connection: &mut dyn Queries) -> Result<Vec<Holding>> {
     Ok(found)
 }
 
+/// The flat names of the sequences that no table owns.
+fn free_sequences(schema: &Schema) -> Vec<String> {
+    let free = schema
+        .sequences
+        .values()
+        .filter(|it| it.owner.is_none() && !it.hidden);
+    free.map(|it| it.namespace.flatten(&it.name).into())
+        .collect()
+}
+
+/// Returns the free-standing sequences from which other shards draw numbers, each with its
+/// [holder](Holding::holder). A second data cluster would draw the same numbers.
+pub async fn taken_sequences(connection: &mut dyn Queries) -> Result<Vec<[String; 2]>> {
+    let mut taken = Vec::new();
+    for other in others(connection).await? {
+        let schema = state::adopted_schema(connection, other.shard).await?;
+        taken.extend(
+            free_sequences(&schema)
+                .into_iter()
+                .map(|it| [it, other.holder()]),
+        );
+    }
+    Ok(taken)
+}
+
+/// Fails if another shard has taken one of the sequences since the import. The schema must be stored
+/// already, so that at least one of two such shards notices.
+pub(crate) async fn check_sequences(
+    connection: &mut dyn Queries,
+    schema: &Schema,
+) -> std::result::Result<(), SourceError> {
+    let own = free_sequences(schema);
+    if own.is_empty() || connection.syntax().engine != EngineKind::Postgres {
+        return Ok(());
+    }
+    let taken = taken_sequences(connection).await?;
+    taken
+        .iter()
+        .find(|it| own.contains(&it[0]))
+        .map_or(Ok(()), |[name, holder]| {
+            Err(SourceError::Outdated(
+                Vec::new(),
+                format!("{holder} has taken sequence {name}"),
+            ))
+        })
+}
+
 async fn own(connection: &mut dyn Queries) -> Result<Option<Holding>> {
     let own = connection.syntax().shard;
     Ok(read(connection)

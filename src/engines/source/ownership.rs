@@ -12,7 +12,7 @@ use pyql_engine::source::message::Counter;
 use pyql_types::name::quote;
 
 use crate::engine::Connection;
-use crate::state::{self, entry};
+use crate::state;
 
 pub(crate) fn kind(connection: &dyn Connection) -> ReplicaKind {
     ReplicaKind::Source(connection.syntax().engine)
@@ -126,13 +126,10 @@ pub(crate) async fn is_empty(connection: &mut dyn Connection, table: &Table) -> 
     )
 }
 
-/// What the source has adopted of the schema that it has applied. It is empty unless the source is a replica.
+/// The [`state::adopted_schema`] of the connection's shard.
 pub(crate) async fn stored_schema(connection: &mut dyn Connection) -> Result<Schema> {
-    if let Some((database, schema)) = state::shared_schema(connection).await? {
-        return Ok(schema.adopted_by(database));
-    }
-    let stored = state::get::<Schema>(connection, entry::SCHEMA).await?;
-    Ok(stored.unwrap_or_default().1)
+    let shard = connection.syntax().shard;
+    state::adopted_schema(connection, shard).await
 }
 
 /// The [`Counter::sequence`] of each counter in the schema that pyql may set.

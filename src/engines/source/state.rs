@@ -199,6 +199,16 @@ pub(crate) async fn shared_schema(
     Ok(get(connection, entry::SHARED_SCHEMA).await?.map(|it| it.1))
 }
 
+/// What a shard has adopted of the schema that it has applied. It is empty unless the shard is a replica.
+pub(crate) async fn adopted_schema(connection: &mut dyn Queries, shard: Shard) -> Result<Schema> {
+    let shared = get_of::<(uuid::Uuid, Schema)>(connection, shard, entry::SHARED_SCHEMA).await?;
+    if let Some((_, (database, schema))) = shared {
+        return Ok(schema.adopted_by(database));
+    }
+    let stored = get_of::<Schema>(connection, shard, entry::SCHEMA).await?;
+    Ok(stored.unwrap_or_default().1)
+}
+
 /// Reads the whole schema that the source has applied; `None` unless it is a replica.
 pub(crate) async fn schema(connection: &mut dyn Queries) -> Result<Option<Arc<Schema>>> {
     match get(connection, entry::SCHEMA).await? {
@@ -232,9 +242,19 @@ pub async fn get<T: DeserializeOwned>(
     connection: &mut dyn Queries,
     name: &str,
 ) -> Result<Option<(i64, T)>> {
+    let shard = connection.syntax().shard;
+    get_of(connection, shard, name).await
+}
+
+/// Like [`get`], for any shard.
+async fn get_of<T: DeserializeOwned>(
+    connection: &mut dyn Queries,
+    shard: Shard,
+    name: &str,
+) -> Result<Option<(i64, T)>> {
     let sql = format!(
         "SELECT number, content FROM {} WHERE name = '{name}'",
-        connection.syntax().own("source")
+        connection.syntax().own_of(shard, "source")
     );
     let rows = connection
         .fetch(&sql, &columns([Type::Int8, Type::Bytea]))

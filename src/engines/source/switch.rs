@@ -125,6 +125,7 @@ impl Switch<'_> {
                 };
                 let statements = in_place::adoption(self.connection, &schema, &position).await?;
                 self.transaction(number, &statements).await?;
+                holdings::check_sequences(self.connection, &schema).await?;
             }
             SwitchStep::SetCounters(counters) => self.set_counters(&counters).await?,
             SwitchStep::Drain { schema, has_stream } => {

@@ -4,6 +4,7 @@ use pyql_db_server::connection::Result;
 use pyql_introspection::ForeignTrigger;
 use pyql_introspection::closure::crossing_triggers;
 use pyql_introspection::definitions::Report;
+use pyql_source::holdings;
 
 use super::connection::SourceConnection;
 use super::definitions::Chosen;
@@ -49,7 +50,7 @@ const ROUTINES: &str = "
     FROM pg_proc p JOIN spaces n ON n.oid = pronamespace";
 
 /// Reports what crosses the border of the imported tables. Returns the sequences that only other
-/// tables use, as reports name them.
+/// tables or shards use, as reports name them.
 pub(super) async fn check(
     connection: &mut SourceConnection,
     chosen: Chosen<'_>,
@@ -62,6 +63,12 @@ pub(super) async fn check(
         }
     }
     let mut foreign = Vec::new();
+    for [name, holder] in holdings::taken_sequences(connection).await? {
+        report.notes.push(format!(
+            "sequence {name} is not carried: {holder} draws its numbers"
+        ));
+        foreign.push(format!("sequence {name}"));
+    }
     let tables = connection.texts::<2>(&format!("{COMMON}{TABLES}")).await?;
     let tables = Vec::from_iter(
         tables
