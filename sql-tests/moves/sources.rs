@@ -117,6 +117,25 @@ const COMBINED: &[(&str, &str)] = &[
     ("CALL pyql.verify()", ""), ("SELECT count(*) FROM pyql.verification WHERE is_equal", "6"),
 ];
 
+async fn altered_managed_table() {
+    let mut file = Move::new(Kind::File, "company", STOCKS).await;
+    let mut shop = Other::new(&file, "shop", Some(""), "CREATE TABLE own (id int)").await;
+    file.join(&[INIT]).await;
+    shop.join(&file, &[INIT]).await.expect("it joins");
+    let client = file.client().await;
+    run(&client, "CREATE TABLE m (id int PRIMARY KEY, a int, b int, c int); INSERT INTO m VALUES (1, 2, 3, 4)").await;
+    becomes(&client, UNSYNCED, "").await;
+    let mut owner = shop.direct().await;
+    owner
+        .run("GRANT SELECT ON m TO PUBLIC; CREATE VIEW mine AS SELECT id FROM m")
+        .await;
+    let changes = "ALTER TABLE m DROP c; ALTER TABLE m RENAME a TO c; ALTER TABLE m RENAME b TO a; ALTER TABLE m ALTER c TYPE text";
+    run(&client, changes).await;
+    becomes(&client, UNSYNCED, "").await;
+    let kept = "SELECT a, upper(c), has_table_privilege('public', 'm', 'SELECT') FROM m JOIN mine USING (id)";
+    assert_eq!(owner.run(kept).await, "3 2 t");
+}
+
 pub(crate) async fn three_engines() {
     let mut hr = Move::new(Kind::Mysql, "company", EMPLOYEES).await;
     let mut file = Other::new(&hr, "stocks", None, STOCKS).await;
@@ -555,6 +574,7 @@ async fn changed_later_source() {
 
 tests! {
     #![ignore = "run by ./test"]
+    altered_managed_table_keeps_grants_and_views: altered_managed_table().await,
     sqlite_mirror_brings_tables_later: later_tables(Kind::File).await,
     failed_import_leaves_both_sides_unchanged: failed_imports().await,
     two_sources_stay_in_native_mode: native_mode().await,

@@ -11,6 +11,7 @@ use pyql_catalog::schema::{Column, Namespace, Schema, Table};
 use pyql_engine::hash::key_of;
 use pyql_engine::ownership::ObjectName;
 use pyql_types::encode::encoded_row_hash;
+use pyql_types::id::ColumnId;
 use pyql_types::name::{joined, quote};
 use pyql_types::settings::Io;
 use pyql_types::{Row, Type, Value, text};
@@ -36,8 +37,57 @@ pub(super) struct Definition {
     pub(super) name: ObjectName,
     /// The name in SQL.
     pub(super) table: String,
-    pub(super) columns: Vec<String>,
-    pub(super) key: String,
+    pub(super) columns: Vec<DeclaredColumn>,
+    /// The positions of the key's columns.
+    pub(super) key: Vec<usize>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct DeclaredColumn {
+    /// `None` for the key that only MySQL has.
+    id: Option<ColumnId>,
+    pub(super) name: String,
+    pub(super) ty: String,
+}
+
+impl Definition {
+    /// Whether [`Definition::alterations`] can lead to another definition.
+    pub(super) fn can_become(&self, new: &Definition) -> bool {
+        let key = |it: &Definition| {
+            Vec::from_iter(
+                it.key
+                    .iter()
+                    .map(|at| it.columns.get(*at).map(|own| own.id)),
+            )
+        };
+        self.name == new.name && key(self) == key(new)
+    }
+
+    /// The clauses of PostgreSQL's ALTER TABLE that give the empty table other columns.
+    pub(super) fn alterations(&self, new: &Definition) -> Vec<String> {
+        let (mut first, mut last) = (Vec::new(), Vec::new());
+        for (at, old) in self.columns.iter().enumerate() {
+            let name = quote(&old.name);
+            let Some(kept) = new.columns.iter().find(|it| it.id == old.id) else {
+                first.push(format!("DROP COLUMN {name}"));
+                continue;
+            };
+            if kept.ty != old.ty {
+                first.push(format!("ALTER {name} TYPE {} USING NULL", kept.ty));
+            }
+            if kept.name != old.name {
+                // Two columns may exchange their names.
+                first.push(format!("RENAME {name} TO _pyql_column_{at}"));
+                last.push(format!("RENAME _pyql_column_{at} TO {}", quote(&kept.name)));
+            }
+        }
+        let added = new
+            .columns
+            .iter()
+            .filter(|it| self.columns.iter().all(|old| old.id != it.id));
+        last.extend(added.map(|it| format!("ADD COLUMN {} {}", quote(&it.name), it.ty)));
+        [first, last].concat()
+    }
 }
 
 pub(super) struct Readable {
@@ -64,7 +114,11 @@ impl Readable {
             if schema.native.is_on() && !ty.element().is_defined() {
                 declared = declared.replace(" COLLATE \"C\"", "");
             }
-            columns.push(format!("{} {declared}", quote(&column.name)));
+            columns.push(DeclaredColumn {
+                id: Some(column.id),
+                name: column.name.clone(),
+                ty: declared,
+            });
             stored.push(StoredColumn::plain(&column.name, ty));
         }
         let name = match engine {
@@ -75,9 +129,11 @@ impl Readable {
         if engine == EngineKind::Mysql {
             key = vec![stored.len()];
             // The default lets the owner insert rows after a release.
-            columns.push(format!(
-                "{MYSQL_ROW} {MYSQL_KEY} DEFAULT (uuid()) INVISIBLE"
-            ));
+            columns.push(DeclaredColumn {
+                id: None,
+                name: MYSQL_ROW.to_owned(),
+                ty: format!("{MYSQL_KEY} DEFAULT (uuid()) INVISIBLE"),
+            });
             stored.push(StoredColumn::plain(MYSQL_ROW, Type::Bytea));
         }
         Readable {
@@ -85,7 +141,7 @@ impl Readable {
                 name: ObjectName::relation(named.namespace, &named.name),
                 table: name.clone(),
                 columns,
-                key: joined(key.iter().map(|it| stored[*it].name.clone())),
+                key: key.clone(),
             },
             indexes,
             target: Target {

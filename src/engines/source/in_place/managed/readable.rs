@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pyql_catalog::EngineKind;
-use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::schema::{Column, Schema, Table};
 use pyql_db_server::connection::{Result, unless_damaged};
 use pyql_db_server::pages::Pages;
 use pyql_engine::StorageError;
@@ -16,7 +16,7 @@ use pyql_engine::ownership::{Conflict, Mark, NameClass, ObjectName};
 use pyql_types::Row;
 use pyql_types::encode::encode_key;
 use pyql_types::id::TableId;
-use pyql_types::name::quote;
+use pyql_types::name::{joined, quote};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -267,7 +267,7 @@ impl ReadableTables {
                 && mark(connection, &old.name).await? == Some(Mark::Fenced)
             {
                 if let Some(wanted) = self.wanted.get(&id)
-                    && can_extend(connection, old, wanted).await?
+                    && can_alter(connection, old, wanted).await?
                 {
                     continue;
                 }
@@ -279,17 +279,22 @@ impl ReadableTables {
     }
 }
 
-async fn can_extend(
+/// Whether the table can be altered in place. Another program may have dropped one of its columns.
+async fn can_alter(
     connection: &mut dyn Connection,
     old: &Definition,
     wanted: &Readable,
 ) -> Result<bool> {
-    let new = &wanted.definition;
     let mut kept = wanted.named.clone();
-    kept.columns.truncate(old.columns.len());
+    if let Some(any) = wanted.named.columns.first() {
+        let named = old.columns.iter().map(|it| Column {
+            name: it.name.clone(),
+            ..any.clone()
+        });
+        kept.columns = named.collect();
+    }
     Ok(connection.syntax().engine == EngineKind::Postgres
-        && (&old.name, &old.key) == (&new.name, &new.key)
-        && new.columns.starts_with(&old.columns)
+        && old.can_become(&wanted.definition)
         && !connection.layouts(&schema_of([&kept])).await?.is_empty())
 }
 
@@ -304,14 +309,19 @@ async fn expect_free(connection: &mut dyn Connection, name: &ObjectName) -> Resu
 }
 
 fn creation(syntax: &Syntax, name: &str, definition: &Definition) -> String {
-    let (columns, key) = (definition.columns.join(", "), &definition.key);
+    let all = &definition.columns;
+    let columns = joined(
+        all.iter()
+            .map(|it| format!("{} {}", quote(&it.name), it.ty)),
+    );
+    let key = joined(definition.key.iter().map(|at| quote(&all[*at].name)));
     format!(
         "CREATE TABLE {name} ({columns}, PRIMARY KEY ({key})) {}",
         syntax.table_options
     )
 }
 
-/// Creates a table, or extends the `old` table, in the open transaction.
+/// Creates a table, or alters the `old` table, in the open transaction.
 async fn build(
     connection: &mut dyn Connection,
     store: &Store,
@@ -327,9 +337,9 @@ async fn build(
             .keys()
             .filter(|it| !readable.indexes.contains_key(*it));
         statements.extend(gone.map(|it| format!("DROP INDEX IF EXISTS {}", namespace.qualify(it))));
-        let added = new.columns.iter().skip(old.definition.columns.len());
-        statements.extend(added.map(|it| format!("ALTER TABLE {name} ADD COLUMN {it}")));
         statements.extend((!has_rows).then(|| format!("DELETE FROM {name}")));
+        let clauses = old.definition.alterations(new);
+        statements.extend(clauses.iter().map(|it| format!("ALTER TABLE {name} {it}")));
     } else {
         expect_free(connection, &new.name).await?;
         let schema = ObjectName::new(NameClass::Schema, namespace, namespace.name());
