@@ -30,6 +30,7 @@ const POSTGRES_CLASHES: [(&str, &str); 5] = [
 
 pub(crate) async fn ownership(kind: Kind) -> Vec<String> {
     let mut moved = Move::new(kind, "source", &format!("{USERS}; {ORDERS}")).await;
+    reserved_name_is_refused(&mut moved).await;
     moved.join(&["--action=init", "--tables=users"]).await;
     let client = moved.client().await;
     moved
@@ -196,6 +197,18 @@ async fn added_column_is_reported(moved: &Move, client: &Client) {
     becomes(client, STATE, "quarantined").await;
     moved.step(&["repair"]).expect("the rows are repaired");
     in_sync(moved).await;
+}
+
+async fn reserved_name_is_refused(moved: &mut Move) {
+    let (mut owner, mut table) = (moved.direct().await, "_pyql_edits");
+    if moved.kind == Kind::Postgres {
+        owner.run("CREATE SCHEMA pyql").await;
+        table = "pyql.edits";
+    }
+    owner.run(&ORDERS.replace("orders", table)).await;
+    refused(moved.try_join(&["--action=init"]).await, "is reserved");
+    assert_untouched(moved, table).await;
+    owner.run(&format!("DROP TABLE {table}")).await;
 }
 
 async fn in_sync(moved: &Move) {

@@ -71,6 +71,9 @@ pub(crate) const MANAGED: [&str; 2] = ["managed_rows", "managed_entries"];
 /// The name of a readable table while MySQL builds it.
 pub(crate) const SPARE: &str = "managed_spare";
 
+/// How the names of the tables begin that an agent creates before a join, or leaves after a release.
+const LEFTOVERS: [&str; 4] = ["identity", "may_replace", "kept_", "table_"];
+
 /// The tables, in the order in which they can be dropped.
 const TABLES: [&str; 5] = ["source_rows", "source_outcomes", "edits", "guard", "source"];
 
@@ -181,6 +184,51 @@ pub async fn exists(connection: &mut dyn Queries, shard: Shard, table: &str) -> 
     Ok(number(connection, &format!("SELECT 1 FROM {rows}"))
         .await?
         .is_some())
+}
+
+/// Returns an object that has one of pyql's names, in a database that no data cluster has joined.
+pub async fn reserved_object(connection: &mut dyn Connection) -> Result<Option<String>> {
+    let syntax = connection.syntax();
+    let sql = match syntax.engine {
+        EngineKind::Postgres => {
+            "SELECT 'pyql.' || tablename::text FROM pg_catalog.pg_tables WHERE schemaname = 'pyql' \
+             UNION ALL SELECT pubname::text FROM pg_catalog.pg_publication WHERE pubname ~ '^pyql_(s[0-9]+_)?source$'"
+        }
+        EngineKind::Mysql => {
+            "SELECT table_name FROM information_schema.tables WHERE table_schema = database() AND instr(table_name, '_pyql_') = 1"
+        }
+        EngineKind::Sqlite => {
+            "SELECT name FROM sqlite_schema WHERE type = 'table' AND instr(name, '_pyql_') = 1"
+        }
+    };
+    let rows = connection.fetch(sql, &columns([Type::Text])).await?;
+    let found = rows.iter().find_map(|row| match &row[..] {
+        [Value::Text(name)]
+            if LEFTOVERS
+                .iter()
+                .all(|it| !name.starts_with(&syntax.own(it))) =>
+        {
+            Some(name.to_string())
+        }
+        _ => None,
+    });
+    for (table, column) in [
+        ("guard", "refuses"),
+        ("source_outcomes", "log_index"),
+        ("shards", "data_cluster"),
+    ] {
+        let sql = format!(
+            "SELECT count({column}) FROM {} WHERE 1 = 0",
+            syntax.own(table)
+        );
+        if found.is_none()
+            || exists(connection, syntax.shard, table).await?
+                && number(connection, &sql).await.is_ok()
+        {
+            return Ok(None);
+        }
+    }
+    Ok(found)
 }
 
 /// Reads which data cluster has a database as its source.

@@ -90,6 +90,9 @@ impl Identities {
         database.identify(for_first(former, uuid)).await?;
         let (mut connection, is_mirror) = connect(&wanted.location, runtime).await?;
         let connection = &mut *connection;
+        if known.is_none() && !is_mirror && !wanted.is_released {
+            refuse_reserved(connection).await?;
+        }
         let held = holdings::read(connection).await.map_err(unread)?;
         let stored = holdings::identity(connection, former)
             .await
@@ -208,6 +211,18 @@ async fn connect(
     let state = SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
     let mirrored = mirrored.map_err(|error| Error::new(state, error.to_string()))?;
     Ok((connection, mirrored.is_some()))
+}
+
+/// Fails if the database has an object that pyql would take for its own, and drop.
+async fn refuse_reserved(connection: &mut dyn Connection) -> Result<()> {
+    let found = pyql_source::state::reserved_object(connection)
+        .await
+        .map_err(unread)?;
+    found.map_or(Ok(()), |name| {
+        let message = format!("the database has {name}, whose name is reserved for pyql");
+        let hint = "Rename it, or move it to another schema.";
+        Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(hint))
+    })
 }
 
 fn unread(error: StorageError) -> Error {

@@ -309,6 +309,7 @@ pub(super) const FINDINGS: &str = "
     UNION ALL
     SELECT NULL, 'n', 'the tables of extensions are not carried: ' || string_agg(c.oid::regclass::text, ', ')
     FROM pg_class c JOIN members ON classid = 'pg_class'::regclass AND objid = c.oid AND relkind = 'r' HAVING count(*) > 0
+    UNION ALL SELECT NULL, 'n', 'the schema pyql_kept is not carried' FROM pg_namespace WHERE nspname = 'pyql_kept'
     UNION ALL
     SELECT NULL, 'n', 'large objects are not carried' WHERE EXISTS (SELECT FROM pg_largeobject_metadata)
     UNION ALL
