@@ -186,6 +186,36 @@ async fn restored_and_changed() {
     assert_eq!(answer(&client, NAMES).await, "a direct replayed new");
 }
 
+/// A new leader cannot know whether the last write was acknowledged.
+async fn restored_during_a_restart() {
+    let mut server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let mut proxy = Proxied::start(&source, &[]).await;
+    let write = "UPDATE pyql.guard SET refuses = false; INSERT INTO items VALUES (2, 'direct'); UPDATE pyql.guard SET refuses = true";
+    for (id, change) in [(2, write), (3, "ALTER TABLE items ADD CHECK (id < 3)")] {
+        let client = proxy.client().await;
+        server.postgres().save();
+        becomes(
+            &client,
+            &format!("INSERT INTO items VALUES ({id}, 'last')"),
+            "",
+        )
+        .await;
+        proxy.kill();
+        server.postgres().restore();
+        directly(&source, change).await;
+        proxy.restart().await;
+        let client = proxy.client().await;
+        eventually("the owner is asked", async || {
+            let said = format!("{:?}", client.batch_execute(NAMES).await);
+            said.contains("pyql.reimport()").then_some(()).ok_or(said)
+        })
+        .await;
+        run(&client, "CALL pyql.reimport()").await;
+        assert_eq!(answer(&client, NAMES).await, "a direct");
+    }
+}
+
 async fn direct_changes(kind: Kind) {
     let server = Server::start(kind).await;
     let source = server.shop().await;
@@ -326,6 +356,7 @@ tests! {
     proxy_survives_the_loss_and_the_restore_of_each_database: each_database_fails().await,
     proxy_survives_a_cut_network_to_each_database: each_network_fails(Kind::Postgres, &[Link::Cut]).await,
     restored_and_changed_source_waits_for_its_owner: restored_and_changed().await,
+    source_restored_during_a_restart_waits_for_its_owner: restored_during_a_restart().await,
     forced_release_keeps_a_running_proxy_from_writing: forced_release_stops_a_running_proxy().await,
     only_replica_can_be_changed_directly_in_postgresql: direct_changes(Kind::Postgres).await,
     only_replica_can_be_changed_directly_in_mysql: direct_changes(Kind::Mysql).await,

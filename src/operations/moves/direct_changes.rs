@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_base::error::Error;
@@ -76,13 +77,14 @@ impl Migration {
         Err(failure)
     }
 
-    /// The latest write that the replicas in sync are known to have applied.
+    /// No write after this index was acknowledged.
     fn acknowledged_index(&self) -> Result<Index> {
-        let definition = self.site.cluster.definition()?;
-        if definition.last_write <= self.site.cluster.replicas.stable() {
-            return Ok(definition.last_write);
-        }
-        Ok(definition.settled.map_or(Index(0), |it| it.index))
+        let cluster = &self.site.cluster;
+        let stable = cluster
+            .definition()?
+            .last_write
+            .min(cluster.replicas.stable());
+        Ok(stable.max(self.site.inherited))
     }
 
     async fn examine_suspended<'a>(
@@ -105,6 +107,10 @@ impl Migration {
         let Some(suspension) = suspended? else {
             return Ok(None);
         };
+        replicas
+            .health
+            .may_lose_inherited
+            .fetch_or(named.is_some(), Ordering::Relaxed);
         let own = self.handle()?.id;
         for other in replicas.handles().into_iter().filter(|it| it.id != own) {
             other.update(|status| (status.must_copy, status.row_check) = (true, RowCheck::Due));

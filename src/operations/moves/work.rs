@@ -38,13 +38,20 @@ pub(crate) struct Site {
     pub(crate) group: Arc<GroupHandle>,
     /// The source that the steps concern; `None` for the first.
     pub(crate) database: Option<uuid::Uuid>,
+    /// The last write before this term, which an earlier leader may have acknowledged.
+    pub(crate) inherited: pyql_types::id::Index,
     system: Arc<Schema>,
 }
 
 impl Site {
     pub(crate) fn of(services: &GroupServices) -> ErrorResult<Site> {
+        let cluster = services.manager()?.cluster.clone();
         Ok(Site {
-            cluster: services.manager()?.cluster.clone(),
+            inherited: cluster
+                .definition()
+                .map(|it| it.last_write)
+                .unwrap_or_default(),
+            cluster,
             group: services.group.clone(),
             database: None,
             system: services.system().schema().clone(),

@@ -1,5 +1,7 @@
 //! Whether the data cluster can take writes, and what clients and operators are told if it cannot.
 
+use std::sync::atomic::AtomicBool;
+
 use parking_lot::Mutex;
 use pyql_base::error::Error;
 use pyql_raft::Log;
@@ -14,6 +16,8 @@ pub struct Health {
     advice: Mutex<Option<String>>,
     /// What the owner of a source can do to end the stall.
     way_out: Mutex<Option<String>>,
+    /// Whether the owner lets the source refuse writes that an earlier leader may have acknowledged.
+    pub may_lose_inherited: AtomicBool,
 }
 
 impl Health {

@@ -6,6 +6,7 @@
 //! and the skip command. No leader delivers to it from there or puts it back in sync: it is copied.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pyql_base::error::SqlState;
@@ -24,6 +25,9 @@ const REFUSALS_MAX: u32 = 4;
 /// The interval at which a replica that failed to apply a transaction checks the state of the
 /// others.
 const POLL_PERIOD: Duration = Duration::from_millis(50);
+
+const IN_DOUBT: &str = "The source refuses a write that may have been acknowledged before a restart or failover. \
+    Remove the cause in the source, or CALL pyql.reimport() to give the write up.";
 
 /// Decides whether a transaction that fails on one replica is skipped on all.
 #[derive(Clone, Copy)]
@@ -64,6 +68,10 @@ impl Skipper<'_> {
         if self.is_acknowledged(index, is_locked) {
             return false;
         }
+        if self.is_up_to_owner(index) {
+            replicas.health.set_way_out(IN_DOUBT.to_owned());
+            return false;
+        }
         let deciding = replicas.deciding.lock().await;
         // This comes before the check, since another task may take the source out at any time.
         *replicas.source_progress.refused.lock() = Some(index);
@@ -82,6 +90,16 @@ impl Skipper<'_> {
             tracing::warn!(database = replicas.log.database(), %index, transaction = %id, "the source refuses a transaction of an earlier leader, so it is skipped");
         }
         veto != Veto::TooLate
+    }
+
+    /// Whether an earlier leader may have acknowledged an entry which the source has lost since. Only
+    /// a reopened source can have lost it, and another replica would show that.
+    fn is_up_to_owner(self, index: Index) -> bool {
+        let (replicas, order) = (self.replicas, self.sender.source_first());
+        self.is_acknowledged(index, true)
+            && !order.has_others()
+            && order.source().is_some_and(|(_, since)| since > index)
+            && !replicas.health.may_lose_inherited.load(Ordering::Relaxed)
     }
 
     /// Skips a transaction that fails everywhere. Returns `false` if the log refuses. `is_locked` says that

@@ -127,7 +127,7 @@ pub enum SwitchStep {
     Suspend {
         /// Whether the owner has asked, so that a write fence which is open or missing is restored.
         is_commanded: bool,
-        /// An entry that the source has applied. If it lacks that now, the owner has to ask.
+        /// An entry that may have been acknowledged. If the source lacks it, the owner has to ask.
         acknowledged: Index,
     },
     /// Lets the replica go on with the rows that it has now.
