@@ -1,6 +1,7 @@
 //! `pyql proxy` while its databases fail, or are changed directly.
 
 use std::cell::Cell;
+use std::process::Command;
 use std::sync::atomic::Ordering::SeqCst;
 
 use tokio_postgres::Client;
@@ -329,6 +330,62 @@ async fn absent_mirror_is_copied() {
     );
 }
 
+/// Neither the sequences, nor a mirror that is away, nor the archive get a direct write from the log.
+async fn direct_write_reaches_the_rest() {
+    let (files, mut server) = (
+        Server::start(Kind::File).await,
+        Server::start(Kind::Postgres).await,
+    );
+    let (source, mirror) = (files.shop().await, server.create("copy").await);
+    let archive = crate::directory();
+    std::fs::write(archive.path().join("key"), "k".repeat(32)).expect("it is written");
+    let directory = archive.path().display();
+    let store = format!("--archive={directory}/store");
+    let key = format!("--archive-key-file={directory}/key");
+    let proxy = Proxied::try_start(&source, &[&mirror], &[&store, &key])
+        .await
+        .expect("it starts");
+    let client = proxy.client().await;
+    let backups = || {
+        let found = super::output(
+            Command::new("find")
+                .arg(archive.path())
+                .args(["-name", "*backup*"]),
+        );
+        found.unwrap_or_default().lines().count()
+    };
+    eventually("there is a backup", async || backups() > 0).await;
+    server.postgres().stop("-INT").await;
+    run(&client, &insert("b")).await;
+    let before = backups();
+    let write = format!(
+        "UPDATE _pyql_guard SET refuses = false; DELETE FROM items WHERE id = 1; {}",
+        insert("c")
+    );
+    directly(&source, &write).await;
+    directly(
+        &source,
+        "UPDATE items SET id = 90000 WHERE id = 3; INSERT INTO items (name) VALUES ('d')",
+    )
+    .await;
+    advises(&client, "refuses = true").await;
+    directly(&source, "UPDATE _pyql_guard SET refuses = true").await;
+    let drawn = eventually("writes go on", async || {
+        let said = answer(&client, &format!("{} RETURNING id > 90001", insert("e"))).await;
+        if said == "57P03" { Err(said) } else { Ok(said) }
+    });
+    assert_eq!(drawn.await, "t");
+    eventually("there is a new backup", async || backups() > before).await;
+    server.postgres().wait();
+    proxy.await_sync().await;
+    becomes(
+        &client,
+        "SELECT held::jsonb ->> 'name' FROM pyql.differences WHERE agreed IS NULL",
+        "a",
+    )
+    .await;
+}
+
 async fn emergency_write_with_a_mirror() {
     let server = Server::start(Kind::Postgres).await;
     let (source, mirror) = (server.shop().await, server.create("copy").await);
@@ -357,6 +414,7 @@ tests! {
     proxy_survives_a_cut_network_to_each_database: each_network_fails(Kind::Postgres, &[Link::Cut]).await,
     restored_and_changed_source_waits_for_its_owner: restored_and_changed().await,
     source_restored_during_a_restart_waits_for_its_owner: restored_during_a_restart().await,
+    direct_write_moves_sequences_and_is_saved_and_archived: direct_write_reaches_the_rest().await,
     forced_release_keeps_a_running_proxy_from_writing: forced_release_stops_a_running_proxy().await,
     only_replica_can_be_changed_directly_in_postgresql: direct_changes(Kind::Postgres).await,
     only_replica_can_be_changed_directly_in_mysql: direct_changes(Kind::Mysql).await,

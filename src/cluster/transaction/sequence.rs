@@ -87,6 +87,20 @@ impl SequenceAllocator {
         state.dirty.insert(sequence);
     }
 
+    /// Moves a sequence to a position, if `is_behind` holds for the position that it has.
+    pub fn advance(
+        &self,
+        sequence: ObjectId,
+        to: SequenceValue,
+        is_behind: impl FnOnce(SequenceValue) -> bool,
+    ) {
+        let mut state = self.state.lock();
+        if state.values.get(&sequence).copied().is_none_or(is_behind) {
+            state.values.insert(sequence, to);
+            state.dirty.insert(sequence);
+        }
+    }
+
     /// Stores the positions of sequences that a committed transaction has
     /// created or restarted.
     pub fn adopt(&self, sequence_values: &[(ObjectId, SequenceValue)]) {

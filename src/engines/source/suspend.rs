@@ -103,6 +103,7 @@ impl Switch<'_> {
         } else if !altered.is_empty() {
             run_each(self.connection, &triggers, self.runtime).await?;
         }
+        self.connection.raise_counters().await?;
         let intact = unaltered(self.connection, &schema).await?;
         let next_key = self.number_keyless(&intact).await?;
         Ok(SourceAnswer::Suspended(Suspension {
@@ -116,8 +117,7 @@ impl Switch<'_> {
     async fn check_erases_nothing(&mut self) -> Result<(), SourceError> {
         let edits = self.connection.syntax().own("edits");
         let marks = format!("{edits} WHERE editor <> {MARK}");
-        let is_shared = state::shared_schema(self.connection).await?.is_some();
-        if is_shared && self.exists(&marks).await? {
+        if self.is_shared().await? && self.exists(&marks).await? {
             return Err(SourceError::Refused(
                 "the source was written directly. CALL pyql.reimport() keeps your writes to its adopted tables, \
                  and erases your writes to its managed tables, so save those first"
@@ -183,10 +183,9 @@ impl Switch<'_> {
     }
 
     pub(crate) async fn resume(&mut self, number: u64) -> Result<(), SourceError> {
-        self.connection.raise_counters().await?;
         let syntax = self.connection.syntax();
         // The marks do not say which tables were written, and managed tables are pyql's.
-        if state::shared_schema(self.connection).await?.is_some() {
+        if self.is_shared().await? {
             let mut readable = ReadableTables::load(self.connection).await?;
             readable.outdate(None);
             self.connection.run(syntax.begin_write).await?;
@@ -198,6 +197,15 @@ impl Switch<'_> {
             number,
             &format!("DELETE FROM {edits} WHERE editor = {MARK}"),
         )
+        .await
+    }
+
+    async fn is_shared(&mut self) -> Result<bool, StorageError> {
+        let entries = self.connection.syntax().own("source");
+        self.exists(&format!(
+            "{entries} WHERE name = '{}'",
+            entry::SHARED_SCHEMA
+        ))
         .await
     }
 

@@ -54,6 +54,9 @@ struct ClusterArchiver {
     stable: watch::Receiver<Index>,
     /// `None` while the log does not continue any generation.
     position: Mutex<Option<Position>>,
+    /// The last archived entry that has accepted direct changes of a source. No earlier backup can be
+    /// rolled forward past it.
+    reimported: Mutex<Index>,
 }
 
 /// Archives the data cluster of a term, and the last entries after that has ended.
@@ -72,6 +75,7 @@ pub(crate) fn run(
             log: services.group.log.clone(),
             stable: cluster.replicas.stable_watch(),
             position: Mutex::default(),
+            reimported: Mutex::default(),
         };
         // Until the store has answered, any write may be missing there.
         own.progress.state.lock().behind_since = Some(own.archiver.now());
@@ -326,6 +330,9 @@ impl ClusterArchiver {
         let (archive, folder) = (&self.archiver.archive, generation.folder());
         let page = history::page(&self.log, after, end).await?;
         let upto = segment_end(after, page.iter().map(|it| it.index))?;
+        if let Some(entry) = page.iter().rfind(|it| history::is_reimport(it)) {
+            *self.reimported.lock() = entry.index;
+        }
         let entries = Vec::from_iter(page.into_iter().filter_map(Entry::of));
         let chunks = entries
             .iter()
@@ -405,7 +412,8 @@ impl ClusterArchiver {
         let is_old = outdated.is_some_and(|it| !recent.contains(&(now - it)));
         let is_filling = cluster.entry().is_ok_and(|it| is_restoring(&it.name))
             || cluster.definition().is_ok_and(|it| it.schema.is_hidden());
-        let is_due = (backup.is_none() || is_old) && !is_filling;
+        let is_unusable = backup.is_none_or(|it| it.0 < *self.reimported.lock());
+        let is_due = (is_unusable || is_old) && !is_filling;
         let mut state = self.progress.state.lock();
         state.outdated_backup = outdated;
         state.due_since = is_due.then(|| state.due_since.unwrap_or(now));

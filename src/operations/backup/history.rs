@@ -157,6 +157,11 @@ pub async fn page(log: &Log, after: Index, end: Index) -> Result<Vec<LogEntry>> 
     }
 }
 
+/// Whether an entry accepts direct changes of a source, whose rows are not in the log.
+pub fn is_reimport(entry: &LogEntry) -> bool {
+    matches!(entry.command.as_deref(), Some(Command::Schema(it)) if pyql_engine::source::message::is_reimport(&it.changes))
+}
+
 /// Visits the entries after an index, up to `end`.
 pub(super) async fn scan(
     log: &Log,

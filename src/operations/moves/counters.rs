@@ -1,5 +1,7 @@
 //! Carries the positions of sequences and AUTO_INCREMENT columns, which no change stream has.
 
+use std::collections::BTreeMap;
+
 use pyql_catalog::SequenceValue;
 use pyql_catalog::schema::Schema;
 use pyql_engine::source::message::Counter;
@@ -33,6 +35,35 @@ pub(crate) async fn take_for(work: &mut Work, agent: &Agent, schema: &Schema) ->
         }
     }
     continue_hidden_keys_of(work, schema);
+    Ok(())
+}
+
+/// Moves the sequences past the keys in a suspended source, before clients can draw from them again.
+pub(crate) async fn pass_direct_writes(
+    cluster: &DataCluster,
+    agent: &Agent,
+    schema: &Schema,
+    next_key: u64,
+) -> Result<()> {
+    let (ids, counters): (Vec<_>, Vec<_>) = Counter::of(schema).unzip();
+    let found = BTreeMap::from_iter(ids.into_iter().zip(agent.counters(counters).await?));
+    let of_hidden = Some(SequenceValue {
+        last_value: next_key.cast_signed(),
+        is_called: true,
+    });
+    for sequence in schema.sequences.values() {
+        let found = if sequence.hidden {
+            of_hidden
+        } else {
+            found.get(&sequence.id).copied().flatten()
+        };
+        if let Some(mut value) = found {
+            value.last_value = value.last_value.clamp(sequence.min, sequence.max);
+            cluster.allocator.advance(sequence.id, value, |own| {
+                Counter::is_ahead(sequence, value, own)
+            });
+        }
+    }
     Ok(())
 }
 

@@ -87,6 +87,18 @@ impl Migration {
         Ok(stable.max(self.site.inherited))
     }
 
+    /// Has the other replicas copied, after their differing rows are saved.
+    fn outdate_other_replicas(&self) -> Result<()> {
+        let (own, replicas) = (self.handle()?.id, &self.site.cluster.replicas);
+        for other in replicas.handles().into_iter().filter(|it| it.id != own) {
+            other.update(|status| {
+                (status.must_copy, status.save_differences) = (true, true);
+                status.row_check = RowCheck::Due;
+            });
+        }
+        Ok(())
+    }
+
     async fn examine_suspended<'a>(
         &self,
         named: Option<&'a [String]>,
@@ -111,10 +123,7 @@ impl Migration {
             .health
             .may_lose_inherited
             .fetch_or(named.is_some(), Ordering::Relaxed);
-        let own = self.handle()?.id;
-        for other in replicas.handles().into_iter().filter(|it| it.id != own) {
-            other.update(|status| (status.must_copy, status.row_check) = (true, RowCheck::Due));
-        }
+        self.outdate_other_replicas()?;
         let is_stale = |it: &&Arc<Table>| {
             suspension.altered.contains(&it.id)
                 || names.iter().any(|name| it.flat_name() == name.as_str())
@@ -140,6 +149,8 @@ impl Migration {
         }
         agent
             .switch(number, SwitchStep::SetAside(schema.clone()))
+            .await?;
+        counters::pass_direct_writes(&self.site.cluster, &agent, &schema, suspension.next_key)
             .await?;
         agent.switch(number, SwitchStep::Resume).await?;
         let definitions = definitions.transpose()?;

@@ -7,6 +7,7 @@ use pyql_base::error::Result;
 use pyql_catalog::schema::Table;
 use pyql_endpoint::delivery::{DELIVERY_BYTES_MAX, content};
 use pyql_endpoint::{CopySource, DeliveryContent, Fault};
+use pyql_engine::source::message::is_reimport;
 use pyql_types::Value;
 use pyql_types::difference::ChangedKeys;
 use pyql_types::encode::encode_key;
@@ -78,6 +79,8 @@ impl Repair<'_> {
                         let writes = batch.transactions.iter().flat_map(|it| &it.writes);
                         writes.for_each(|write| note(write, copy, &mut written));
                     }
+                    // The rows that were changed directly in the source are those to save.
+                    Some(DeliveryContent::Schema(it)) if is_reimport(&it.changes) => {}
                     // A schema change or a transaction in chunks may have
                     // written any row.
                     Some(_) => written.everything = true,
