@@ -217,6 +217,37 @@ async fn restored_during_a_restart() {
     }
 }
 
+/// Both databases are restored, so only the log has the last write.
+async fn release_after_a_restore() {
+    let mut server = Server::start(Kind::Postgres).await;
+    let (source, mirror) = (server.shop().await, server.create("copy").await);
+    directly(&source, "CREATE SEQUENCE free").await;
+    let mut proxy = Proxied::start(&source, &[&mirror]).await;
+    proxy.kill();
+    server.postgres().save();
+    proxy.restart().await;
+    becomes(
+        &proxy.client().await,
+        "INSERT INTO items VALUES (setval('free', 7), 'b')",
+        "",
+    )
+    .await;
+    proxy.kill();
+    server.postgres().restore();
+    let data = format!("--data={}", proxy.data().display());
+    refused(proxy.release(&[&data]), "log has later writes");
+    proxy.restart().await;
+    becomes(&proxy.client().await, &insert("c"), "").await;
+    proxy.await_sync().await;
+    proxy.release(&[&data]).expect("it is released");
+    for url in [&source, &mirror] {
+        assert_eq!(
+            directly(url, "SELECT count(*), nextval('free') FROM items").await,
+            "3 8"
+        );
+    }
+}
+
 async fn direct_changes(kind: Kind) {
     let server = Server::start(kind).await;
     let source = server.shop().await;
@@ -415,6 +446,7 @@ tests! {
     restored_and_changed_source_waits_for_its_owner: restored_and_changed().await,
     source_restored_during_a_restart_waits_for_its_owner: restored_during_a_restart().await,
     direct_write_moves_sequences_and_is_saved_and_archived: direct_write_reaches_the_rest().await,
+    release_checks_the_log_and_advances_the_mirrors_sequences: release_after_a_restore().await,
     forced_release_keeps_a_running_proxy_from_writing: forced_release_stops_a_running_proxy().await,
     only_replica_can_be_changed_directly_in_postgresql: direct_changes(Kind::Postgres).await,
     only_replica_can_be_changed_directly_in_mysql: direct_changes(Kind::Mysql).await,

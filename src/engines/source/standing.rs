@@ -1,11 +1,15 @@
 //! What a source knows about its data cluster, for commands that cannot ask a node.
 
+use pyql_catalog::SequenceValues;
 use pyql_db_server::connection::Result;
 use pyql_engine::position::LogPosition;
+use pyql_engine::source::message::Counter;
 use pyql_types::id::ClusterId;
 use uuid::Uuid;
 
 use crate::engine::Connection;
+use crate::in_place::FreeSequences;
+use crate::ownership::stored_schema;
 use crate::state::{self, entry};
 
 /// The state that pyql has stored in a source.
@@ -33,4 +37,17 @@ impl Standing {
             replicas: replicas.map(|it| it.1),
         }))
     }
+}
+
+/// The positions of the sequences that a source knows. Those of columns may be behind the rows.
+pub async fn sequence_values(connection: &mut dyn Connection) -> Result<SequenceValues> {
+    let schema = stored_schema(connection).await?;
+    let (ids, counters): (Vec<_>, Vec<_>) = Counter::of(&schema).unzip();
+    let found = connection.counters(&counters).await?;
+    let free = FreeSequences::load(connection).await?.positions;
+    let found = ids
+        .into_iter()
+        .zip(found)
+        .filter_map(|(id, value)| Some((id, value?)));
+    Ok(found.chain(free).collect())
 }

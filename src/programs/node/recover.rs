@@ -17,7 +17,7 @@ use pyql_manager::recovery::{RecoverySource, Remains};
 use pyql_raft::command::{CatalogCommand, Command};
 use pyql_raft::{StoppedLog, StoppedLogs};
 use pyql_rpc::Peers;
-use pyql_types::id::{Index, NodeId, ReplicaId, Term};
+use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId, Term};
 
 use super::config::refused_certificate;
 use super::directory::{last_timeout_scale, open_directory, prepare_log};
@@ -72,6 +72,35 @@ pub async fn recover(
     let recovered = survivor.recover(is_dry_run, show).await;
     survivor.logs.close().await;
     recovered
+}
+
+/// The last entry with which the log of a stopped node changes a data cluster; `None` if the node has
+/// no such log. The caller must have locked the directory.
+pub async fn last_write(
+    data: &Path,
+    cluster: ClusterId,
+    runtime: &Runtime,
+) -> Result<Option<Index>> {
+    let Some(group_file) = GroupFile::read(runtime, data)? else {
+        return Ok(None);
+    };
+    prepare_log(data, runtime).await?;
+    let logs = StoppedLogs::open(runtime, &data.join("log")).await?;
+    let found: Result<Option<Index>> = async {
+        let catalog = logs.load(0).await?.catalog();
+        let member = catalog
+            .clusters
+            .get(&cluster)
+            .and_then(|it| catalog.member_on(it, group_file.id));
+        let Some(member) = member.filter(|it| logs.has(it.number)) else {
+            return Ok(None);
+        };
+        let state = logs.load(member.number).await?.state();
+        Ok(state.cluster.as_ref().map(|it| it.last_write))
+    }
+    .await;
+    logs.close().await;
+    found
 }
 
 struct Survivor<'a> {

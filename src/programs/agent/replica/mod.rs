@@ -329,6 +329,10 @@ impl AgentReplica {
     /// Leaves the tables to the owner of the database, without being asked by a
     /// node. Does nothing if the database is no replica.
     pub async fn release(&self) -> ErrorResult<()> {
+        self.release_at(&SequenceValues::default()).await
+    }
+
+    async fn release_at(&self, values: &SequenceValues) -> ErrorResult<()> {
         let failed = |reason: String| {
             let message = format!("the tables are still those of a replica: {reason}");
             Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
@@ -347,7 +351,7 @@ impl AgentReplica {
         };
         let replica = self.replica(cluster_id).await;
         let opened = replica.map_err(|fault| failed(fault.to_string()))?;
-        let ended = self.end(&*opened.replica, SequenceValues::default()).await;
+        let ended = self.end(&*opened.replica, values.clone()).await;
         ended.map_err(|fault| failed(fault.to_string()))
     }
 

@@ -180,11 +180,12 @@ impl AgentReplica {
         self.replica(cluster).await?.replica.position().await
     }
 
-    /// Like [`AgentReplica::release`], but a mirror loses its endpoint id, too.
-    pub async fn release_without_trace(&self) -> Result<(), Error> {
+    /// Like [`AgentReplica::release`], but a mirror loses its endpoint id, too, and its sequences
+    /// continue after these positions.
+    pub async fn release_without_trace(&self, values: &SequenceValues) -> Result<(), Error> {
         let failed = |fault: Fault| Error::unavailable(fault.to_string());
         if !self.is_source().await.map_err(failed)? {
-            self.release().await?;
+            self.release_at(values).await?;
         }
         let forgotten = self.forget_identity(&SequenceValues::default()).await;
         forgotten.map_err(failed)

@@ -1,4 +1,4 @@
-//! `pyql proxy --release`: gives the databases back, with only what is stored in them.
+//! `pyql proxy --release`: gives the databases back, without a running node.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,9 +7,11 @@ use std::time::Duration;
 use pyql_agent::{AgentOptions, AgentReplica};
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Runtime;
+use pyql_catalog::SequenceValues;
 use pyql_endpoint::directory::failed;
+use pyql_node::recover::last_write;
 use pyql_source::holdings::identity;
-use pyql_source::standing::Standing;
+use pyql_source::standing::{Standing, sequence_values};
 use pyql_types::id::ClusterId;
 use tempfile::TempDir;
 use uuid::Uuid;
@@ -87,6 +89,9 @@ async fn release(
             // The position is final only once the writer has gone.
             if let Role::Source(standing) = source.role(runtime).await? {
                 checked = check_mirrors(&standing, mirrors, &mut risks, runtime).await;
+                if !matches!(lock, Some(Err(_))) {
+                    risks.extend(check_log(&standing, data, runtime).await);
+                }
             }
         }
     }
@@ -103,16 +108,7 @@ async fn release(
     for risk in &risks {
         print(&format!("Warning: {risk}\n"));
     }
-    Offline::open(source, runtime)
-        .await?
-        .replica
-        .release_without_trace()
-        .await?;
-    print(&format!(
-        "{} was released, and accepts direct writes.\n",
-        source.name
-    ));
-    release_mirrors(&checked).await?;
+    release_all(source, &checked, runtime).await?;
     if checked.len() < mirrors.len() {
         print(
             "The other mirrors were not changed. Release each by itself, with --db and --force.\n",
@@ -127,10 +123,51 @@ async fn release(
     Ok(())
 }
 
-async fn release_mirrors(checked: &[CheckedMirror<'_>]) -> Result<()> {
+/// Returns a risk if the log in the proxy's directory may have writes that the source lacks.
+async fn check_log(standing: &Standing, data: Option<&Path>, runtime: &Runtime) -> Option<String> {
+    let applied = standing.position?.applied;
+    let Some(data) = data else {
+        print("Without the proxy's --data directory, its log is not checked for later writes.\n");
+        return None;
+    };
+    match last_write(data, standing.cluster, runtime).await {
+        Ok(Some(last)) => (last > applied).then(|| "The proxy's log has later writes.".to_owned()),
+        Ok(None) => Some(format!("{} does not have its log.", data.display())),
+        Err(error) => Some(format!(
+            "The proxy's log cannot be read: {}.",
+            error.message()
+        )),
+    }
+}
+
+async fn release_all(
+    source: &Database,
+    checked: &[CheckedMirror<'_>],
+    runtime: &Runtime,
+) -> Result<()> {
+    let mut values = SequenceValues::default();
+    if !checked.is_empty() {
+        let unread = |error| source.unread(&error);
+        let mut connection = source
+            .engine
+            .source()
+            .connect(runtime)
+            .await
+            .map_err(unread)?;
+        values = sequence_values(&mut *connection).await.map_err(unread)?;
+    }
+    Offline::open(source, runtime)
+        .await?
+        .replica
+        .release_without_trace(&values)
+        .await?;
+    print(&format!(
+        "{} was released, and accepts direct writes.\n",
+        source.name
+    ));
     for mirror in checked {
         let name = &mirror.database.name;
-        let released = mirror.agent.replica.release_without_trace().await;
+        let released = mirror.agent.replica.release_without_trace(&values).await;
         released.map_err(|error| {
             error.hint(format!("Release {name} by itself, with --db and --force."))
         })?;
