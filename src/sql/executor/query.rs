@@ -100,7 +100,21 @@ pub fn run(
     };
     let restart = execution.context.restart_point();
     let mut has_rows = false;
+    let (mut held, mut room) = (Vec::new(), execution::hash_bytes(&execution.context, 1));
     let ran = run_native(connection, rendered, parameters, &context, &mut |row| {
+        if rendered.holds_rows {
+            let too_large = || {
+                Failure::Statement(Error::new(
+                    execution::HASH_TOO_LARGE,
+                    "the result is too large to be held",
+                ))
+            };
+            room = room
+                .checked_sub(pyql_types::row_bytes(&row))
+                .ok_or_else(too_large)?;
+            held.push(row);
+            return Ok(ControlFlow::Continue(()));
+        }
         has_rows = true;
         take(row)
     });
@@ -112,8 +126,17 @@ pub fn run(
                 let error = Error::new(SqlState::OUT_OF_MEMORY, error.message());
                 return Err(Failure::Statement(error));
             }
+            drop(held);
             restart();
             run(connection, &execution.of_form(sorting), take)
+        }
+        Ok(()) => {
+            for row in held {
+                if take(row)?.is_break() {
+                    break;
+                }
+            }
+            Ok(())
         }
         ran => ran,
     }

@@ -1,11 +1,14 @@
-//! Finds the subqueries that run before their SELECT returns a row. Only these may have hash tables.
+//! Finds the subqueries that run before their SELECT returns a row. Only these may have hash tables,
+//! unless the result is held back.
 
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::query::{Body, From, Query, RelationId, Select};
+use pyql_expression::query::{Body, CommonTableId, From, Query, RelationId, Select};
 use pyql_expression::visit;
+use pyql_parser::keywords::JoinKind;
 
-use crate::join::{leaves, relation_of};
-use crate::planning::{is_limited, sort_keys};
+use crate::join::{is_independent, leaves, relation_of};
+use crate::merging::is_limited;
+use crate::planning::sort_keys;
 use crate::terms::{conjuncts, is_correlated, mentioned};
 
 /// The uncorrelated subqueries in the expressions of a SELECT that run before its first row or never.
@@ -77,4 +80,24 @@ pub(crate) fn first_relation(query: &Query) -> Option<RelationId> {
         Body::SetOperation { left, .. } => first_relation(left),
         Body::Values(_) => None,
     }
+}
+
+/// Whether a query reads a CTE before it returns its first row.
+pub fn reads_first(query: &Query, id: CommonTableId) -> bool {
+    match &query.body {
+        Body::Select(select) => leaves(&select.from).into_iter().any(|item| match item {
+            From::Common { common, .. } => *common == id,
+            From::Subquery { query, lateral, .. } => !lateral && reads_first(query, id),
+            _ => false,
+        }),
+        Body::SetOperation { left, .. } => reads_first(left, id),
+        Body::Values(_) => false,
+    }
+}
+
+/// Whether a SELECT is nothing but a FULL JOIN of two items, which are both stored first.
+pub fn is_plain_full_join(select: &Select) -> bool {
+    select.filter.is_none()
+        && matches!(&select.from[..], [From::Join { kind: JoinKind::Full, left, right, .. }]
+            if is_independent(left) && is_independent(right))
 }

@@ -18,6 +18,7 @@ pub mod endless;
 mod entries;
 mod explain;
 pub mod join;
+mod merging;
 pub mod native;
 pub mod plan;
 mod planning;
@@ -36,9 +37,10 @@ use pyql_expression::query::{Query, copied_queries};
 use pyql_expression::visit;
 use pyql_types::Value;
 
+pub use early::{is_plain_full_join, reads_first};
 pub use explain::explain;
 use plan::{Methods, Optimized, TableParts};
-pub use planning::reads_first;
+pub use rewrite::pushed_terms::add_term;
 use statistics::Statistics;
 use values::KnownValues;
 
@@ -83,6 +85,7 @@ pub fn optimize(
     };
     if may_reorder {
         rewrite::structure(&mut query);
+        rewrite::pushed_terms::push(&mut query, &values);
         rewrite::extremes::separate(&mut query, &mut 0);
     }
     let cheapest = alternatives::cheapest(query, &mut values, plan);

@@ -71,6 +71,9 @@ pub struct Plans {
     /// The subqueries in expressions and the set operations that begin before the first row of the
     /// result, with all their operands.
     pub(crate) early: BTreeSet<RelationId>,
+    /// Whether the result must be held back until it is complete. Any part of the query may then have
+    /// hash tables, since the query can always start again without them.
+    pub holds_rows: bool,
     /// Whether the rows of each step are to be counted.
     pub is_measured: bool,
     pub(crate) work: Work,

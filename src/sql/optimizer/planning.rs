@@ -22,6 +22,7 @@ use crate::cost::selectivity::{Estimator, Source};
 use crate::early;
 use crate::entries::AddedRelations;
 use crate::join::{Join, leaves, relation_of, stored_column};
+use crate::merging::{is_merged, is_streamed};
 use crate::plan::{Estimate, JoinPlan, Methods, Plans, TablePart};
 use crate::statistics::Statistics;
 use crate::subquery_order::sorted_items;
@@ -51,6 +52,9 @@ const SUBQUERY_START: f64 = 200.0;
 /// How much longer a join or a correlated subquery is assumed to take with SQLite's own plan.
 const UNPLANNED_FACTOR: f64 = 3.0;
 
+/// The largest estimate for a result that is [held back](Plans::holds_rows).
+const HELD_ROWS_MAX: f64 = 100_000.0;
+
 /// A correlated subquery, and the cost of one run.
 type RepeatedSubquery = (Expression, f64);
 
@@ -73,17 +77,31 @@ pub(crate) fn plan(
     statistics: &dyn Statistics,
     added: &AddedRelations,
 ) -> Plans {
-    let mut planning = Planning {
-        values,
-        methods,
-        statistics,
-        added,
-        common_rows: HashMap::new(),
-        sorted: sorted_items(query),
-        plans: Plans::default(),
+    let plan = |holds_rows| {
+        let mut planning = Planning {
+            values,
+            methods,
+            statistics,
+            added,
+            common_rows: HashMap::new(),
+            sorted: sorted_items(query),
+            has_late_work: false,
+            plans: Plans {
+                holds_rows,
+                ..Plans::default()
+            },
+        };
+        let rows = planning.query(query, Timing::First, None).map(|it| it.rows);
+        let rows = rows.or_else(|| Some(values.rows_needed(query)? as f64));
+        (
+            planning.plans,
+            planning.has_late_work && rows.is_some_and(|it| it <= HELD_ROWS_MAX),
+        )
     };
-    planning.query(query, Timing::First, None);
-    planning.plans
+    match plan(false) {
+        (_, true) => plan(true).0,
+        (plans, false) => plans,
+    }
 }
 
 struct Planning<'a> {
@@ -95,6 +113,8 @@ struct Planning<'a> {
     common_rows: HashMap<CommonTableId, f64>,
     /// See [`sorted_items`].
     sorted: BTreeSet<RelationId>,
+    /// Whether a join or a grouping could have hash tables if it ran before the first row.
+    has_late_work: bool,
     plans: Plans,
 }
 
@@ -102,7 +122,7 @@ impl Planning<'_> {
     /// Plans a query of which at most `wanted` rows are read. Returns `None` if its size is unknown.
     fn query(&mut self, query: &Query, timing: Timing, wanted: Option<f64>) -> Option<Estimate> {
         for common in query.with.iter().filter(|it| it.materialized == Some(true)) {
-            let earliest = if reads_first(query, common.id) {
+            let earliest = if self.plans.holds_rows || early::reads_first(query, common.id) {
                 Timing::First
             } else {
                 Timing::Once
@@ -120,6 +140,8 @@ impl Planning<'_> {
         let mut estimate = match &query.body {
             Body::Select(select) => {
                 let estimate = self.select(query, select, timing, wanted);
+                self.has_late_work |= timing == Timing::Once
+                    && (!select.group_by.is_empty() || leaves(&select.from).len() > 1);
                 self.plans.work.unknown += usize::from(estimate.is_none());
                 estimate?
             }
@@ -130,18 +152,23 @@ impl Planning<'_> {
                 left,
                 right,
             } => {
-                if timing == Timing::First
-                    && wanted.is_none()
-                    && !(*all && *operator == SetOperator::Union)
-                {
+                let needs_all_rows = wanted.is_none() && !(*all && *operator == SetOperator::Union);
+                if timing == Timing::First && (needs_all_rows || self.plans.holds_rows) {
                     self.note_early(query);
                 }
-                let timing = timing.max(match wanted {
-                    Some(_) => Timing::Merged,
-                    None if self.plans.is_early(query) => Timing::First,
-                    None => Timing::Once,
+                let own = if self.plans.is_early(query) {
+                    Timing::First
+                } else {
+                    Timing::Once
+                };
+                let [left, right] = [left, right].map(|it| {
+                    let own = if wanted.is_some() && is_streamed(it) {
+                        Timing::Merged
+                    } else {
+                        own
+                    };
+                    self.query(it, timing.max(own), None)
                 });
-                let [left, right] = [left, right].map(|it| self.query(it, timing, None));
                 let (left, right) = left.zip(right)?;
                 let added = if *operator == SetOperator::Union {
                     right.rows
@@ -188,7 +215,7 @@ impl Planning<'_> {
             subqueries,
         };
         for item in leaves(&select.from) {
-            let inner = self.timing_of(item, join.as_ref(), wanted);
+            let inner = self.timing_of(item, select, join.as_ref(), wanted);
             estimator
                 .sources
                 .extend(relation_of(item).zip(self.source(item, timing.max(inner))));
@@ -247,9 +274,20 @@ impl Planning<'_> {
     }
 
     /// When an item of FROM runs, if its SELECT runs first.
-    fn timing_of(&mut self, item: &From, join: Option<&Join<'_>>, wanted: Option<f64>) -> Timing {
+    fn timing_of(
+        &mut self,
+        item: &From,
+        select: &Select,
+        join: Option<&Join<'_>>,
+        wanted: Option<f64>,
+    ) -> Timing {
         match item {
             From::Subquery { lateral: true, .. } => Timing::Merged,
+            From::Subquery { query, .. }
+                if early::is_plain_full_join(select) && !is_streamed(query) =>
+            {
+                Timing::First
+            }
             // No LIMIT reaches a set operation whose rows are all needed first.
             From::Subquery {
                 relation, query, ..
@@ -282,6 +320,9 @@ impl Planning<'_> {
                     let own = if is_correlated(inner) {
                         Timing::PerRow
                     } else if self.plans.is_early(inner) {
+                        Timing::First
+                    } else if self.plans.holds_rows && timing == Timing::First {
+                        self.note_early(inner);
                         Timing::First
                     } else {
                         Timing::Once
@@ -444,77 +485,6 @@ fn of_rows(rows: f64) -> Estimate {
         rows,
         ..Estimate::default()
     }
-}
-
-/// Whether a query reads a CTE before it returns its first row.
-pub fn reads_first(query: &Query, id: CommonTableId) -> bool {
-    match &query.body {
-        Body::Select(select) => leaves(&select.from).into_iter().any(|item| match item {
-            From::Common { common, .. } => *common == id,
-            From::Subquery { query, lateral, .. } => !lateral && reads_first(query, id),
-            _ => false,
-        }),
-        Body::SetOperation { left, .. } => reads_first(left, id),
-        Body::Values(_) => false,
-    }
-}
-
-/// Whether a subquery passes the rows of its tables on one by one, so that SQLite may merge it.
-fn is_streamed(query: &Query) -> bool {
-    query.limit.is_none()
-        && query.offset.is_none()
-        && match &query.body {
-            Body::Select(select) => {
-                !select.from.is_empty()
-                    && !select.grouped
-                    && select.distinct == Distinct::No
-                    && !has_part(query, Expression::is_window)
-            }
-            Body::SetOperation { operator, all, .. } => {
-                *operator == SetOperator::Union && *all && !is_limited(query)
-            }
-            Body::Values(_) => false,
-        }
-}
-
-/// Whether a query or all operands of its set operation have a LIMIT.
-pub(crate) fn is_limited(query: &Query) -> bool {
-    query.limit.is_some()
-        || matches!(&query.body, Body::SetOperation { left, right, .. } if is_limited(left) && is_limited(right))
-}
-
-/// Whether the SELECT around a subquery may spare it some of its work.
-fn is_merged(
-    query: &Query,
-    relation: RelationId,
-    around: Option<&Join<'_>>,
-    wanted: Option<f64>,
-) -> bool {
-    let is_alone = around.is_some_and(|it| it.items.len() == 1);
-    if query.limit.is_some() || query.offset.is_some() {
-        return query.limit.is_none() && wanted.is_some();
-    }
-    let Some(around) = around.filter(|_| !(is_streamed(query) && (wanted.is_some() || !is_alone)))
-    else {
-        return true;
-    };
-    let is_computed_last = |part: &Expression| match (&query.body, as_column(part)) {
-        (Body::Select(select), Some((of, position))) if of == relation => {
-            let column = &select.projection[position];
-            visit::contains_aggregate(column) || visit::contains_window(column)
-        }
-        _ => false,
-    };
-    let mut terms = around
-        .filter
-        .iter()
-        .chain(around.items.iter().flat_map(|it| it.on.iter().flatten()));
-    terms.any(|term| {
-        let used = mentioned(term);
-        let items = around.items.iter().map(|it| it.relation);
-        items.filter(|it| used.contains(it)).eq([relation])
-            && !visit::any(term, &mut |it| is_computed_last(it))
-    })
 }
 
 pub(crate) fn has_part(query: &Query, mut test: impl FnMut(&Expression) -> bool) -> bool {

@@ -91,6 +91,8 @@ pub struct Rendered {
     pub sources: Vec<FunctionSource>,
     /// If the query has hash tables: a form without them, which can use the disk.
     pub sorting: Option<Arc<Rendered>>,
+    /// See [`Plans::holds_rows`].
+    pub(crate) holds_rows: bool,
     /// Whether any SELECT in the query joins relations.
     pub has_joins: bool,
     /// The counters of its only run, under EXPLAIN ANALYZE.
@@ -336,7 +338,10 @@ fn render_as(
     };
     let (rewritten, marks) = unplanned::rewrite(query, setting)?;
     let mut renderer = Renderer {
-        out: Rendered::default(),
+        out: Rendered {
+            holds_rows: form.plans.is_some_and(|it| it.holds_rows),
+            ..Rendered::default()
+        },
         overlaid,
         relations: HashMap::new(),
         parameters: HashMap::new(),

@@ -14,6 +14,7 @@ use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, Distinct, From, Query, RelationId, Select};
 use pyql_expression::query_builder::{from_table, of_select, plain};
 use pyql_expression::visit;
+use pyql_optimizer::add_term;
 use pyql_optimizer::join::{leaves, relation_of};
 use pyql_optimizer::terms::{all_of, is_among, is_correlated, relations};
 use pyql_parser::keywords::{JoinKind, SetOperator};
@@ -389,24 +390,4 @@ fn accepts(query: &Query, subquery: RelationId, term: &Expression) -> bool {
             }
             _ => false,
         })
-}
-
-fn add_term(query: &mut Query, subquery: RelationId, term: &Expression) {
-    match &mut query.body {
-        Body::SetOperation { left, right, .. } => {
-            add_term(left, subquery, term);
-            add_term(right, subquery, term);
-        }
-        Body::Select(select) => {
-            let mut term = term.clone();
-            visit::each_part_mut(&mut term, &mut |part| match part.kind {
-                ExpressionKind::Column { relation, column } if relation == subquery => {
-                    *part = select.projection[column].clone();
-                }
-                _ => {}
-            });
-            select.filter = Some(all_of(select.filter.take().into_iter().chain([term])));
-        }
-        Body::Values(_) => {}
-    }
 }

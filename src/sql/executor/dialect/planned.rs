@@ -160,7 +160,11 @@ impl<'a> Renderer<'a> {
     }
 
     /// Renders a FULL JOIN on an equality with a hash table, since SQLite builds no index for one.
-    pub(super) fn hashed_full_join(&mut self, item: &From) -> Result<Option<String>> {
+    pub(super) fn hashed_full_join(
+        &mut self,
+        item: &From,
+        is_plain: bool,
+    ) -> Result<Option<String>> {
         let From::Join {
             kind: JoinKind::Full,
             left,
@@ -181,11 +185,15 @@ impl<'a> Renderer<'a> {
         if keys.is_empty() || self.schedule != Schedule::First {
             return Ok(None);
         }
-        let side = |this: &mut Self, side| {
-            this.at(Schedule::Later, |it| it.item(side, &mut BTreeSet::new()))
+        let schedule = if is_plain {
+            Schedule::First
+        } else {
+            Schedule::Later
         };
+        let side =
+            |this: &mut Self, side| this.at(schedule, |it| it.item(side, &mut BTreeSet::new()));
         let left = self
-            .hashed_full_join(left)?
+            .hashed_full_join(left, false)?
             .map_or_else(|| side(self, left), Ok)?;
         let source = side(self, right)?;
         let (function, table, probes) = self.hash_table(relation, &source, &keys)?;

@@ -5,9 +5,9 @@ use pyql_expression::evaluate::is_immutable;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::query::{Body, CommonTable, Distinct, From, Query, Select, SortBy, SortKey};
 use pyql_expression::visit;
-use pyql_optimizer::reads_first;
 use pyql_optimizer::terms::all_of;
 use pyql_optimizer::terms::mentioned;
+use pyql_optimizer::{is_plain_full_join, reads_first};
 use pyql_parser::keywords::{JoinKind, SetOperator};
 use pyql_types::{Type, Value};
 
@@ -105,7 +105,7 @@ impl Renderer<'_> {
             };
             let schedule = if materialized == "MATERIALIZED "
                 && self.schedule == Schedule::First
-                && reads_first(outer, common.id)
+                && (self.out.holds_rows || reads_first(outer, common.id))
             {
                 Schedule::First
             } else {
@@ -257,7 +257,7 @@ impl Renderer<'_> {
         let select = &*self.with_one_condition(select);
         self.note_rescans(select);
         if let [item] = &select.from[..]
-            && let Some(join) = self.hashed_full_join(item)?
+            && let Some(join) = self.hashed_full_join(item, is_plain_full_join(select))?
         {
             return Ok((format!(" FROM {join}"), self.filter(select)?));
         }

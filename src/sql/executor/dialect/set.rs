@@ -78,7 +78,7 @@ impl Renderer<'_> {
             }
             Body::Values(rows) if is_bare_select(query) => self.values(rows, true),
             _ => {
-                let inner = self.query(query)?;
+                let inner = self.inner_query(query)?;
                 Ok(format!("SELECT {} FROM ({inner})", columns_again(query)))
             }
         }

@@ -92,7 +92,7 @@ impl Renderer<'_> {
         ))
     }
 
-    fn inner_query(&mut self, query: &Query) -> Result<String> {
+    pub(super) fn inner_query(&mut self, query: &Query) -> Result<String> {
         let query = self.with_inner_groups(query);
         self.query(&query)
     }

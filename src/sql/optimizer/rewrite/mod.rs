@@ -6,6 +6,7 @@ mod equalities;
 pub(crate) mod extremes;
 pub(crate) mod mixed_types;
 mod outer_joins;
+pub(crate) mod pushed_terms;
 pub(crate) mod subqueries;
 
 use pyql_expression::evaluate::walk::each_child;
