@@ -23,6 +23,7 @@ tests! {
     #![ignore = "run by ./test all"]
     php_and_perl_drivers_work_nightly: drivers::on_both(&["pdo.php", "dbd_pg.pl"]).await,
     published_applications_work_unmodified_nightly: drivers::applications_work().await,
+    published_netbox_works_unmodified_nightly: drivers::netbox_works().await,
     published_applications_work_through_the_proxy_nightly: drivers::applications_work_through_proxy(),
 }
 

@@ -140,5 +140,8 @@ install_programs() {
         need '/usr/share/php*-pgsql' php-pgsql php-cli
         need /usr/share/doc/libdbd-pg-perl libdbd-pg-perl
         need dpkg-shlibdeps dpkg-dev
+        # NetBox needs a newer Python than Debian 12 has, and compiles its driver.
+        need /usr/include/postgresql/libpq-fe.h libpq-dev
+        has "$tools/netbox/bin/redis-server" || conda_install "$tools/netbox" python=3.12 pip redis-server || not_installed NetBox
     fi
 }

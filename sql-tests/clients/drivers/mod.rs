@@ -80,6 +80,7 @@ fn run_with(python: &Path, script: &str, arguments: &[&str]) -> Result<(), Strin
 const APPLICATIONS: &[&str] = &[
     "kinto[postgresql]==26.5.0",
     "langchain-postgres==0.0.19",
+    "langgraph-checkpoint-postgres==3.2.0",
     "matrix-synapse==1.163.2",
     "migra==3.0.1663481299",
     "pgmq==1.1.4",
@@ -93,7 +94,7 @@ const APPLICATIONS: &[&str] = &[
     "setuptools<80",
 ];
 
-const IMPORTS: &str = "import kinto, langchain_postgres, migra, pgmq, synapse, optuna, procrastinate, roundup, trac, wagtail";
+const IMPORTS: &str = "import kinto, langchain_postgres, langgraph, migra, pgmq, synapse, optuna, procrastinate, roundup, trac, wagtail";
 
 /// Runs applications on PostgreSQL, through `pyql proxy` while each database is killed, and directly
 /// again. Synapse is left out, because it needs the locale `C`.
@@ -114,17 +115,34 @@ pub(crate) fn applications_work_through_proxy() -> Result<(), String> {
     run_with(&python, "../applications/proxied.py", &arguments)
 }
 
-/// Runs the applications on three nodes, through one that does not lead. Returns the output of
-/// those that fail.
+/// Runs all applications but NetBox.
 pub(crate) async fn applications_work() -> Vec<String> {
-    let python = match environment("applications", APPLICATIONS, IMPORTS) {
+    through_follower("applications", APPLICATIONS, IMPORTS).await
+}
+
+/// Runs NetBox, for which `./test all` installs Redis and a newer Python.
+pub(crate) async fn netbox_works() -> Vec<String> {
+    require(format!("{TOOLS}/netbox/bin/redis-server"));
+    through_follower("netbox", &["netbox==4.7.3"], "import netbox").await
+}
+
+/// Runs applications on three nodes, through one that does not lead. Returns the output of
+/// those that fail.
+async fn through_follower(directory: &str, packages: &[&str], imports: &str) -> Vec<String> {
+    let python = match environment(directory, packages, imports) {
         Ok(python) => python,
         Err(error) => return vec![error],
     };
     let group = Group::start(3).await;
+    let paused = group
+        .admin(0)
+        .await
+        .batch_execute("CALL pyql.pause_balancer()")
+        .await;
+    paused.expect("the leaders stay where the script puts them");
     let script =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("sql-tests/clients/applications/run.py");
-    let names = IMPORTS
+    let names = imports
         .split([' ', ','])
         .skip(1)
         .filter(|it| !it.is_empty());
@@ -136,6 +154,7 @@ pub(crate) async fn applications_work() -> Vec<String> {
             ("PGUSER", "admin"),
             ("PGPASSWORD", PASSWORD),
             ("PGDATABASE", "pyql"),
+            ("LEADER", "1"),
             ("PATH", &Postgres::reference_path()),
         ]);
         finish(&mut command).err().map(|it| format!("{name}: {it}"))
@@ -240,12 +259,14 @@ fn environment(name: &str, packages: &[&str], imports: &str) -> Result<PathBuf, 
         let check = Command::new(python).args(["-c", imports]).output();
         check.is_ok_and(|output| output.status.success())
     };
-    if !installed(&python) {
+    if !location.join("bin/pip").exists() {
         finish(
             Command::new(require("python3"))
                 .args(["-m", "venv"])
                 .arg(&location),
         )?;
+    }
+    if !installed(&python) {
         let install = ["-m", "pip", "install", "--quiet"];
         finish(Command::new(&python).args(install).args(packages))?;
     }
