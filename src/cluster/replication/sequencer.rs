@@ -566,7 +566,7 @@ impl SequencerTask {
         let mut rest = chunks::split(writes);
         let last = rest.pop().unwrap_or_default();
         for writes in rest {
-            match log_chunk(&self.log, self.cluster, id, &writes).await {
+            match log_chunk(&self.log, self.cluster, (id, chunks.len()), &writes).await {
                 Ok(chunk) => chunks.push(chunk),
                 Err(error) => {
                     let _ = admitted.refused.send(error.into());

@@ -5,6 +5,7 @@ use std::slice;
 use std::sync::Arc;
 
 use pyql_base::error::Result;
+use pyql_catalog::group::Format;
 use pyql_raft::command::{ChunkEntry, Command};
 use pyql_raft::{Log, MAX_COMMAND_BYTES, entry_too_large};
 use pyql_types::chunk;
@@ -17,12 +18,16 @@ use pyql_types::write::{Assigned, Assignment, RowChange, Write};
 /// chunks.
 pub const ENTRY_BYTES_MAX: usize = 1 << 20;
 
-/// Logs a chunk of a large transaction. It has no effect yet. Fails with 54000 for a row of more than
+/// A transaction that is too large for the disk must fail while it is logged, and not when it is applied.
+/// So its chunks are compressed only while they are a small part of the free space.
+const FREE_BYTES_PER_COMPRESSED_CHUNK: u64 = 8 * ENTRY_BYTES_MAX as u64;
+
+/// Logs a chunk at a position in its transaction. It has no effect yet. Fails with 54000 for a row of more than
 /// [`MAX_COMMAND_BYTES`], which a MySQL replica need not accept, unless the data cluster has a source.
 pub async fn log_chunk(
     log: &Log,
     cluster: ClusterId,
-    of: TransactionId,
+    (of, position): (TransactionId, usize),
     writes: &[Write],
 ) -> Result<ChunkRef> {
     let bytes = chunk::pack(writes)?;
@@ -30,21 +35,31 @@ pub async fn log_chunk(
     if bytes.len() > MAX_COMMAND_BYTES && !has_source {
         return Err(entry_too_large(MAX_COMMAND_BYTES));
     }
-    propose(log, ChunkEntry { cluster, of, bytes }, writes).await
+    propose(log, ChunkEntry { cluster, of, bytes }, position, writes).await
 }
 
 /// Like [`log_chunk`] for rows that a data cluster has had before. Only the log limits their size.
 pub async fn log_restored_chunk(
     log: &Log,
     cluster: ClusterId,
-    of: TransactionId,
+    (of, position): (TransactionId, usize),
     writes: &[Write],
 ) -> Result<ChunkRef> {
     let bytes = chunk::pack(writes)?;
-    propose(log, ChunkEntry { cluster, of, bytes }, writes).await
+    propose(log, ChunkEntry { cluster, of, bytes }, position, writes).await
 }
 
-async fn propose(log: &Log, entry: ChunkEntry, writes: &[Write]) -> Result<ChunkRef> {
+async fn propose(
+    log: &Log,
+    mut entry: ChunkEntry,
+    position: usize,
+    writes: &[Write],
+) -> Result<ChunkRef> {
+    let needed = (position as u64 + 1) * FREE_BYTES_PER_COMPRESSED_CHUNK;
+    let has_room = log.node.disk_bytes().is_none_or(|[free, _]| free >= needed);
+    if has_room && log.node.catalog().common_format() >= Format::V0_5 {
+        entry.bytes = chunk::compress(entry.bytes);
+    }
     let proposed = log.propose(Command::Chunk(Arc::new(entry))).await?;
     proposed.answer.check()?;
     Ok(ChunkRef {

@@ -18,6 +18,15 @@ use super::{Row, Value, encode};
 /// The version of the format that [`pack`] writes.
 const VERSION: u8 = 1;
 
+/// The first byte of a [compressed](compress) chunk. Its former length and a zstd frame follow.
+const COMPRESSED: u8 = 2;
+
+/// A level of zstd that takes less time than the logs would for the saved bytes.
+const COMPRESSION_LEVEL: i32 = 1;
+
+/// Larger chunks are not compressed, so the limits on the size of an entry still bound a row.
+const COMPRESSED_BYTES_MAX: usize = 4 << 20;
+
 /// A reference to a chunk, as the last entry of the transaction holds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
 pub struct ChunkRef {
@@ -98,9 +107,34 @@ pub fn pack(writes: &[Write]) -> Result<Vec<u8>> {
     Ok(out)
 }
 
+/// Compresses a packed chunk if that saves a quarter of its bytes. Version 0.4 cannot read the result.
+pub fn compress(packed: Vec<u8>) -> Vec<u8> {
+    if packed.len() > COMPRESSED_BYTES_MAX {
+        return packed;
+    }
+    match zstd::bulk::compress(&packed, COMPRESSION_LEVEL) {
+        Ok(frame) if frame.len() < packed.len() / 4 * 3 => {
+            let mut out = vec![COMPRESSED];
+            put_count(packed.len(), &mut out);
+            out.extend(frame);
+            out
+        }
+        _ => packed,
+    }
+}
+
+fn decompress(mut input: &[u8]) -> Result<Vec<u8>> {
+    let length = COMPRESSED_BYTES_MAX.min(take_count(&mut input)? as usize);
+    zstd::bulk::decompress(input, length).map_err(|error| corrupt(&error.to_string()))
+}
+
 /// Decodes the first `changes` changes of a chunk.
 pub fn unpack(bytes: &[u8], changes: u64) -> Result<Vec<Write>> {
-    let mut input = bytes;
+    let plain = bytes
+        .strip_prefix(&[COMPRESSED])
+        .map(decompress)
+        .transpose()?;
+    let mut input = plain.as_deref().unwrap_or(bytes);
     if take_byte(&mut input)? != VERSION {
         return Err(corrupt("unknown version"));
     }
@@ -271,13 +305,22 @@ mod tests {
     }
 
     #[test]
+    fn compressed_chunks_are_unpacked_only_if_complete() {
+        let writes = [writes(), writes(), writes()].concat();
+        let bytes = compress(pack(&writes).unwrap());
+        assert_eq!(bytes[0], COMPRESSED);
+        assert_eq!(unpack(&bytes, 24).unwrap(), writes);
+        assert!((0..bytes.len()).all(|end| unpack(&bytes[..end], 24).is_err()));
+    }
+
+    #[test]
     fn damaged_bytes_are_refused() {
         let bytes = pack(&writes()).unwrap();
         for end in 0..bytes.len() {
             assert!(unpack(&bytes[..end], 8).is_err(), "{end}");
         }
         let mut newer = bytes;
-        newer[0] = VERSION + 1;
+        newer[0] = COMPRESSED + 1;
         assert!(unpack(&newer, 8).is_err());
     }
 }

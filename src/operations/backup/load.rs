@@ -316,8 +316,8 @@ async fn log_rows(
         .values()
         .any(|it| it.engine != EngineKind::Sqlite);
     let of = list.of;
-    let log = |writes: Vec<Write>| async move {
-        log_restored_chunk(&cluster.log, cluster.id, of, &writes).await
+    let log = |position: usize, writes: Vec<Write>| async move {
+        log_restored_chunk(&cluster.log, cluster.id, (of, position), &writes).await
     };
     let mut writes = Vec::new();
     let mut bytes = 0;
@@ -332,7 +332,8 @@ async fn log_rows(
                 let size = estimated_bytes(&row);
                 if bytes > 0 && bytes + size > ENTRY_BYTES_MAX {
                     job.check_client()?;
-                    list.chunks.push(log(std::mem::take(&mut writes)).await?);
+                    let chunk = log(list.chunks.len(), std::mem::take(&mut writes)).await?;
+                    list.chunks.push(chunk);
                     bytes = 0;
                 }
                 bytes += size;
@@ -348,7 +349,8 @@ async fn log_rows(
         }
     }
     if !writes.is_empty() {
-        list.chunks.push(log(writes).await?);
+        let chunk = log(list.chunks.len(), writes).await?;
+        list.chunks.push(chunk);
     }
     if done != staged.rows {
         return Err(Error::internal(

@@ -514,7 +514,7 @@ impl SpilledWrites {
             self.cluster.count_rows(&writes);
             let log = self.cluster.log().clone();
             let cluster = self.cluster.id();
-            let of = self.of;
+            let of = (self.of, self.sent.len() - 1);
             self.cluster.tasks().spawn("chunk", async move {
                 let _ = tell.send(log_chunk(&log, cluster, of, &writes).await);
             });
