@@ -17,6 +17,9 @@ use super::load::{StagedRestore, replace};
 use super::message::{JobRequest, JobStatus};
 use super::snapshot::{self, SnapshotRequest};
 
+/// For a while, the rows of a clone are in the log, in a replica's write-ahead log and in its file.
+const COPIES_ON_DISK: u64 = 3;
+
 impl Backups {
     /// Answers a session on the leader of its template. Returns whether the clone is complete.
     pub fn take_clone_step(
@@ -77,6 +80,7 @@ pub(super) async fn run(job: &Arc<Job>, order: &CloneOrder) -> Result<()> {
         ))
     });
     let (staged, schema) = opened.await?;
+    check_disk_space(services, staged.bytes)?;
     job.check_client()?;
     let (admin, name) = (
         services.admin().on_behalf_of(vec![job.user]),
@@ -90,6 +94,22 @@ pub(super) async fn run(job: &Arc<Job>, order: &CloneOrder) -> Result<()> {
     job.update(|it| it.state = JobStatus::Waiting);
     while job.confirm_client().await.is_ok() {}
     job.cancel.cancel();
+    Ok(())
+}
+
+/// Fails with 53100 if a clone of this size could fill the disk that all databases of the node share.
+fn check_disk_space(services: &GroupServices, bytes: u64) -> Result<()> {
+    let directory = services.group.parts.host.directory();
+    let needed = bytes * COPIES_ON_DISK;
+    if services
+        .runtime()
+        .disk()
+        .available(directory)
+        .is_some_and(|free| free < needed)
+    {
+        let message = format!("the clone needs {} MiB of free disk space", needed >> 20);
+        return Err(Error::new(SqlState::DISK_FULL, message));
+    }
     Ok(())
 }
 

@@ -47,7 +47,7 @@ pub(super) struct StagedRestore {
     definitions: Definitions,
     rows: u64,
     /// The size of the file, with its indexes.
-    bytes: u64,
+    pub(super) bytes: u64,
 }
 
 impl StagedRestore {
