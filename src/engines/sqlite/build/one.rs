@@ -29,7 +29,7 @@ use crate::row_log::Projection;
 use crate::{definitions, loose};
 
 /// The number of batches that a sort may be ahead of the writer.
-const BATCHES_AHEAD: usize = 16;
+const BATCHES_AHEAD: usize = 32;
 
 /// The number of records that one step changes from the row log, at random places of the trees.
 const REPLAYED_RECORDS: usize = 512;

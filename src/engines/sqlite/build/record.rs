@@ -20,7 +20,7 @@ pub(super) fn put_key(value: &Value, descends: bool, key: &mut Vec<u8>) {
         Value::Int(number) => {
             let unused = ((number ^ (number >> 63)).leading_zeros() / 8) as u8;
             key.push(if *number < 0 { 1 + unused } else { 18 - unused });
-            key.extend_from_slice(&number.to_be_bytes()[usize::from(unused)..]);
+            put_low_bytes(number.cast_unsigned(), unused, key);
         }
         other => {
             key.push(1);
@@ -32,7 +32,7 @@ pub(super) fn put_key(value: &Value, descends: bool, key: &mut Vec<u8>) {
     }
 }
 
-/// Appends the stored form of a value: its kind, a number or a length, and its bytes.
+/// Appends the stored form of a value: its kind and the size of a number or a length, that number, and its bytes.
 pub(super) fn put_value(value: &Value, record: &mut Vec<u8>) {
     let encoded = encode(value);
     let stored = match &encoded {
@@ -47,9 +47,18 @@ pub(super) fn put_value(value: &Value, record: &mut Vec<u8>) {
         ValueRef::Text(it) => (TEXT, it.len() as u64, it),
         ValueRef::Blob(it) => (BLOB, it.len() as u64, it),
     };
-    record.push(kind);
-    record.extend_from_slice(&number.to_le_bytes());
-    record.extend_from_slice(bytes);
+    let unused = (number.leading_zeros() / 8) as u8;
+    record.push((kind << 4) | (8 - unused));
+    put_low_bytes(number, unused, record);
+    if !bytes.is_empty() {
+        record.extend_from_slice(bytes);
+    }
+}
+
+/// Appends a big-endian number without its first `unused` bytes. A copy of a fixed length needs no call.
+fn put_low_bytes(number: u64, unused: u8, out: &mut Vec<u8>) {
+    out.extend_from_slice(&number.wrapping_shl(8 * u32::from(unused)).to_be_bytes());
+    out.truncate(out.len() - usize::from(unused));
 }
 
 /// Decodes all values that [`put_value`] has appended.
@@ -62,10 +71,10 @@ pub(super) fn values(mut bytes: &[u8]) -> Result<Vec<ToSqlOutput<'_>>, StorageEr
 }
 
 fn take<'a>(bytes: &mut &'a [u8]) -> Option<ValueRef<'a>> {
-    let ([kind, number @ ..], rest) = bytes.split_first_chunk::<9>()?;
-    let number = u64::from_le_bytes(*number);
-    *bytes = rest;
-    Some(match *kind {
+    let head = *bytes.split_off_first()?;
+    let digits = bytes.split_off(..usize::from(head & 15))?.iter();
+    let number = digits.fold(0_u64, |number, it| (number << 8) | u64::from(*it));
+    Some(match head >> 4 {
         NULL => ValueRef::Null,
         INTEGER => ValueRef::Integer(number.cast_signed()),
         REAL => ValueRef::Real(f64::from_bits(number)),
@@ -82,6 +91,22 @@ pub(super) fn damaged() -> StorageError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn values_are_decoded_as_they_were_stored() {
+        let numbers = [i64::MIN, -1, 0, 255, 256, i64::MAX].map(Value::Int);
+        let others = [Value::Null, Value::text(""), Value::text("x".repeat(300))];
+        let connection = rusqlite::Connection::open_in_memory().unwrap();
+        for value in numbers.iter().chain(&others) {
+            let mut record = Vec::new();
+            put_value(value, &mut record);
+            let both = (encode(value), values(&record).unwrap().remove(0));
+            assert_eq!(
+                connection.query_row("SELECT ? IS ?", both, |it| it.get(0)),
+                Ok(true)
+            );
+        }
+    }
 
     #[test]
     fn keys_sort_null_first_and_integers_by_value() {

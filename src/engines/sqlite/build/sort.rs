@@ -27,7 +27,7 @@ use crate::row_log::Projection;
 use crate::{file, position};
 
 /// The size of a batch of records, which the writer loads in a few milliseconds.
-const BATCH_BYTES: usize = 128 << 10;
+const BATCH_BYTES: usize = 64 << 10;
 
 /// The memory of a sort.
 const MEMORY_BYTES: usize = 8 << 20;
@@ -61,8 +61,8 @@ pub(super) struct SortedBatch {
 }
 
 /// The end of an item: the number of its tree, the length of its part that must be unique (or 0),
-/// and the offset of its record.
-type Trailer = [[u8; 4]; 3];
+/// and the offset of its record. A last byte tells whether each takes one byte or four.
+type Trailer = [usize; 3];
 
 pub(super) struct Sort {
     pub(super) path: PathBuf,
@@ -157,12 +157,7 @@ impl Sort {
         if self.progress.is_cancelled.load(Ordering::Relaxed) {
             return Err(ended());
         }
-        Ok(self
-            .progress
-            .rows
-            .fetch_add(1, Ordering::Relaxed)
-            .cast_signed()
-            + 1)
+        Ok(add(&self.progress.rows, 1).cast_signed())
     }
 
     /// Reads the projection of each row, followed by its number.
@@ -222,7 +217,7 @@ impl Sort {
                 count += records.rows.len() as u64;
             }
         }
-        self.progress.records.fetch_add(count, Ordering::Relaxed);
+        add(&self.progress.records, count);
         Ok(())
     }
 
@@ -265,19 +260,39 @@ fn encode_item(number: usize, tree: &Tree, record: &Row, item: &mut Vec<u8>) {
             unique_bytes = item.len();
         }
     }
-    let trailer: Trailer = [number, unique_bytes, item.len()].map(|it| (it as u32).to_le_bytes());
+    let trailer: Trailer = [number, unique_bytes, item.len()];
     for at in &tree.positions {
         put_value(&record[*at], item);
     }
-    item.extend_from_slice(trailer.as_flattened());
+    if let [Ok(tree), Ok(unique_bytes), Ok(offset)] = trailer.map(u8::try_from) {
+        item.extend_from_slice(&[tree, unique_bytes, offset, 1]);
+    } else {
+        item.extend_from_slice(trailer.map(|it| (it as u32).to_le_bytes()).as_flattened());
+        item.push(4);
+    }
 }
 
 /// The number of an item's tree, its part that must be unique, and its record.
 fn decode_item(item: &[u8]) -> Option<(usize, &[u8], &[u8])> {
-    let trailer: Trailer = *item.as_rchunks().1.last_chunk()?;
-    let [tree, unique_bytes, offset] = trailer.map(|it| u32::from_le_bytes(it) as usize);
-    let record = item.get(offset..item.len() - size_of::<Trailer>())?;
-    Some((tree, item.get(..unique_bytes)?, record))
+    let (item, [tree, unique_bytes, offset]) = match item {
+        [rest @ .., tree, unique_bytes, offset, 1] => {
+            (rest, [*tree, *unique_bytes, *offset].map(usize::from))
+        }
+        [rest @ .., _] => {
+            let (rest, numbers) = rest.split_last_chunk::<12>()?;
+            let numbers: [[u8; 4]; 3] = *numbers.as_chunks().0.first_chunk()?;
+            (rest, numbers.map(|it| u32::from_le_bytes(it) as usize))
+        }
+        [] => return None,
+    };
+    Some((tree, item.get(..unique_bytes)?, item.get(offset..)?))
+}
+
+/// Adds to a counter that only this thread changes, without the cost of a locked instruction.
+fn add(counter: &AtomicU64, count: u64) -> u64 {
+    let sum = counter.load(Ordering::Relaxed) + count;
+    counter.store(sum, Ordering::Relaxed);
+    sum
 }
 
 fn ended() -> StorageError {

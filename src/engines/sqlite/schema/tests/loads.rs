@@ -102,6 +102,16 @@ fn a_load_is_used_for_an_empty_or_truncated_table() {
 }
 
 #[test]
+fn a_load_may_have_long_keys() {
+    let long = |id: i64| row(id, &format!("{id:0300}"), "60");
+    let all = [Write::Insert {
+        table: TABLE,
+        rows: [2, 1, 3].map(long).to_vec(),
+    }];
+    check(0, [&all, &all], |_| {}, true);
+}
+
+#[test]
 fn a_load_is_not_used_if_the_table_would_get_other_rows() {
     let all = [rows(10..20), rows(20..30)];
     check(2, [&all, &all], |_| {}, false);
