@@ -60,3 +60,10 @@ SELECT * FROM built, gathered ORDER BY o::text;
 SELECT pg_get_viewdef('built');
 DROP TYPE feeling;
 \d docs
+-- Dates and times keep their types.
+SET timezone = 'Asia/Tokyo';
+SELECT * FROM JSON_TABLE('["2020-01-02T20:00:00.5Z", "2020-03-04", "2022-01-01"]', '$[*] ? (@.datetime() < $x)' PASSING date '2021-01-01' AS x
+  COLUMNS (shown text PATH '$.datetime()', day date PATH '$.datetime()', kind text PATH '$x.type()'));
+SELECT JSON_QUERY('1', '$x' PASSING x AS x), JSON_VALUE('1', '$x' PASSING x AS x), JSON_QUERY('1', '$x' PASSING timetz '10:00+05:30' AS x)
+  FROM (VALUES (timestamptz '2021-01-01'), ('infinity'), (NULL)) AS v (x);
+SELECT JSON_QUERY('[1]', '$' RETURNING int[] OMIT QUOTES);

@@ -26,13 +26,28 @@ static TEMPLATES: LazyLock<Vec<String>> = LazyLock::new(|| {
 #[derive(Clone)]
 pub(super) struct DateTime {
     /// A date, a time or a timestamp.
-    value: Value,
+    pub(super) value: Value,
     /// The seconds east of Greenwich with which a timestamp with time zone was written.
     offset: i32,
 }
 
 impl DateTime {
-    pub(super) fn read(item: &Json, template: Option<&str>) -> Result<DateTime> {
+    /// `None` unless the value is a date, a time or a timestamp.
+    pub(super) fn of(value: &Value) -> Option<DateTime> {
+        let offset = match value {
+            Value::Timetz(time) => time.offset(),
+            Value::Date(_) | Value::Time(_) | Value::Timestamp(_) | Value::Timestamptz(_) => 0,
+            _ => return None,
+        };
+        Some(DateTime {
+            value: value.clone(),
+            offset,
+        })
+    }
+
+    /// With `accepts_z`, a final `Z` means UTC, as since PostgreSQL 17. Immutable functions must not
+    /// accept it, because existing indexes may store their results.
+    pub(super) fn read(item: &Json, template: Option<&str>, accepts_z: bool) -> Result<DateTime> {
         let state = SqlState::INVALID_ARGUMENT_FOR_SQL_JSON_DATETIME_FUNCTION;
         let Json::String(text) = item else {
             return Err(misapplied(state, "item method .datetime()", "a string"));
@@ -47,6 +62,9 @@ impl DateTime {
         let (value, offset) = match template {
             Some(template) => read_standard(text, template)?,
             None => {
+                let local = text.strip_suffix('Z').filter(|_| accepts_z);
+                let in_utc = local.map(|it| format!("{it}+00"));
+                let text = in_utc.as_ref().unwrap_or(text);
                 let mut tried = TEMPLATES.iter().map(|it| read_standard(text, it));
                 let found = tried.find(|it| !it.as_ref().is_err_and(is_of_data));
                 found.ok_or_else(unknown)??
@@ -70,6 +88,9 @@ impl DateTime {
             transaction_time: 0,
         };
         let mut printed = text::to_text(&self.value, &self.ty(), io);
+        if printed.ends_with("infinity") {
+            return Json::String(printed);
+        }
         if matches!(self.value, Value::Timestamp(_) | Value::Timestamptz(_)) {
             printed = printed.replacen(' ', "T", 1);
         }

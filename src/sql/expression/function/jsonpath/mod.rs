@@ -19,6 +19,7 @@ use super::definition::{Definition, untyped, untyped_rows};
 use super::memo::Memo;
 use super::rows::one_column;
 
+use item::Item;
 pub(super) use method::is_of_data;
 use walk::{Walk, count};
 
@@ -65,6 +66,8 @@ thread_local! {
 pub(super) struct PathCall<'a> {
     /// The target, the path and possibly the variables.
     arguments: &'a [Value],
+    /// The names and values of PASSING.
+    pub(super) passed: &'a [(&'a str, &'a Value)],
     /// Whether errors in the data are suppressed.
     is_silent: bool,
     /// Set if comparisons may use the session's time zone.
@@ -75,6 +78,7 @@ impl<'a> PathCall<'a> {
     pub(super) fn of(arguments: &'a [Value], session: Option<Io<'a>>) -> PathCall<'a> {
         PathCall {
             arguments,
+            passed: &[],
             is_silent: arguments.get(3) == Some(&Value::Bool(true)),
             session,
         }
@@ -120,11 +124,22 @@ impl<'a> PathCall<'a> {
 
     /// The texts of the items. If the call is silent, an error only ends them.
     pub(super) fn query(self) -> Result<Vec<String>> {
+        self.texts(None)
+    }
+
+    /// Like [`PathCall::query`]. With `io`, the strings of dates and times are in SQL's format.
+    pub(super) fn texts(self, io: Option<Io<'_>>) -> Result<Vec<String>> {
         let mut items = Vec::new();
         let mut bytes = 0;
         let walked = self.with_walk(|walk, path| {
             Ok(walk.each(&path.term, &mut |item| {
-                let text = item.to_text();
+                let text = match (item, io) {
+                    (Item::DateTime(time), Some(io)) => {
+                        Json::String(pyql_types::text::to_text(&time.value, &time.ty(), io))
+                            .to_text()
+                    }
+                    _ => item.to_text(),
+                };
                 let counted = count(&mut bytes, size_of::<String>() + text.len());
                 items.push(text);
                 counted
@@ -150,7 +165,14 @@ impl<'a> PathCall<'a> {
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
         let objects = Cell::new(0);
-        let walk = Walk::new(&root, &variables, path.is_strict, &objects, self.session);
+        let walk = Walk::new(
+            &root,
+            &variables,
+            self.passed,
+            path.is_strict,
+            &objects,
+            self.session,
+        );
         act(walk, &path)
     }
 }

@@ -5,10 +5,10 @@ use std::cell::Cell;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::{check_allocation, spend};
-use pyql_types::Numeric;
 use pyql_types::json::Json;
 use pyql_types::packed::jsonpath::{Condition, LAST_LEVEL, Method, Step, Term};
 use pyql_types::settings::Io;
+use pyql_types::{Numeric, Value};
 
 use super::datetime::DateTime;
 use super::item::{Item, OTHER_SCALAR};
@@ -28,6 +28,8 @@ type TakeJson<'t> = &'t mut dyn FnMut(&Json) -> Result<()>;
 pub(super) struct Walk<'a> {
     root: &'a Json,
     variables: &'a Json,
+    /// The names and values of PASSING, whose dates and times are only strings in `variables`.
+    passed: &'a [(&'a str, &'a Value)],
     /// The item that a filter tests.
     current: Option<&'a Item<'a>>,
     /// Set if comparisons may use the session's time zone.
@@ -55,6 +57,7 @@ impl<'a> Walk<'a> {
     pub(super) fn new(
         root: &'a Json,
         variables: &'a Json,
+        passed: &'a [(&'a str, &'a Value)],
         is_strict: bool,
         objects: &'a Cell<i64>,
         session: Option<Io<'a>>,
@@ -62,6 +65,7 @@ impl<'a> Walk<'a> {
         Walk {
             root,
             variables,
+            passed,
             current: None,
             session,
             last: 0,
@@ -71,6 +75,17 @@ impl<'a> Walk<'a> {
         }
     }
 
+    fn variable(self, name: &str) -> Result<Item<'a>> {
+        let passed = self.passed.iter().find(|it| it.0 == name);
+        if let Some(time) = passed.and_then(|it| DateTime::of(it.1)) {
+            return Ok(Item::DateTime(time));
+        }
+        self.variables.get(name).map(Item::of).ok_or_else(|| {
+            let message = format!("could not find jsonpath variable \"{name}\"");
+            Error::new(SqlState::UNDEFINED_OBJECT, message)
+        })
+    }
+
     pub(super) fn each(self, term: &Term, take: Take<'_>) -> Result<()> {
         spend(STEP_UNITS)?;
         match term {
@@ -78,10 +93,7 @@ impl<'a> Walk<'a> {
             Term::Current => take(self.current.unwrap_or(&Item::of(self.root))),
             Term::Last => take(&Item::owned(integer(self.last))),
             Term::Literal(json) => take(&Item::of(json)),
-            Term::Variable(name) => take(&Item::of(self.variables.get(name).ok_or_else(|| {
-                let message = format!("could not find jsonpath variable \"{name}\"");
-                Error::new(SqlState::UNDEFINED_OBJECT, message)
-            })?)),
+            Term::Variable(name) => take(&self.variable(name)?),
             Term::Steps(first, steps) => {
                 self.each(first, &mut |it| self.steps(steps, it, true, take))
             }
@@ -189,6 +201,7 @@ impl<'a> Walk<'a> {
             Step::DateTime(template) => take(&Item::DateTime(DateTime::read(
                 item.json(),
                 template.as_deref(),
+                self.session.is_some(),
             )?)),
             // In lax mode, an accessor of arrays passes a scalar on.
             _ => self.json_step(step, item.json(), &mut |found| {

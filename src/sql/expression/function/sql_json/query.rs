@@ -19,6 +19,8 @@ struct PathQuery<'a> {
     call: &'a Call<'a>,
     /// The document, the path, and an object with the values of PASSING.
     arguments: [Value; 3],
+    /// The names and values of PASSING.
+    passed: Vec<(&'a str, &'a Value)>,
 }
 
 /// The rows of JSON_TABLE so far.
@@ -62,21 +64,35 @@ impl<'a> PathQuery<'a> {
             return Err(malformed());
         };
         let (passed, rest) = rest.split_at_checked(count).ok_or_else(malformed)?;
+        let names = names
+            .iter()
+            .map(|it| text(it).map(|it| &**it))
+            .collect::<Result<Vec<_>>>()?;
+        let passed = Vec::from_iter(names.into_iter().zip(passed));
         let mut members = Vec::new();
         // Of two variables with one name, the first counts.
-        for (at, (name, value)) in names.iter().zip(passed).enumerate().rev() {
+        for (at, (name, value)) in passed.iter().enumerate().rev() {
             let mut key = String::new();
-            json::quote(text(name)?, &mut key);
+            json::quote(name, &mut key);
             members.push(format!("{key}: {}", json_of(call, count + 3 + at, value)));
         }
         let variables = Value::text(format!("{{{}}}", members.join(", ")));
         let arguments = [document.clone(), path.clone(), variables];
         let is_given = !document.is_null() && !path.is_null();
-        Ok(is_given.then_some((PathQuery { call, arguments }, rest)))
+        Ok(is_given.then_some((
+            PathQuery {
+                call,
+                arguments,
+                passed,
+            },
+            rest,
+        )))
     }
 
     fn path_call(&self) -> PathCall<'_> {
-        PathCall::of(&self.arguments, Some(self.call.io()))
+        let mut call = PathCall::of(&self.arguments, Some(self.call.io()));
+        call.passed = &self.passed;
+        call
     }
 
     /// Computes the result, and applies ON EMPTY and ON ERROR.
@@ -110,7 +126,8 @@ impl<'a> PathQuery<'a> {
                 .truth(self.path_call().exists()? == Value::Bool(true), ty)
                 .map(Some);
         }
-        let items = self.path_call().query()?;
+        let is_sql = form.kind == JsonConstruct::Value && !matches!(ty, Type::Json | Type::Jsonb);
+        let items = self.path_call().texts(is_sql.then(|| self.call.io()))?;
         let value = match (&items[..], form.wrapper) {
             ([], _) => return Ok(None),
             _ if form.kind == JsonConstruct::Value => self.scalar(&items, ty),
@@ -120,6 +137,7 @@ impl<'a> PathQuery<'a> {
             ([item], JsonWrapper::Unquoted) if navigate::kind(item) == JsonKind::String => {
                 read(self.call, &navigate::as_text(item).unwrap_or_default(), ty)
             }
+            ([item], JsonWrapper::Unquoted) => read(self.call, item, ty),
             ([item], _) => self.converted(item, ty),
             _ => Err(Error::new(
                 SqlState::MORE_THAN_ONE_SQL_JSON_ITEM,
@@ -194,6 +212,7 @@ impl<'a> PathQuery<'a> {
                 let query = PathQuery {
                     call: self.call,
                     arguments,
+                    passed: self.passed.clone(),
                 };
                 match form.kind {
                     JsonConstruct::Nested => query.add_rows(rest, &row, table)?,
