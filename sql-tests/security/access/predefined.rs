@@ -7,6 +7,16 @@ impl Checks<'_> {
     pub(super) async fn monitors_stay_in_their_database(&mut self) {
         let watcher = "watcher IN ROLE pg_monitor, pg_signal_backend, pg_read_all_data";
         self.create_users(&["watched", watcher]).await;
+        let changes = [
+            "ALTER ROLE pg_monitor LOGIN",
+            "ALTER ROLE pg_read_all_data RENAME TO harmless",
+        ];
+        check(
+            &self.admin,
+            &changes.map(|it| (it, "42939")),
+            &mut self.wrong,
+        )
+        .await;
         self.admin("CREATE DATABASE opened OWNER watched").await;
         self.admin("CREATE DATABASE closed OWNER watched").await;
         self.admin("GRANT CONNECT ON DATABASE opened TO watcher")

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use pyql_auth::account::is_admin;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_catalog::role::is_predefined;
 use pyql_catalog::{Catalog, User};
 use pyql_manager::admin::CatalogAdmin;
 use pyql_parser::admin::AdminStatement;
@@ -180,6 +181,10 @@ impl<'a> Administration<'a> {
     fn need_manager(&self, verb: &str, role: UserId) -> Result<()> {
         let catalog = self.env.catalog();
         let role = catalog.users.get(&role);
+        if let Some(role) = role.filter(|it| is_predefined(it.id)) {
+            let message = format!("role name \"{}\" is reserved", role.name);
+            return Err(Error::new(SqlState::RESERVED_NAME, message));
+        }
         self.need_right(&format!("{verb} role"), |it| {
             role.is_some_and(|role| it.manages(role, &catalog.users))
         })
