@@ -265,12 +265,19 @@ fn to_hex(value: &Value) -> String {
 
 /// Decodes the stored form of an array or record. `None` for other text.
 pub(super) fn from_hex(text: &str) -> Option<Value> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).map(|d| d as u8);
-    let mut bytes = Vec::with_capacity(text.len() / 2);
-    for pair in text.as_bytes().chunks(2) {
-        let [high, low] = pair else { return None };
-        bytes.push((digit(*high)? << 4) | digit(*low)?);
+    let (pairs, []) = text.as_bytes().as_chunks::<2>() else {
+        return None;
+    };
+    // Neither loop has a branch, so both can be vectorized.
+    if text.bytes().filter(u8::is_ascii_hexdigit).count() != text.len() {
+        return None;
     }
+    let digit = |byte: u8| (byte & 15) + 9 * (byte >> 6);
+    let bytes = Vec::from_iter(
+        pairs
+            .iter()
+            .map(|[high, low]| (digit(*high) << 4) | digit(*low)),
+    );
     let mut input = bytes.as_slice();
     let value = encode::decode_value(&mut input).ok()?;
     input.is_empty().then_some(value)

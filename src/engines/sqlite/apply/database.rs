@@ -22,8 +22,8 @@ pub(crate) struct ApplyConnection {
     row_logs: RefCell<RowLogs>,
     /// Whether the file may have [loose trees](crate::loose) that nothing uses, or tombstones.
     pub(crate) has_garbage: Cell<bool>,
-    /// The number of tombstones that were added to entry tables since the file was last found clean.
-    pub(crate) tombstones: Cell<usize>,
+    /// The size of the tombstones that were added to entry tables since the file was last found clean.
+    pub(crate) tombstone_bytes: Cell<usize>,
     #[cfg(test)]
     pub(crate) injection: RefCell<Option<Injection>>,
 }
@@ -72,7 +72,7 @@ impl ApplyConnection {
             kind,
             format,
             row_logs: RefCell::default(),
-            tombstones: Cell::new(0),
+            tombstone_bytes: Cell::new(0),
             has_garbage: Cell::new(kind == DatabaseKind::Embedded),
             #[cfg(test)]
             injection: RefCell::new(None),

@@ -2,9 +2,9 @@
 //!
 //! Entries decide no outcome, so a database that has only a part of the rows has none.
 //!
-//! A row has entries all over an inverted index. So a large DELETE only adds *tombstones*, which list
-//! the tokens of its rows, and the writer removes these entries between deliveries. Until then they are
-//! harmless, since a search tests the row of each entry that it finds.
+//! A row has entries all over an inverted index. So a large DELETE only adds *tombstones*, which hold
+//! the indexed values of its rows, and the writer removes their entries between deliveries. Until then
+//! the entries are harmless, since a search tests the row of each entry that it finds.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use pyql_executor::values::{self, stored_row};
 use pyql_expression::context::{Context, constant_context};
 use pyql_expression::entry_table::EntryTable;
 use pyql_types::compare::compare;
-use pyql_types::encode::{decode_row, encode_row};
+use pyql_types::encode::{decode_value, encode_value};
 use pyql_types::name::quote;
 use pyql_types::{Row, Value};
 use rusqlite::{Connection, params_from_iter};
@@ -34,12 +34,17 @@ const REPETITION_FACTOR: usize = 4;
 /// The first byte of a tombstone. That of a token is the number of an index key.
 const TOMBSTONE: u8 = u8::MAX;
 
-/// The maximum number of tokens in a tombstone, and of tombstones that one sweep takes.
-const TOMBSTONE_TOKENS: usize = 32;
-const SWEPT_TOMBSTONES: usize = 128;
+/// The size up to which rows share a tombstone. A much longer key would need an overflow page.
+const SHARED_TOMBSTONE_BYTES: usize = 900;
 
-/// The number of tombstones from which on entries are deleted at once, until all have been swept.
-const TOMBSTONES_MAX: usize = 1 << 20;
+/// A row with more indexed bytes loses its entries at once, since searches may read a whole tombstone.
+const TOMBSTONE_BYTES_MAX: usize = 32 << 10;
+
+/// The number of rows and entries after which a sweep takes no more tombstones.
+const SWEPT_ENTRIES: usize = 512;
+
+/// The size of all tombstones from which on entries are deleted at once, until all have been swept.
+const ALL_TOMBSTONES_BYTES_MAX: usize = 256 << 20;
 
 /// An entry table with the texts of its statements.
 pub(crate) struct StoredEntries {
@@ -196,89 +201,135 @@ impl StoredEntries {
         database.execute(&self.delete, params_from_iter(key))
     }
 
-    /// Follows one of many deleted rows, if possible with tombstones.
+    /// Follows many deleted rows, if possible with tombstones.
     pub(super) fn remove_later(
         &self,
         database: &ApplyConnection,
-        row: &Row,
+        rows: &[&Row],
     ) -> rusqlite::Result<()> {
         if self.definition.classes.is_none()
             || !database.is_embedded()
-            || database.tombstones.get() >= TOMBSTONES_MAX
+            || database.tombstone_bytes.get() >= ALL_TOMBSTONES_BYTES_MAX
         {
-            return self.change(database, Some(row), None);
+            return rows
+                .iter()
+                .try_for_each(|row| self.change(database, Some(row), None));
         }
-        let mut entry = self.definition.marker_entry(row);
-        if self.remove(database, &entry)? > 0 {
-            return Ok(());
+        let (mut packed, mut own) = (Vec::new(), Vec::new());
+        for row in rows {
+            own.clear();
+            self.packed_positions()
+                .for_each(|it| encode_value(&row[it], &mut own));
+            if own.len() > TOMBSTONE_BYTES_MAX {
+                self.change(database, Some(row), None)?;
+                continue;
+            }
+            if packed.len() + own.len() > SHARED_TOMBSTONE_BYTES {
+                self.add_tombstone(database, row, &std::mem::take(&mut packed))?;
+            }
+            packed.extend_from_slice(&own);
         }
-        for entries in self
-            .computed_before(row)
-            .unwrap_or_default()
-            .chunks(TOMBSTONE_TOKENS)
-        {
-            // The growing number puts each tombstone at the end of the tree.
-            let mut packed = vec![TOMBSTONE];
-            packed.extend(database.rows_changed().to_be_bytes());
-            encode_row(
-                &Row::from_iter(entries.iter().map(|it| it[0].clone())),
-                &mut packed,
-            );
-            entry[0] = Value::Bytes(packed.into());
-            self.add(database, &entry)?;
-            database.tombstones.update(|it| it + 1);
-            database.has_garbage.set(true);
-        }
-        Ok(())
+        rows.last()
+            .map_or(Ok(()), |row| self.add_tombstone(database, row, &packed))
     }
 
-    /// Returns the tombstones for the next sweep.
-    pub(super) fn tombstones(&self, database: &ApplyConnection) -> Result<Vec<Row>, StorageError> {
+    /// The positions of the values that a tombstone has for each row.
+    fn packed_positions(&self) -> impl Iterator<Item = usize> {
+        self.definition
+            .row_key
+            .iter()
+            .chain(&self.definition.used)
+            .copied()
+    }
+
+    /// Stores packed rows, if there are any. Like every entry, a tombstone needs the key of some row.
+    fn add_tombstone(
+        &self,
+        database: &ApplyConnection,
+        row: &Row,
+        packed: &[u8],
+    ) -> rusqlite::Result<()> {
+        if packed.is_empty() {
+            return Ok(());
+        }
+        // The growing number puts each tombstone at the end of the tree.
+        let number = database.rows_changed().to_be_bytes();
+        let mut entry = self.definition.marker_entry(row);
+        entry[0] = Value::Bytes([&[TOMBSTONE][..], &number[..], packed].concat().into());
+        database.tombstone_bytes.update(|it| it + packed.len());
+        database.has_garbage.set(true);
+        self.add(database, &entry).map(drop)
+    }
+
+    pub(super) fn first_tombstone(
+        &self,
+        database: &ApplyConnection,
+    ) -> Result<Option<Row>, StorageError> {
         let table = &self.definition.table;
         if self.definition.classes.is_none() {
-            return Ok(Vec::new());
+            return Ok(None);
         }
         let token = quote(&table.columns[0].storage_name());
         let sql = format!(
-            "SELECT {} FROM {} WHERE {token} >= x'{TOMBSTONE:02x}' LIMIT {SWEPT_TOMBSTONES}",
+            "SELECT {} FROM {} WHERE {token} >= x'{TOMBSTONE:02x}'",
             all_names(table),
             self.name
         );
-        let mut select = database.prepare(&sql)?;
-        let rows =
-            select.query_and_then([], |it| stored_row(it, table).map_err(StorageError::of))?;
-        rows.collect()
+        let found = database.first(&sql, [], |it| Ok(stored_row(it, table)))?;
+        found.transpose().map_err(StorageError::of)
     }
 
-    /// Removes some tombstones and their entries, except those of a new row with the same key.
+    /// Removes some tombstones, and the entries of their rows.
     pub(super) fn sweep(
         &self,
         database: &ApplyConnection,
         indexed: &StoredTable,
     ) -> Result<(), StorageError> {
-        for mut entry in self.tombstones(database)? {
-            self.remove(database, &entry)?;
-            let packed = match &entry[0] {
-                Value::Bytes(bytes) => bytes.get(1 + size_of::<u64>()..),
-                _ => None,
+        let mut swept = 0;
+        while swept < SWEPT_ENTRIES
+            && let Some(tombstone) = self.first_tombstone(database)?
+        {
+            self.remove(database, &tombstone)?;
+            swept += 1;
+            let mut packed = match &tombstone[0] {
+                Value::Bytes(bytes) => bytes.get(1 + size_of::<u64>()..).unwrap_or_default(),
+                _ => &[],
             };
-            let tokens = decode_row(packed.unwrap_or_default()).map_err(StorageError::of)?;
-            let key = params_from_iter(entry[1..].iter().map(values::encode));
-            let row = database.first(&indexed.select, key, |it| {
-                Ok(stored_row(it, &indexed.table))
-            })?;
-            let row = row.transpose().map_err(StorageError::of)?;
-            let current = row
-                .and_then(|it| self.computed_before(&it))
-                .unwrap_or_default();
-            for token in tokens {
-                entry[0] = token;
-                if lacks(&current, &entry) {
-                    self.remove(database, &entry)?;
+            while !packed.is_empty() {
+                let mut row = vec![Value::Null; indexed.table.columns.len()];
+                for position in self.packed_positions() {
+                    row[position] = decode_value(&mut packed).map_err(StorageError::of)?;
                 }
+                swept += 1 + self.sweep_row(database, indexed, &row)?;
             }
         }
         Ok(())
+    }
+
+    /// Removes the entries of a deleted row, except those that a new row with the same key may need.
+    /// Returns how many the deleted row had.
+    fn sweep_row(
+        &self,
+        database: &ApplyConnection,
+        indexed: &StoredTable,
+        deleted: &Row,
+    ) -> Result<usize, StorageError> {
+        let key = params_from_iter(indexed.key.iter().map(|it| values::encode(&deleted[*it])));
+        let row = database.first(&indexed.select, key, |it| {
+            Ok(stored_row(it, &indexed.table))
+        })?;
+        let row = row.transpose().map_err(StorageError::of)?;
+        if row.is_none() && self.remove(database, &self.definition.marker_entry(deleted))? > 0 {
+            return Ok(1);
+        }
+        let current = row
+            .and_then(|it| self.computed_before(&it))
+            .unwrap_or_default();
+        let old = self.computed_before(deleted).unwrap_or_default();
+        for entry in old.iter().filter(|it| lacks(&current, it)) {
+            self.remove(database, entry)?;
+        }
+        Ok(old.len())
     }
 
     /// Whether the file has the entries of a row. Of many, `turn` chooses a few.

@@ -143,6 +143,7 @@ impl<'a> TransactionApplier<'a> {
         let Some(before) = self.find_row(statements, &table, key)? else {
             return Ok(0);
         };
+        self.remove_entries(&table, &[&before])?;
         self.remove_row(statements, &table, before)?;
         Ok(1)
     }
@@ -161,6 +162,11 @@ impl<'a> TransactionApplier<'a> {
             befores.push(self.check_before(statements, &table, change)?);
         }
         let moves = moving(&table, changes, &befores);
+        if !table.entry_tables.is_empty() {
+            let removed =
+                (0..changes.len()).filter(|it| moves[*it] || changes[*it].after.is_none());
+            self.remove_entries(&table, &Vec::from_iter(removed.flat_map(|it| &befores[it])))?;
+        }
         let mut added = Vec::new();
         let mut in_place = Vec::new();
         for (position, (change, before)) in changes.iter().zip(befores).enumerate() {
@@ -349,6 +355,21 @@ impl<'a> TransactionApplier<'a> {
         self.note_written(table, Some(before), Some(after))
     }
 
+    /// Updates the entry tables for rows that are about to be removed.
+    fn remove_entries(&mut self, table: &StoredTable, rows: &[&Row]) -> StepResult<()> {
+        self.deleted += rows.len();
+        for entries in &table.entry_tables {
+            if self.deleted > DELETED_AT_ONCE {
+                entries.remove_later(self.database, rows)?;
+            } else {
+                rows.iter()
+                    .try_for_each(|row| entries.change(self.database, Some(row), None))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Must follow [`Self::remove_entries`].
     fn remove_row(
         &mut self,
         statements: &mut RowStatements<'a>,
@@ -416,21 +437,15 @@ impl<'a> TransactionApplier<'a> {
         (self.database.row_logs()).append(self.database.connection(), &table.table, versions)
     }
 
-    /// Updates the entry tables for a written row, and keeps it for the check of foreign keys.
+    /// Updates the entry tables for a new or changed row, and keeps any row for the check of foreign keys.
     fn note_written(
         &mut self,
         table: &Arc<StoredTable>,
         before: Option<Row>,
         after: Option<&Row>,
     ) -> StepResult<()> {
-        self.deleted += usize::from(after.is_none());
-        for entries in &table.entry_tables {
-            match (&before, after) {
-                (Some(row), None) if self.deleted > DELETED_AT_ONCE => {
-                    entries.remove_later(self.database, row)?
-                }
-                _ => entries.change(self.database, before.as_ref(), after)?,
-            }
+        for entries in table.entry_tables.iter().filter(|_| after.is_some()) {
+            entries.change(self.database, before.as_ref(), after)?;
         }
         if table.has_references() {
             self.touched.push(WrittenRow {

@@ -100,7 +100,7 @@ impl StoredTables {
         {
             let stored = self.get(table.id).map_err(StorageError::of)?;
             for entries in stored.iter().flat_map(|it| &it.entry_tables) {
-                if !entries.tombstones(database)?.is_empty() {
+                if entries.first_tombstone(database)?.is_some() {
                     return Ok(Some(table.id));
                 }
             }

@@ -47,7 +47,7 @@ impl Writer {
     fn sweep_tombstones(&mut self) -> Result<bool, StorageError> {
         let Some(table) = self.tables.with_tombstones(&self.database)? else {
             self.database.has_garbage.set(false);
-            self.database.tombstones.set(0);
+            self.database.tombstone_bytes.set(0);
             return Ok(false);
         };
         self.in_own_transaction(|writer| writer.tables.sweep(&writer.database, table))?;
