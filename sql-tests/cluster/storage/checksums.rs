@@ -1,5 +1,6 @@
 //! Flipped bits, which the checksums of pages detect.
 
+use std::cell::Cell;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
@@ -126,13 +127,13 @@ async fn damage_in_the_wal_of_the_log_loses_no_write() {
     std::fs::remove_dir_all(data.path().join("replicas")).expect("it exists");
     let wal = data.path().join("log/log.db-wal");
     let intact = std::fs::read(&wal).expect("it exists");
-    let flip = |at: usize| {
+    let flip = |at: usize, bits: u8| {
         let mut bytes = intact.clone();
-        bytes[at] ^= 1;
+        bytes[at] ^= bits;
         std::fs::write(&wal, bytes).expect("it can be written");
     };
     // This is the page number of the first frame.
-    flip(35);
+    flip(35, 0x55);
     let mut start = Command::new(crate::program());
     start.args([
         "sandbox",
@@ -143,11 +144,24 @@ async fn damage_in_the_wal_of_the_log_loses_no_write() {
     let refused = start.arg(data.path()).output().expect("it starts");
     let said = String::from_utf8_lossy(&refused.stderr);
     assert!(said.contains("log.db-wal is damaged"), "{said}");
-    // A later frame replaces this page.
-    flip(1000);
+    flip(35, 1);
     sandbox.restart();
     becomes(&sandbox.client().await, "TABLE kept", "7").await;
     assert!(has_logged("wrong checksum"));
+
+    sandbox.kill();
+    std::fs::remove_dir_all(data.path().join("replicas")).expect("it exists");
+    let log = data.path().join("log/log.db");
+    let pages = Cell::new(0);
+    // Each page gets one flipped bit.
+    replicas::change_pages(&log, b"", |page, at| {
+        if at == 0 {
+            page[pages.replace(pages.get() + 1) * 17 % 512] ^= 0x80;
+        }
+    });
+    assert!(pages.get() > 4);
+    sandbox.restart();
+    becomes(&sandbox.client().await, "TABLE kept", "7").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -148,13 +148,18 @@ pub(crate) fn finish_replacement(path: &Path) -> Result<(), StorageError> {
     sync_directory(path)
 }
 
-/// Renames a file that cannot be opened, so that the operator can examine it.
+/// Renames a file that cannot be used, with its write-ahead log, so that the operator can examine it.
 pub fn set_aside(path: &Path) -> Result<(), StorageError> {
-    remove_log(path)?;
-    match std::fs::rename(path, beside(path, ".damaged")) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(io(error)),
-        _ => Ok(()),
+    let target = beside(path, ".damaged");
+    remove_log(&target)?;
+    // The database comes first, because it may look intact without its log.
+    for ending in ["", "-wal"] {
+        match std::fs::rename(beside(path, ending), beside(&target, ending)) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(io(error)),
+            _ => {}
+        }
     }
+    remove_log(path)
 }
 
 fn sync(path: &Path) -> Result<(), StorageError> {

@@ -638,11 +638,15 @@ impl WriterThread {
         } else {
             (Writer::open, copy::set_aside)
         };
-        // If the last checkpoint had passed the break, the file now mixes old and new pages.
-        let has_broken_wal =
-            !is_users && checksum::prepare_wal(path).is_ok_and(|it| it == WalState::Broken);
-        if is_users {
+        let wal = if is_users {
             checksum::exempt(path);
+            None
+        } else {
+            checksum::prepare_wal(path).ok()
+        };
+        if wal == Some(WalState::Inconsistent) {
+            tracing::error!(path = %path.display(), "a replica's write-ahead log is damaged, and its file is set aside");
+            set_aside(path).map_err(failed)?;
         }
         let writer = match open(path, born) {
             Ok(writer) => writer,
@@ -656,7 +660,8 @@ impl WriterThread {
         if is_users {
             writer.assign_cluster(self.config.cluster).map_err(failed)?;
         }
-        checksum::set_damaged(path, has_broken_wal);
+        // This is usually a power loss, but a copy of an intact replica is safer.
+        checksum::set_damaged(path, wal == Some(WalState::Broken));
         let writer = self.attach(writer)?;
         let log_position = writer.log_position();
         self.term = log_position.term;

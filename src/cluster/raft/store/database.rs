@@ -178,6 +178,7 @@ fn connect(path: &Path, extra: OpenFlags) -> Result<Connection, String> {
     pyql_vfs::register().map_err(|error| format!("the log cannot be opened: {error}"))?;
     let open = || -> rusqlite::Result<Connection> {
         let connection = Connection::open_with_flags_and_vfs(path, flags, gather::NAME)?;
+        checksum::correct_flipped_bits(path);
         connection.busy_timeout(BUSY_TIMEOUT)?;
         if connection.pragma_query_value(None, "page_count", |row| row.get::<_, i64>(0))? == 0 {
             // These can only be chosen before the first page is written.

@@ -16,7 +16,7 @@ type Step = std::result::Result<(), Box<dyn std::error::Error>>;
 /// would drop transactions that were durable.
 ///
 /// `allows_downgrade` says that version 0.4 may have run since the last call. It does not update
-/// checksums, so all pages are trusted then.
+/// checksums, so all pages are trusted if one has changed in more than one bit.
 pub fn prepare_log_file(disk: &Disk, directory: &Path, allows_downgrade: bool) -> Result<()> {
     pyql_vfs::register().map_err(fatal)?;
     if !exists(disk, directory) {
@@ -24,7 +24,7 @@ pub fn prepare_log_file(disk: &Disk, directory: &Path, allows_downgrade: bool) -
     }
     let path = directory.join(FILE);
     let shown = path.display();
-    if checksum::prepare_wal(&path).map_err(fatal)? == WalState::Broken {
+    if checksum::prepare_wal(&path).map_err(fatal)? != WalState::Complete {
         let message = format!("{shown}-wal is damaged, and has later writes that would be lost");
         let hint = "Check the disk, and restore the node; see docs/guides/disaster-recovery.md.";
         return Err(Error::new(SqlState::DATA_CORRUPTED, message).hint(hint));
@@ -48,7 +48,7 @@ pub fn prepare_log_file(disk: &Disk, directory: &Path, allows_downgrade: bool) -
 fn seal(disk: &Disk, path: &Path) -> Step {
     empty_wal(path)?;
     // After a crash during the first write, SQLite has just rolled the file back to nothing.
-    if disk.length(path)? > 0 {
+    if disk.length(path)? > 0 && !checksum::is_correctable(path) {
         checksum::seal_file(path)?;
     }
     Ok(())

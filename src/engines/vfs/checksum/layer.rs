@@ -10,11 +10,12 @@ use std::path::PathBuf;
 
 use rusqlite::ffi::{self, sqlite3_int64};
 
+use super::seal::{UNNUMBERED, bind, corrected, is_sealed, number_at, reserves_seal, seal};
 use super::sum::{
     FRAME_HEADER_BYTES, FRAME_NUMBERS, FRAME_SALT, FRAME_SUM, HEADER_BYTES, SUM_BYTES, Sum,
-    WAL_HEADER_BYTES, is_page_size, is_sealed, page_bytes, reserves_sum, seal,
+    WAL_HEADER_BYTES, is_page_size, page_bytes,
 };
-use super::{EXEMPT, FileId};
+use super::{CORRECTING, EXEMPT, FileId, report_correction};
 use crate::vfs::{Buffer, FileLayer, Io, OpenAction, UnderlyingFile};
 
 thread_local! {
@@ -33,6 +34,8 @@ pub(crate) struct Checked<T> {
     frames: Option<Frames>,
     /// The page that is being written.
     page: Vec<u8>,
+    /// The known length of a database to which this connection writes without a write-ahead log.
+    written_end: Option<sqlite3_int64>,
 }
 
 #[derive(Clone, Copy)]
@@ -82,7 +85,7 @@ impl<T: FileLayer> Checked<T> {
     }
 
     fn decide(&mut self, first: &[u8]) {
-        self.mode = if reserves_sum(first) && !EXEMPT.lock().contains(&self.path) {
+        self.mode = if reserves_seal(first) && !EXEMPT.lock().contains(&self.path) {
             Mode::On(FileId::of(&self.path))
         } else {
             Mode::Off
@@ -95,10 +98,12 @@ impl<T: FileLayer> Checked<T> {
         page: &[u8],
         offset: sqlite3_int64,
     ) -> Io {
-        if let Mode::Unknown { has_unsealed } = self.mode {
+        if IS_CHECKPOINTING.get() {
+            self.detect(below)?;
+        } else if let Mode::Unknown { has_unsealed } = self.mode {
             if offset == 0 {
                 self.decide(page);
-            } else if !has_unsealed && !is_sealed(page) {
+            } else if !has_unsealed && !is_sealed(page, number_at(offset as u64, page)) {
                 self.mode = Mode::Unknown { has_unsealed: true };
             }
             if has_unsealed && matches!(self.mode, Mode::On(_)) {
@@ -108,9 +113,38 @@ impl<T: FileLayer> Checked<T> {
         if !matches!(self.mode, Mode::On(_)) {
             return self.inner.write(below, page, offset);
         }
+        if !IS_CHECKPOINTING.get() {
+            self.fill_gap(below, offset, page.len())?;
+        }
+        self.write_sealed(below, page, offset)
+    }
+
+    fn write_sealed(
+        &mut self,
+        below: UnderlyingFile<'_>,
+        page: &[u8],
+        offset: sqlite3_int64,
+    ) -> Io {
         page.clone_into(&mut self.page);
-        seal(&mut self.page);
+        if !IS_CHECKPOINTING.get() {
+            seal(&mut self.page);
+        }
+        bind(&mut self.page, number_at(offset as u64, page));
         self.inner.write(below, &self.page, offset)
+    }
+
+    /// Seals the pages between the end of the file and a new page. Without a write-ahead log, SQLite
+    /// does not write a page that it has freed, but may read it.
+    fn fill_gap(&mut self, below: UnderlyingFile<'_>, offset: sqlite3_int64, length: usize) -> Io {
+        let end = match self.written_end {
+            Some(end) if end >= offset => end,
+            _ => below.size()?,
+        };
+        for skipped in (end - end % length as sqlite3_int64..offset).step_by(length) {
+            self.write_sealed(below, &vec![0; length], skipped)?;
+        }
+        self.written_end = Some(end.max(offset + length as sqlite3_int64));
+        Ok(())
     }
 
     /// Seals the pages that were written before the first.
@@ -118,8 +152,7 @@ impl<T: FileLayer> Checked<T> {
         let mut page = vec![0; length];
         for offset in (0..below.size()?).step_by(length) {
             below.read(Buffer::of(&mut page), offset)?;
-            seal(&mut page);
-            self.inner.write(below, &page, offset)?;
+            self.write_sealed(below, &page, offset)?;
         }
         Ok(())
     }
@@ -182,6 +215,7 @@ impl<T: FileLayer> FileLayer for Checked<T> {
             },
             frames: is_wal.then(Frames::default),
             page: Vec::new(),
+            written_end: None,
         })
     }
 
@@ -203,11 +237,29 @@ impl<T: FileLayer> FileLayer for Checked<T> {
         let read = self.inner.read(below, Buffer::of(page), offset);
         // SQLite guesses the page size of a file that was empty when it was opened.
         let is_guess = offset == 0 && page_bytes(page).is_some_and(|it| it != page.len());
-        if read.is_err_and(|it| it != ffi::SQLITE_IOERR_SHORT_READ) || is_guess || is_sealed(page) {
+        let (in_wal, start) = (self.frames.is_some(), offset as u64);
+        // SQLite would take the missing end of a truncated database for zeros.
+        if read == Err(ffi::SQLITE_IOERR_SHORT_READ) && !in_wal && offset > 0 {
+            return self.written_end.map_or(Err(ffi::SQLITE_CORRUPT), |_| read);
+        }
+        let number = if in_wal {
+            UNNUMBERED
+        } else {
+            number_at(start, page)
+        };
+        if read.is_err() || is_guess || is_sealed(page, number) {
             return read;
         }
+        let may_correct = CORRECTING.lock().contains(&self.path);
+        if may_correct && let Some(intact) = corrected(page, number) {
+            report_correction(&self.path, in_wal, start);
+            page.copy_from_slice(&intact);
+            // Nobody overwrites a page that a snapshot reads. After a failure, the next read tries again.
+            let _ = below.write(page, offset);
+            return Ok(());
+        }
         if file.is_some_and(|it| it.set_damaged(true)) {
-            let (path, in_wal) = (self.path.display(), self.frames.is_some());
+            let path = self.path.display();
             tracing::error!(%path, in_wal, offset, "a page has a wrong checksum: check the disk");
         }
         if IS_CHECKPOINTING.get() {
@@ -220,7 +272,7 @@ impl<T: FileLayer> FileLayer for Checked<T> {
     fn write(&mut self, below: UnderlyingFile<'_>, bytes: &[u8], offset: sqlite3_int64) -> Io {
         let is_page = is_page_size(bytes.len());
         match (&mut self.frames, self.mode) {
-            (None, _) if is_page && !IS_CHECKPOINTING.get() => {
+            (None, _) if is_page => {
                 return self.write_database(below, bytes, offset);
             }
             (Some(frames), Mode::On(_)) if is_page => {
@@ -264,6 +316,7 @@ impl<T: FileLayer> FileLayer for Checked<T> {
     }
 
     fn truncate(&mut self, below: UnderlyingFile<'_>, size: sqlite3_int64) -> Io {
+        self.written_end = self.written_end.min(Some(size));
         self.inner.truncate(below, size)
     }
 
@@ -276,6 +329,10 @@ impl<T: FileLayer> FileLayer for Checked<T> {
     }
 
     fn lock(&mut self, below: UnderlyingFile<'_>, level: c_int) -> Io {
+        // From here on SQLite may skip pages, also before its first write.
+        if level == ffi::SQLITE_LOCK_RESERVED {
+            self.written_end = Some(0);
+        }
         self.inner.lock(below, level)
     }
 

@@ -1,4 +1,5 @@
-//! Page checksums, in the format of SQLite's checksum VFS: <https://sqlite.org/cksumvfs.html>.
+//! Page checksums, stored where SQLite's checksum VFS has them: <https://sqlite.org/cksumvfs.html>.
+//! Its sum is not used, because that accepts a zeroed or misplaced page, and cannot locate a flipped bit.
 //!
 //! A database has checksums if it [reserves](reserve) the last eight bytes of each page. A page is
 //! *sealed* with its checksum when it is written to the file or to the write-ahead log. Reading a
@@ -8,10 +9,11 @@
 //! Other programs can read such a database and run its checkpoints. Pages that they change count as
 //! damaged.
 //!
-//! Not detected: a page of zeros, and an intact page that is outdated or in the wrong place.
+//! Not detected: an intact page that is outdated.
 
 mod layer;
 mod recovery;
+mod seal;
 mod sum;
 
 use std::collections::BTreeSet;
@@ -27,14 +29,19 @@ use rusqlite::{Connection, ffi};
 
 pub(crate) use layer::Checked;
 pub use recovery::{WalState, prepare_wal};
-pub use sum::seal;
-use sum::{HEADER_BYTES, SUM_BYTES, is_sealed, page_bytes, reserves_sum};
+pub use seal::seal;
+use seal::{SEAL_BYTES, bind, corrected, is_sealed, number_at, reserves_seal};
+use sum::{HEADER_BYTES, page_bytes};
+
+/// The offset of the page that SQLite reserves for locks, and never writes.
+const LOCK_PAGE_AT: u64 = 1 << 30;
 
 /// The name of a VFS that neither verifies nor writes checksums.
 pub const UNCHECKED_VFS: &CStr = c"unix";
 
 static DAMAGED: Mutex<BTreeSet<FileId>> = Mutex::new(BTreeSet::new());
 static EXEMPT: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+static CORRECTING: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 /// Whether `DAMAGED` has an entry, so that reads need not lock it.
 static HAS_DAMAGED: AtomicBool = AtomicBool::new(false);
@@ -78,12 +85,12 @@ pub fn set_damaged(path: &Path, is_damaged: bool) {
 /// Gives checksums to a database that has no page yet, or to the target of `VACUUM INTO`. The
 /// connection must have been opened after [`crate::register`].
 pub fn reserve(connection: &Connection) -> rusqlite::Result<()> {
-    reserved_bytes(connection, SUM_BYTES as c_int).map(drop)
+    reserved_bytes(connection, SEAL_BYTES as c_int).map(drop)
 }
 
 /// Whether a database has checksums, or [`reserve`] was called on this connection.
 pub fn is_enabled(connection: &Connection) -> rusqlite::Result<bool> {
-    Ok(reserved_bytes(connection, -1)? == SUM_BYTES as c_int)
+    Ok(reserved_bytes(connection, -1)? == SEAL_BYTES as c_int)
 }
 
 /// Returns the reserved bytes of each page, and asks for another number unless that is negative.
@@ -108,6 +115,24 @@ pub fn exempt(path: &Path) {
     EXEMPT.lock().extend(path.canonicalize());
 }
 
+/// Makes reads correct a page with one flipped bit, for a database that no copy can replace.
+pub fn correct_flipped_bits(path: &Path) {
+    CORRECTING.lock().extend(path.canonicalize());
+}
+
+fn report_correction(path: &Path, in_wal: bool, offset: u64) {
+    tracing::error!(path = %path.display(), in_wal, offset, "a flipped bit has caused a wrong checksum, and is corrected: check the disk");
+}
+
+/// Whether no page of a closed file has more than one flipped bit.
+pub fn is_correctable(path: &Path) -> bool {
+    let check = |page: &mut [u8], offset: u64| match corrected(page, number_at(offset, page)) {
+        Some(_) => Ok(()),
+        None => Err(io::Error::from(io::ErrorKind::InvalidData)),
+    };
+    File::open(path).is_ok_and(|file| for_each_unsealed(&file, check).is_ok())
+}
+
 /// Fails with `InvalidData` if a page is damaged. No connection of this process may have the file
 /// open, because closing a file releases its locks.
 pub fn verify_file(path: &Path) -> io::Result<()> {
@@ -122,6 +147,7 @@ pub fn seal_file(path: &Path) -> io::Result<()> {
     let file = File::options().read(true).write(true).open(path)?;
     for_each_unsealed(&file, |page, offset| {
         seal(page);
+        bind(page, number_at(offset, page));
         file.write_all_at(page, offset)
     })?;
     file.sync_data()
@@ -136,10 +162,10 @@ fn for_each_unsealed(
     let mut page = vec![0; page_bytes(&header).ok_or(io::ErrorKind::InvalidData)?];
     for offset in (0..file.metadata()?.len()).step_by(page.len()) {
         file.read_exact_at(&mut page, offset)?;
-        if offset == 0 && !reserves_sum(&page) {
+        if offset == 0 && !reserves_seal(&page) {
             break;
         }
-        if !is_sealed(&page) {
+        if offset != LOCK_PAGE_AT && !is_sealed(&page, number_at(offset, &page)) {
             visit(&mut page, offset)?;
         }
     }

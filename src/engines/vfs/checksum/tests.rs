@@ -135,24 +135,104 @@ fn damage_in_a_wal_is_not_taken_for_its_end() {
         change(&wal(&copy), damage);
         (prepare_wal(&copy).unwrap(), count(&copy, gather::NAME))
     };
-    for bit in 800..864 {
-        let found = after(&|it| it[middle + bit / 8] ^= 1 << (bit % 8));
+    // The high bits of a word are the hardest to locate.
+    let earlier = middle - FRAME_BYTES;
+    let bytes = (0..32).chain(earlier - 8..earlier + 24);
+    let bits = bytes.flat_map(|at| [8 * at + 2, 8 * at + 7]);
+    for bit in bits.chain(8 * middle + 800..8 * middle + 864) {
+        let found = after(&|it| it[bit / 8] ^= 1 << (bit % 8));
         assert_eq!(found, (WalState::Complete, Ok(4)), "bit {bit}");
     }
-    let earlier = middle - FRAME_BYTES;
-    for at in (0..32).chain(earlier - 8..earlier + 24) {
-        assert_eq!(after(&|it| it[at] ^= 4).0, WalState::Broken, "byte {at}");
+    for at in 0..32 {
+        assert_eq!(
+            after(&|it| it[at] ^= 5).0,
+            WalState::Inconsistent,
+            "byte {at}"
+        );
+    }
+    for at in earlier - 8..earlier + 24 {
+        assert_eq!(after(&|it| it[at] ^= 5).0, WalState::Broken, "byte {at}");
     }
     assert_eq!(
         after(&|it| it[middle + 24..last].fill(7)).0,
         WalState::Broken
     );
     assert_eq!(after(&|it| it.fill(0)).0, WalState::Complete);
-    let flipped = after(&|it| it[last + 99] ^= 1);
-    assert_eq!(flipped.1, Err(Some(ErrorCode::DatabaseCorrupt)));
+    for at in [last, last + 99] {
+        assert_eq!(after(&|it| it[at] ^= 1), (WalState::Complete, Ok(4)));
+    }
     let torn = after(&|it| it[last + 2000..].fill(0));
     assert_eq!(torn, (WalState::Complete, Ok(3)));
     writer.execute_batch(FILL).unwrap();
     let torn = after(&|it| it[last + 20_000..last + 30_000].fill(0));
     assert_eq!(torn, (WalState::Complete, Ok(4)));
+}
+
+#[test]
+fn destroyed_frame_is_inconsistent_only_after_a_checkpoint() {
+    let (_directory, path, writer) = create(gather::NAME);
+    // The last frame has the same content as the page in the file.
+    let sql = "INSERT INTO t VALUES (7); PRAGMA wal_checkpoint(TRUNCATE);
+        UPDATE t SET b = 8; UPDATE t SET b = 9; UPDATE t SET b = 7";
+    for (sql, expected) in [
+        (sql, WalState::Broken),
+        ("PRAGMA wal_checkpoint", WalState::Inconsistent),
+    ] {
+        writer.execute_batch(sql).unwrap();
+        let copy = crash(&path);
+        change(&wal(&copy), |it| it[5120..5632].fill(1));
+        assert_eq!(prepare_wal(&copy).unwrap(), expected);
+    }
+    // After a restart of the log, only the header of the third frame reaches the disk.
+    let old = std::fs::read(wal(&path)).unwrap();
+    writer
+        .execute_batch(&"UPDATE t SET b = b + 1;".repeat(3))
+        .unwrap();
+    let (copy, page) = (crash(&path), 32 + 2 * FRAME_BYTES + 24);
+    change(&wal(&copy), |it| it[page..].copy_from_slice(&old[page..]));
+    assert_eq!(prepare_wal(&copy).unwrap(), WalState::Complete);
+}
+
+#[test]
+fn zeroed_and_misplaced_pages_fail_and_a_flipped_bit_can_be_corrected() {
+    let (_directory, path, writer) = create(gather::NAME);
+    writer.execute_batch(FILL).unwrap();
+    drop(writer);
+    correct_flipped_bits(&path);
+    let intact = std::fs::read(&path).unwrap();
+    // SQLite itself accepts any content in the last page of a value.
+    let [own, other] = [b"<17>", b"<18>"]
+        .map(|text| intact.windows(4).position(|it| it == text).unwrap() / 4096 * 4096);
+    for at in [0, 16, 20, 28, 4096, own + 99, own + 4088, own + 4095] {
+        change(&path, |it| it[at] ^= 8);
+        assert_eq!(count(&path, gather::NAME), Ok(40), "byte {at}");
+        assert!(std::fs::read(&path).unwrap() == intact, "byte {at}");
+    }
+    for page in [&[0; 4096][..], &intact[other..other + 4096]] {
+        change(&path, |it| it[own..own + 4096].copy_from_slice(page));
+        assert_eq!(
+            count(&path, gather::NAME),
+            Err(Some(ErrorCode::DatabaseCorrupt))
+        );
+        assert!(!is_correctable(&path));
+    }
+}
+
+#[test]
+fn freed_pages_that_were_never_written_are_not_damaged() {
+    for journal in ["OFF", "WAL"] {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a.db");
+        let writer = open(&path, crate::DEFAULT_NAME);
+        reserve(&writer).unwrap();
+        let free = "DELETE FROM t WHERE rowid % 5 > 0";
+        let sql = format!(
+            "PRAGMA journal_mode = {journal}; CREATE TABLE t (b); PRAGMA cache_size = 30;
+            BEGIN; {FILL}; {free}; {FILL}; {FILL}; {free}; COMMIT;
+            PRAGMA cache_size = 999; BEGIN; {FILL}; {FILL}; {FILL}; {free}; COMMIT"
+        );
+        writer.execute_batch(&sql).unwrap();
+        drop(writer);
+        verify_file(&path).unwrap();
+    }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use pyql_endpoint::{
     ApplyEndpoint, CopyEndpoint, CopyProgress, DeliveryContent, EmbeddedEndpoint, Fault,
-    ReadEndpoint, ReadLevel, VerifyEndpoint,
+    LocalEndpoint, ReadEndpoint, ReadLevel, VerifyEndpoint,
 };
 use pyql_types::Value;
 use pyql_types::id::Index;
@@ -193,4 +193,20 @@ async fn a_replica_is_rebuilt_by_replay_after_its_file_is_gone() {
     assert_eq!((empty.applied, empty.checksum), (Index(4), 0));
     replica.apply(vec![schema(5), insert(6)]).await.unwrap();
     assert_eq!(replica.position().await.checksum, before.checksum);
+}
+
+#[tokio::test]
+async fn file_that_would_mix_old_and_new_pages_is_set_aside_with_its_wal() {
+    let replica = Replica::new().await;
+    replica.apply(vec![schema(5)]).await.unwrap();
+    replica.apply(vec![insert(6)]).await.unwrap();
+    let wal = replica.embedded.path().with_extension("db-wal");
+    let mut bytes = std::fs::read(&wal).unwrap();
+    // This runs a checkpoint.
+    replica.embedded.close().await;
+    bytes[512..1024].fill(7);
+    std::fs::write(&wal, bytes).unwrap();
+    let reopened = super::open(&replica.directory).await;
+    assert_eq!(reopened.position().await.unwrap().checksum, 0);
+    assert!(wal.with_extension("db.damaged-wal").exists());
 }
