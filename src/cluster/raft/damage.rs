@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use pyql_base::error::{Error, Result};
 use pyql_base::shell::shell_word;
@@ -20,6 +21,9 @@ use super::damaged_members::Damage;
 use super::local::LocalNode;
 use super::logs::Logs;
 use super::{Log, fatal};
+
+/// The interval at which an open log is read, to find damage before the entries are needed.
+const SCRUB_EVERY: Duration = Duration::from_secs(6 * 3600);
 
 /// The state of a data cluster with damaged members, in words for clients and operators.
 #[derive(Debug, Serialize, Deserialize, Msgpack)]
@@ -146,13 +150,20 @@ impl Log {
 
     /// Waits until an applied entry cannot be read and the other members can rebuild this one, and
     /// returns the error. Raft itself has not needed that entry, so a member that its group cannot
-    /// spare continues.
+    /// spare continues. Scrubs the log meanwhile.
     pub(super) async fn unreadable_entry(&self) -> String {
         let mut failures = self.machine.store().watch_unreadable();
         let mut has_logged = false;
         loop {
             // The store has the sender.
-            let _ = failures.changed().await;
+            while self
+                .runtime
+                .timeout(SCRUB_EVERY, failures.changed())
+                .await
+                .is_err()
+            {
+                self.machine.store().scrub(&self.runtime).await;
+            }
             let error = failures.borrow_and_update().clone();
             let mut absent = self.damaged_others();
             absent.insert(self.member);

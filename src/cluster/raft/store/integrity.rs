@@ -1,14 +1,21 @@
-//! Checks the file of the logs before SQLite opens it, and adds page checksums to a file of 0.4.
+//! Checks the file of the logs before SQLite opens it and while it is in use, and adds page
+//! checksums to a file of 0.4.
 
 use std::path::Path;
+use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_base::runtime::Disk;
+use pyql_base::runtime::{Disk, Runtime};
 use pyql_vfs::checksum::{self, UNCHECKED_VFS, WalState};
 use rusqlite::{Connection, OpenFlags};
 
+use super::Store;
 use super::file::{COPY_RESERVE_BYTES, FILE, exists};
 use crate::fatal;
+
+/// The bytes that a scrub reads at once, and its pause before each read.
+const SCRUB_BYTES: usize = 1 << 20;
+const SCRUB_PAUSE: Duration = Duration::from_millis(100);
 
 type Step = std::result::Result<(), Box<dyn std::error::Error>>;
 
@@ -80,4 +87,27 @@ fn convert(disk: &Disk, path: &Path, copy: &Path) -> Step {
     // The old write-ahead log must not return beside the new file.
     disk.sync_parent(path)?;
     Ok(disk.rename(copy, path)?)
+}
+
+impl Store {
+    /// Reads the snapshot and the committed entries from disk. That corrects flipped bits, and
+    /// reports other damage while the other members can still replace this log.
+    pub(crate) async fn scrub(&self, runtime: &Runtime) {
+        let last = self
+            .committed()
+            .map_or(0, |it| it.index)
+            .min(self.durable());
+        if let Err(error) = self.snapshot().await {
+            return self.note_unreadable(last, &error);
+        }
+        let mut next = self.first();
+        while next <= last {
+            runtime.sleep(SCRUB_PAUSE).await;
+            match self.stored(next, last, SCRUB_BYTES).await {
+                Ok(entries) => next += entries.len() as u64,
+                Err(_) if next < self.first() => next = self.first(),
+                Err(error) => return self.note_unreadable(next, &error),
+            }
+        }
+    }
 }

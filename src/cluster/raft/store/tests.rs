@@ -203,7 +203,11 @@ fn opening_after(damage: impl FnOnce(&Path)) -> Result<(), String> {
         drop(store);
         damage(&path.join(FILE));
         let store = open(&inner, &path).await?;
-        store.entries(0, 49, usize::MAX).await.map(|_| ())
+        store.scrub(&inner).await;
+        let read = store.entries(0, 49, usize::MAX).await.map(|_| ());
+        let reported = store.watch_unreadable().borrow().clone();
+        assert_eq!(reported, read.clone().err().unwrap_or_default());
+        read
     });
     opened.expect("simulations start")
 }
