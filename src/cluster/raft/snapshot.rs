@@ -82,14 +82,22 @@ pub(super) async fn current(machine: &StateMachine) -> Result<Option<Snapshot>, 
     let end = meta.last_log_id.map_or(0, |id| id.index + 1);
     // If the log ends before its snapshot, it has none of the snapshot's
     // entries.
-    let first = if store.end() >= end {
-        store.first()
+    let mut first = if store.end() >= end {
+        store.first().min(end)
     } else {
         end
     };
     let mut next = first;
     while next < end {
-        let some = store.entries(next, end - 1, READ_BYTES).await?;
+        let some = match store.entries(next, end - 1, READ_BYTES).await {
+            // A compaction has deleted them meanwhile, so no replica needs them.
+            Err(_) if next < store.first() => {
+                first = store.first().min(end);
+                (next, entries) = (first, Vec::new());
+                continue;
+            }
+            read => read?,
+        };
         next = some.last().map_or(end, |entry| entry.log_id.index + 1);
         entries.extend(some);
     }

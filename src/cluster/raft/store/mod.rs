@@ -51,6 +51,8 @@ struct StoreInner {
     tail: Arc<Mutex<Tail>>,
     marks: Mutex<LogPositions>,
     sizes: Mutex<EntrySizes>,
+    /// Held while a snapshot is stored.
+    snapshot_turn: tokio::sync::Mutex<()>,
     /// The vote that is on disk.
     vote: watch::Sender<Option<Vote>>,
     /// The index of the last appended entry, on disk or not.
@@ -113,6 +115,7 @@ impl Store {
             file: file.clone(),
             slot,
             sizes: Mutex::new(EntrySizes::starting_at(marks.end)),
+            snapshot_turn: Default::default(),
             marks: Mutex::new(marks),
             vote: watch::Sender::new(vote),
             appended: watch::Sender::new(last),
@@ -320,13 +323,17 @@ impl Store {
         self.write(changes).await
     }
 
-    /// Stores a snapshot of the state machine.
+    /// Stores a snapshot of the state machine, unless a later one was installed while it was built.
     pub(super) async fn save_snapshot(
         &self,
         meta: &SnapshotMeta,
         state: Vec<u8>,
     ) -> Result<(), String> {
         let (covered, meta) = (meta.last_log_id, encode(meta)?);
+        let _turn = self.0.snapshot_turn.lock().await;
+        if covered < self.0.marks.lock().covered {
+            return Ok(());
+        }
         self.write(vec![StoreChange::Snapshot { meta, state }])
             .await?;
         self.0.marks.lock().covered = covered;
@@ -359,6 +366,7 @@ impl Store {
                 bytes: encode(entry)?,
             });
         }
+        let _turn = self.0.snapshot_turn.lock().await;
         // Entries that were here may conflict with the committed ones.
         self.0.tail.lock().clear();
         self.write(changes).await?;

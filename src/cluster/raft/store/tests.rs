@@ -186,6 +186,28 @@ fn log_opens_after_a_crash_during_the_installation_of_a_snapshot() {
     runtime.block_on(test).unwrap();
 }
 
+#[test]
+fn snapshot_that_is_built_late_does_not_replace_an_installed_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let runtime = Runtime::simulated(1);
+    let [built, installed] = [5, 50].map(|index| SnapshotMeta {
+        last_log_id: Some(log_id(1, 1, index)),
+        last_membership: Default::default(),
+    });
+    let test = async {
+        let mut store = open(&runtime, directory.path()).await.unwrap();
+        append(&mut store, 0, 9).await;
+        let both = futures::future::try_join(
+            store.install(&installed, vec![1], 51, &[]),
+            store.save_snapshot(&built, vec![2]),
+        );
+        both.await.unwrap();
+        assert_eq!(store.snapshot().await.unwrap().unwrap().1, [1]);
+        close(&store).await;
+    };
+    runtime.block_on(test).unwrap();
+}
+
 /// Damages a log of 50 entries and returns the result of opening and reading
 /// it.
 fn opening_after(damage: impl FnOnce(&Path)) -> Result<(), String> {
