@@ -1,7 +1,7 @@
 //! Mistakes of operators: restores that would overwrite the wrong data, and wrong flags.
 
 use super::Tool;
-use super::archive::{ARCHIVE, as_admin, directory, flags, founder, is_archived, now, tool};
+use super::archive::{ARCHIVE, as_admin, directory, files, flags, founder, is_archived, now, tool};
 use crate::harness::group::join_flags;
 use crate::harness::query::{answer, run};
 use crate::harness::sandbox::Sandbox;
@@ -216,6 +216,9 @@ async fn archive_covers_a_hibernating_database() {
     let flags = flags(directory.path(), &["--close-after=1s"]);
     let nodes = [founder(&directory.path().join("data"), &flags)];
     create_shop(&nodes).await;
+    run(&as_admin(&nodes[0], "shop").await, "UPDATE t SET a = 2").await;
+    run(&as_admin(&nodes[0], "pyql").await, "CREATE ROLE late").await;
+    is_archived(&nodes).await;
     eventually("hibernation", async || {
         nodes[0].metric("pyql_clusters_open").await == Some(0)
     })
@@ -223,6 +226,22 @@ async fn archive_covers_a_hibernating_database() {
     let at = now(&as_admin(&nodes[0], "pyql").await).await;
     let restore = format!("archive restore {ARCHIVE} --replace --dry-run --at '{at}'");
     tool(&directory, &nodes[0]).says(&restore, "will overwrite admin/shop");
+
+    // Somebody deletes the newest files.
+    drop(nodes);
+    let node = founder(&directory.path().join("new"), &[]);
+    let (tool, verify) = (tool(&directory, &node), format!("archive verify {ARCHIVE}"));
+    let delete_newest = |kind: &str| {
+        let newest = files(&directory.path().join("store"), kind).pop();
+        std::fs::remove_file(newest.expect("it exists")).expect("it can be deleted");
+    };
+    tool.says(&verify, "intact");
+    delete_newest("log");
+    tool.fails(&verify, "lacks the newest files");
+    tool.fails(&restore, "is complete only up to");
+    delete_newest("catalog");
+    tool.fails(&verify, "is missing");
+    tool.fails(&restore, "has lost the users and databases");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

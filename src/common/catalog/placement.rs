@@ -163,6 +163,9 @@ pub struct Hibernation {
     pub at: i64,
     /// The last entry of its log.
     pub index: Index,
+    /// The last entry with a write, which the archive must have; 0 before the format of release 0.5.
+    #[serde(default)]
+    pub last_write: Index,
     /// The replicas as they were when hibernation began.
     pub replicas: Vec<Replica>,
 }

@@ -54,6 +54,8 @@ pub(crate) struct Archiver {
     pub(crate) tasks: TaskSet,
     pub(crate) backup_turns: Arc<Semaphore>,
     pub(crate) segment_turns: Semaphore,
+    /// The time of the last catalog that this process has written.
+    pub(crate) last_catalog: Mutex<Option<i64>>,
     /// When the store was last found to have this archive.
     checked: Mutex<Option<Instant>>,
 }
@@ -73,6 +75,7 @@ impl Archiver {
             tasks: tasks.clone(),
             backup_turns: Arc::new(Semaphore::new(BACKUPS_MAX)),
             segment_turns: Semaphore::new(SEGMENTS_MAX),
+            last_catalog: Mutex::default(),
             checked: Mutex::default(),
         }
     }

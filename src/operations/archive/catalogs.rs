@@ -105,6 +105,7 @@ impl<'a> CatalogArchiver<'a> {
                 self.change_waiting(|it| drop(it.pop_front()));
                 self.progress.changes.end(Ok(time), runtime.now());
                 previous = Some(time);
+                *self.archiver.last_catalog.lock() = previous;
             } else {
                 let left = interval.saturating_sub(runtime.now().since(checked));
                 let _ = runtime.timeout(left, self.added.notified()).await;

@@ -8,7 +8,7 @@ use pyql_types::id::{ClusterId, Index, NodeId};
 
 use crate::archive::{Archive, unless_damaged};
 use crate::inspect;
-use crate::layout::{File, NODES, cluster_folder};
+use crate::layout::{CATALOGS, File, NODES, cluster_folder};
 use crate::records::{Complete, Heartbeat};
 
 /// A database whose archive works is behind the last heartbeat by at most this many intervals of the
@@ -27,7 +27,9 @@ pub struct Coverage {
     /// The longest `--archive-log-every` of any node, in microseconds.
     log_every: i64,
     /// Whether version 0.4 wrote the archive. `databases` then has all databases that were not dropped.
-    lacks_heartbeats: bool,
+    pub lacks_heartbeats: bool,
+    /// The time of the newest catalog, if the store has lost it.
+    pub lost_catalog: Option<i64>,
 }
 
 impl Coverage {
@@ -39,6 +41,7 @@ impl Coverage {
             timeline,
             databases,
             log_every,
+            ..
         } in heartbeats.values()
         {
             coverage.log_every = coverage.log_every.max(*log_every);
@@ -55,6 +58,9 @@ impl Coverage {
                 *known = (*known).max(*complete);
             }
         }
+        let written = heartbeats.values().filter_map(|it| it.last_catalog).max();
+        let stored = archive.files(CATALOGS).await?.pop();
+        coverage.lost_catalog = written.filter(|&time| stored < Some(File::Catalog { time }));
         // Version 0.4 wrote no heartbeats, so its last sign of life stands for all databases.
         if heartbeats.is_empty()
             && let Some(last) = unless_damaged(inspect::last_catalog(archive).await)?.flatten()
@@ -84,11 +90,22 @@ impl Coverage {
         cluster: ClusterId,
         archived: Index,
     ) -> Result<Option<i64>> {
-        let mut claims = Vec::from_iter(self.databases.get(&cluster).copied());
         // Version 0.4 only marked the dropped databases that lack writes, by a gap in their logs.
-        if self.lacks_heartbeats && claims.is_empty() {
+        if self.lacks_heartbeats && !self.databases.contains_key(&cluster) {
             return Ok(Some(i64::MAX));
         }
+        let claims = self.claims(archive, cluster).await?;
+        let held = claims.iter().filter(|it| it.last_write <= archived);
+        Ok(held.map(|it| it.time).max())
+    }
+
+    /// What the leaders of a database have said about its archive.
+    pub(crate) async fn claims(
+        &self,
+        archive: &Archive,
+        cluster: ClusterId,
+    ) -> Result<Vec<Complete>> {
+        let mut claims = Vec::from_iter(self.databases.get(&cluster).copied());
         for file in archive.files(&cluster_folder(cluster)).await? {
             if let File::Complete { time, last_write } = file {
                 // Anybody with access to the store can make up a name, but not the encrypted content.
@@ -98,8 +115,7 @@ impl Coverage {
                 claims.extend(unless_damaged(read)?.map(|()| Complete { time, last_write }));
             }
         }
-        let held = claims.iter().filter(|it| it.last_write <= archived);
-        Ok(held.map(|it| it.time).max())
+        Ok(claims)
     }
 
     /// Whether the cluster ran on for longer after this time than archiving usually lags.

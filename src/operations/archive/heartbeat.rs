@@ -89,6 +89,7 @@ async fn beat(
             heartbeat.databases.remove(&id);
         }
     }
+    heartbeat.last_catalog = archiver.last_catalog.lock().or(heartbeat.last_catalog);
     heartbeat.log_every = micros(archiver.config.log_every);
     let file = File::Node(node.id());
     archiver.archive.put(NODES, file, heartbeat.clone()).await
@@ -138,7 +139,8 @@ async fn complete_databases(services: Arc<GroupServices>) -> Vec<(ClusterId, Ind
         return Vec::new();
     };
     let all = catalog.clusters.values();
-    all.filter(|it| it.group.closure().is_some_and(|it| it.at >= store.since))
-        .map(|it| (it.id, Index(0)))
+    all.filter_map(|it| Some((it.id, it.group.closure()?)))
+        .filter(|(_, hibernation)| hibernation.at >= store.since)
+        .map(|(id, hibernation)| (id, hibernation.last_write))
         .collect()
 }

@@ -12,6 +12,7 @@ use pyql_types::id::{ClusterId, Index};
 use uuid::Uuid;
 
 use crate::archive::{Archive, unless_damaged};
+use crate::coverage::Coverage;
 use crate::generations::{Listing, listings};
 use crate::key::damaged;
 use crate::layout::{CATALOGS, File, NODES, cluster_folder};
@@ -48,6 +49,8 @@ pub struct Extent {
     pub last: Option<i64>,
     /// The last entry that is archived.
     pub end: Index,
+    /// The last entry that the first backup and the log after it reach.
+    reached: Index,
     /// Whether some points in time between them cannot be restored.
     pub has_gap: bool,
 }
@@ -145,7 +148,9 @@ async fn extent_of(archive: &Archive, listings: &[Listing]) -> Result<Extent> {
         };
         if extent.backups.is_empty() {
             let backup: Backup = archive.get(&folder, File::Backup { time }).await?;
-            extent.has_gap = SegmentChain::new(&listings[position..], backup.head.index).has_gap;
+            let chain = SegmentChain::new(&listings[position..], backup.head.index);
+            extent.reached = chain.segments.last().map_or(backup.head.index, |it| it.2);
+            extent.has_gap = chain.has_gap;
         }
         extent.backups.push(time);
     }
@@ -185,6 +190,10 @@ pub async fn verify(
     if last.is_none() {
         report(damaged(CATALOGS, "is empty"));
     }
+    let coverage = Coverage::read(archive).await?;
+    if let Some(time) = coverage.lost_catalog {
+        report(missing(CATALOGS, File::Catalog { time }));
+    }
     let mut count = verify_folder(archive, "", &[File::Group], report).await?;
     count += verify_folder(archive, CATALOGS, &archive.files(CATALOGS).await?, report).await?;
     count += verify_folder(archive, NODES, &archive.files(NODES).await?, report).await?;
@@ -202,7 +211,7 @@ pub async fn verify(
         let name = last
             .as_ref()
             .and_then(|it| Some(it.qualified_name(it.cluster(cluster)?)));
-        count += verify_cluster(archive, cluster, name, report, notes).await?;
+        count += verify_cluster(archive, &coverage, cluster, name, report, notes).await?;
     }
     Ok(count)
 }
@@ -210,11 +219,13 @@ pub async fn verify(
 /// Returns the number of the files. A data cluster that was dropped has no name, and needs no backup.
 async fn verify_cluster(
     archive: &Archive,
+    coverage: &Coverage,
     cluster: ClusterId,
     name: Option<String>,
     report: &mut dyn FnMut(Error),
     notes: &mut Vec<String>,
 ) -> Result<u64> {
+    let claimed = coverage.claims(archive, cluster).await?.into_iter().max();
     let listings = listings(archive, cluster).await?;
     let folder = cluster_folder(cluster);
     let mut count = verify_folder(archive, &folder, &archive.files(&folder).await?, report).await?;
@@ -254,6 +265,9 @@ async fn verify_cluster(
                 "has a gap in its log; its last backup is of {}. You can restore to a time before the gap, or from the next backup on. If files were deleted from the archive, put them back.",
                 shown_time(*last)
             )
+        }
+        Some(_) if claimed.is_some_and(|it| it.last_write > extent.reached) => {
+            "lacks the newest files of its log. If they were deleted from the archive, put them back.".to_owned()
         }
         _ => return Ok(count),
     };

@@ -22,6 +22,8 @@ pub(crate) struct Heartbeat {
     /// The node's `--archive-log-every`, in microseconds.
     #[serde(default)]
     pub(crate) log_every: i64,
+    /// The time of the last catalog that the node has written, by which its loss is noticed.
+    pub(crate) last_catalog: Option<i64>,
 }
 
 /// Says that the archive has all writes of a database up to a time.

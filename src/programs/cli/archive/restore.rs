@@ -236,12 +236,7 @@ impl Restoring<'_> {
     /// Plans the restore of each database, and shows what it will do.
     async fn plan_all<'c>(&self, clusters: &'c [Arc<Cluster>]) -> Result<Vec<Planned<'c>>> {
         let mut coverage = Coverage::read(&self.archive).await?;
-        if let Some((from, to)) = self.flags.at.and_then(|it| coverage.jumps.around(it)) {
-            let [from, to] = [from, to].map(shown_time);
-            say(&format!(
-                "warning: a clock has jumped between {from} and {to}. Check users and the names of databases."
-            ));
-        }
+        self.warn_of(&coverage);
         let deadline = self.node.runtime.now() + CATCH_UP_MAX;
         let mut plans = Vec::new();
         for cluster in clusters {
@@ -280,6 +275,26 @@ impl Restoring<'_> {
             plans.push((cluster, plan));
         }
         Ok(plans)
+    }
+
+    /// Prints the doubts that concern all databases.
+    fn warn_of(&self, coverage: &Coverage) {
+        if let Some((from, to)) = self.flags.at.and_then(|it| coverage.jumps.around(it)) {
+            let [from, to] = [from, to].map(shown_time);
+            say(&format!(
+                "warning: a clock has jumped between {from} and {to}. Check users and the names of databases."
+            ));
+        }
+        if let Some(time) = coverage.lost_catalog.map(shown_time) {
+            say(&format!(
+                "warning: the archive has lost the users and databases as of {time}. Check passwords and access; newer databases are not restored."
+            ));
+        }
+        if coverage.lacks_heartbeats {
+            say(
+                "warning: this archive does not record up to which time each database is complete, as with pyql 0.4. Check the times below.",
+            );
+        }
     }
 
     /// Fails if either of two databases could be meant: the archived database under its new name,
