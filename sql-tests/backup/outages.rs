@@ -6,13 +6,16 @@ use super::archive::{
     ARCHIVE, as_admin, directory, files, flags, founder, is_archived, now, point_to, tool,
 };
 use super::{databases, demo};
-use crate::harness::group::{Group, PASSWORD};
+use crate::harness::group::{Group, PASSWORD, join_flags};
 use crate::harness::query::{answer, becomes, run};
-use crate::harness::sandbox::has_logged;
+use crate::harness::sandbox::{Sandbox, has_logged};
 use crate::harness::wait::{REACH_MAX, eventually};
 
 /// The time within which a leader observes a change of the catalog.
 const OBSERVED: Duration = Duration::from_secs(2);
+
+/// Begins the name of the file which says that the archive has all writes of a dropped database.
+const COMPLETE_FOR_EVER: &str = "complete-9223372036854775807";
 
 async fn run_each(client: &tokio_postgres::Client, statements: &str) {
     for sql in statements.split(';') {
@@ -87,6 +90,13 @@ async fn gap_after_recovery_is_not_damage() {
     let mut group = Group::start_with(3, &flags(directory.path(), &[])).await;
     let voters = "SELECT id FROM pyql.nodes WHERE state IN ('leader', 'follower') ORDER BY 1";
     becomes(&group.admin(0).await, voters, "1 2 3").await;
+    run(&group.admin(0).await, "CREATE DATABASE gone").await;
+    is_archived(&group.nodes).await;
+    run(&group.admin(0).await, "DROP DATABASE gone").await;
+    eventually("the end of its log", async || {
+        !files(&store, COMPLETE_FOR_EVER).is_empty()
+    })
+    .await;
     is_archived(&group.nodes).await;
     let tool = tool(&directory, &group.nodes[0]);
     for node in &mut group.nodes {
@@ -191,4 +201,35 @@ async fn restore_of_an_archive_exceeds_limits_and_resumes_without_harm() {
     assert_eq!(answer(&empty, "CREATE DATABASE third").await, "53400");
     let reserved = "CREATE DATABASE _pyql_restoring_0000000000000001";
     assert_eq!(answer(&admin, reserved).await, "42939");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test all"]
+async fn frozen_leader_does_not_call_its_archive_complete_nightly() {
+    let directory = directory();
+    let path = |name: &str| directory.path().join(name);
+    let first = [founder(&path("1"), &flags(directory.path(), &[]))];
+    let others = ["2", "3"].map(|it| Sandbox::node(&path(it), &join_flags(&first[0].url())));
+    let admin = as_admin(&others[0], "pyql").await;
+    let voters = "SELECT id FROM pyql.nodes WHERE state IN ('leader', 'follower') ORDER BY 1";
+    becomes(&admin, voters, "1 2 3").await;
+    run(&admin, "CREATE DATABASE shop").await;
+    becomes(&admin, "CALL pyql.move_leader(1, 'shop')", "").await;
+    eventually("a backup", async || {
+        !files(&path("store"), "backup").is_empty()
+    })
+    .await;
+    let shop = as_admin(&others[0], "shop").await;
+    is_archived(&first).await;
+
+    first[0].signal("-STOP");
+    becomes(&shop, "CREATE TABLE IF NOT EXISTS t (a int)", "").await;
+    becomes(&admin, "DROP DATABASE IF EXISTS shop WITH (FORCE)", "").await;
+    first[0].signal("-CONT");
+    eventually("the drop", async || {
+        !files(&path("store"), "complete").is_empty()
+    })
+    .await;
+    tokio::time::sleep(OBSERVED).await;
+    assert!(files(&path("store"), COMPLETE_FOR_EVER).is_empty());
 }

@@ -91,7 +91,8 @@ pub(crate) fn run(
         let id = cluster.id;
         drop((services, cluster));
         let is_dropped = || own.log.node.with_catalog(|it| it.cluster(id).is_none());
-        let led_until_drop = is_dropped();
+        // A leader that was frozen may learn of the drop before it learns of its successor.
+        let led_until_drop = is_dropped() && own.log.prove_leadership().await.is_ok();
         // There may be no next leader: the data cluster was dropped, or all nodes are stopped.
         let runtime = own.archiver.archive.runtime();
         let _ = runtime
