@@ -18,6 +18,7 @@ mod labelled;
 pub(crate) mod members;
 mod monitoring;
 mod online;
+mod previous_release;
 pub(crate) mod reads;
 mod recovery;
 pub(crate) mod repeats;

@@ -48,7 +48,7 @@ async fn restart_as(group: &mut Group, node: usize, release: &str) {
 }
 
 /// Waits until the directory of a node is marked with a format.
-async fn await_format(group: &Group, node: usize, format: Format) {
+pub(super) async fn await_format(group: &Group, node: usize, format: Format) {
     let path = data(group, &node.to_string()).join("format");
     eventually(&format!("node {node} has format {format}"), async || {
         std::fs::read_to_string(&path).expect("it exists") == format.to_string()

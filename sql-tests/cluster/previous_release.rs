@@ -1,0 +1,153 @@
+//! Raft snapshots between the release in `PYQL_PREVIOUS` and this version, and a downgrade.
+
+use pyql_catalog::group::Format;
+use pyql_vfs::checksum::UNCHECKED_VFS;
+use rusqlite::{Connection, OpenFlags};
+use tokio_postgres::Client;
+
+use crate::backup::BANK;
+use crate::harness::group::{Group, PASSWORD, join_flags};
+use crate::harness::query::{answer, run};
+use crate::harness::sandbox::{Sandbox, has_logged};
+use crate::harness::wait::eventually;
+
+const THIS_RELEASE: &str = ":";
+
+/// Several times as many entries as a log gets before it is compacted.
+const ENTRIES_MAX: usize = 20_000;
+
+/// The length of a comment with which a snapshot has more than one chunk.
+const COMMENT_BYTES: usize = 1_200_000;
+
+async fn join(group: &mut Group, release: &str) {
+    let data = group.directory.path().join(group.nodes.len().to_string());
+    let flags = join_flags(&group.nodes[0].url());
+    group
+        .nodes
+        .push(Sandbox::node_after(release, &data, &flags));
+    group.replicas += 1;
+    group.is_whole().await;
+}
+
+/// Writes until all nodes have deleted the first entry of a log, so that a new member needs a snapshot.
+async fn compact(group: &Group, slot: i64, client: Client, write: impl Fn(usize) -> String) {
+    let open = |node: &Sandbox| {
+        let path = node.data().join("log/log.db");
+        Connection::open_with_flags_and_vfs(path, OpenFlags::default(), UNCHECKED_VFS)
+            .expect("it opens")
+    };
+    let logs = Vec::from_iter(group.nodes.iter().map(open));
+    let first = "SELECT count(*) FROM entries WHERE idx = ?1 << 44";
+    for number in 0..ENTRIES_MAX {
+        if logs
+            .iter()
+            .all(|it| it.query_row(first, [slot], |row| row.get::<_, i64>(0)) == Ok(0))
+        {
+            return;
+        }
+        answer(&client, &write(number)).await;
+    }
+    panic!("log {slot} is not compacted");
+}
+
+/// Restarts the leader of the system group until this node leads it.
+async fn make_system_leader(group: &mut Group, node: usize) {
+    const RESTARTS_MAX: usize = 30;
+    for _ in 0..RESTARTS_MAX {
+        let (admin, sql) = (
+            group.admin(node).await,
+            "SELECT id - 1 FROM pyql.nodes WHERE state = 'leader'",
+        );
+        let leader = eventually("a leader", async || {
+            let found = answer(&admin, sql).await;
+            (0..group.nodes.len())
+                .find(|it| it.to_string() == found)
+                .ok_or(found)
+        })
+        .await;
+        if leader == node {
+            return;
+        }
+        assert!(group.nodes[leader].terminate());
+        group.nodes[leader].restart();
+        group.is_whole().await;
+    }
+    panic!("node {node} is never elected");
+}
+
+/// Has a node lead, and so use its own copy of the state, for one more transfer.
+async fn transfer_on(group: &Group, node: usize, transfers: usize) {
+    let (admin, id) = (group.admin(node).await, node + 1);
+    let call = format!("CALL pyql.move_leader({id}, 'company')");
+    let leader = "SELECT leader FROM pyql.clusters WHERE name = 'company'";
+    eventually(&call, async || {
+        let refusal = answer(&admin, &call).await;
+        (answer(&admin, leader).await == id.to_string())
+            .then_some(())
+            .ok_or(refusal)
+    })
+    .await;
+    group.is_whole().await;
+    run(&group.nodes[node].client().await, "CALL transfer()").await;
+    let state =
+        "SELECT count(*), length(obj_description('audit'::regclass, 'pg_class')) FROM audit";
+    for node in &group.nodes {
+        let found = answer(&node.client().await, state).await;
+        assert_eq!(found, format!("{transfers} {COMMENT_BYTES}"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test all"]
+async fn upgrade_sends_snapshots_both_ways_and_can_be_undone_nightly() {
+    let previous = std::env::var("PYQL_PREVIOUS");
+    let previous = previous.unwrap_or_else(|_| pyql_fixtures::skip("PYQL_PREVIOUS is not set"));
+    let previous = &*format!("exec '{previous}' \"$@\"");
+    let directory = crate::directory();
+    let founds = ["--peer=127.0.0.1:0", "--init", "--admin-password", PASSWORD].map(str::to_owned);
+    let mut group = Group {
+        nodes: vec![Sandbox::node_after(
+            previous,
+            &directory.path().join("0"),
+            &founds,
+        )],
+        replicas: 1,
+        directory,
+    };
+    let admin = group.admin(0).await;
+    run(&admin, "CREATE USER demo PASSWORD 'demo1234'").await;
+    run(&admin, "CREATE DATABASE company OWNER demo").await;
+    run(
+        &admin,
+        "CALL pyql.set_placement(5, -1, database => 'company')",
+    )
+    .await;
+    let (client, text) = (group.nodes[0].client().await, "x".repeat(COMMENT_BYTES));
+    run(&client, BANK).await;
+    join(&mut group, THIS_RELEASE).await;
+
+    // Each of the two versions builds its own snapshots.
+    let comment = |it: usize| format!("COMMENT ON TABLE audit IS '{it:05}{}'", &text[5..]);
+    compact(&group, 1, client, comment).await;
+    let limit = |it: usize| format!("ALTER USER demo CONNECTION LIMIT {}", it + 100);
+    compact(&group, 0, admin, limit).await;
+    transfer_on(&group, 0, 1).await;
+    join(&mut group, THIS_RELEASE).await;
+    transfer_on(&group, 2, 2).await;
+    make_system_leader(&mut group, 1).await;
+    transfer_on(&group, 1, 3).await;
+    join(&mut group, previous).await;
+    transfer_on(&group, 3, 4).await;
+
+    // After a kill, the other version must also recover the write-ahead logs.
+    let (old, new) = (previous, THIS_RELEASE);
+    let restarts = [(1, old), (0, new), (0, old), (1, new), (0, new), (3, new)];
+    for (transfers, (node, release)) in (5..).zip(restarts) {
+        group.nodes[node].kill();
+        group.nodes[node].restart_after(release);
+        group.is_whole().await;
+        transfer_on(&group, node, transfers).await;
+    }
+    super::upgrades::await_format(&group, 0, Format::own()).await;
+    assert!(!has_logged("damaged") && !has_logged("wrong checksum"));
+}
