@@ -1,14 +1,16 @@
 //! The `pyql` program.
 
-use std::ffi::{c_int, c_long};
+use std::alloc::{GlobalAlloc, Layout};
+use std::ffi::{c_int, c_long, c_void};
 
+use mimalloc::MiMalloc;
 use pyql_base::limits::memory::{Counting, set_purge};
 
 /// Values are often created on one thread and dropped on another, for which the
 /// C library's allocator is slow. The allocator also counts what it hands out,
 /// since statements have a memory limit.
 #[global_allocator]
-static ALLOCATOR: Counting<mimalloc::MiMalloc> = Counting(mimalloc::MiMalloc);
+static ALLOCATOR: Counting<Allocator> = Counting(Allocator);
 
 /// `mi_option_purge_delay` of `mimalloc.h`, which the crate does not name.
 const PURGE_DELAY: c_int = 15;
@@ -20,6 +22,32 @@ const PURGE_DELAY_MILLIS: c_long = 100;
 unsafe extern "C" {
     fn mi_option_set_default(option: c_int, value: c_long);
     safe fn mi_collect(force: bool);
+    safe fn mi_malloc(size: usize) -> *mut c_void;
+}
+
+/// [`MiMalloc`] always asks for an alignment, for which most sizes take a slow path and a larger block.
+struct Allocator;
+
+// SAFETY: all blocks are mimalloc's, which aligns each of them to a word.
+unsafe impl GlobalAlloc for Allocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if layout.align() <= align_of::<usize>() {
+            return mi_malloc(layout.size()).cast();
+        }
+        unsafe { MiMalloc.alloc(layout) }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        unsafe { MiMalloc.dealloc(block, layout) }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        unsafe { MiMalloc.realloc(block, layout, size) }
+    }
 }
 
 fn main() -> std::process::ExitCode {
