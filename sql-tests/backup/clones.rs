@@ -68,6 +68,11 @@ async fn clones_obey_privileges_and_quotas() {
         answer(&owner, &format!("{clone} LOCALE 'en_US.UTF-8'")).await,
         "22023"
     );
+    run(&owner, "SET default_transaction_read_only = on").await;
+    for sql in [clone, "DROP DATABASE company"] {
+        assert_eq!(answer(&owner, sql).await, "25006");
+    }
+    run(&owner, "RESET ALL").await;
     let function = "CREATE FUNCTION f() RETURNS int LANGUAGE sql SECURITY DEFINER AS 'SELECT 1'";
     run(&sandbox.client().await, function).await;
     assert_eq!(answer(&admin, clone).await, "42501");

@@ -53,7 +53,7 @@ impl<'a> Administration<'a> {
     /// Changes the catalog. [`Administration::object_changes`] must have been applied before.
     pub(crate) async fn run(mut self, statement: &AdminStatement) -> Result<()> {
         use AdminStatement as A;
-        self.env.check_access()?;
+        self.check_writable()?;
         if let Some(draft) = self.env.block.roles.catalog() {
             // The check has brought the draft up to date.
             self.seen = draft.clone();
@@ -116,6 +116,15 @@ impl<'a> Administration<'a> {
         }
     }
 
+    /// Fails if the session has lost its access, or with 25006 if it is read-only.
+    fn check_writable(&mut self) -> Result<()> {
+        if self.env.is_read_only() {
+            let message = "cannot change databases or roles in a read-only transaction";
+            return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
+        }
+        self.env.check_access()
+    }
+
     /// Logs a command about roles, or keeps it until the open transaction commits.
     async fn change_roles(&mut self, command: CatalogCommand) -> Result<()> {
         self.change_roles_if(command, None).await
@@ -132,10 +141,6 @@ impl<'a> Administration<'a> {
         command.conditions.extend(condition);
         if !env.block.is_open() {
             return self.admin.change_checked(command).await;
-        }
-        if env.is_read_only() {
-            let message = "cannot change roles in a read-only transaction";
-            return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message));
         }
         env.block
             .roles
