@@ -225,11 +225,7 @@ impl LockManager {
                 state.owners.remove(&owner);
             }
         }
-        for (key, mode) in locks {
-            let held = state.slots.get(key).map(|slot| slot.modes_of(owner));
-            let left = Modes(held.unwrap_or_default().0 & !Modes::of(*mode).0);
-            state.weaken(owner, *key, left);
-        }
+        state.drop_modes(owner, locks);
     }
 
     fn attempt(
@@ -324,15 +320,7 @@ impl LockManager {
         }
         let later = holding.keys.split_off(mark);
         // A key may have been locked in a weaker mode before the mark. That lock must stay.
-        let mut kept: HashMap<LockKey, Modes, KeyHash> = HashMap::default();
-        for (key, mode) in &holding.keys {
-            kept.entry(*key).or_default().add(*mode);
-        }
-        let later: HashSet<LockKey> = later.into_iter().map(|(key, _)| key).collect();
-        for key in later {
-            let modes = kept.get(&key).copied().unwrap_or_default();
-            state.weaken(owner, key, modes);
-        }
+        state.drop_modes(owner, &later);
     }
 
     /// Records changed keys from now on, for a reader whose snapshot is at
@@ -425,6 +413,18 @@ impl LockTable {
         let slot = self.slots.entry(key).or_default();
         if slot.hold(owners.0, mode) {
             self.holding(owners).keys.push((key, mode));
+        }
+    }
+
+    /// Takes these modes from an owner's locks, and leaves their other modes.
+    fn drop_modes(&mut self, owner: Owner, locks: &[(LockKey, Mode)]) {
+        for (key, mode) in locks {
+            let held = self.slots.get(key).map(|slot| slot.modes_of(owner));
+            self.weaken(
+                owner,
+                *key,
+                Modes(held.unwrap_or_default().0 & !Modes::of(*mode).0),
+            );
         }
     }
 

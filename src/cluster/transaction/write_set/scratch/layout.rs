@@ -19,9 +19,6 @@ use rusqlite::{Connection, Statement, params_from_iter};
 /// The size in bytes at which a view ends a page of rows.
 pub(super) const VIEW_BYTES: usize = 4 << 20;
 
-/// The number of scans for values of the same columns that take about as long as building an index.
-const SCANS_BEFORE_INDEX: usize = 16;
-
 /// A version of a row in a scratch file.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ScratchVersion {
@@ -172,7 +169,7 @@ impl ScratchLayout {
         let mut searches = self.searches.lock();
         let mut numbered = searches.iter_mut().enumerate();
         let (number, search) =
-            numbered.find(|it| !it.1.has_index && it.1.count >= SCANS_BEFORE_INDEX)?;
+            numbered.find(|it| !it.1.has_index && it.1.count >= super::SCANS_BEFORE_INDEX)?;
         search.has_index = true;
         let (latest, older) = (self.latest(), self.older());
         let [names, key] = [&search.positions, &self.key].map(|it| self.names(it.iter().copied()));

@@ -39,6 +39,9 @@ const CACHE_KIB: i64 = 16_384;
 /// The number of rows that a view returns at a time.
 const VIEW_ROWS: usize = 256;
 
+/// The number of scans of one kind that take about as long as building an index.
+const SCANS_BEFORE_INDEX: usize = 16;
+
 /// The number of prepared statements that are cached.
 const STATEMENT_CACHE: usize = 256;
 
@@ -58,6 +61,8 @@ pub struct Scratch {
     replaced: Vec<(usize, Arc<ScratchLayout>)>,
     /// The number of layouts created so far, which makes their names unique.
     layouts: i64,
+    /// The number of calls of [`Scratch::return_to`].
+    rollbacks: usize,
 }
 
 /// The file, which is deleted with its last user.
@@ -95,6 +100,7 @@ impl Scratch {
             tables: BTreeMap::new(),
             replaced: Vec::new(),
             layouts: 0,
+            rollbacks: 0,
         })
     }
 
@@ -293,20 +299,26 @@ impl Scratch {
             self.appended.get_mut().remove(&layout.table.id);
             self.tables.insert(layout.table.id, layout);
         }
+        self.rollbacks += 1;
+        let connection = self.file.lock()?;
         for layout in self.tables.values() {
-            let latest = layout.latest();
-            let older = layout.older();
-            let columns = layout.columns();
-            self.file
-                .lock()?
-                .execute_batch(&format!(
-                    "DELETE FROM {latest} WHERE _pyql_number > {number};
-                     INSERT INTO {latest} ({columns}, _pyql_live, _pyql_number)
-                     SELECT {columns}, _pyql_live, _pyql_number FROM {older}
-                     WHERE _pyql_over > {number} AND _pyql_number <= {number};
-                     DELETE FROM {older} WHERE _pyql_over > {number};"
-                ))
-                .map_err(broken)?;
+            let (latest, older, columns) = (layout.latest(), layout.older(), layout.columns());
+            // A loop may roll back once for each row. With `+ 0`, no view can choose these indexes.
+            if self.rollbacks > SCANS_BEFORE_INDEX {
+                let sql = format!(
+                    "CREATE INDEX IF NOT EXISTS {latest}_numbers ON {latest} (_pyql_number + 0);
+                     CREATE INDEX IF NOT EXISTS {older}_numbers ON {older} (_pyql_over + 0);"
+                );
+                connection.execute_batch(&sql).map_err(broken)?;
+            }
+            let sql = format!(
+                "DELETE FROM {latest} WHERE _pyql_number + 0 > {number};
+                 INSERT INTO {latest} ({columns}, _pyql_live, _pyql_number)
+                   SELECT {columns}, _pyql_live, _pyql_number FROM {older}
+                   WHERE _pyql_over + 0 > {number} AND _pyql_number <= {number};
+                 DELETE FROM {older} WHERE _pyql_over + 0 > {number};"
+            );
+            connection.execute_batch(&sql).map_err(broken)?;
         }
         Ok(())
     }

@@ -192,27 +192,31 @@ fn unordered_keys_stay_appended_until_an_equal_key_comes() {
 }
 
 #[test]
-fn repeated_searches_get_an_index() {
+fn repeated_searches_and_rollbacks_get_indexes() {
     let directory = tempfile::tempdir().unwrap();
     let mut scratch = Scratch::create(directory.path(), "one").unwrap();
     scratch.add_table(&table(), &[]).unwrap();
     for n in 1..=40 {
         let added = row(&n.to_string(), n);
         assert!(scratch.add(T, &added, n as u64).unwrap());
+        scratch
+            .put(T, &added[..1], None, n as u64 + 1, true)
+            .unwrap();
+        scratch.return_to(n as u64, 0, |_| true).unwrap();
         let view = scratch.view(n as u64).unwrap();
         assert_eq!(
             view.rows(T, &[(1, Value::Int(n))], None, None).unwrap(),
             [added]
         );
     }
-    let sql = "SELECT count(*) FROM sqlite_schema WHERE name LIKE '%searched%'";
+    let sql = "SELECT count(*) FROM sqlite_schema WHERE sql LIKE 'CREATE INDEX%' AND tbl_name <> 'blocks'";
     let indexes: i64 = scratch
         .file
         .lock()
         .unwrap()
         .query_row(sql, [], |it| it.get(0))
         .unwrap();
-    assert_eq!(indexes, 2);
+    assert_eq!(indexes, 4);
 }
 
 #[test]
