@@ -28,6 +28,9 @@ INSERT INTO bills SELECT g, 'bill ' || g, 0 FROM generate_series(0, 49999) g;
 CREATE FUNCTION add_up() RETURNS trigger LANGUAGE plpgsql
     AS 'BEGIN UPDATE bills SET total = (SELECT sum(cents) FROM lines WHERE bill = NEW.bill) WHERE id = NEW.bill; RETURN NULL; END';
 CREATE TRIGGER added AFTER INSERT ON lines FOR EACH ROW EXECUTE FUNCTION add_up();
+CREATE TABLE users (id bigserial PRIMARY KEY, mail text, visits int DEFAULT 1);
+INSERT INTO users (mail) SELECT 'user' || g FROM generate_series(1, 50000) g;
+CREATE UNIQUE INDEX ON users (lower(mail));
 
 -- a counting trigger for 50,000 rows
 INSERT INTO likes SELECT 50000 + g % 20000 FROM generate_series(1, 50000) g;
@@ -37,6 +40,8 @@ UPDATE prices SET cents = cents + 1;
 INSERT INTO lines (bill, cents) SELECT g % 20000, g FROM generate_series(1, 50000) g;
 -- an upsert by a unique text
 INSERT INTO bills SELECT -g, 'bill ' || g, 1 FROM generate_series(25000, 74999) g ON CONFLICT (code) DO UPDATE SET total = bills.total + excluded.total;
+-- an upsert by an expression
+INSERT INTO users (mail) SELECT 'User' || g FROM generate_series(25001, 75000) g ON CONFLICT (lower(mail)) DO UPDATE SET visits = users.visits + 1;
 -- an upsert of 50,000 rows
 INSERT INTO authors SELECT (SELECT max(id) FROM authors) + g, 'new' FROM generate_series(-24999, 25000) g ON CONFLICT (id) DO UPDATE SET likes = authors.likes + 1;
 -- a cascade to 10,000 rows with GIN

@@ -95,6 +95,10 @@ const KEPT_ROWS: &str = "\
 0 | UPDATE parts SET whole = 5 - whole WHERE id IN (12, 13, 23); SAVEPOINT s; TRUNCATE parts; ROLLBACK TO s |
 0 | DELETE FROM parts WHERE id = 2; UPDATE parts SET whole = 3 WHERE id = 14; DELETE FROM parts WHERE id = 3 |
 0 | COMMIT; SELECT count(*) FROM parts | 279
+0 | CREATE TABLE users (id int PRIMARY KEY, mail text); CREATE UNIQUE INDEX ON users (lower(mail)) WHERE id > 0 |
+0 | INSERT INTO users VALUES (0, 'A'), (1, 'B'), (2, 'C'), (3, 'D') |
+0 | BEGIN; UPDATE users SET mail = 'E' WHERE id = 2; DELETE FROM users WHERE id = 3 |
+0 | INSERT INTO users SELECT g, chr(g) FROM generate_series(97, 101) g ON CONFLICT DO NOTHING RETURNING mail; COMMIT | a c d
 0 | CREATE TABLE posts (id int PRIMARY KEY, tags int[]); CREATE INDEX ON posts USING gin (tags) |
 0 | INSERT INTO posts SELECT g, ARRAY[g, -g] FROM generate_series(1, 900) g; SET enable_seqscan = off |
 0 | DELETE FROM posts WHERE id > 300 |

@@ -293,7 +293,14 @@ impl WriteExecutor<'_> {
             columns: columns.collect(),
             locks: Vec::new(),
         };
-        let query = self.inline_locking_subqueries(Arc::new(query)).await?;
+        // Replicas recognize the plan's own query, and do not render it again.
+        let query = match self.plan {
+            Some(plan) if matches!(plan.statement, Statement::Insert(_)) => {
+                plan.shared_query(&query)
+            }
+            _ => Arc::new(query),
+        };
+        let query = self.inline_locking_subqueries(query).await?;
         Ok(self.rows_of(query).await?.1)
     }
 }

@@ -34,6 +34,9 @@ impl WriteExecutor<'_> {
         if rules.unique(key).exclusion.is_some() {
             return Box::pin(self.find_excluding(rules, key, None)).await;
         }
+        if let Some(found) = self.find_by_entry(rules, key)? {
+            return Ok(found);
+        }
         let primary = key.is_primary().then_some(&*key.values);
         self.get(
             &rules.table,
@@ -42,6 +45,50 @@ impl WriteExecutor<'_> {
             (&rules.unique(key).lookup, &key.values),
         )
         .await
+    }
+
+    /// Like [`Self::find_unique`], for a key with expressions, whose usual lookup must be optimized on
+    /// another thread each time. Returns `None` if that lookup is needed after all.
+    fn find_by_entry(
+        &mut self,
+        rules: &Rules,
+        key: &UniqueKey,
+    ) -> Result<Option<Option<(Row, ReadState)>>> {
+        let Some(query) = &rules.unique(key).entry_lookup else {
+            return Ok(None);
+        };
+        let (table, transaction) = (rules.table.id, &mut *self.transaction);
+        if !transaction.draft().changes().is_empty()
+            || self.wait_limits.cancel.is_cancelled()
+            || transaction
+                .write_set()
+                .row_with(table, key.lock, None)?
+                .is_some()
+        {
+            return Ok(None);
+        }
+        let schema = transaction.stored_schema(&self.schema).version;
+        let found = read::look_up_now(
+            &transaction.cluster,
+            schema,
+            query,
+            &key.values,
+            &self.context,
+        );
+        let Some((index, rows)) = found else {
+            return Ok(None);
+        };
+        transaction.note_search(table);
+        for row in rows {
+            if !transaction
+                .write_set()
+                .has_written(table, &rules.key_of(&row))?
+                && key.is_among(&rules.unique_keys(&row)?)
+            {
+                return Ok(Some(Some((row, ReadState::Read(index)))));
+            }
+        }
+        Ok(Some(None))
     }
 
     /// Returns the row that currently has the unique key `lock`, and where it was read. `primary`

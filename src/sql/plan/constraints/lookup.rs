@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::schema::Table;
+use pyql_expression::entry_table::EntryTable;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
-use pyql_expression::query::{Query, RelationId};
+use pyql_expression::query::{Body, Query, RelationId};
 use pyql_expression::query_builder::{from_table, of_select, plain, whole_row};
-use pyql_types::Type;
+use pyql_parser::keywords::SetOperator;
+use pyql_types::{Type, Value};
 
 /// The relation id of the table in lookup queries.
 pub const LOOKUP: RelationId = RelationId(0);
@@ -93,6 +95,49 @@ pub(super) fn lookup_by(
         vec![from],
         Some(filter),
     ))))
+}
+
+/// Returns a query for the rows whose entries in a sorted index have the parameters as their keys, and
+/// for those that have only a marker.
+pub(super) fn lookup_in_entries(table: &Arc<Table>, index: &EntryTable) -> Result<Arc<Query>> {
+    let arm = |is_computed: bool, rows: RelationId, entries: RelationId| -> Result<Query> {
+        let (row, entry) = (whole_row(table, rows), whole_row(&index.table, entries));
+        let mut equal = vec![(
+            0,
+            Expression::constant(Value::Bool(is_computed), Type::Bool),
+        )];
+        for (number, key) in index.keys.iter().enumerate().filter(|_| is_computed) {
+            let kind = ExpressionKind::Parameter(number);
+            equal.push((
+                1 + number,
+                Expression {
+                    kind,
+                    ty: key.ty.clone(),
+                },
+            ));
+        }
+        equal.extend((1 + index.keys.len()..).zip(index.row_key.iter().map(|it| row[*it].clone())));
+        let terms = equal
+            .into_iter()
+            .map(|(at, value)| comparison("=", entry[at].clone(), value));
+        let filter = Expression {
+            kind: ExpressionKind::And(terms.collect::<Result<_>>()?),
+            ty: Type::Bool,
+        };
+        let from = vec![from_table(&index.table, entries), from_table(table, rows)];
+        Ok(of_select(plain(row, from, Some(filter))))
+    };
+    let found = arm(true, LOOKUP, RelationId(1))?;
+    Ok(Arc::new(Query {
+        columns: found.columns.clone(),
+        body: Body::SetOperation {
+            operator: SetOperator::Union,
+            all: true,
+            left: Box::new(found),
+            right: Box::new(arm(false, RelationId(2), RelationId(3))?),
+        },
+        ..Query::nothing()
+    }))
 }
 
 /// Applies an operator to two values that need no conversion for it.

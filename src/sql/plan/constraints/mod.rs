@@ -99,6 +99,9 @@ pub struct Unique {
     pub initially_deferred: bool,
     /// The query for the committed rows that conflict with the key in its parameters.
     pub lookup: Arc<Query>,
+    /// For a key with expressions, a query that needs no optimizer to use the index. It may return
+    /// other rows too, and only runs on a replica's own file.
+    pub entry_lookup: Option<Arc<Query>>,
     /// The test for conflicts, if this is an exclusion constraint.
     pub exclusion: Option<Exclusion>,
 }
@@ -517,6 +520,7 @@ fn uniques(table: &Arc<Table>, binding: &Binding<'_>) -> Result<Vec<Unique>> {
         object,
         name,
         lookup: lookup(table, &key)?,
+        entry_lookup: None,
         parts: key.into_iter().map(KeyPart::Column).collect(),
         predicate: None,
         nulls_not_distinct: false,
@@ -586,6 +590,10 @@ fn unique_of(
         Some((condition, relation)) => Some(over_lookup(condition, *relation)?),
         None => None,
     };
+    let entry_lookup = EntryTable::of(index, table, binding.schema)?
+        .filter(|it| it.classes.is_none() && !it.has_plain_tree && !index.nulls_not_distinct)
+        .filter(|it| it.keys == sides && it.predicate == condition)
+        .and_then(|it| lookup::lookup_in_entries(table, &it).ok());
     let (lookup, exclusion) = if index.is_exclusion() {
         let exclusion = Exclusion::new(&index.options.operators, sides, condition)?;
         let conflict = Some(exclusion.conflict.clone());
@@ -604,6 +612,7 @@ fn unique_of(
         object: index.id,
         name: index.name.clone(),
         lookup,
+        entry_lookup,
         exclusion,
         parts,
         predicate,
