@@ -142,9 +142,8 @@ impl DataCluster {
         let allocator = Arc::new(SequenceAllocator::new(&definition.sequence_values));
         let id = definition.id;
         let is_system = log.cluster_id().is_none();
-        let sequencer =
-            Sequencer::start(log.clone(), replicas.clone(), allocator.clone(), id, &tasks);
         let locks = Arc::<LockManager>::default();
+        let sequencer = Sequencer::start(replicas.clone(), allocator.clone(), &locks, id, &tasks);
         let cluster = DataCluster {
             id,
             statistics: Statistics::new(runtime.unix_micros() + UNIX_EPOCH),

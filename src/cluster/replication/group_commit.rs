@@ -11,13 +11,15 @@
 //! otherwise just miss the next one.
 //!
 //! In external replicas and on other nodes, an entry costs far more than its rows. A few clients are
-//! then served sooner by one entry at a time than by small entries that overlap.
+//! then served sooner by one entry at a time than by small entries that overlap. The sequencer
+//! *holds* the next entry until the last is applied, and then until its clients have written again.
+//! It never waits for a client that waits for a lock, which a held transaction may have.
 
 use std::ops::Range;
 use std::time::Duration;
 
 use pyql_base::runtime::{Instant, Runtime};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 /// The maximum time after an entry for which the sequencer waits for its clients to write again.
 const RETURN_MAX: Duration = Duration::from_millis(1);
@@ -33,8 +35,15 @@ const DISTANT_MAX: Duration = Duration::from_millis(20);
 /// The maximum time for which an entry is held back while such replicas apply the one before.
 const APPLYING_MAX: Duration = Duration::from_millis(20);
 
-/// The part of such an entry's time for which the sequencer then waits for its clients.
+/// The part of such an entry's time for which the sequencer then waits for all clients.
 const APPLIED_PART: u32 = 3;
+
+/// The part of the clients that it then leaves behind. For the others it waits at most as long as
+/// an entry of their own would take.
+const LATE_PART: usize = 8;
+
+/// The number of clients up to which entries are held while they return in time.
+const HELD_MAX: usize = 64;
 
 /// The maximum number of transactions to wait for. Larger entries gain little, since the CPU is
 /// then the limit.
@@ -48,7 +57,11 @@ const FAILURE_COST: u32 = 8;
 /// The number of entries that are formed without waiting after the credit has run out.
 const PAUSE_ENTRIES: u32 = 128;
 
-/// The same between distant nodes, where a failed wait costs only a part of an entry's time.
+/// The same two for held entries, beside which a timer's resolution matters less.
+const HELD_FAILURE_COST: u32 = 4;
+const HELD_PAUSE_ENTRIES: u32 = 32;
+
+/// The pause between distant nodes, where a failed wait costs only a part of an entry's time.
 const DISTANT_PAUSE_ENTRIES: u32 = 4;
 
 /// The maximum number of times that the sequencer otherwise yields to tasks that may be about to
@@ -56,21 +69,32 @@ const DISTANT_PAUSE_ENTRIES: u32 = 4;
 const TURNS_MAX: usize = 8;
 const IDLE_TURNS_MAX: usize = 2;
 
-#[derive(Default)]
 pub(super) struct GroupCommitDelay {
+    /// The number of clients that wait for a lock.
+    blocked: watch::Receiver<usize>,
     /// The number of transactions that are expected for the next entry, and until when.
     expected: Option<(usize, Instant)>,
     /// The number of transactions in the last entry.
     last_count: usize,
-    /// The number of transactions that were held back until the last entry was applied, if it was
-    /// awaited. Any more make the wait a success, since the others may need their locks.
-    held: Option<usize>,
+    /// If the next entry was held, until when most of its clients are awaited.
+    held: Option<Instant>,
     credit: u32,
     /// The number of entries that remain to be formed without waiting.
     pause: u32,
 }
 
 impl GroupCommitDelay {
+    pub(super) fn new(blocked: watch::Receiver<usize>) -> GroupCommitDelay {
+        GroupCommitDelay {
+            blocked,
+            expected: None,
+            last_count: 0,
+            held: None,
+            credit: 0,
+            pause: 0,
+        }
+    }
+
     /// Records that an entry with `count` transactions was logged during a time, in which `queued`
     /// others have come.
     pub(super) fn logged(&mut self, count: usize, queued: usize, time: Range<Instant>) {
@@ -97,14 +121,18 @@ impl GroupCommitDelay {
         queue: &mut mpsc::Receiver<T>,
         waiting: &mut Vec<T>,
     ) {
-        if runtime.now().since(began) >= DISTANT_MIN {
+        let logging = runtime.now().since(began);
+        if logging >= DISTANT_MIN {
             return;
         }
         let count = self.last_count;
+        let most = if self.pause <= 1 {
+            HELD_MAX
+        } else {
+            AWAITED_MAX
+        };
         let many = async {
-            while count + waiting.len() <= AWAITED_MAX
-                && queue.recv_many(waiting, AWAITED_MAX).await > 0
-            {}
+            while count + waiting.len() <= most && queue.recv_many(waiting, most).await > 0 {}
         };
         tokio::select! {
             biased;
@@ -113,8 +141,9 @@ impl GroupCommitDelay {
         }
         let now = runtime.now();
         let until = now + RETURN_MAX.max(now.since(began) / APPLIED_PART);
-        self.expected = Some((count + waiting.len(), until));
-        self.held = Some(waiting.len());
+        self.expected = Some((count + waiting.len() + *self.blocked.borrow(), until));
+        // Applying takes longer with more rows, so only a part of its time would be saved.
+        self.held = Some(until.max(now + now.since(began).min(logging * 2)));
     }
 
     /// Adds the submissions for the next entry to those that are `waiting`, up to `limit`.
@@ -127,10 +156,19 @@ impl GroupCommitDelay {
     ) {
         self.pause = self.pause.saturating_sub(1);
         let there = waiting.len() + queue.len();
-        match self.expected {
+        match (self.expected, self.held) {
             // A single client need not wait for others.
-            Some((1, _)) if there == 1 => {}
-            Some((count, until))
+            (Some((1, _)), _) if there == 1 => {}
+            (Some((count, until)), Some(latest)) if self.pause == 0 => {
+                let most = count - count / LATE_PART;
+                let mut have_returned = false;
+                for (count, until) in [(count, until), (most, latest)] {
+                    let returned = self.gather(queue, waiting, count.min(limit));
+                    have_returned = runtime.timeout_at(until, returned).await.is_ok();
+                }
+                self.settle(have_returned, HELD_FAILURE_COST, HELD_PAUSE_ENTRIES);
+            }
+            (Some((count, until)), None)
                 if self.pause == 0 && count <= AWAITED_MAX && runtime.now() < until =>
             {
                 if there < count {
@@ -138,7 +176,7 @@ impl GroupCommitDelay {
                         while waiting.len() < count && queue.recv_many(waiting, count).await > 0 {}
                     };
                     let has_all = runtime.timeout_at(until, all).await.is_ok();
-                    self.settle(has_all || self.held.is_some_and(|it| waiting.len() > it));
+                    self.settle(has_all, FAILURE_COST, PAUSE_ENTRIES);
                 }
             }
             _ => yield_to_others(queue).await,
@@ -147,11 +185,29 @@ impl GroupCommitDelay {
         waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
     }
 
-    fn settle(&mut self, have_returned: bool) {
-        match (have_returned, self.credit.checked_sub(FAILURE_COST)) {
+    /// Completes when so many clients have submitted a transaction or wait for a lock.
+    async fn gather<T>(
+        &mut self,
+        queue: &mut mpsc::Receiver<T>,
+        waiting: &mut Vec<T>,
+        count: usize,
+    ) {
+        loop {
+            let blocked = *self.blocked.borrow_and_update();
+            let missing = count.saturating_sub(waiting.len() + blocked);
+            tokio::select! {
+                biased;
+                came = queue.recv_many(waiting, missing) => if came == 0 { return },
+                Ok(()) = self.blocked.changed() => {}
+            }
+        }
+    }
+
+    fn settle(&mut self, have_returned: bool, failure_cost: u32, pause: u32) {
+        match (have_returned, self.credit.checked_sub(failure_cost)) {
             (true, _) => self.credit = CREDIT_MAX.min(self.credit + 1),
             (false, Some(left)) => self.credit = left,
-            (false, None) => self.pause = PAUSE_ENTRIES,
+            (false, None) => self.pause = pause,
         }
     }
 }
@@ -192,7 +248,7 @@ mod tests {
                 clients.push(runtime.spawn("client", writes));
             };
             (0..8).for_each(&mut write);
-            let mut delay = GroupCommitDelay::default();
+            let mut delay = GroupCommitDelay::new(watch::channel(0).1);
             let mut written = 0;
             let began = runtime.now();
             let mut entry = Vec::new();
@@ -229,6 +285,32 @@ mod tests {
         let pause = |client: u32| SYNC * 10 + Duration::from_micros(50) * (client + 1);
         let (size, _) = entries(Some(SYNC * 10), pause);
         assert!(size > 7.9, "{size}");
+    }
+
+    #[test]
+    fn held_entry_waits_for_most_clients_but_not_for_those_that_need_a_lock() {
+        let runtime = Runtime::simulated(1);
+        let millis = Duration::from_millis;
+        let wait = async |returning: usize, blocking: usize| {
+            let (submit, mut queue) = mpsc::channel(64);
+            let (blocked, watched) = watch::channel(0);
+            let (mut delay, mut entry) = (GroupCommitDelay::new(watched), Vec::new());
+            let began = runtime.now();
+            runtime.sleep(millis(3)).await;
+            delay.logged(64, 0, began..runtime.now());
+            let applied = runtime.sleep(millis(3));
+            (delay.hold_until(applied, (&runtime, began), &mut queue, &mut entry)).await;
+            let answered = runtime.now();
+            let clients = runtime.sleep(millis(3)).map(|()| {
+                (0..returning).for_each(|it| submit.try_send(it).unwrap());
+                blocked.send_replace(blocking);
+            });
+            tokio::join!(delay.collect(&runtime, &mut queue, &mut entry, 64), clients);
+            assert_eq!(entry.len(), returning);
+            runtime.now().since(answered).as_millis()
+        };
+        let waits = async { [wait(60, 0).await, wait(4, 60).await, wait(4, 0).await] };
+        assert_eq!(runtime.block_on(waits).unwrap(), [3, 3, 6]);
     }
 
     #[test]

@@ -22,6 +22,7 @@ use pyql_raft::command::{Batch, ChunkList, Command, SchemaEntry};
 use pyql_transaction::chunks::{self, ENTRY_BYTES_MAX, abandon, log_chunk};
 use pyql_transaction::commit::{CommitContent, CommitRequest};
 use pyql_transaction::error::{StatementError, cancelled, dropped, no_access};
+use pyql_transaction::lock::LockManager;
 use pyql_transaction::recent_writes::{RecentWrites, Watchers};
 use pyql_transaction::sequence::SequenceAllocator;
 use pyql_transaction::storage::Storage;
@@ -81,9 +82,9 @@ pub struct Sequencer {
 impl Sequencer {
     /// Starts the sequencer's task, which ends with `tasks`.
     pub fn start(
-        log: Arc<Log>,
         replicas: Arc<Replicas>,
         allocator: Arc<SequenceAllocator>,
+        locks: &LockManager,
         cluster: ClusterId,
         tasks: &TaskSet,
     ) -> Sequencer {
@@ -97,12 +98,13 @@ impl Sequencer {
             pipeline: Pipeline::new(replicas.clone(), allocator.clone(), recent),
             ordering: ordering.clone(),
             storage: storage.clone(),
-            log,
+            log: replicas.log.clone(),
             replicas: replicas.clone(),
             allocator,
             cluster,
         };
-        tasks.spawn("sequence", chained(Box::pin(worker.run(receiver, stop))));
+        let running = worker.run(receiver, GroupCommitDelay::new(locks.blocked()), stop);
+        tasks.spawn("sequence", chained(Box::pin(running)));
         Sequencer {
             queue: sender,
             ordering,
@@ -214,9 +216,13 @@ struct SequencerTask {
 }
 
 impl SequencerTask {
-    async fn run(mut self, mut queue: mpsc::Receiver<Submission>, stop: CancellationToken) {
+    async fn run(
+        mut self,
+        mut queue: mpsc::Receiver<Submission>,
+        mut delay: GroupCommitDelay,
+        stop: CancellationToken,
+    ) {
         let mut waiting = Vec::new();
-        let mut delay = GroupCommitDelay::default();
         let runtime = self.replicas.runtime.clone();
         let ordering = self.ordering.clone();
         self.replicas.deciding_source.recall(&self.replicas).await;

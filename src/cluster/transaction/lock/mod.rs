@@ -26,7 +26,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Instant;
 use pyql_types::id::Index;
 pub use pyql_types::lock::{LockKey, PRIMARY_KEY};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use changed::RecentChanges;
 use key::KeyHash;
@@ -41,6 +41,7 @@ use slot::{LockWaiter, OwnerLocks, Slot};
 pub struct LockManager {
     state: Mutex<LockTable>,
     owners: AtomicU64,
+    blocked: watch::Sender<usize>,
 }
 
 #[derive(Default)]
@@ -96,6 +97,11 @@ impl LockManager {
         Owner(self.owners.fetch_add(1, Ordering::Relaxed))
     }
 
+    /// The number of owners that wait for a lock, as it changes.
+    pub fn blocked(&self) -> watch::Receiver<usize> {
+        self.blocked.subscribe()
+    }
+
     /// Locks a key and waits for it if `contended` says so. Fails with 40P01
     /// if waiting would cause a deadlock. Dropping the future leaves the queue.
     pub async fn acquire(
@@ -133,7 +139,9 @@ impl LockManager {
                     key,
                     mode,
                 };
+                self.blocked.send_modify(|it| *it += 1);
                 let outcome = granted.await;
+                self.blocked.send_modify(|it| *it -= 1);
                 // The guard is for a cancelled wait. `grant` has already taken this waiter out of
                 // the queue.
                 std::mem::forget(queue_guard);
@@ -512,6 +520,7 @@ struct QueueGuard<'a> {
 
 impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
+        self.locks.blocked.send_modify(|it| *it -= 1);
         let mut state = self.locks.state.lock();
         state.unlink(self.partner);
         if let Some(holding) = state.owners.get_mut(&self.owner) {
