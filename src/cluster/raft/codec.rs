@@ -16,6 +16,9 @@ pub(super) const VERSION: u8 = 1;
 /// The length of the version byte and the checksum.
 const HEADER_BYTES: usize = 9;
 
+/// The initial capacity of a buffer, which suffices for a call with a small entry.
+const USUAL_BYTES: usize = 1024;
+
 /// The reason why data cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum CodecError {
@@ -44,7 +47,8 @@ impl fmt::Display for CodecError {
 impl std::error::Error for CodecError {}
 
 pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
-    let mut bytes = vec![0; HEADER_BYTES];
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    bytes.extend([0; HEADER_BYTES]);
     append(value, &mut bytes)?;
     bytes[0] = VERSION;
     let checksum = xxh3_64(&bytes[HEADER_BYTES..]);
@@ -74,7 +78,7 @@ pub(super) fn verified_body(bytes: &[u8]) -> Result<&[u8], CodecError> {
 /// Encodes a value that becomes part of an encoded value: without version and
 /// checksum.
 pub(super) fn encode_inner<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
     append(value, &mut bytes)?;
     Ok(bytes)
 }

@@ -21,6 +21,10 @@ const OWN_BYTES: usize = 128 << 10;
 /// The number of entries that a group keeps in memory whatever their size, until it is idle.
 const NEWEST_KEPT: usize = 1;
 
+/// The maximum number of stored entries that a group keeps in memory. Replicas in sync need only
+/// the last few, and memory that is reused soon is faster.
+const ENTRIES_MAX: usize = 256;
+
 /// The approximate memory of a decoded entry without its writes.
 const ENTRY_OVERHEAD_BYTES: usize = 1 << 10;
 
@@ -117,6 +121,7 @@ impl Tail {
     /// the tail is too large.
     pub(super) fn flushed(&mut self, index: u64) {
         self.flushed = self.flushed.max(index);
+        while self.entries.len() > ENTRIES_MAX && self.drop_oldest() {}
         // The newest entries are about to be applied and delivered.
         while self.encoded_bytes > OWN_BYTES
             && self.entries.len() > NEWEST_KEPT
