@@ -8,6 +8,7 @@ use super::doctor::reports;
 use super::labelled::Nodes;
 use super::monitoring::metric_becomes;
 use super::values;
+use crate::backup::BANK;
 use crate::harness::group::PASSWORD;
 use crate::harness::replicas::open_sealing;
 use crate::harness::sandbox::{Sandbox, has_logged};
@@ -198,6 +199,9 @@ async fn single_node_serves_its_other_databases_and_takes_files_back() {
     add_row(&nodes, 1, "a", "1").await;
     let backups = nodes.directory.path().join("backups").display().to_string();
     nodes.run(1, &format!("backup --cluster=a --to={backups}"));
+    nodes.admin("CREATE ROLE reader").await;
+    let later = format!("{BANK} GRANT SELECT ON audit TO reader; CALL transfer()");
+    assert_eq!(values(&nodes.client(1, "a").await, &later).await, "");
     assert!(nodes.all[0].terminate());
     damage(&nodes.all[0], 1, OLD_ENTRY);
     damage(
@@ -223,7 +227,20 @@ async fn single_node_serves_its_other_databases_and_takes_files_back() {
         .flatten()
         .flatten();
     let kept = files.filter(|it| it.path().extension().is_some_and(|it| it == "db"));
-    assert_eq!(kept.count(), 3, "both logs, and the dropped replica");
+    let mut kept = Vec::from_iter(kept.map(|it| it.path()));
+    assert_eq!(kept.len(), 3, "both logs, and the dropped replica");
+
+    // The replica has the rows that the backup lacks.
+    kept.retain(|it| !it.ends_with("log.db"));
+    nodes.run(
+        1,
+        &format!(
+            "restore --cluster=admin/a --replace --from={}",
+            kept[0].display()
+        ),
+    );
+    let next = "CALL transfer(); SELECT sum(id), has_table_privilege('reader', 'audit', 'SELECT') FROM transfers";
+    assert_eq!(values(&nodes.client(1, "a").await, next).await, "3 t");
 
     assert!(nodes.all[0].terminate());
     damage(

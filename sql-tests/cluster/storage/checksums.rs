@@ -114,6 +114,16 @@ async fn lone_damaged_replica_fails_only_what_needs_the_page() {
     let intact =
         "INSERT INTO other VALUES (1); SELECT fact FROM facts JOIN other ON id = n WHERE id = 1";
     assert_eq!(answer(&client, intact).await, "hay");
+
+    let file = replicas::file(data.path(), 0);
+    let restore = format!("restore --cluster demo/saved --from {}", file.display());
+    // The node may still be writing the file.
+    eventually(&restore, async || {
+        Tool::new(&sandbox, "demo", "demo1234").run(&restore)
+    })
+    .await;
+    let saved = sandbox.client_as("demo", "demo1234", "saved").await;
+    assert_eq!(answer(&saved.expect("it exists"), COUNT).await, "1");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

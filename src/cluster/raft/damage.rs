@@ -91,7 +91,7 @@ impl LocalNode {
         } else {
             format!(
                 "No node has an intact log. Run `DROP DATABASE {}` in the database pyql, and restore \
-                 it with `pyql restore` or `pyql archive restore`; see docs/guides/disaster-recovery.md.",
+                 it with `pyql restore` from the file of its replica, which is kept; see docs/guides/disaster-recovery.md.",
                 quote(&name)
             )
         };

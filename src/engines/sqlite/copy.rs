@@ -12,6 +12,7 @@ use pyql_engine::StorageError;
 use pyql_engine::copy::{beside, io, remove, remove_log};
 use pyql_engine::position::LogPosition;
 use pyql_executor::connections::FILE_NAMES;
+use pyql_vfs::checksum::{self, WalState};
 use pyql_vfs::wal_index;
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::{Connection, OpenFlags};
@@ -100,6 +101,16 @@ pub(super) fn count_rows(source: &Connection, schema: &Schema) -> Result<u64, St
         rows += count.unsigned_abs();
     }
     Ok(rows)
+}
+
+/// Has the flipped bits of a closed copy corrected when it is read. Fails if it could mix old and new pages.
+pub fn correct(copy: &Path) -> Result<(), StorageError> {
+    pyql_vfs::register().map_err(StorageError::failed)?;
+    checksum::correct_flipped_bits(copy);
+    if checksum::prepare_wal(copy).map_err(io)? == WalState::Inconsistent {
+        return Err(StorageError::failed("its write-ahead log is damaged"));
+    }
+    Ok(())
 }
 
 /// The position of a copy in the log.

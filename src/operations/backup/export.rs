@@ -198,14 +198,18 @@ impl Export {
             ),
         };
         let rows = source.reader.count(&definitions.schema).map_err(failed)?;
-        Ok(Export {
+        Ok(Export::new(id, Head { rows, ..head }, definitions, source))
+    }
+
+    pub(super) fn new(id: Uuid, head: Head, definitions: Definitions, source: RowSource) -> Export {
+        Export {
             id,
-            head: Head { rows, ..head },
+            head,
             tables: definitions.schema.tables.values().cloned().collect(),
             definitions,
             source,
             starts: vec![PartStart::default()],
-        })
+        }
     }
 
     /// Returns a part. Those with rows must be read for the first time in their order.

@@ -39,6 +39,7 @@ mod renumber;
 pub mod replay;
 mod row_source;
 mod rows;
+mod salvage;
 pub mod snapshot;
 mod stage;
 

@@ -175,7 +175,7 @@ fn explained(source: RecoverySource) -> &'static str {
             "CANNOT BE SERVED: none of its nodes answers. If one exists, start it before the recovery"
         }
         RecoverySource::Damaged => {
-            "CANNOT BE SERVED: its log on this node is damaged. Drop it, and restore it from a backup"
+            "CANNOT BE SERVED: its log on this node is damaged. Drop it, and restore its replica's kept file"
         }
         RecoverySource::Majority => "goes on, since most of its voters remain",
         RecoverySource::Minority => {

@@ -315,7 +315,7 @@ fn failed(error: rusqlite::Error) -> Failure {
 /// The error of a statement that needs a damaged page. Another replica may be able to answer.
 pub fn damaged_page() -> Error {
     Error::new(SqlState::DATA_CORRUPTED, "a page of the database is damaged").hint(
-        "The node's log names the file. Unless another replica is intact, restore the database from a backup.",
+        "The node's log names the file. Unless another replica is intact, load that file or a backup with `pyql restore`.",
     )
 }
 

@@ -1,12 +1,18 @@
 //! The command `pyql restore`.
 
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
 use clap::Args;
+use parking_lot::Mutex;
+use pyql_backup::export::Export;
 use pyql_backup::format::{BackupPart, Head, PartKind, shown_time};
 use pyql_backup::message;
 use pyql_backup::message::{ExistingDatabase, JobProgress, JobRequest, JobStatus, NO_JOB};
 use pyql_backup::point_in_time::Occurrence;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
+use pyql_store::invalid_argument;
 use pyql_types::id::ClusterId;
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_128;
@@ -30,7 +36,7 @@ Examples:
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Restore {
-    /// A directory, s3://BUCKET/PREFIX, or - for standard input
+    /// A directory, s3://BUCKET/PREFIX, a replica's file, or - for standard input
     #[arg(long, value_name = "STORE")]
     from: String,
     /// The name of the backup [default: the latest complete backup]
@@ -92,6 +98,9 @@ impl Restore {
             if self.from == STANDARD {
                 return restore(&node, PartSource::of_input(), &request, mode).await;
             }
+            if Path::new(&self.from).is_file() && self.backup.is_none() && self.at.is_none() {
+                return restore_replica(&node, PathBuf::from(&self.from), &request, mode).await;
+            }
             let store = shelf::open_existing(&self.from, &self.s3, &runtime)?;
             let all = shelf::list(&store).await?;
             let chosen = shelf::choose(all, self.backup.as_deref(), &request)?;
@@ -111,6 +120,36 @@ impl Restore {
         }
         Ok(())
     }
+}
+
+/// Restores the file of an embedded replica like a backup.
+async fn restore_replica(
+    node: &BackupClient,
+    file: PathBuf,
+    request: &message::Restore,
+    mode: Mode,
+) -> Result<i64> {
+    // Otherwise an admin could unknowingly become the owner of a user's functions.
+    let Some((owner, name)) = request.cluster.split_once('/') else {
+        return Err(invalid_argument("a file is taken for a replica, which does not name its owner".to_owned())
+            .hint("Name the owner with --cluster OWNER/NAME. To restore a backup file, use --from - and standard input."));
+    };
+    let scratch = tempfile::tempdir()
+        .map_err(|it| Error::new(SqlState::IO_ERROR, format!("no temporary directory: {it}")))?;
+    let (runtime, directory) = (&node.runtime, scratch.path().to_owned());
+    let (id, owner, name) = (runtime.random_uuid(), owner.to_owned(), name.to_owned());
+    let open = move || Export::of_replica(id, &file, &directory, (owner.as_str(), name.as_str()));
+    let export = Arc::new(Mutex::new(runtime.blocking(open).await?));
+    say(
+        "warning: sequences continue after the values in their integer columns, or else start again. Check them.",
+    );
+    restore_persistently(
+        node,
+        || PartSource::Snapshot(&export, runtime),
+        request,
+        mode,
+    )
+    .await
 }
 
 pub(crate) fn say_restored(cluster: &str, time: i64) {
