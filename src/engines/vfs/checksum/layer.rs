@@ -54,6 +54,10 @@ struct Frames {
     header: Option<(sqlite3_int64, [u8; FRAME_HEADER_BYTES])>,
     /// The end and the checksum of the last frame of this transaction.
     last: Option<(sqlite3_int64, Sum)>,
+    /// The same for this connection's last commit, which saves the next transaction a read. It is
+    /// outdated if the log has another end or another salt by then.
+    committed: Option<(sqlite3_int64, Sum)>,
+    salt: [u8; 8],
     /// The offset of the last read.
     read_at: sqlite3_int64,
 }
@@ -168,9 +172,12 @@ impl Frames {
         let start = offset - FRAME_HEADER_BYTES as sqlite3_int64;
         let length = page.len() as sqlite3_int64;
         let last = self.last.take().filter(|it| it.0 == start);
+        let committed = self.committed.take().filter(|it| it.0 == start);
         if let Some((_, mut header)) = self.header.take().filter(|it| it.0 == start) {
             // Without a salt, SQLite computes the checksum at the commit, from the stored page.
             if header[FRAME_SALT] != [0; 8] {
+                let last = last.or(committed.filter(|_| header[FRAME_SALT] == self.salt));
+                self.salt.copy_from_slice(&header[FRAME_SALT]);
                 let mut stored = [0; SUM_BYTES];
                 if last.is_none() {
                     let header_end = (start - length).max(WAL_HEADER_BYTES as sqlite3_int64);
@@ -307,7 +314,9 @@ impl<T: FileLayer> FileLayer for Checked<T> {
     }
 
     fn before_write_unlock(&mut self, below: UnderlyingFile<'_>) {
-        self.frames = Some(Frames::default());
+        if let Some(frames) = &mut self.frames {
+            (frames.header, frames.last, frames.read_at) = (None, None, 0);
+        }
         self.inner.before_write_unlock(below);
     }
 
@@ -321,7 +330,12 @@ impl<T: FileLayer> FileLayer for Checked<T> {
     }
 
     fn sync(&mut self, below: UnderlyingFile<'_>, flags: c_int) -> Io {
-        self.inner.sync(below, flags)
+        self.inner.sync(below, flags)?;
+        // After frames, SQLite syncs the log only to commit them.
+        if let Some(frames) = self.frames.as_mut().filter(|_| T::WATCHES_WRITE_LOCK) {
+            frames.committed = frames.last;
+        }
+        Ok(())
     }
 
     fn size(&mut self, below: UnderlyingFile<'_>) -> Io<sqlite3_int64> {

@@ -104,6 +104,21 @@ fn plain_sqlite_recovers_and_checkpoints_sealed_frames() {
 }
 
 #[test]
+fn commit_continues_the_checksums_of_another_writer() {
+    let (_directory, path, writer) = create(gather::NAME);
+    let other = open(&path, gather::NAME);
+    let insert = "INSERT INTO t VALUES ('a')";
+    // After each restart the log has the same length, and another salt.
+    let restart = format!("PRAGMA wal_checkpoint(RESTART); {insert}");
+    writer.execute_batch(&restart).unwrap();
+    other.execute_batch(&restart).unwrap();
+    for connection in [&writer, &other, &writer, &writer] {
+        connection.execute_batch(insert).unwrap();
+    }
+    assert_eq!(count(&crash(&path), UNCHECKED_VFS), Ok(6));
+}
+
+#[test]
 fn pages_that_precede_the_header_are_sealed_and_no_flip_disables_checksums() {
     let directory = tempfile::tempdir().unwrap();
     let [old, new] = ["old.db", "new.db"].map(|it| directory.path().join(it));
