@@ -177,14 +177,20 @@ impl Skipper<'_> {
     }
 
     /// Whether an entry that a restored database receives again was acknowledged to clients. For
-    /// the last entries of an earlier leader that is unknown, and `in_doubt` is returned.
+    /// the last entries of an earlier leader that is unknown, and `in_doubt` counts them too.
     pub(super) fn is_acknowledged(self, index: Index, in_doubt: bool) -> bool {
-        let settled = self.replicas.definition().and_then(|it| it.settled);
+        let definition = self.replicas.definition();
         #[cfg(any(test, feature = "testing"))]
-        let settled = settled.filter(|_| !pyql_base::runtime::Rule::SettledEntries.is_off());
+        let definition = definition.filter(|_| !pyql_base::runtime::Rule::SettledEntries.is_off());
+        let settled = definition.as_ref().and_then(|it| it.settled);
+        // A power loss may have taken the entry from embedded replicas that were all reopened since.
+        let may_be_lost = definition.is_some_and(|definition| {
+            let mut in_sync = definition.in_sync();
+            in_sync.all(|it| it.since > index && !it.location.is_remote())
+        });
         index <= self.replicas.stable()
             || settled.is_some_and(|it| index <= it.index)
-            || in_doubt && Some(index) <= self.replicas.leases().fencing_index()
+            || (in_doubt || may_be_lost) && Some(index) <= self.replicas.leases().fencing_index()
     }
 
     /// Records that a transaction keeps failing on a replica, and waits until the others have

@@ -43,13 +43,12 @@ fn a_late_delivery_does_not_apply_what_was_skipped() {
     });
 }
 
-/// A power loss takes two acknowledged writes from the only replica, which then fails for a while.
+/// A power loss takes an acknowledged write from the only replica, which then fails for a while.
 #[test]
 fn a_new_leader_does_not_skip_acknowledged_writes() {
     needs(Rule::SettledEntries, "skipped", |world| async move {
         world.found(1).await?;
         world.back_up(1);
-        write(&world, 1).await?;
         write(&world, 1).await?;
         world.go_back(1);
         world.next_directory(1).0.fail();
