@@ -4,8 +4,10 @@ use std::cell::Cell;
 use std::process::Command;
 use std::sync::atomic::Ordering::SeqCst;
 
+use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 
+use super::direct::Direct;
 use super::proxy::{NAMES, Server, directly, insert, port, try_directly, with_port};
 use super::{Kind, refused};
 use crate::harness::proxied::Proxied;
@@ -248,6 +250,40 @@ async fn release_after_a_restore() {
     }
 }
 
+/// Sends a statement, and waits until the source is blocked by another session.
+async fn blocked(proxy: &Proxied, source: &str, sql: &'static str) -> JoinHandle<String> {
+    let client = proxy.client().await;
+    let running = tokio::spawn(async move { answer(&client, sql).await });
+    let waits = "SELECT count(*) > 0 FROM pg_locks WHERE NOT granted";
+    eventually("the source waits", async || {
+        directly(source, waits).await == "t"
+    })
+    .await;
+    running
+}
+
+/// The source has not been restored, so nobody has to be asked.
+async fn killed_during_a_refusal() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let mut proxy = Proxied::start(&source, &[]).await;
+    let mut owner = Direct::open(&source).await.expect("it serves");
+    let known = "SELECT count(*) FROM pyql.source WHERE name = 'run'";
+    eventually("the run is recorded", async || {
+        owner.run(known).await == "1"
+    })
+    .await;
+    owner.run("ALTER TABLE items ADD CHECK (id < 3)").await;
+    owner.run("BEGIN; LOCK items IN SHARE MODE").await;
+    let _running = blocked(&proxy, &source, "INSERT INTO items VALUES (3, 'refused')").await;
+    proxy.kill();
+    owner.run("COMMIT").await;
+    proxy.restart().await;
+    let client = proxy.client().await;
+    becomes(&client, "INSERT INTO items VALUES (2, 'b')", "").await;
+    assert_eq!(answer(&client, NAMES).await, "a b");
+}
+
 async fn direct_changes(kind: Kind) {
     let server = Server::start(kind).await;
     let source = server.shop().await;
@@ -447,6 +483,7 @@ tests! {
     source_restored_during_a_restart_waits_for_its_owner: restored_during_a_restart().await,
     direct_write_moves_sequences_and_is_saved_and_archived: direct_write_reaches_the_rest().await,
     release_checks_the_log_and_advances_the_mirrors_sequences: release_after_a_restore().await,
+    proxy_that_is_killed_during_a_refusal_heals: killed_during_a_refusal().await,
     forced_release_keeps_a_running_proxy_from_writing: forced_release_stops_a_running_proxy().await,
     only_replica_can_be_changed_directly_in_postgresql: direct_changes(Kind::Postgres).await,
     only_replica_can_be_changed_directly_in_mysql: direct_changes(Kind::Mysql).await,

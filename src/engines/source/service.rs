@@ -28,6 +28,7 @@ use crate::refill::Memory;
 use crate::snapshot::Snapshot;
 use crate::state::{self, Claim, claim_of};
 use crate::stream::Stream;
+use crate::suspend::check_unrestored;
 use crate::switch::Switch;
 
 /// The default for the bytes of its log that a server may keep for the change stream.
@@ -282,6 +283,10 @@ impl SourceService {
                 Some(change) => return Err(SourceError::Refused(change)),
                 None => SourceAnswer::Done,
             },
+            SourceRequest::CheckUnrestored(index) => {
+                expect_claim(connection, cluster).await?;
+                check_unrestored(connection, index).await?
+            }
             SourceRequest::Poll => SourceAnswer::Polled(capture::poll(connection).await?),
             SourceRequest::Marker => SourceAnswer::Position(connection.marker().await?),
             SourceRequest::Counters(counters) => {

@@ -47,6 +47,8 @@ pub(crate) mod entry {
     pub(crate) const SHAPES: &str = "shapes";
     /// The versions of the objects that cannot carry a mark; see [`crate::drift`].
     pub(crate) const VERSIONS: &str = "versions";
+    /// The run of the server in which the source was last seen with all acknowledged writes.
+    pub(crate) const RUN: &str = "run";
     /// Exists from a suspension until the log has accepted the changes of other programs. It has
     /// the tables whose shapes are not checked meanwhile.
     pub(crate) const ALTERED: &str = "altered";

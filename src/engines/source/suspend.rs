@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_engine::StorageError;
 use pyql_engine::position::LogPosition;
@@ -37,6 +38,42 @@ pub(crate) async fn unaltered(
         schema.tables.retain(|id| !altered.contains(id));
     }
     Ok(schema)
+}
+
+/// Fails unless the source has the entry `acknowledged`, or has had all acknowledged entries earlier
+/// in this run. Any restore begins another run: it restarts the server, or creates the tables anew.
+pub(crate) async fn check_unrestored(
+    connection: &mut dyn Connection,
+    acknowledged: Index,
+) -> Result<SourceAnswer, SourceError> {
+    let table = connection.syntax().own("source");
+    let sql = match connection.syntax().engine {
+        EngineKind::Postgres => format!(
+            "SELECT hashtextextended((pg_postmaster_start_time(), pg_relation_filepath('{table}'::regclass))::text, 0::int8)"
+        ),
+        // These bits have the time of the server's start.
+        EngineKind::Mysql => format!(
+            "SELECT crc32(concat(uuid_short() >> 24, create_time)) FROM information_schema.tables \
+             WHERE table_schema = database() AND table_name = '{table}'"
+        ),
+        // A file can be overwritten without a trace.
+        EngineKind::Sqlite => "SELECT NULL".to_owned(),
+    };
+    let run = state::number(connection, &sql).await?;
+    let stored = state::get::<i64>(connection, entry::RUN).await?;
+    if stored.is_some_and(|it| Some(it.1) == run) {
+        return Ok(SourceAnswer::Done);
+    }
+    let position = state::get::<LogPosition>(connection, entry::POSITION).await?;
+    if position.is_none_or(|(_, it)| it.applied < acknowledged) {
+        return Err(SourceError::Refused(
+            "the source may have been restored".to_owned(),
+        ));
+    }
+    if let Some(run) = run {
+        state::put(connection, entry::RUN, &run).await?;
+    }
+    Ok(SourceAnswer::Done)
 }
 
 impl Switch<'_> {

@@ -18,7 +18,9 @@ use pyql_catalog::group::Format;
 use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::source::{Phase, Source};
-use pyql_engine::source::message::{SourceError, Suspension, SwitchStep, is_reimport};
+use pyql_engine::source::message::{
+    SourceError, SourceRequest, Suspension, SwitchStep, is_reimport,
+};
 use pyql_introspection::definitions::{Definitions, Importance};
 use pyql_replication::replica::RowCheck;
 use pyql_types::id::{Index, TableId};
@@ -77,6 +79,16 @@ impl Migration {
         Err(failure)
     }
 
+    /// Lets the source refuse an earlier leader's writes, if it cannot have accepted them before.
+    pub(crate) async fn rule_out_restore(&self) -> Result<()> {
+        let request = SourceRequest::CheckUnrestored(self.acknowledged_index()?);
+        if self.agent()?.tell(request).await.is_ok() {
+            let health = &self.site.cluster.replicas.health;
+            health.may_refuse_inherited.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
     /// No write after this index was acknowledged.
     fn acknowledged_index(&self) -> Result<Index> {
         let cluster = &self.site.cluster;
@@ -121,7 +133,7 @@ impl Migration {
         };
         replicas
             .health
-            .may_lose_inherited
+            .may_refuse_inherited
             .fetch_or(named.is_some(), Ordering::Relaxed);
         self.outdate_other_replicas()?;
         let is_stale = |it: &&Arc<Table>| {

@@ -16,8 +16,8 @@ pub struct Health {
     advice: Mutex<Option<String>>,
     /// What the owner of a source can do to end the stall.
     way_out: Mutex<Option<String>>,
-    /// Whether the owner lets the source refuse writes that an earlier leader may have acknowledged.
-    pub may_lose_inherited: AtomicBool,
+    /// Whether the source may refuse an earlier leader's writes: it was not restored, or its owner agrees.
+    pub may_refuse_inherited: AtomicBool,
 }
 
 impl Health {

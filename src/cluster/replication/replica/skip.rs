@@ -99,7 +99,7 @@ impl Skipper<'_> {
         self.is_acknowledged(index, true)
             && !order.has_others()
             && order.source().is_some_and(|(_, since)| since > index)
-            && !replicas.health.may_lose_inherited.load(Ordering::Relaxed)
+            && !replicas.health.may_refuse_inherited.load(Ordering::Relaxed)
     }
 
     /// Skips a transaction that fails everywhere. Returns `false` if the log refuses. `is_locked` says that

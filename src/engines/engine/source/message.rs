@@ -68,6 +68,8 @@ pub enum SourceRequest {
     /// Fails with [`SourceError::Refused`] if the source is a replica, and another program has changed
     /// its partitions, columns, views, routines, types or sequences.
     CheckDrift,
+    /// Fails with [`SourceError::Refused`] if a restore may have taken back entries up to this index.
+    CheckUnrestored(Index),
     /// Stores the endpoint id and a description of each other replica of the data cluster.
     ListReplicas(Vec<(uuid::Uuid, String)>),
     /// Creates the tables that the source has lost. Answered by [`SourceAnswer::Refilling`], or by

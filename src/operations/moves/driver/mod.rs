@@ -254,6 +254,8 @@ impl Driver {
             self.acceptance.take_if(|_| is_open);
             return Ok(());
         };
+        let sole = self.migration.of(source);
+        sole.rule_out_restore().await?;
         if is_stalled || is_open {
             self.acceptance = Some(match self.accept_in(source, None).await {
                 // An agent of version 0.4.0 cannot answer, so no error is shown. The next step asks again.
