@@ -284,6 +284,24 @@ async fn killed_during_a_refusal() {
     assert_eq!(answer(&client, NAMES).await, "a b");
 }
 
+/// The application refers to a row from a table of its own, while a client of pyql deletes the row.
+async fn concurrent_reference() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let mut proxy = Proxied::start(&source, &[]).await;
+    let mut owner = Direct::open(&source).await.expect("it serves");
+    owner
+        .run("CREATE TABLE own (item int REFERENCES items)")
+        .await;
+    // A new agent reads the foreign keys at once.
+    proxy.restart().await;
+    becomes(&proxy.client().await, &insert("b"), "").await;
+    owner.run("BEGIN; INSERT INTO own VALUES (1)").await;
+    let deleting = blocked(&proxy, &source, "DELETE FROM items WHERE id = 1").await;
+    owner.run("COMMIT").await;
+    assert_eq!(deleting.await.expect("it ends"), "23503");
+}
+
 async fn direct_changes(kind: Kind) {
     let server = Server::start(kind).await;
     let source = server.shop().await;
@@ -484,6 +502,7 @@ tests! {
     direct_write_moves_sequences_and_is_saved_and_archived: direct_write_reaches_the_rest().await,
     release_checks_the_log_and_advances_the_mirrors_sequences: release_after_a_restore().await,
     proxy_that_is_killed_during_a_refusal_heals: killed_during_a_refusal().await,
+    foreign_key_of_the_owner_holds_against_a_concurrent_insert: concurrent_reference().await,
     forced_release_keeps_a_running_proxy_from_writing: forced_release_stops_a_running_proxy().await,
     only_replica_can_be_changed_directly_in_postgresql: direct_changes(Kind::Postgres).await,
     only_replica_can_be_changed_directly_in_mysql: direct_changes(Kind::Mysql).await,

@@ -4,6 +4,7 @@
 //! source's owner can add one later. pyql never writes to such a table, so the key acts as RESTRICT.
 
 use pyql_base::error::{Error, SqlState};
+use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::connection::Result;
 use pyql_engine::{Reason, StorageError};
@@ -72,11 +73,24 @@ pub(super) async fn check(
             let Some(child) = &key.readable_as else {
                 return Err(violation(key, "may refer"));
             };
-            let sql = format!(
-                "SELECT 1 FROM {child} WHERE ({own}) IN (SELECT {referenced} FROM {} WHERE {}) LIMIT 1",
+            let parents = format!(
+                "FROM {} WHERE {}",
                 layout.name,
                 condition.as_deref().unwrap_or("1 = 1")
             );
+            if syntax.engine != EngineKind::Sqlite {
+                // This waits for the open transactions that have added a reference.
+                let lock =
+                    format!("SELECT count(*) FROM (SELECT 1 {parents} FOR UPDATE) AS locked");
+                state::number(connection, &lock).await?;
+            }
+            let mut sql = format!(
+                "SELECT 1 FROM {child} WHERE ({own}) IN (SELECT {referenced} {parents}) LIMIT 1"
+            );
+            if syntax.engine == EngineKind::Mysql {
+                // Only a locking read sees what was committed after the snapshot.
+                sql += " LOCK IN SHARE MODE";
+            }
             if state::number(connection, &sql).await?.is_some() {
                 return Err(violation(key, "refers"));
             }
