@@ -39,6 +39,7 @@ pub(crate) async fn ownership(kind: Kind) -> Vec<String> {
         .run("CREATE VIEW report AS SELECT 7 AS id")
         .await;
     added_column_is_reported(&moved, &client).await;
+    other_roles_cannot_pose_as_pyql(&moved).await;
     taken_names_are_refused(&moved, &client).await;
     if kind == Kind::Postgres {
         other_objects_of_a_source_are_protected(&moved, &client).await;
@@ -60,6 +61,7 @@ pub(crate) async fn ownership(kind: Kind) -> Vec<String> {
         )
         .await;
     let client = with_mirror(&mut moved).await;
+    other_roles_cannot_pose_as_pyql(&moved).await;
     taken_names_are_refused(&moved, &client).await;
     late_clash_waits_for_the_owner(&moved, &client).await;
     copy_and_release_spare_a_replaced_table(&moved, &client).await;
@@ -249,6 +251,16 @@ async fn conflict_is_reported(client: &Client, table: &str) {
          WHERE reason LIKE '%{table}%{NOT_OWNED}%Rename it%'"
     );
     becomes(client, &sql, "t").await;
+}
+
+async fn other_roles_cannot_pose_as_pyql(moved: &Move) {
+    let sql = "CREATE ROLE other; GRANT ALL ON users TO other; SET ROLE other; SET pyql.writer = on; DELETE FROM users";
+    if moved.kind == Kind::Postgres {
+        assert_eq!(
+            answer(&moved.bed.database(moved.name).await, sql).await,
+            "25006"
+        );
+    }
 }
 
 async fn taken_names_are_refused(moved: &Move, client: &Client) {

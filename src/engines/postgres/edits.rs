@@ -61,6 +61,10 @@ END $$;"#;
 /// Drops the table of marks, the trigger function and the triggers.
 pub(super) const DROP: &str = "DROP FUNCTION pyql.note_edit, pyql.expect CASCADE; DROP TABLE IF EXISTS pyql.edits, pyql.guard, pyql.may_replace";
 
+/// Any role can set `pyql.writer`, so that only counts for those who control pyql's own objects.
+pub(crate) const IS_OUTSIDER: &str =
+    "NOT pg_catalog.has_schema_privilege('pyql'::text, 'CREATE'::text)";
+
 /// Deletes the marks that edits have left.
 pub(super) const FORGET: &str = "DELETE FROM pyql.edits";
 
@@ -69,7 +73,7 @@ pub(super) const FORGET: &str = "DELETE FROM pyql.edits";
 pub(super) fn create_trigger(table: &Table) -> String {
     format!(
         "CREATE TRIGGER _pyql_edit BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON {} \
-         WHEN (current_setting('pyql.writer', true) IS DISTINCT FROM 'on') \
+         WHEN (current_setting('pyql.writer', true) IS DISTINCT FROM 'on' OR {IS_OUTSIDER}) \
          EXECUTE FUNCTION pyql.note_edit()",
         table.qualified()
     )

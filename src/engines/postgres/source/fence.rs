@@ -20,6 +20,7 @@ use super::capture::IDENTITIES;
 use super::connection::{FENCE_LOCK, SourceConnection, lock_keys, locking};
 use super::exchange::FOR_ROWS;
 use super::requirements::may_silence_triggers;
+use crate::edits::IS_OUTSIDER;
 use crate::ownership::{self, FUNCTION, is_fence_of};
 
 /// The entry with the statements that bring back the triggers which were set aside.
@@ -132,7 +133,7 @@ impl WriteFence for SourceConnection {
                 Some(_) => enable,
                 None => format!(
                     "CREATE TRIGGER {NAME} BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON {table} \
-                     WHEN (current_setting('pyql.writer', true) IS DISTINCT FROM '{pass}') \
+                     WHEN (current_setting('pyql.writer', true) IS DISTINCT FROM '{pass}' OR {IS_OUTSIDER}) \
                      EXECUTE FUNCTION pyql.{function}(); {enable}"
                 ),
             };
