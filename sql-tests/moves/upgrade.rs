@@ -41,6 +41,29 @@ struct Upgrade {
     rows: usize,
 }
 
+async fn revocation_survives() {
+    let mut upgrade = Upgrade::start(Kind::Postgres, super::FOLLOW).await;
+    let grant = "GRANT SELECT ON items, notes TO PUBLIC";
+    upgrade.moved.direct().await.run(grant).await;
+    upgrade.moved.followed("").await;
+    run(
+        &upgrade.moved.client().await,
+        "REVOKE ALL ON items FROM PUBLIC",
+    )
+    .await;
+    for process in [Process::Node, Process::Source] {
+        upgrade.upgrade(process).await;
+    }
+    upgrade
+        .moved
+        .direct()
+        .await
+        .run("CREATE TABLE later ()")
+        .await;
+    let granted = "SELECT has_table_privilege('public', t, 'SELECT') FROM unnest('{items,notes}'::text[]) AS t";
+    becomes(&upgrade.moved.client().await, granted, "f t").await;
+}
+
 impl Upgrade {
     async fn start(kind: Kind, flags: &'static [&'static str]) -> Upgrade {
         let previous = std::env::var("PYQL_PREVIOUS");
@@ -390,6 +413,7 @@ async fn file_formats(kind: Kind) {
 
 tests! {
     #![ignore = "run by ./test all"]
+    upgrade_keeps_a_revocation_from_public_nightly: revocation_survives().await,
     upgraded_source_gets_a_second_shard_nightly: second_shard(Kind::Postgres).await,
     postgresql_serves_through_an_upgrade_nightly: serving(Kind::Postgres, NODE_FIRST).await,
     mysql_serves_through_an_upgrade_nightly: serving(Kind::Mysql, NODE_FIRST).await,
