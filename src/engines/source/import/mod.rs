@@ -41,6 +41,9 @@ pub fn examine(found: &Existing, dialect: Dialect, planner: Planner) -> Examinat
     draft.finish()
 }
 
+const DIFFERENCES: &str = "translations of views and triggers can differ from their originals in accents, trailing spaces, rounding, \
+    the last digits of floats and a trigger's privileges: see \"Remaining differences\" in the manual, and test your triggers";
+
 /// SQLite has no stream, so nobody has to derive its cascades.
 fn cascades(table: &Table, dialect: Dialect) -> Vec<Cascade> {
     table
@@ -96,6 +99,9 @@ fn add_views_and_triggers(found: &Existing, dialect: Dialect, draft: &mut Draft)
             .leave_out(&object, Importance::Usable, &reason, &it.query);
     }
     draft.offer(views);
+    if !found.views.is_empty() || !found.triggers.is_empty() {
+        draft.report().notes.push(DIFFERENCES.to_owned());
+    }
     for it in &found.triggers {
         let object = format!("trigger {} of table {}", it.name, it.table);
         let context = definition_context(draft.schema());

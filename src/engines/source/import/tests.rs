@@ -30,6 +30,13 @@ fn shop() -> Existing {
 fn outcome(found: &Existing, dialect: Dialect) -> String {
     let examined = super::examine(found, dialect, pyql_planner::plan);
     let mut report = examined.definitions.forecast();
+    assert_eq!(
+        report
+            .notes
+            .extract_if(.., |it| *it == super::DIFFERENCES)
+            .count(),
+        1
+    );
     let left_out = report.notes.pop().or(report.set_aside.pop());
     left_out.unwrap_or_else(|| examined.definitions.after_rows[0].create.clone())
 }
