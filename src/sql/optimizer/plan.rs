@@ -262,9 +262,10 @@ impl JoinPlan {
     pub fn tests_first(&self, step: &Step) -> bool {
         let first = &self.steps[0];
         step.is_hashed
+            && !self.is_semi_join()
             && self.presorted == 0
             && matches!(first.access, Access::Scan(_))
-            && step.read.rows <= DOUBTFUL_ROWS_MAX
+            && (step.read.rows <= DOUBTFUL_ROWS_MAX || matches!(step.access, Access::Derived))
             && step.read.cost <= TESTED_COST_PART * first.read.cost
     }
 

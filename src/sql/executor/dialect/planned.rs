@@ -52,7 +52,7 @@ impl<'a> Renderer<'a> {
         plan: &JoinPlan,
         loops: &[Loop<'_, '_>],
     ) -> Result<(String, String)> {
-        let mut from = self.empty_join_guard(plan, loops)?;
+        let (mut guards, mut from) = (String::new(), String::new());
         let mut first = String::new();
         let mut terms = Vec::new();
         let mut postponed = Vec::new();
@@ -82,23 +82,24 @@ impl<'a> Renderer<'a> {
                     self.conjunction(&std::mem::take(&mut matching))?,
                     self.measuring_term(item.relation, true)?
                 );
-                let (function, table, probes) =
+                let (function, mut table, probes) =
                     self.hash_table(item.relation, &source, &current.keys)?;
                 let (probes, name) = (probes.join(", "), alias(item.relation));
+                // An empty hash table ends the scan before it begins.
+                if !is_outer && plan.tests_first(step) {
+                    guards += &format!(
+                        "(SELECT t FROM (SELECT {table} AS t LIMIT 1 OFFSET 0) WHERE t NOTNULL LIMIT 1) AS h{name} CROSS JOIN "
+                    );
+                    table = format!("h{name}.t");
+                }
                 rows = format!("{function}({table}, {probes}) AS {name}");
             }
             matching.extend(joining);
             if is_outer {
                 from += &format!(" LEFT JOIN {rows} ON {}", self.conjunction(&matching)?);
             } else {
-                from += &format!(
-                    " {} {rows}",
-                    if from.is_empty() {
-                        "FROM"
-                    } else {
-                        "CROSS JOIN"
-                    }
-                );
+                let word = if from.is_empty() { "" } else { " CROSS JOIN " };
+                from += &format!("{word}{rows}");
                 terms.extend(matching);
             }
             for term in &current.after {
@@ -115,35 +116,12 @@ impl<'a> Renderer<'a> {
             }
             postponed.push(self.measuring_term(item.relation, false)?);
         }
+        let from = format!(" FROM {guards}{from}");
         if first.is_empty() && terms.is_empty() && postponed.iter().all(String::is_empty) {
             return Ok((from, String::new()));
         }
         let (terms, postponed) = (self.conjunction(&terms)?, postponed.concat());
         Ok((from, format!(" WHERE {first}{terms}{postponed}")))
-    }
-
-    /// The start of a FROM that ends a long scan before it begins, if one of its hash tables is empty.
-    fn empty_join_guard(&mut self, plan: &JoinPlan, loops: &[Loop<'_, '_>]) -> Result<String> {
-        let mut from = String::new();
-        for current in loops
-            .iter()
-            .filter(|it| it.item.on.is_none() && plan.tests_first(it.step))
-        {
-            if let From::Table {
-                relation, table, ..
-            } = current.item.from
-            {
-                let word = if from.is_empty() {
-                    "FROM"
-                } else {
-                    "CROSS JOIN"
-                };
-                let rows = self.table(*relation, table, &hint(&current.step.access))?;
-                let filter = self.conjunction(&current.own)?;
-                from += &format!(" {word} (SELECT 1 FROM {rows} WHERE {filter} LIMIT 1)");
-            }
-        }
-        Ok(from)
     }
 
     /// Under EXPLAIN ANALYZE, another term that counts the rows of an item. SQLite evaluates a

@@ -227,12 +227,15 @@ impl JoinAnalysis<'_> {
             self.estimator.sample(reference)?.distinct,
         );
         (key.0 != reference.0 && keys >= UNUSED_KEYS_FACTOR * used).then(|| {
-            let own = self
-                .join
-                .filter
-                .iter()
-                .copied()
-                .filter(|it| uses_only(it, key.0));
+            // The calendar may also be filtered through another table, such as its weeks.
+            let terms = || self.join.filter.iter().copied();
+            let partners = terms().flat_map(Comparison::native).filter_map(|it| {
+                let (own, other) = (as_column(it.left)?, as_column(it.right)?);
+                let is_smaller = self.estimator.sources.get(&other.0)?.whole.rows <= rows;
+                (it.symbol == "=" && own.0 == key.0 && own != key && is_smaller).then_some(other.0)
+            });
+            let filtered = BTreeSet::from_iter(partners.chain([key.0]));
+            let own = terms().filter(|term| filtered.iter().any(|it| uses_only(term, *it)));
             let selected = rows * self.estimator.all(&Vec::from_iter(own));
             1.0 / selected.min(keys).max(used)
         })
