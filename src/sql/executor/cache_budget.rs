@@ -15,6 +15,8 @@ const STEP_BYTES: usize = 512 << 10;
 pub(crate) struct CacheBudget {
     limit: AtomicUsize,
     taken: AtomicUsize,
+    /// The sum of all [`Allowance`]s.
+    allowed: AtomicUsize,
 }
 
 impl CacheBudget {
@@ -22,6 +24,7 @@ impl CacheBudget {
         CacheBudget {
             limit: AtomicUsize::new(bytes),
             taken: AtomicUsize::new(0),
+            allowed: AtomicUsize::new(0),
         }
     }
 
@@ -29,9 +32,27 @@ impl CacheBudget {
         self.limit.store(bytes, Ordering::Relaxed);
     }
 
+    /// Allows one cache to want this unusual size, unless such caches would want over half the budget.
+    /// A process without a limit, such as an agent, allows none.
+    pub(crate) fn allow(&self, bytes: usize) -> Option<Allowance<'_>> {
+        let total = self.allowed.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        let allowance = Allowance(self, bytes);
+        let limit = self.limit.load(Ordering::Relaxed);
+        (limit < usize::MAX && total <= limit / 2).then_some(allowance)
+    }
+
     fn free(&self) -> usize {
         let limit = self.limit.load(Ordering::Relaxed);
         limit.saturating_sub(self.taken.load(Ordering::Relaxed))
+    }
+}
+
+/// The permission for a large cache, until it is dropped.
+pub(crate) struct Allowance<'a>(&'a CacheBudget, usize);
+
+impl Drop for Allowance<'_> {
+    fn drop(&mut self) {
+        self.0.allowed.fetch_sub(self.1, Ordering::Relaxed);
     }
 }
 
@@ -111,6 +132,15 @@ mod tests {
             }
         }
         panic!("the sizes swing");
+    }
+
+    #[test]
+    fn large_caches_leave_half_the_budget() {
+        let budget = CacheBudget::new(40 * MIB);
+        let first = budget.allow(15 * MIB);
+        assert!(first.is_some() && budget.allow(15 * MIB).is_none());
+        drop(first);
+        assert!(budget.allow(15 * MIB).is_some());
     }
 
     #[test]

@@ -22,6 +22,9 @@ use pyql_vfs::temporary;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags};
 
+use super::cache_budget::Allowance;
+use super::execution::Execution;
+use super::page_cache::BUDGET;
 use super::query::{self, Failure};
 
 /// The number of instructions of SQLite's virtual machine between two checks of
@@ -43,6 +46,10 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The largest size of a connection's page cache, in KiB.
 const CACHE_KIB: i64 = 8_192;
+
+/// The largest cache for repeated vector searches, and its largest part of a statement's memory.
+const VECTOR_CACHE_BYTES: usize = 1 << 30;
+const VECTOR_CACHE_PART: usize = 4;
 
 /// The query for a [`SnapshotPosition`].
 pub(super) const READ_POSITION: &str =
@@ -71,6 +78,9 @@ pub struct ReadConnection {
     cached_snapshot: Cell<Option<SnapshotPosition>>,
     /// The value of [`caches::clearings`] when the cache of statements was last empty.
     clearings: Cell<u64>,
+    /// The snapshot of the last vector search, while no other has been read.
+    searched: Cell<Option<SnapshotPosition>>,
+    large_cache: Cell<Option<Allowance<'static>>>,
 }
 
 /// The limits of a query on a connection.
@@ -124,6 +134,8 @@ impl ReadConnection {
             bound,
 
             cached_snapshot: Cell::new(None),
+            searched: Cell::new(None),
+            large_cache: Cell::new(None),
             clearings: Cell::new(caches::clearings()),
         })
     }
@@ -133,12 +145,44 @@ impl ReadConnection {
         &self.connection
     }
 
-    /// Drops the cached statements if memory has been short since the last call.
+    /// Drops the cached statements and a large page cache if memory has been short since the last call.
     fn clear_statements_if_due(&self) {
         let clearings = caches::clearings();
         if self.clearings.replace(clearings) != clearings {
             self.connection.flush_prepared_statement_cache();
+            self.shrink_cache();
         }
+    }
+
+    /// Enlarges the page cache at the second vector search of one snapshot. Each search reads the whole
+    /// table, and copying and verifying its pages takes longer than the distances.
+    pub(super) fn cache_vectors(&self, execution: &Execution, snapshot: SnapshotPosition) {
+        if !execution.rendered.searches_vectors
+            || self.searched.replace(Some(snapshot)) != Some(snapshot)
+        {
+            return;
+        }
+        let bytes =
+            VECTOR_CACHE_BYTES.min(execution.context.limits.statement_bytes() / VECTOR_CACHE_PART);
+        let enlarge = || {
+            BUDGET
+                .allow(bytes)
+                .inspect(|_| self.resize_cache(CACHE_KIB.max(bytes as i64 / 1024)))
+        };
+        self.large_cache
+            .set(self.large_cache.take().or_else(enlarge));
+    }
+
+    fn shrink_cache(&self) {
+        self.searched.set(None);
+        if self.large_cache.take().is_some() {
+            self.resize_cache(CACHE_KIB);
+        }
+    }
+
+    fn resize_cache(&self, kib: i64) {
+        // A cache of another size gives the same answers, and stays within the budget.
+        let _ = self.connection.pragma_update(None, "cache_size", -kib);
     }
 
     /// Sets the limits for the following queries. Without `ticks`, their number
@@ -174,6 +218,10 @@ impl ReadConnection {
             schema: SchemaVersion(number(1)?),
         };
 
+        // SQLite has dropped the cached pages if the file has changed.
+        if self.searched.get().is_some_and(|it| it != snapshot) {
+            self.shrink_cache();
+        }
         // The statement stays open, which keeps its snapshot for `body`.
         body(snapshot)
     }

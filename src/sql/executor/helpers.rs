@@ -68,6 +68,7 @@ impl Helper {
             let [one, other] = [turn.clone(), turn.clone()];
             connection.limit(None, Some(Box::new(move || one.is_over())));
             let _long = limits.enter(Some(Box::new(move || other.is_over())));
+            connection.cache_vectors(&self.execution, snapshot);
             let _ahead = ReadAhead::begin(limits.statement_bytes());
             match query::run_part(connection.connection(), &self.execution, &self.sql) {
                 Ok(()) => helping.end(Ok(())),

@@ -29,6 +29,7 @@ impl Renderer<'_> {
         if let Some((function, left, right)) = expression.as_binary_call()
             && let (Some(Intrinsic::Distance(metric)), None) = (function.intrinsic, &postponing)
         {
+            self.out.searches_vectors = true;
             let is_half = u8::from(left.ty.kind() == Some(Kind::Halfvec));
             let sql = [
                 is_half.to_string(),

@@ -93,6 +93,8 @@ pub struct Rendered {
     pub sorting: Option<Arc<Rendered>>,
     /// See [`Plans::holds_rows`].
     pub(crate) holds_rows: bool,
+    /// Whether the query computes distances between vectors.
+    pub(crate) searches_vectors: bool,
     /// Whether any SELECT in the query joins relations.
     pub has_joins: bool,
     /// The counters of its only run, under EXPLAIN ANALYZE.

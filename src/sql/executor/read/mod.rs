@@ -454,6 +454,7 @@ impl StreamingQuery {
                 samples: &self.samples,
             };
             self.gathered = long.run(|execution| {
+                connection.cache_vectors(execution, snapshot);
                 let _ahead = ReadAhead::begin(limits.statement_bytes());
                 self.stream(connection, execution, source, turn)
             })?;
