@@ -51,3 +51,13 @@ INSERT INTO copied VALUES ('xa'), ('xb');
 DROP FUNCTION clean;
 DROP FUNCTION norm CASCADE;
 SELECT indexname FROM pg_indexes WHERE schemaname = 'public';
+
+-- Options that harden a function keep it fit for a unique index, also in a dump.
+CREATE FUNCTION trimmed(text) RETURNS text LANGUAGE sql IMMUTABLE SECURITY DEFINER AS 'SELECT trim($1)';
+CREATE FUNCTION hardened(text) RETURNS text LANGUAGE sql IMMUTABLE SET search_path = public AS 'SELECT lower(trimmed($1))';
+CREATE TABLE labels (t text);
+SET search_path = '';
+CREATE UNIQUE INDEX ON public.labels (public.hardened(t));
+RESET search_path;
+ALTER FUNCTION trimmed SET search_path = '';
+INSERT INTO labels VALUES ('a'), (' A') ON CONFLICT (hardened(t)) DO NOTHING;

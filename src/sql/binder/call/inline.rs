@@ -5,9 +5,12 @@
 //! would keep its query from being pushed down.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use pyql_catalog::routine::{Language, Routine};
+use pyql_expression::binding::Binding;
 use pyql_expression::coerce::{Strength, can_coerce};
+use pyql_expression::context::Context;
 use pyql_expression::evaluate::{self, is_evaluable};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::{stored, visit};
@@ -40,8 +43,10 @@ impl Binder<'_> {
                 && !it.ty.is_record()
                 && !visit::any(it, &mut Expression::is_session_call)
         };
-        let is_possible = routine.options.settings.is_empty()
-            && !routine.options.is_security_definer
+        let options = &routine.options;
+        // A key has only immutable functions, which depend neither on the user nor on the search path.
+        let is_possible = (self.is_computed_key
+            || options.settings.is_empty() && !options.is_security_definer)
             && self.may_call(routine)
             && self.inlined < DEPTH_MAX
             && !result.is_record()
@@ -63,7 +68,17 @@ impl Binder<'_> {
             .into_iter()
             .unzip();
         let types: Vec<_> = names.iter().map(|it| Some(it.ty.clone())).collect();
-        let mut binder = Binder::new(&self.binding, &parsed.text, &types);
+        let own = with_own_path(routine, self.binding.context);
+        let context = own.as_deref().unwrap_or(self.binding.context);
+        let mut binder = Binder::new(
+            &Binding {
+                context,
+                ..self.binding
+            },
+            &parsed.text,
+            &types,
+        );
+        binder.is_computed_key = self.is_computed_key;
         binder.declare(names.into());
         (binder.as_written, binder.inlined) = (self.as_written, self.inlined + 1);
         binder.collations.is_inlined_in_definition = self.is_in_definition();
@@ -82,20 +97,7 @@ impl Binder<'_> {
         {
             return None;
         }
-        // A row that already has the type of the result was checked when it was made.
-        let is_checked = body.ty.is_composite() && body.ty.same_base(result);
-        let body = binder
-            .coerce(body.clone(), result, Strength::Explicit, Location(0))
-            .ok()?;
-        let mut body = match self
-            .binding
-            .schema
-            .type_with(routine.result)
-            .filter(|it| it.is_domain() || !is_checked)
-        {
-            Some(declared) => binder.guarded(body, &declared).ok()?,
-            None => body,
-        };
+        let mut body = binder.convert_result(body, routine, result)?;
         let mut room = PARTS_MAX;
         substitute(&mut body, &|at| &arguments[inputs[at]], &mut room);
         (room > 0).then(|| {
@@ -105,6 +107,31 @@ impl Binder<'_> {
                 body
             }
         })
+    }
+
+    /// Converts the body of a routine to its result type, with the checks of domains.
+    fn convert_result(
+        &mut self,
+        body: &Expression,
+        routine: &Routine,
+        result: &Type,
+    ) -> Option<Expression> {
+        // A row that already has the type of the result was checked when it was made.
+        let is_checked = body.ty.is_composite() && body.ty.same_base(result);
+        let body = self
+            .coerce(body.clone(), result, Strength::Explicit, Location(0))
+            .ok()?;
+        Some(
+            match self
+                .binding
+                .schema
+                .type_with(routine.result)
+                .filter(|it| it.is_domain() || !is_checked)
+            {
+                Some(declared) => self.guarded(body, &declared).ok()?,
+                None => body,
+            },
+        )
     }
 
     /// Whether the statement may be pushed down in native mode. Definitions must not depend on the mode.
@@ -128,6 +155,20 @@ impl Binder<'_> {
             _ => None,
         }
     }
+}
+
+/// The context for the names in a routine with `SET search_path`.
+fn with_own_path(routine: &Routine, outer: &Context) -> Option<Box<Context>> {
+    let (_, path) = routine
+        .options
+        .settings
+        .iter()
+        .find(|it| it.0 == "search_path")?;
+    let mut context = Box::new(outer.over(&outer.schema));
+    Arc::make_mut(&mut context.settings)
+        .search_path
+        .clone_from(path);
+    Some(context)
 }
 
 /// Whether an expression is an aggregate without subqueries, which a body may repeat.

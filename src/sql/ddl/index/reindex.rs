@@ -314,12 +314,13 @@ fn routine_hash(id: ObjectId, schema: &Schema) -> Option<u64> {
     for default in routine.parameters.iter().flat_map(|it| &it.default) {
         text += &stored::text(default, None, schema);
     }
+    for (name, values) in &routine.options.settings {
+        text += &format!(" SET {name} = {}", values.join(", "));
+    }
     let mut digest = Digest::default();
     digest.add(&[vec![
         Value::text(text),
         Value::Bool(routine.options.is_strict),
-        // These options prevent inlining, so a dump could not create the index.
-        Value::Bool(routine.options.is_security_definer || !routine.options.settings.is_empty()),
     ]]);
     Some(digest.hash as u64)
 }
