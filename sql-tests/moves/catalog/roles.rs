@@ -5,7 +5,7 @@ use tokio_postgres::Client;
 use super::missing;
 use crate::harness::proxied::Proxied;
 use crate::harness::query::{answer, check, run};
-use crate::moves::{FOLLOW, Kind, Move, refused};
+use crate::moves::{FOLLOW, Kind, Move};
 
 const PASSWORD: &str = "in-pyql-1";
 const NOTES: &str = "TABLE pyql.source_notes";
@@ -169,7 +169,7 @@ pub(super) async fn ordinary_importer() -> Vec<String> {
 }
 
 pub(super) async fn behind_the_proxy() -> Vec<String> {
-    let mut moved = start().await;
+    let moved = start().await;
     let more =
         "GRANT readers TO app; ALTER ROLE app SET timezone = 'Asia/Tokyo'; DROP TABLE guarded";
     run(&moved.bed.database("shop").await, more).await;
@@ -181,10 +181,7 @@ pub(super) async fn behind_the_proxy() -> Vec<String> {
         traps.concat()
     );
     run(&moved.bed.database("shop").await, &traps).await;
-    for flags in [FOLLOW, &["--action", "init"]] {
-        refused(moved.try_join(flags).await, "such as eve");
-    }
-    let proxy = Proxied::start(&moved.url(), &["--set-aside"]).await;
+    let proxy = Proxied::start(&moved.url(), &[]).await;
     let expected = [
         ("INSERT INTO notes (author) VALUES ('new')", ""),
         ("DELETE FROM notes WHERE author = 'new'", ""),

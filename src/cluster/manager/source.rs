@@ -64,8 +64,6 @@ pub struct Attachment {
     pub found: DatabaseDescription,
     /// Whether the database becomes the source even if it has no tables.
     pub imports_empty: bool,
-    /// Whether the user accepts that other roles of the source can run code as the agent's user.
-    pub trusts_roles: bool,
     /// See [`pyql_catalog::source::Source`].
     pub chosen: Vec<String>,
     /// If set, a cutover with these options follows the import without another command.

@@ -13,9 +13,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::access::{Access, Setting};
 
-/// Begins the line of [`Report::set_aside`] that also needs consent before a source is followed.
-pub const TRUSTED_ROLES: &str = "roles that own tables or may create objects directly in the source can run code as the URL's user";
-
 /// All that an import needs to know of a database, apart from its rows.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, Msgpack)]
 pub struct Definitions {

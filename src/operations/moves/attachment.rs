@@ -12,7 +12,7 @@ use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{Carried, Phase, Source};
 use pyql_endpoint::message::room_needed;
 use pyql_engine::source::message::{SourceError, SourceRequest};
-use pyql_introspection::definitions::{Definitions, Report, TRUSTED_ROLES};
+use pyql_introspection::definitions::{Definitions, Report};
 use pyql_manager::joining::known_replica;
 use pyql_manager::source::Attachment;
 
@@ -64,7 +64,6 @@ impl Migration {
             admin,
             found,
             imports_empty,
-            trusts_roles,
             chosen,
             automatic,
         } = attachment;
@@ -84,11 +83,6 @@ impl Migration {
                 report.stream_obstacles.iter(),
             )?,
         }
-        let is_unaccepted = |line: &&String| !trusts_roles && line.starts_with(TRUSTED_ROLES);
-        refuse_any(
-            "following needs --set-aside, or set_aside => true",
-            report.set_aside.iter().filter(is_unaccepted),
-        )?;
         if !automatic.is_some_and(|it| it.copies_nothing) {
             self.check_room(&definitions)?;
         }

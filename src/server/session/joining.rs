@@ -74,7 +74,6 @@ pub fn join<'a>(
                 admin: applicant.by_admin.then_some(user.id),
                 found: found.clone(),
                 imports_empty: joining.imports_empty,
-                trusts_roles: joining.set_aside,
                 chosen: joining.tables.clone().unwrap_or_default(),
                 automatic: (!joining.follow).then_some(CutoverOptions {
                     sets_aside: joining.set_aside,

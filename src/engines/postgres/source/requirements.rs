@@ -3,7 +3,7 @@
 use pyql_base::error::SqlState;
 use pyql_db_server::connection::Result;
 use pyql_engine::ErrorCode;
-use pyql_introspection::definitions::{Report, TRUSTED_ROLES};
+use pyql_introspection::definitions::Report;
 use pyql_source::engine::Queries;
 use pyql_types::name::joined;
 
@@ -76,9 +76,13 @@ pub(super) async fn name_trusted_roles(
          ORDER BY 1 LIMIT {LISTED_MAX}"
     );
     let roles = connection.list(&sql).await?.join(", ");
-    report.set_aside.extend((!roles.is_empty()).then(|| {
-        format!("{TRUSTED_ROLES}, such as {roles}. Connect as the tables' owner and revoke CREATE from other roles, unless you trust them.")
-    }));
+    if !roles.is_empty() {
+        let warning = format!(
+            "WARNING: roles that own tables or may create objects directly in the source can run code as the URL's user, such as {roles}. \
+             Unless you trust them, connect as the tables' owner, and revoke CREATE from other roles"
+        );
+        report.notes.insert(0, warning);
+    }
     Ok(())
 }
 

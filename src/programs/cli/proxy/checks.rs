@@ -102,7 +102,7 @@ async fn report(setup: &Setup<'_>) -> Result<Schema> {
     }
     if !report.set_aside.is_empty() && !setup.consent.set_aside {
         let error = refused(format!(
-            "{} has objects that pyql would set aside, or roles that it would have to trust",
+            "{} has objects that pyql would set aside",
             source.name
         ));
         return Err(
