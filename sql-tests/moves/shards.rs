@@ -136,12 +136,15 @@ async fn second_shard_keeps_to_itself(moved: &Move, events: &Client) {
     let names = "SELECT table_names FROM pyql.shards WHERE shard = 1";
     assert_eq!(moved.direct().await.run(names).await, "events\nx\\norders");
     run(events, "DROP TABLE \"x\norders\"").await;
-    run(events, "CREATE USER eve").await;
-    run(events, "CREATE DATABASE of_eve OWNER eve").await;
-    let joined = moved
-        .give("of_eve", "unlisted", &[])
-        .says("It joined")
-        .await;
+    run(events, "CREATE USER eve PASSWORD 'eve-12345'").await;
+    let flags = format!(
+        "--cluster-svc {} --user eve --password eve-12345 --action init --cluster of_eve --tables unlisted",
+        moved.bed.node.url()
+    );
+    let mut agent = moved
+        .bed
+        .serve(&moved.url(), "of_eve", &Vec::from_iter(flags.split(' ')));
+    let joined = agent.says("It joined").await;
     refused(joined.map(|()| String::new()), "shard of another owner");
 }
 

@@ -263,7 +263,7 @@ impl JoinManager {
         if let Some(ReplicaLocation::Remote(earlier)) = location {
             self.refuse_second(cluster.id, earlier, &found).await?;
         }
-        if location.is_none() {
+        if location.is_none() && !applicant.by_admin {
             self.refuse_other_owner(cluster.id, &found)?;
         }
         Ok(found)
@@ -279,7 +279,7 @@ impl JoinManager {
             .filter(|it| Some(it.owner) != owner);
         let of_others = BTreeSet::from_iter(others.flat_map(|it| &it.joined));
         if found.shards.iter().any(|it| of_others.contains(it)) {
-            let message = "the database has a table shard of another owner: all its shards must have the same owner";
+            let message = "the database has a table shard of another owner: only an admin can let them share it";
             return Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
                 message,
