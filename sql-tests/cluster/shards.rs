@@ -396,6 +396,12 @@ async fn idle_databases_hibernate_until_needed() {
     shows(&nodes.all[0], open, "kept prepared").await;
 
     // None of this opens a data cluster.
+    assert!(nodes.all[3].client_as("admin", "wrong", "a").await.is_err());
+    let url = format!("{}/cluster/b/tables", nodes.all[3].url());
+    let request = crate::harness::sandbox::http()
+        .get(url)
+        .basic_auth("admin", Some("wrong"));
+    assert_eq!(request.send().await.expect("it answers").status(), 401);
     let admin = nodes.client(4, "pyql").await;
     assert!(values(&admin, "DROP USER ann").await.contains("2BP01"));
     let in_sync = "SELECT count(*) FROM pyql.replicas WHERE state = 'in_sync'";

@@ -31,6 +31,7 @@ use super::job_nodes::{self, FOUND, job_of};
 use super::local_reads::{self, Declined, LocalReads};
 use super::quorum::quorum_json;
 use super::relay::{self, ATTEMPT, Addressee, RelayAttempt, RelayedBody};
+use super::request::authenticate;
 use super::router::router;
 use super::server::{RequestHandler, route};
 use super::state::NodeState;
@@ -251,6 +252,14 @@ impl Front {
         let mut keepers = target::keepers(&catalog, &parts, bytes).into_iter();
         if let (None, Some(keeper)) = (cluster, keepers.find(|it| !node.neighbours.is_quiet(*it))) {
             return self.answer_at(keeper, parts, body.into_body()).await;
+        }
+        let listed = cluster.and_then(|id| catalog.cluster(id));
+        if listed.is_some_and(|it| it.group.report.closure.is_some()) {
+            // Only valid credentials may wake a data cluster.
+            let http = self.context(self.leaders.groups.system.following().clone());
+            if let Err(failure) = authenticate(&http, &parts).await {
+                return Ok(failure.into_response());
+            }
         }
         let finder = self.leaders.of(cluster);
         match finder.find().await? {

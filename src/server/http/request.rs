@@ -268,7 +268,10 @@ fn refuse_join(purpose: Purpose) -> Result<(), Failure> {
     }
 }
 
-async fn authenticate(http: &Http, parts: &Parts) -> Result<(RestCaller, Purpose), Failure> {
+pub(super) async fn authenticate(
+    http: &Http,
+    parts: &Parts,
+) -> Result<(RestCaller, Purpose), Failure> {
     let headers = &parts.headers;
     let itself = |user: Arc<User>| (user.clone(), user.id, Purpose::Use);
     // The console accepts only its sessions, and other routes do not accept them.

@@ -13,7 +13,7 @@ use pyql_parser::command::TransactionModes;
 use pyql_rpc::{Peers, SessionStream};
 use pyql_session::{CarriedBlock, ClientInfo, SessionState};
 use pyql_types::Type;
-use pyql_types::id::{ClusterId, Index, NodeId};
+use pyql_types::id::{ClusterId, Index, NodeId, UserId};
 use pyql_types::signal::Turn;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -218,6 +218,9 @@ pub(super) struct Introduction {
     /// Whether the connection only brings the session's reads, which need no leader.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) only_reads: bool,
+    /// The user whom the client's node has authenticated, before it woke the data cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) authenticated: Option<UserId>,
     pub(super) client: ClientInfo,
 }
 

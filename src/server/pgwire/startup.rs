@@ -17,6 +17,7 @@ use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::{PoolPermit, QuotaUser, watchdog};
 use pyql_base::tls::ServerTls;
 use pyql_catalog::User;
+use pyql_catalog::group::Format;
 use pyql_listener::waiting::ConnectionSlot;
 use pyql_manager::{GroupServices, Leader, NodeParts, resolve_name};
 use pyql_rpc::SessionStream;
@@ -137,8 +138,7 @@ async fn start_in_time(
     };
     slot.heard();
     let mut introduction = protection.introduction(server, &client);
-    if matches!(protection, Protection::Plain) && server.tls.is_required() {
-        let refused = Stop::Fatal(needs_tls());
+    if let Err(refused) = screen(server, &protection, &mut wire, &packet, &mut introduction).await {
         audit_login(&packet, &introduction, &refused);
         return send_startup_error(wire, refused).await;
     }
@@ -174,6 +174,42 @@ async fn start_in_time(
             send_startup_error(wire, error).await
         }
     }
+}
+
+/// Refuses a client of this node that lacks TLS, or that would wake a data cluster without a valid password.
+async fn screen(
+    server: &Server,
+    protection: &Protection,
+    wire: &mut Wire,
+    packet: &[u8],
+    introduction: &mut Introduction,
+) -> Result<(), Stop> {
+    match protection {
+        Protection::Told(_) => return Ok(()),
+        Protection::Plain if server.tls.is_required() => return Err(Stop::Fatal(needs_tls())),
+        _ => {}
+    }
+    let named = named_cluster(server, packet).await.map_err(Stop::Fatal)?;
+    let catalog = server.parts().logs.node.catalog();
+    let cluster = named.and_then(|id| catalog.cluster(id));
+    // A leader of version 0.4 would authenticate the client again.
+    if cluster.is_none_or(|it| it.group.report.closure.is_none())
+        || catalog.common_format() < Format::V0_5
+    {
+        return Ok(());
+    }
+    let parameters = StartupParameters::decode(packet)?;
+    parameters.negotiate(wire);
+    let user = Box::pin(authenticate(
+        server,
+        &catalog,
+        wire,
+        &parameters.user,
+        introduction,
+    ))
+    .await?;
+    introduction.authenticated = Some(user.id);
+    wire.flush().await
 }
 
 fn needs_tls() -> Error {
@@ -356,12 +392,20 @@ async fn establish(
     introduction: &Introduction,
 ) -> Result<(Session, PoolPermit, bool), Stop> {
     let parameters = StartupParameters::decode(packet)?;
-    let long_keys = parameters.negotiate(wire);
+    let long_keys = parameters.version >= VERSION_3_2;
     if server.sessions.is_full() {
         return Err(Stop::Fatal(too_many_clients()));
     }
     let catalog = services.catalog();
-    let user = authenticate(server, &catalog, wire, &parameters.user, introduction).await?;
+    let user = if let Some(id) = introduction.authenticated {
+        let message = "the role was dropped or has lost LOGIN";
+        let refused = Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message);
+        let user = catalog.users.get(&id).filter(|it| !it.options.no_login);
+        user.cloned().ok_or(Stop::Fatal(refused))?
+    } else {
+        parameters.negotiate(wire);
+        authenticate(server, &catalog, wire, &parameters.user, introduction).await?
+    };
     check_connection_limit(services, &user)
         .await
         .map_err(Stop::Fatal)?;
@@ -464,8 +508,8 @@ impl StartupParameters {
     }
 
     /// Sends NegotiateProtocolVersion if the version or an option is not
-    /// supported. Returns whether the version has long cancel keys.
-    fn negotiate(&self, wire: &mut Wire) -> bool {
+    /// supported.
+    fn negotiate(&self, wire: &mut Wire) {
         let spoken = match self.version {
             VERSION_3_0 => VERSION_3_0,
             VERSION_3_2.. => VERSION_3_2,
@@ -478,7 +522,6 @@ impl StartupParameters {
                 &NegotiateProtocolVersion::new(spoken as i32, unknown),
             );
         }
-        spoken == VERSION_3_2
     }
 }
 
