@@ -143,6 +143,11 @@ async fn same_answers() -> Result<Vec<String>, String> {
         CREATE TABLE part PARTITION OF parts FOR VALUES FROM ('a') TO ('m')";
     let expected = [
         (ranges, "0A000"),
+        // Unlike the server, pyql's collator sorts `_` before `#`.
+        (
+            "SELECT min(v || left(query, 0)) FROM people, pg_stat_activity, unnest(ARRAY['_z', '#x']) AS v",
+            "_z",
+        ),
         (
             "CREATE UNIQUE INDEX ON people (id) WHERE name > 'm'",
             "0A000",

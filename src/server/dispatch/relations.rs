@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
 use pyql_endpoint::RowStream;
+use pyql_expression::context::Context;
 use pyql_expression::query::Query;
 use pyql_expression::text_order::TextOrder;
 use pyql_expression::visit::is_volatile_query;
@@ -31,6 +32,25 @@ pub fn runs_on_follower(plan: &Plan) -> bool {
         }
         _ => plan.is_stable_query(),
     }
+}
+
+/// The context for a plan that may combine tables with system relations. Those that only the leader
+/// knows can show other data clusters, so a query must not have an external replica sort their texts.
+pub(super) fn private_context(call: &PlanCall<'_>) -> Arc<Context> {
+    let plan = call.plan;
+    let is_private = plan.system
+        && call.schema.native.is_on()
+        && matches!(plan.statement, Statement::Query(_))
+        && plan
+            .scans()
+            .iter()
+            .any(|it| System::needs_leader(it.table.id));
+    if !is_private {
+        return call.context.clone();
+    }
+    let mut context = call.context.over(&call.context.schema);
+    context.calling.text_order = TextOrder::Collator;
+    Arc::new(context)
 }
 
 impl Dispatch<'_> {

@@ -149,6 +149,7 @@ impl Dispatch<'_> {
         let plan = Arc::new(self.inlined(&view, call.plan)?);
         let call = PlanCall {
             plan: &plan,
+            context: super::relations::private_context(call),
             ..call.clone()
         };
         self.run_plan(cluster, &call, transaction).await
@@ -169,6 +170,7 @@ impl Dispatch<'_> {
         };
         let call = PlanCall {
             plan: &plan,
+            context: super::relations::private_context(call),
             ..call.clone()
         };
         if let Statement::Explain { .. } = plan.statement {
