@@ -20,6 +20,7 @@ use pyql_parser::syntax::{Location, Statement};
 use pyql_types::{Type, Value};
 
 use crate::Binder;
+use crate::names::scope::Clause;
 use crate::names::variable::parameter_names;
 
 /// The maximum number of routines that are inlined into each other.
@@ -44,9 +45,11 @@ impl Binder<'_> {
                 && !visit::any(it, &mut Expression::is_session_call)
         };
         let options = &routine.options;
+        let clause = self.scopes.last().map(|it| it.clause);
+        let is_key = self.is_computed_key
+            && (self.inlined > 0 || matches!(clause, Some(Clause::Index | Clause::Predicate)));
         // A key has only immutable functions, which depend neither on the user nor on the search path.
-        let is_possible = (self.is_computed_key
-            || options.settings.is_empty() && !options.is_security_definer)
+        let is_possible = (is_key || options.settings.is_empty() && !options.is_security_definer)
             && self.may_call(routine)
             && self.inlined < DEPTH_MAX
             && !result.is_record()
@@ -78,7 +81,7 @@ impl Binder<'_> {
             &parsed.text,
             &types,
         );
-        binder.is_computed_key = self.is_computed_key;
+        binder.is_computed_key = is_key;
         binder.declare(names.into());
         (binder.as_written, binder.inlined) = (self.as_written, self.inlined + 1);
         binder.collations.is_inlined_in_definition = self.is_in_definition();
