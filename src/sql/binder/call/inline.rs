@@ -45,9 +45,7 @@ impl Binder<'_> {
                 && !visit::any(it, &mut Expression::is_session_call)
         };
         let options = &routine.options;
-        let clause = self.scopes.last().map(|it| it.clause);
-        let is_key = self.is_computed_key
-            && (self.inlined > 0 || matches!(clause, Some(Clause::Index | Clause::Predicate)));
+        let is_key = self.is_in_computed_key();
         // A key has only immutable functions, which depend neither on the user nor on the search path.
         let is_possible = (is_key || options.settings.is_empty() && !options.is_security_definer)
             && self.may_call(routine)
@@ -110,6 +108,13 @@ impl Binder<'_> {
                 body
             }
         })
+    }
+
+    /// Whether replicas compute the expression, as a key or the condition of an index.
+    fn is_in_computed_key(&self) -> bool {
+        let clause = self.scopes.last().map(|it| it.clause);
+        self.is_computed_key
+            && (self.inlined > 0 || matches!(clause, Some(Clause::Index | Clause::Predicate)))
     }
 
     /// Converts the body of a routine to its result type, with the checks of domains.
