@@ -159,7 +159,9 @@ pub(crate) async fn changed_objects() {
     moved.join(&["--action=init"]).await;
     let (client, mut owner) = (moved.client().await, moved.direct().await);
     let verify = "CALL pyql.verify()";
-    owner.run("REVOKE ALL ON FUNCTION f FROM PUBLIC").await;
+    owner
+        .run("REVOKE ALL ON FUNCTION f FROM PUBLIC; GRANT SELECT ON m TO PUBLIC")
+        .await;
     run(&client, "ALTER TABLE users RENAME TO people").await;
     for [name, _, change] in UNMARKED {
         run(&client, verify).await;

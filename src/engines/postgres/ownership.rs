@@ -168,10 +168,12 @@ pub(crate) async fn versions(
         Aspect::Text => TEXT,
     };
     let (oids, names): (Vec<u32>, Vec<ObjectName>) = objects.clone().into_iter().unzip();
-    // The server evaluates the condition first. Each refresh updates the view's row in `pg_class`.
+    // The server evaluates the condition first. A refresh writes a new file. With CONCURRENTLY, which
+    // needs a unique index, it only updates the view's row in `pg_class`.
     let sql = format!(
         "{FOUND} SELECT number, coalesce(part, '') FROM found, LATERAL ({parts} \
-         UNION ALL SELECT xmin::text FROM pg_class WHERE oid = id AND relkind = 'm') AS p (part) \
+         UNION ALL SELECT (relfilenode, (SELECT c.xmin FROM pg_index WHERE indrelid = id AND indisunique LIMIT 1))::text \
+         FROM pg_class c WHERE oid = id AND relkind = 'm') AS p (part) \
          WHERE (SELECT set_config('search_path', '', true)) IS NOT NULL"
     );
     for row in session.fetch(&sql, parameters(&names)).await? {
