@@ -15,6 +15,7 @@ mod layout;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use pyql_base::error::{Error, Result};
@@ -38,6 +39,9 @@ const CACHE_KIB: i64 = 16_384;
 
 /// The number of rows that a view returns at a time.
 const VIEW_ROWS: usize = 256;
+
+/// How long a thread of the runtime waits for the scan of a view, before its other tasks move on.
+const BLOCKING_MAX: Duration = Duration::from_millis(2);
 
 /// The number of scans of one kind that take about as long as building an index.
 const SCANS_BEFORE_INDEX: usize = 16;
@@ -479,7 +483,14 @@ impl ScratchFile {
     /// Fails if an error, such as a full disk, has ended the transaction. Without a journal, any of
     /// the rows may be missing then.
     fn lock(&self) -> Result<MutexGuard<'_, Connection>> {
-        let connection = self.connection.lock();
+        let connection = match self.connection.try_lock_for(BLOCKING_MAX) {
+            Some(connection) => connection,
+            None => {
+                let wait = || drop(self.connection.lock());
+                offload_if_large(&self.path.to_string_lossy(), usize::MAX, wait)?;
+                self.connection.lock()
+            }
+        };
         if connection.is_autocommit() {
             return Err(failed("an earlier write to the scratch file has failed"));
         }
