@@ -523,6 +523,9 @@ impl Sender {
             } => match self.skipper().await_failure_scope(index, transaction).await {
                 // A client may have been told that this write committed, so it must not be skipped.
                 FailureScope::Everywhere if self.skipper().is_acknowledged(index, is_locked) => {
+                    if handle.endpoint.agent().is_none() {
+                        self.replicas.health.set_way_out(UNSKIPPABLE.to_owned());
+                    }
                     self.fail_permanently(fault.to_string(), false).await
                 }
                 // Otherwise this transaction would block all later writes.
@@ -678,6 +681,8 @@ pub(super) fn last_entry(request: &Apply) -> Index {
     last.map_or(request.upto, |entry| entry.index)
 }
 
+const UNSKIPPABLE: &str = "No replica can apply a write that may have been acknowledged. Remove the \
+    cause, or copy a replica's file into a new database with pyql restore --from FILE.";
 const DAMAGED: &str = "its file has a wrong checksum";
 const SILENT: &str = "it was silent for too long";
 const LAGS: &str = "it is always much slower than the majority";

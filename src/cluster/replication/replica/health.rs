@@ -14,7 +14,7 @@ pub struct Health {
     stalled: watch::Sender<bool>,
     stall_reason: Mutex<Option<String>>,
     advice: Mutex<Option<String>>,
-    /// What the owner of a source can do to end the stall.
+    /// What an owner or operator can do to end the stall.
     way_out: Mutex<Option<String>>,
     /// Whether the source may refuse an earlier leader's writes: it was not restored, or its owner agrees.
     pub may_refuse_inherited: AtomicBool,
