@@ -160,7 +160,9 @@ mod tests {
         let mut written = WrittenRows::default();
         let mut find = |equal: &[_]| {
             let found = written
-                .find(equal, |test| Ok((0..8).map(row).filter(test).collect()))
+                .find(equal, 8, |equal| {
+                    Ok((8, (0..8).map(row).filter(matcher(equal)).collect()))
+                })
                 .unwrap();
             Vec::from_iter((0..).map_while(|it| Some(found.get(it)?.0)))
         };

@@ -487,7 +487,8 @@ impl ScratchFile {
             Some(connection) => connection,
             None => {
                 let wait = || drop(self.connection.lock());
-                offload_if_large(&self.path.to_string_lossy(), usize::MAX, wait)?;
+                // If no thread is free, this thread waits after all.
+                let _ = offload_if_large(&self.path.to_string_lossy(), usize::MAX, wait);
                 self.connection.lock()
             }
         };
