@@ -103,7 +103,8 @@ async fn next_leader_compares_an_uncompared_copy_nightly() {
         group.nodes[0].metric("pyql_comparison_seconds_count").await > Some(0)
     })
     .await;
-    let large = "CREATE TABLE large AS SELECT repeat('x', 50) FROM generate_series(1, 200000)";
+    let large = "CREATE TABLE large AS SELECT md5(n::text) FROM generate_series(1, 200000) n;
+        CREATE INDEX ON large (md5)";
     run(&client, large).await;
     std::fs::remove_file(replicas::file(group.nodes[2].data(), 0)).expect("it exists");
     let uncompared = "SELECT count(*) FROM pyql.replicas WHERE reason LIKE '%being compared%'";

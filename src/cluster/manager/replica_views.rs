@@ -151,7 +151,8 @@ impl ClusterManager {
             reason: match status.lost {
                 true => cluster.replicas.health.advice(),
                 false if replica.state == ReplicaState::InSync => {
-                    cluster.replicas.health.stall_reason()
+                    let mark = replica.reason.clone().filter(|_| replica.is_uncompared());
+                    cluster.replicas.health.stall_reason().or(mark)
                 }
                 false => replica.reason.clone(),
             },
