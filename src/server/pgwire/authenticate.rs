@@ -6,7 +6,7 @@ use bytes::Bytes;
 use pgwire::error::PgWireError;
 use pgwire::messages::startup::Authentication;
 use pyql_base::error::{Error, SqlState};
-use pyql_catalog::{Catalog, User};
+use pyql_catalog::{Catalog, TokenKey, User};
 use pyql_types::datetime::UNIX_EPOCH;
 
 use super::Server;
@@ -52,7 +52,7 @@ pub(super) async fn authenticate(
     if binds != (mechanism == PLUS) {
         return Err(protocol_fatal("SCRAM channel binding check failed"));
     }
-    let mock_secret = catalog.token_key.as_ref().map(|key| &*key.0);
+    let mock_secret = oldest_key(catalog).map(|key| &*key.0);
     let verifier = user
         .as_ref()
         .and_then(|user| user.verifier.clone())
@@ -97,6 +97,16 @@ pub(super) async fn authenticate(
     }
 }
 
+/// The secret for the salts of unknown users, which like real salts should outlast a key rotation.
+fn oldest_key(catalog: &Catalog) -> Option<&TokenKey> {
+    let rotation = &catalog.key_rotation;
+    let retired = rotation
+        .other_keys()
+        .last()
+        .filter(|_| rotation.completed > 0);
+    retired.or(catalog.token_key.as_ref())
+}
+
 fn malformed() -> Stop {
     protocol_fatal("malformed SCRAM message")
 }
@@ -113,4 +123,29 @@ async fn password_message(wire: &mut Wire) -> Result<Frame, Stop> {
         return Err(malformed());
     }
     Ok(frame)
+}
+
+#[cfg(test)]
+mod tests {
+    use pyql_catalog::key_rotation::RotationStep::{Activate, Prepare};
+
+    use super::*;
+
+    #[test]
+    fn salts_of_unknown_users_outlast_rotations() {
+        let key = |byte: u8| TokenKey(vec![byte]);
+        let mut catalog = Catalog {
+            token_key: Some(key(0)),
+            ..Catalog::default()
+        };
+        for step in [
+            Prepare(key(1)),
+            Activate(key(1)),
+            Prepare(key(2)),
+            Activate(key(2)),
+        ] {
+            catalog.rotate_key(&step).unwrap();
+            assert_eq!(oldest_key(&catalog), Some(&key(0)));
+        }
+    }
 }
