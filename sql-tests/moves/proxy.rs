@@ -39,7 +39,7 @@ impl Server {
                 Server::Postgres(server)
             }
             Kind::Mysql => {
-                let server = Mysql::start();
+                let server = Mysql::with(&["--log-bin-trust-function-creators=1".to_owned()]);
                 server.run(
                     "mysql",
                     &format!("CREATE USER app@'127.0.0.1' IDENTIFIED BY '{SECRET}'"),
