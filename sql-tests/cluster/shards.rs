@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use tokio::io::AsyncWriteExt;
 
 use super::changes::shows;
 use super::labelled::{Nodes, Writers};
@@ -11,6 +12,7 @@ use super::{cancelled, values};
 use crate::harness::group::PASSWORD;
 use crate::harness::sandbox::Sandbox;
 use crate::harness::wait::{REACH_MAX, eventually};
+use crate::harness::wire::{self, Login};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by ./test"]
@@ -544,6 +546,37 @@ async fn sessions_and_long_transactions_survive_moves() {
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(values(&reader, "TABLE t; COMMIT").await, "");
     nodes.has_members("a", "1:leader").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test"]
+async fn login_survives_a_move_of_the_leader() {
+    let nodes = Nodes::start(2, &["a"]).await;
+    let login = Login {
+        user: "admin",
+        password: PASSWORD,
+        database: "a".to_owned(),
+    };
+    let mut stream = wire::connect(nodes.all[0].pg).await.expect("it listens");
+    stream
+        .write_all(&wire::startup(&login))
+        .await
+        .expect("it is open");
+    stream
+        .peek(&mut [0])
+        .await
+        .expect("it asks for the password");
+    nodes.admin("CALL pyql.move_leader(2, 'a')").await;
+    nodes.has_members("a", "1:follower 2:leader").await;
+    wire::finish_login(&mut stream, &login)
+        .await
+        .expect("it logs in");
+    stream
+        .write_all(&wire::message(b'Q', b"DELETE FROM t\0"))
+        .await
+        .expect("it is open");
+    let answer = wire::read_message(&mut stream).await.expect("it answers");
+    assert_eq!(answer, (b'C', b"DELETE 0\0".to_vec()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -64,9 +64,18 @@ pub(crate) async fn authenticate(
     login: &Login,
 ) -> Result<(), String> {
     let failed = |error: std::io::Error| format!("authentication: {error}");
-    let mut scram = ScramSha256::new(login.password.as_bytes(), ChannelBinding::unsupported());
     stream.write_all(&startup(login)).await.map_err(failed)?;
     stream.flush().await.map_err(failed)?;
+    finish_login(stream, login).await
+}
+
+/// The part of [`authenticate`] after the startup message.
+pub(crate) async fn finish_login(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    login: &Login,
+) -> Result<(), String> {
+    let failed = |error: std::io::Error| format!("authentication: {error}");
+    let mut scram = ScramSha256::new(login.password.as_bytes(), ChannelBinding::unsupported());
     let mut ready = false;
     while !ready {
         let (tag, body) = read_message(stream).await.map_err(failed)?;

@@ -297,7 +297,15 @@ impl Connection {
             && !self.closing.iter().any(CancellationToken::is_cancelled)
     }
 
+    /// Whether the session is between two requests, and must not begin another on this node.
+    pub(super) fn must_leave(&self) -> bool {
+        self.is_ready && self.leaving.is_cancelled() && !self.may_finish()
+    }
+
     async fn messages(&mut self) -> Result<(), Stop> {
+        if self.must_leave() {
+            return Err(shut_down());
+        }
         loop {
             let frame = self.awaited_frame().await?;
             // An idle connection is not to hold this large future.

@@ -452,7 +452,11 @@ impl Connection {
             SecretKey::Bytes(Bytes::copy_from_slice(&self.registration.secret)),
         );
         put(&mut self.wire.out, &key);
-        self.ready().await
+        match self.ready().await {
+            // The leadership has moved during the login. `Connection::run` passes the session on.
+            Err(Stop::Fatal(_)) if self.must_leave() => Ok(()),
+            greeted => greeted,
+        }
     }
 }
 
