@@ -60,3 +60,5 @@ ROLLBACK;
 BEGIN ISOLATION LEVEL REPEATABLE READ;
 SET TRANSACTION SNAPSHOT '00000003-0000001B-1';
 ROLLBACK;
+-- pgTAP normalises the names of types.
+SELECT format_type(to_regtype(t), to_regtypemod(t)), to_regtypemod(t) FROM unnest('{int,varchar(2)[],"decimal(8,2)",char,interval second(0),nothing,no.thing}'::text[]) AS t;

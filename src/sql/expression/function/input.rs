@@ -1,13 +1,15 @@
-//! `pg_input_is_valid` and `pg_input_error_info`, which try to read a text as a type.
+//! `pg_input_is_valid` and `pg_input_error_info`, which try to read a text as a type, and
+//! `to_regtypemod`.
 
 use std::cell::Cell;
 
-use pyql_base::error::{Error, Result};
+use pyql_base::error::{Error, Result, SqlState};
 use pyql_types::{Row, Type, Value};
 
 use super::Call;
 use super::definition::{Definition, rows, scalar};
 use crate::binding::{Binding, type_named};
+use crate::context::Context;
 use crate::evaluate::cast::cast;
 use crate::invocation::too_deep;
 
@@ -37,7 +39,25 @@ pub(super) const TABLE: &[Definition] = &[
         fn(Call, text, text) -> (message: text, detail: text, hint: text, sql_error_code: text),
         error_info,
     ).stable(),
+    scalar!("to_regtypemod", fn(Call, text) -> int4, modifier).stable(),
 ];
+
+fn binding(context: &Context) -> Binding<'_> {
+    Binding {
+        schema: &context.schema,
+        system: &context.system,
+        context,
+    }
+}
+
+fn modifier(call: &Call<'_>, name: &str) -> Result<Option<i64>> {
+    const UNKNOWN: [SqlState; 2] = [SqlState::UNDEFINED_OBJECT, SqlState::INVALID_SCHEMA_NAME];
+    match type_named(name, &binding(call.context)) {
+        Ok(ty) => Ok(Some(ty.modifier().into())),
+        Err(error) if UNKNOWN.contains(&error.state()) => Ok(None),
+        Err(error) => Err(error.without_position()),
+    }
+}
 
 /// Whether the input has caused an error, as opposed to a limit or a cancellation.
 pub(super) fn is_of_input(error: &Error) -> bool {
@@ -50,11 +70,7 @@ fn refusal(call: &Call<'_>, text: &str, ty: &str) -> Result<Option<Error>> {
         return Err(too_deep());
     }
     let context = call.context;
-    let binding = Binding {
-        schema: &context.schema,
-        system: &context.system,
-        context,
-    };
+    let binding = binding(context);
     let declared = type_named(ty, &binding).map_err(Error::without_position)?;
     let guard = binding.guard(&declared)?;
     let value = cast(
