@@ -82,6 +82,9 @@ impl DdlPlanner<'_> {
         draft: &mut Draft,
         definition: &ColumnDefinition,
     ) -> Result<()> {
+        if definition.ty.path.is_empty() {
+            return self.draft_partition_column(draft, definition);
+        }
         let name = &definition.name.text;
         let Some((_, inherited)) = draft.table.column_named(name) else {
             return self.draft_column(draft, definition);
@@ -112,7 +115,9 @@ impl DdlPlanner<'_> {
     ) -> Result<()> {
         let merged =
             BTreeSet::from_iter(create.elements.iter().filter_map(|element| match element {
-                TableElement::Column(it) if parent.column_named(&it.name.text).is_some() => {
+                TableElement::Column(it)
+                    if !it.ty.path.is_empty() && parent.column_named(&it.name.text).is_some() =>
+                {
                     Some(table.column_named(&it.name.text)?.1.id)
                 }
                 _ => None,

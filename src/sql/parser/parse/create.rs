@@ -50,6 +50,11 @@ impl Parser<'_> {
                 return self.unsupported("INHERITS with several parents");
             }
             self.expect_mark(")")?;
+        } else if elements
+            .iter()
+            .any(|it| matches!(it, TableElement::Column(it) if it.ty.path.is_empty()))
+        {
+            return self.unsupported("NOT NULL as a table constraint without INHERITS");
         }
         let partition_by = self.partition_by()?;
         let options = self.table_options()?;
@@ -116,6 +121,9 @@ impl Parser<'_> {
     fn table_element(&mut self) -> Result<TableElement> {
         if self.take_keyword("like") {
             return self.like();
+        }
+        if let Some(element) = self.not_null_element()? {
+            return Ok(element);
         }
         if self.starts_table_constraint() {
             return self.table_constraint().map(TableElement::Constraint);

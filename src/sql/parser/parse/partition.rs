@@ -4,8 +4,8 @@ use pyql_base::error::{Error, Result, SqlState};
 
 use super::Parser;
 use crate::syntax::{
-    BoundValues, ColumnDefinition, CreateTable, Node, PartitionAction, PartitionBound, PartitionBy,
-    Path, SortItem, Statement, TableElement, TypeName,
+    BoundValues, ColumnConstraint, ColumnDefinition, CreateTable, Name, Node, PartitionAction,
+    PartitionBound, PartitionBy, Path, SortItem, Statement, TableElement, TypeName,
 };
 
 impl Parser<'_> {
@@ -38,19 +38,20 @@ impl Parser<'_> {
         }
         let name = self.name()?;
         self.take_keywords(&["with", "options"]);
-        let ty = TypeName {
-            location: name.location,
-            path: Vec::new(),
-            modifiers: Vec::new(),
-            dimensions: 0,
-            fields: None,
-        };
-        let constraints = self.column_constraints()?;
-        Ok(TableElement::Column(ColumnDefinition {
-            name,
-            ty,
-            constraints,
-        }))
+        Ok(parent_column(name, self.column_constraints()?))
+    }
+
+    /// Parses `[CONSTRAINT name] NOT NULL column`, which pg_dump 18 writes for an inherited column.
+    pub(super) fn not_null_element(&mut self) -> Result<Option<TableElement>> {
+        let at = if self.is_keyword("constraint") { 2 } else { 0 };
+        if (self.word(at), self.word(at + 1)) != (Some("not"), Some("null")) {
+            return Ok(None);
+        }
+        let constraint = self.column_constraint(&mut [])?;
+        Ok(Some(parent_column(
+            self.name()?,
+            Vec::from_iter(constraint),
+        )))
     }
 
     pub(super) fn partition_by(&mut self) -> Result<Option<PartitionBy>> {
@@ -145,4 +146,20 @@ impl Parser<'_> {
         let concurrently = self.take_keyword("concurrently");
         Ok(Some(PartitionAction::Detach { path, concurrently }))
     }
+}
+
+/// Constraints for a column that comes from the parent. The name of its type is empty.
+fn parent_column(name: Name, constraints: Vec<ColumnConstraint>) -> TableElement {
+    let ty = TypeName {
+        location: name.location,
+        path: Vec::new(),
+        modifiers: Vec::new(),
+        dimensions: 0,
+        fields: None,
+    };
+    TableElement::Column(ColumnDefinition {
+        name,
+        ty,
+        constraints,
+    })
 }
