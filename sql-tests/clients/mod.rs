@@ -31,7 +31,7 @@ tests! {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by ./test"]
 async fn python_drivers_work_unmodified() {
-    let group = Group::start(2).await;
+    let group = Group::start(3).await;
     let scripts = [
         "test_psycopg.py",
         "test_asyncpg.py",
