@@ -183,10 +183,11 @@ impl Skipper<'_> {
         #[cfg(any(test, feature = "testing"))]
         let definition = definition.filter(|_| !pyql_base::runtime::Rule::SettledEntries.is_off());
         let settled = definition.as_ref().and_then(|it| it.settled);
-        // A power loss may have taken the entry from embedded replicas that were all reopened since.
+        // A power loss may have taken the entry from replicas that were all reopened since. If
+        // there is a source, its owner decides instead.
         let may_be_lost = definition.is_some_and(|definition| {
             let mut in_sync = definition.in_sync();
-            in_sync.all(|it| it.since > index && !it.location.is_remote())
+            in_sync.all(|it| it.since > index && !definition.schema.is_source(it.endpoint))
         });
         index <= self.replicas.stable()
             || settled.is_some_and(|it| index <= it.index)

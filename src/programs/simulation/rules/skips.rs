@@ -7,6 +7,7 @@ use pyql_base::runtime::{Rule, Task};
 use super::{ANSWER_MAX, acknowledged, begin_write, needs, require, tell_stable, write};
 use crate::client::{Lists, WriteMethod};
 use crate::history::Effect;
+use crate::process::AGENT;
 use crate::world::World;
 use crate::{Verdict, simulate};
 
@@ -52,6 +53,24 @@ fn a_new_leader_does_not_skip_acknowledged_writes() {
         write(&world, 1).await?;
         world.go_back(1);
         world.next_directory(1).0.fail();
+        world.start(1).await;
+        world.sleep(4000).await;
+        require(world.definition(1).skips.is_empty(), "skipped")?;
+        world.judge().await
+    });
+}
+
+#[test]
+fn a_new_leader_does_not_skip_what_its_only_mirror_has_lost() {
+    needs(Rule::SettledEntries, "skipped", |world| async move {
+        world.found(1).await?;
+        world.add_agent(false).await?;
+        world.back_up(AGENT);
+        write(&world, 1).await?;
+        world.crash(1);
+        world.go_back(AGENT);
+        world.next_directory(AGENT).0.fail();
+        world.start(AGENT).await;
         world.start(1).await;
         world.sleep(4000).await;
         require(world.definition(1).skips.is_empty(), "skipped")?;
