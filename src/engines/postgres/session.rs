@@ -58,8 +58,9 @@ SET extra_float_digits = 1;";
 /// More settings of every session.
 const SETTINGS: &str = "
 SET standard_conforming_strings = on;
-SET lc_monetary = 'C'; \
-    SET lc_numeric = 'C'; SET lc_time = 'C';
+SET lc_monetary = 'C';
+SET lc_numeric = 'C';
+SET lc_time = 'C';
 SET search_path = pg_catalog;
 SET client_min_messages = warning;
 SET statement_timeout = 0;
