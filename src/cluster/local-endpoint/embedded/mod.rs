@@ -242,9 +242,8 @@ impl Embedded {
     }
 
     fn send(&self, job: WriterJob) {
-        // A user's file may be on any disk. Outside a task, this is a chain on the thread that
-        // writes the logs of all databases.
-        if job.is_small() && self.user_copies.is_none() && tokio::task::try_id().is_some() {
+        // A user's file may be on any disk.
+        if job.is_small() && self.user_copies.is_none() {
             self.writer.run_or_send(job, WriterThread::serve_inline)
         } else {
             self.writer.send(job)

@@ -163,7 +163,6 @@ impl RaftLogStorage<Group> for Store {
                 marks.committed_stored = committed.index;
             }
         }
-        let is_light = matches!(&appended[..], [only] if only.is_small_batch());
         {
             let mut tail = self.0.tail.lock();
             for entry in appended {
@@ -175,7 +174,6 @@ impl RaftLogStorage<Group> for Store {
             tail: self.0.tail.clone(),
             durable: self.0.durable.clone(),
             last,
-            is_light,
         };
         let slot = self.0.slot;
         let job = WriteJob {

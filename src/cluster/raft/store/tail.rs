@@ -28,10 +28,6 @@ const ENTRIES_MAX: usize = 256;
 /// The approximate memory of a decoded entry without its writes.
 const ENTRY_OVERHEAD_BYTES: usize = 1 << 10;
 
-/// The number of transactions and the encoded size up to which a batch counts as small.
-const SMALL_BATCH_TRANSACTIONS: usize = 8;
-const SMALL_BATCH_BYTES: usize = 32 << 10;
-
 /// An entry with its sizes.
 pub(super) struct KeptEntry {
     entry: Entry,
@@ -59,12 +55,6 @@ impl KeptEntry {
 
     pub(super) fn log_id(&self) -> LogId {
         self.entry.log_id
-    }
-
-    pub(super) fn is_small_batch(&self) -> bool {
-        let command = crate::raft::command(&self.entry).map(Arc::as_ref);
-        self.encoded_bytes <= SMALL_BATCH_BYTES
-            && matches!(command, Some(Command::Batch(it)) if it.transactions.len() <= SMALL_BATCH_TRANSACTIONS)
     }
 
     fn index(&self) -> u64 {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use openraft::storage::IOFlushed;
 use parking_lot::Mutex;
-use pyql_base::runtime::{DirectoryLock, Instant, Next, Runtime, Worker, run_chain};
+use pyql_base::runtime::{DirectoryLock, Instant, Next, Runtime, Worker};
 use rusqlite::Connection;
 use tokio::sync::{oneshot, watch};
 
@@ -72,8 +72,6 @@ pub(super) enum JobCompletion {
         tail: Arc<Mutex<Tail>>,
         durable: watch::Sender<Result<u64, String>>,
         last: LogId,
-        /// Whether the entries are a small batch of transactions, whose commit takes little work.
-        is_light: bool,
     },
     Reply(oneshot::Sender<Result<(), String>>),
 }
@@ -87,7 +85,6 @@ impl JobCompletion {
                 tail,
                 durable,
                 last,
-                ..
             } => {
                 if result.is_ok() {
                     tail.lock().flushed(last.index);
@@ -137,7 +134,7 @@ pub(super) fn start(
         since_checkpoint: 0,
         _lock: lock,
     };
-    let started = runtime.evaluating_worker("pyql-log", move |jobs| writer.run(jobs));
+    let started = runtime.worker("pyql-log", move |jobs| writer.run(jobs));
     started.map_err(|error| format!("the log's writer cannot start: {error}"))
 }
 
@@ -165,11 +162,6 @@ impl LogWriter {
             *self.state.writes_since.lock() = None;
             if result.is_err() && self.state.broken.get().is_none() {
                 self.write_separately(jobs, removal);
-            } else if let [only] = &jobs[..]
-                && matches!(only.done, JobCompletion::Appended { is_light: true, .. })
-            {
-                // The node is not busy, and waking other threads would cost more than the work.
-                run_chain(|| jobs.into_iter().for_each(|job| job.done.notify(&result)));
             } else {
                 jobs.into_iter().for_each(|job| job.done.notify(&result));
             }
