@@ -277,6 +277,14 @@ fn check_plans(database: &Database, cases: &str) {
 }
 
 #[test]
+fn a_planned_search_does_not_change_to_a_scan() {
+    let sql = "SELECT id FROM accounts a WHERE id < 3 AND EXISTS (SELECT FROM tags WHERE event = a.id AND weight > 1)";
+    let may_scan = |it: &Arc<Execution>| Ok::<_, ()>(it.rendered.sql.contains("pyql_should_scan"));
+    let found = events().with_query(sql, |long| [may_scan(long.written), long.run(may_scan)]);
+    assert_eq!(found, [Ok(true), Ok(false)]);
+}
+
+#[test]
 fn statistics_follow_a_table_that_grows() {
     let database = Database::new("CREATE TABLE t (id int PRIMARY KEY, a int)");
     let plan = || database.with_query("SELECT * FROM t WHERE a = 0", |it| it.explain().remove(0));

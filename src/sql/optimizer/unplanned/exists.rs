@@ -4,8 +4,8 @@
 //! for each row of `a`, unless it has an index over `x`. Without one, the test
 //! becomes `a.y IN (SELECT x FROM b)`, which SQLite reads once and keeps sorted.
 //!
-//! With an index, each additional condition needs the rows themselves. Then the query has both
-//! forms, and changes to IN once it has searched so much that a scan is cheaper.
+//! With an index, each additional condition needs the rows themselves. Then a query without a plan
+//! has both forms, and changes to IN once it has searched so much that a scan is cheaper.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ pub(super) struct InTest {
     operands: Vec<Expression>,
     pub(super) rows: Query,
     /// Whether SQLite can also find the rows by an index.
-    has_index: bool,
+    pub(super) has_index: bool,
 }
 
 /// The rewritten EXISTS of a query, by the first relation of their rows.

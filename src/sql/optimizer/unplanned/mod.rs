@@ -154,7 +154,9 @@ impl JoinRewrite<'_> {
         // IN would collect all rows of an endless table first.
         let stays =
             plan.is_some_and(JoinPlan::is_semi_join) || self.marks.endless.is_read_by(query);
-        let Some(mut test) = (!stays).then(|| exists::as_in_test(query)).flatten() else {
+        let test = (!stays).then(|| exists::as_in_test(query)).flatten();
+        // A planned index search has already been weighed against a scan.
+        let Some(mut test) = test.filter(|it| !it.has_index || plan.is_none()) else {
             return self.query(query);
         };
         // The plan of the subquery is for the conditions that this form lacks.
