@@ -62,3 +62,4 @@ SET TRANSACTION SNAPSHOT '00000003-0000001B-1';
 ROLLBACK;
 -- pgTAP normalises the names of types.
 SELECT format_type(to_regtype(t), to_regtypemod(t)), to_regtypemod(t) FROM unnest('{int,varchar(2)[],"decimal(8,2)",char,interval second(0),nothing,no.thing}'::text[]) AS t;
+SELECT to_regtype('"char"'), to_regtype('pg_catalog.char'), 'char(3)[]'::regtype, 'char varying(3)'::regtype, 'float(24)'::regtype, 'float(25)'::regtype;

@@ -416,7 +416,7 @@ pub fn type_named(text: &str) -> Option<Type> {
             element => Type::Array(Box::new(element)),
         });
     }
-    let (base, _) = text
+    let (base, modifier) = text
         .split_once('(')
         .map_or((text.as_str(), ""), |(base, rest)| (base.trim_end(), rest));
     let named = match text.split_once(')') {
@@ -425,7 +425,16 @@ pub fn type_named(text: &str) -> Option<Type> {
     };
     let behind = |schema| named.strip_prefix(schema);
     let base = behind("pg_catalog.").or_else(|| behind("\"pg_catalog\"."));
-    let base = base.unwrap_or(&named);
+    let bits = modifier.trim_end_matches(')').trim().parse::<u8>();
+    let base = base.unwrap_or(match named.as_str() {
+        "char" => "bpchar",
+        "char varying" => "varchar",
+        "float" if matches!(bits, Ok(1..=24)) => "float4",
+        name if name.starts_with("interval ") && pyql_parser::parse::parse_type(name).is_ok() => {
+            "interval"
+        }
+        name => name,
+    });
     let synonym = match base {
         "int" => "integer",
         "decimal" | "dec" => "numeric",
