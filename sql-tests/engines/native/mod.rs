@@ -145,7 +145,7 @@ async fn same_answers() -> Result<Vec<String>, String> {
         (ranges, "0A000"),
         // Unlike the server, pyql's collator sorts `_` before `#`.
         (
-            "SELECT min(v || left(query, 0)) FROM people, pg_stat_activity, unnest(ARRAY['_z', '#x']) AS v",
+            "SELECT min(v) FROM people, pg_stat_activity, unnest(ARRAY['_z', '#x']) AS v",
             "_z",
         ),
         (
