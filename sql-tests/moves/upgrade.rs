@@ -46,11 +46,14 @@ async fn revocation_survives() {
     let grant = "GRANT SELECT ON items, notes TO PUBLIC";
     upgrade.moved.direct().await.run(grant).await;
     upgrade.moved.followed("").await;
-    run(
-        &upgrade.moved.client().await,
+    // Privileges can only be changed while pyql serves.
+    for sql in [
+        "CALL pyql.cutover()",
         "REVOKE ALL ON items FROM PUBLIC",
-    )
-    .await;
+        "CALL pyql.cutback()",
+    ] {
+        run(&upgrade.in_sync().await, sql).await;
+    }
     for process in [Process::Node, Process::Source] {
         upgrade.upgrade(process).await;
     }
