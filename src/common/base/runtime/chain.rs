@@ -52,13 +52,8 @@ pub async fn chained<T: Send + 'static>(future: BoxFuture<'static, T>) -> T {
     .await
 }
 
-/// Calls `wake`, and then polls the [`chained`] tasks that it has woken. The caller must hold no
-/// lock, and its thread needs a stack of [`STACK_BYTES`](super::STACK_BYTES).
-pub fn run_chain(wake: impl FnOnce()) {
-    run_chain_for(CHAIN_MAX, wake);
-}
-
-fn run_chain_for(limit: Duration, wake: impl FnOnce()) {
+/// Calls `wake`, and then polls the [`chained`] tasks that it has woken, for at most `limit`.
+fn run_chain(limit: Duration, wake: impl FnOnce()) {
     let _chain = Chain(WOKEN.replace(Some(VecDeque::new())));
     let deadline = real_now() + limit;
     wake();
@@ -143,7 +138,7 @@ impl LinkOwner {
     fn poll(&self, context: &Context<'_>) {
         self.0.owner.register(context.waker());
         if self.0.is_owners_turn.swap(false, Ordering::AcqRel) {
-            run_chain(|| self.0.run());
+            run_chain(CHAIN_MAX, || self.0.run());
         }
     }
 }
@@ -182,7 +177,7 @@ mod tests {
         let second = spawn(passed.map(|_| thread::current().id()));
         spawn(async {}).await.unwrap();
         let chain = thread::spawn(move || {
-            run_chain_for(Duration::from_secs(3600), || start.send(()).unwrap());
+            run_chain(Duration::from_secs(3600), || start.send(()).unwrap());
             thread::current().id()
         });
         assert_eq!(chain.join().unwrap(), second.await.unwrap());

@@ -38,7 +38,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rand::RngCore;
 
 pub use access::Unprotected;
-pub use chain::{chained, run_chain};
+pub use chain::chained;
 pub use disk::{DirectoryLock, Disk, FileLock, OpenFile, SpaceClaim};
 pub use instant::Instant;
 pub use offload::offload;
