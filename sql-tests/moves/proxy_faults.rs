@@ -245,8 +245,31 @@ async fn release_after_a_restore() {
     for url in [&source, &mirror] {
         assert_eq!(
             directly(url, "SELECT count(*), nextval('free') FROM items").await,
-            "3 8"
+            "3 8",
+            "{url}"
         );
+    }
+}
+
+/// A crash can take back the copy, which a mirror commits without a sync. The log lacks the row `a`.
+async fn mirror_loses_its_copy() {
+    let server = Server::start(Kind::Postgres).await;
+    let (source, mirror) = (server.shop().await, server.create("copy").await);
+    let link = Proxy::to(port(&source)).await;
+    let mut proxy = Proxied::start(&with_port(&source, link.port), &[&mirror]).await;
+    for (is_last_in_sync, name, names) in [(false, "b", "a b"), (true, "c", "a b c")] {
+        link.is_cut.store(is_last_in_sync, SeqCst);
+        run(&proxy.client().await, &insert(name)).await;
+        proxy.kill();
+        link.is_cut.store(false, SeqCst);
+        for table in ["items", "pyql.position", "pyql.schema", "pyql.outcomes"] {
+            directly(&mirror, &format!("DROP TABLE {table}")).await;
+        }
+        proxy.restart().await;
+        proxy.await_sync().await;
+        for url in [&source, &mirror] {
+            assert_eq!(directly(url, NAMES).await, names, "{url}");
+        }
     }
 }
 
@@ -501,6 +524,7 @@ tests! {
     source_restored_during_a_restart_waits_for_its_owner: restored_during_a_restart().await,
     direct_write_moves_sequences_and_is_saved_and_archived: direct_write_reaches_the_rest().await,
     release_checks_the_log_and_advances_the_mirrors_sequences: release_after_a_restore().await,
+    mirror_that_has_lost_its_copy_is_copied_again: mirror_loses_its_copy().await,
     proxy_that_is_killed_during_a_refusal_heals: killed_during_a_refusal().await,
     foreign_key_of_the_owner_holds_against_a_concurrent_insert: concurrent_reference().await,
     forced_release_keeps_a_running_proxy_from_writing: forced_release_stops_a_running_proxy().await,

@@ -132,7 +132,8 @@ impl ClusterManager {
             state: if status.lost {
                 LOST.into()
             } else {
-                replica.state.name().into()
+                let shown = cluster.replicas.shown_state(definition, replica);
+                shown.name().into()
             },
             lease_seconds: lease.map(|it| it.as_secs_f64()),
             applied: reached,

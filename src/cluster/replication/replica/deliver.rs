@@ -240,6 +240,7 @@ impl Sender {
                 "the database was released or replaced; remove it".to_owned(),
             ));
         }
+        self.positions().search_adoption(&position).await?;
         self.incarnation_check().note_if_ahead(&position);
         // The answer to the first delivery may be lost, too.
         handle.update(|status| {

@@ -13,6 +13,7 @@
 //! | leader, one task | [`Verifier`] | compare all rows in the background |
 
 mod acks;
+mod adoption;
 mod agreed;
 mod compare;
 mod conversion;
@@ -108,6 +109,7 @@ pub struct Replicas {
     /// Held from the decision to skip a transaction, or to put a replica back in sync, until
     /// the log has it. Each of the two depends on the other.
     deciding: tokio::sync::Mutex<()>,
+    adoption: adoption::Adoption,
     source_progress: source_first::SourceProgress,
     pub(crate) deciding_source: deciding_source::DecidingSource,
     /// The index that idle replicas must reach, so that the log before it can be removed.
@@ -215,6 +217,7 @@ impl Replicas {
             acks: Acknowledgements::new(),
             health: Health::default(),
             deciding: tokio::sync::Mutex::default(),
+            adoption: adoption::Adoption::default(),
             source_progress: source_first::SourceProgress::default(),
             deciding_source: deciding_source::DecidingSource::default(),
             verification: Verification::default(),
@@ -532,6 +535,23 @@ impl Replicas {
         match state {
             Some(ReplicaState::InSync) | None => 0,
             Some(_) => definition.last_write.0.saturating_sub(applied),
+        }
+    }
+
+    /// The state that users see, who may use an external replica directly once it is in sync. The log
+    /// puts a replica in sync a few writes early, and a new leader has yet to ask for its position.
+    pub fn shown_state(&self, definition: &ClusterState, replica: &Replica) -> ReplicaState {
+        // This must be read before the position, which it follows.
+        let acknowledged = self.evaluation_index().min(definition.last_write);
+        let handle = self.handle(replica.id);
+        let reported = handle.and_then(|it| it.status().last_reported);
+        let is_behind = replica.state == ReplicaState::InSync
+            && replica.location.is_remote()
+            && reported.unwrap_or_default().max(definition.created_at) < acknowledged;
+        if is_behind && self.leads() && !self.health.is_stalled() {
+            ReplicaState::CatchingUp
+        } else {
+            replica.state
         }
     }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use pyql_catalog::{Replica, ReplicaLocation, ReplicaState};
-use pyql_endpoint::ReplicaPosition;
+use pyql_endpoint::{Fault, ReplicaPosition};
 use pyql_types::id::Index;
 
 use super::{ReplicaHandle, Replicas, RowCheck};
@@ -32,8 +32,27 @@ impl PositionCheck<'_> {
         self.log_covers(position) && !differs && !self.may_contain_skipped(position)
     }
 
-    /// Whether the log contains every write that a position lacks.
+    /// Whether there are writes, and the position is before all of them.
+    fn lacks_everything(self, position: &ReplicaPosition) -> bool {
+        let definition = self.replicas.definition();
+        definition.is_some_and(|it| (position.applied..it.last_write).contains(&it.created_at))
+    }
+
+    /// Prepares [`Self::log_covers`] for a position that the replica has just reported.
+    pub(super) async fn search_adoption(self, position: &ReplicaPosition) -> Result<(), Fault> {
+        if !self.lacks_everything(position) || !self.log_covers(position) {
+            return Ok(());
+        }
+        let replicas = self.replicas;
+        let searched = Box::pin(replicas.adoption.search(&replicas.log, position.applied)).await;
+        searched.map_err(|error| Fault::Unreachable(error.to_string()))
+    }
+
+    /// Whether the log contains every row and write that a position lacks.
     pub(super) fn log_covers(self, position: &ReplicaPosition) -> bool {
+        if self.replicas.adoption.is_found() && self.lacks_everything(position) {
+            return false;
+        }
         let first = self.replicas.log.first_index();
         let last = self.replicas.definition().map_or(first, |it| it.last_write);
         position.applied >= last || position.applied.0 + 1 >= first.0
