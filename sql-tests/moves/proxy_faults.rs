@@ -238,6 +238,7 @@ async fn release_after_a_restore() {
     server.postgres().restore();
     let data = format!("--data={}", proxy.data().display());
     refused(proxy.release(&[&data]), "log has later writes");
+    refused(proxy.release(&[&format!("{data}-typo")]), "does not exist");
     proxy.restart().await;
     becomes(&proxy.client().await, &insert("c"), "").await;
     proxy.await_sync().await;

@@ -39,7 +39,7 @@ Examples:
 
   # After you have stopped the proxy, give the databases back
   pyql proxy --release --db postgres://ann:password@db1/shop \\
-    --mirror postgres://ann:password@db2/shop";
+    --mirror postgres://ann:password@db2/shop --data /var/lib/pyql";
 
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]

@@ -66,6 +66,12 @@ async fn release(
     runtime: &Runtime,
 ) -> Result<()> {
     let (mut risks, mut checked) = (Vec::new(), Vec::new());
+    if let Some(missing) = data.filter(|it| !it.exists()) {
+        risks.push(format!(
+            "{} does not exist. If the directory is lost, leave --data out.",
+            missing.display()
+        ));
+    }
     let data = data.filter(|it| it.exists());
     let lock = data.map(|it| runtime.disk().lock(it));
     if let Some(Err(error)) = &lock {
