@@ -285,6 +285,25 @@ async fn archive_gets_its_backups_although_s3_refuses_and_loses_files() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by ./test"]
+async fn failing_upload_does_not_block_other_backups() {
+    let (bucket, endpoint) = start_bucket().await;
+    let directory = directory();
+    let mut node = founder(&directory.path().join("data"), &[]);
+    run(&as_admin(&node, "pyql").await, "CREATE DATABASE large").await;
+    let fill = "CREATE TABLE big AS SELECT repeat('x', 100000) FROM generate_series(1, 90)";
+    run(&as_admin(&node, "large").await, fill).await;
+    assert!(node.terminate());
+    // Only the large database has a second piece.
+    bucket.lock().refused = Some("-000001");
+    let variables = archiving(&endpoint, directory.path());
+    node.restart_after(&format!("export PYQL_BACKUP_EVERY=1s; {variables}"));
+    eventually("a refusal", async || bucket.lock().refusals > 0).await;
+    run(&as_admin(&node, "pyql").await, "CREATE DATABASE small").await;
+    eventually("a backup", async || bucket.lock().count("/backup-") > 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test"]
 async fn interrupted_s3_backup_resumes() {
     let (bucket, endpoint) = start_bucket().await;
     let sandbox = Sandbox::start();

@@ -15,9 +15,7 @@ use uuid::Uuid;
 use crate::archive::{Archive, unless_damaged};
 use crate::key::ArchiveKey;
 use crate::layout::File;
-
-/// The number of backups that a node writes at once. Each needs room for a copy of a replica.
-const BACKUPS_MAX: usize = 1;
+use crate::turns::BackupTurns;
 
 /// The number of data clusters whose logs a node writes at once.
 const SEGMENTS_MAX: usize = 16;
@@ -52,7 +50,7 @@ pub(crate) struct Archiver {
     pub(crate) oldest_restorable: watch::Sender<Option<i64>>,
     /// The tasks of the node, which outlast its terms.
     pub(crate) tasks: TaskSet,
-    pub(crate) backup_turns: Arc<Semaphore>,
+    pub(crate) backup_turns: BackupTurns,
     pub(crate) segment_turns: Semaphore,
     /// The time of the last catalog that this process has written.
     pub(crate) last_catalog: Mutex<Option<i64>>,
@@ -73,7 +71,7 @@ impl Archiver {
             parts: parts.clone(),
             oldest_restorable: watch::Sender::new(None),
             tasks: tasks.clone(),
-            backup_turns: Arc::new(Semaphore::new(BACKUPS_MAX)),
+            backup_turns: BackupTurns::default(),
             segment_turns: Semaphore::new(SEGMENTS_MAX),
             last_catalog: Mutex::default(),
             checked: Mutex::default(),

@@ -10,7 +10,7 @@ use futures::future::{BoxFuture, join};
 use parking_lot::Mutex;
 use pyql_backup::history;
 use pyql_backup::snapshot::{self, SnapshotRequest};
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Result, SqlState};
 use pyql_base::invariant;
 use pyql_base::invariant::Violation;
 use pyql_manager::GroupServices;
@@ -451,8 +451,8 @@ impl ClusterArchiver {
 
     /// Writes a backup, and returns its time.
     async fn write_backup(&self, services: &GroupServices, cluster: &DataCluster) -> Result<i64> {
-        let turn = self.archiver.backup_turns.clone().acquire_owned().await;
-        let turn = turn.map_err(|error| Error::internal(error.to_string()))?;
+        let account = services.catalog().account_of(cluster.entry()?.owner);
+        let turn = self.archiver.backup_turns.take(account).await;
         let _lead = services.group.pin_leadership();
         let generation = self.begin_generation(cluster);
         let archive = &self.archiver.archive;
@@ -465,7 +465,10 @@ impl ClusterArchiver {
             services,
             cluster,
             cancel: services.group.ended(),
-            begin: &Arc::default,
+            begin: &|location| {
+                turn.begin_copy(location);
+                Arc::default()
+            },
         };
         let snapshot = Box::pin(snapshot::take(&request)).await?;
         let backup = (snapshot.head.index, snapshot.head.time);

@@ -33,6 +33,7 @@ mod restore;
 mod segment_chain;
 mod system;
 mod timeline;
+mod turns;
 mod upload;
 
 // Links the binder of stored expressions; see `pyql_expression::binding`.

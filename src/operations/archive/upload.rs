@@ -11,12 +11,13 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::OpenFile;
 use pyql_manager::GroupHandle;
 use pyql_manager::archive::ArchiveProgress;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::archiver::Archiver;
 use crate::layout::{File, Generation};
 use crate::records::Backup;
+use crate::turns::BackupTurn;
 
 /// The length of the pieces of a replica's file.
 const PIECE_BYTES: u64 = 8 << 20;
@@ -24,6 +25,9 @@ const PIECE_BYTES: u64 = 8 << 20;
 /// The time without a new piece after which a former leader gives its backup up, and the next one
 /// begins its own.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(15);
+
+/// The time after which a piece that keeps failing ends its backup, so that others get their turn.
+const FAILING_MAX: Duration = Duration::from_secs(300);
 
 pub(crate) struct Upload {
     pub(crate) archiver: Arc<Archiver>,
@@ -34,7 +38,7 @@ pub(crate) struct Upload {
     pub(crate) snapshot: Snapshot,
     /// Tells its pieces from those of other attempts.
     pub(crate) id: u64,
-    pub(crate) _turn: OwnedSemaphorePermit,
+    pub(crate) _turn: BackupTurn,
 }
 
 impl Upload {
@@ -43,7 +47,7 @@ impl Upload {
         let disk = group.runtime.disk();
         // The copy is deleted if its replica is removed or repaired meanwhile.
         let copy = disk.open(self.snapshot.file.path()).map_err(unreadable)?;
-        self.write_piece(&copy, 0).await;
+        self.write_piece(&copy, 0).await?;
         group.prove_leadership().await?;
         let (tell, outcome) = oneshot::channel();
         let (tasks, ended) = (self.archiver.tasks.clone(), group.ended().clone());
@@ -68,7 +72,7 @@ impl Upload {
             };
             tokio::select! {
                 biased;
-                () = self.write_piece(&copy, number) => {}
+                written = self.write_piece(&copy, number) => written?,
                 () = stalled => return Err(Error::unavailable("the backup is left to the next leader")),
             }
         }
@@ -83,22 +87,37 @@ impl Upload {
         archive.put(&folder, File::Backup { time }, backup).await
     }
 
-    /// Tries until it succeeds, so that a short failure does not waste a long backup.
-    async fn write_piece(&self, copy: &OpenFile, number: u64) {
+    /// Tries again, so that a short failure does not waste a long backup. Gives up after
+    /// [`FAILING_MAX`], or after the interval of backups if that is shorter.
+    async fn write_piece(&self, copy: &OpenFile, number: u64) -> Result<()> {
         let (archive, folder) = (&self.archiver.archive, self.generation.folder());
         let (runtime, job) = (archive.runtime(), &self.progress.backups);
         let (id, offset) = (self.id, number * PIECE_BYTES);
         job.advance(offset, copy.length(), runtime.now());
+        let deadline = runtime.now() + FAILING_MAX.min(self.archiver.config.backup_every);
+        let (give_up, mut given_up) = mpsc::channel::<Error>(1);
+        let give_up = &give_up;
         let write = || {
             let copy = copy.clone();
             let read = move || {
                 copy.read_part(offset, PIECE_BYTES as usize)
                     .map_err(unreadable)
             };
-            archive.write(&folder, File::Copy { id, number }, read)
+            let written = archive.write(&folder, File::Copy { id, number }, read);
+            async move {
+                written.await.inspect_err(|error| {
+                    if runtime.now() >= deadline {
+                        let _ = give_up.try_send(error.clone());
+                    }
+                })
+            }
         };
         let database = || self.database.clone();
-        self.archiver.retry(job, database, write).await;
+        tokio::select! {
+            biased;
+            () = self.archiver.retry(job, database, write) => Ok(()),
+            Some(error) = given_up.recv() => Err(error),
+        }
     }
 }
 

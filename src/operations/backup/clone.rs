@@ -63,7 +63,7 @@ pub(super) async fn run(job: &Arc<Job>, order: &CloneOrder) -> Result<()> {
         services,
         cluster: &template,
         cancel: &job.cancel,
-        begin: &|| job.begin("copying", "rows"),
+        begin: &|_| job.begin("copying", "rows"),
     };
     let snapshot = snapshot::take_or_pin(&request, true).await?;
     let (id, owner, catalog, entry) = (job.id, order.owner, services.catalog(), template.entry()?);

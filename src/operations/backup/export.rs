@@ -52,7 +52,7 @@ pub(super) async fn run(
         services: &job.services,
         cluster: &cluster,
         cancel: &job.cancel,
-        begin: &|| job.begin("copying", "rows"),
+        begin: &|_| job.begin("copying", "rows"),
     };
     let entry = cluster.entry()?;
     let snapshot = snapshot::take_or_pin(&request, true).await?;

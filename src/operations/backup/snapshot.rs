@@ -39,7 +39,7 @@ pub struct SnapshotRequest<'a> {
     /// Once this is cancelled, no other replica is tried.
     pub cancel: &'a CancellationToken,
     /// Called for each replica that is tried. It returns the counter of the copied rows.
-    pub begin: &'a (dyn Fn() -> Arc<CopyProgress> + Sync),
+    pub begin: &'a (dyn Fn(&ReplicaLocation) -> Arc<CopyProgress> + Sync),
 }
 
 /// A data cluster at one index.
@@ -181,7 +181,7 @@ async fn copy(
     let handle = cluster.replicas.handle(replica.id);
     let handle = handle.ok_or_else(|| unusable(&"it is not served yet"))?;
     let local = request.services.group.parts.host.replica(replica.id);
-    let (progress, runtime) = ((request.begin)(), cluster.runtime.clone());
+    let (progress, runtime) = ((request.begin)(&replica.location), cluster.runtime.clone());
     let copying = async {
         let Some(local) = local.filter(|_| may_pin) else {
             return handle
