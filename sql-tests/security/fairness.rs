@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use tokio_postgres::error::SqlState;
 
-use crate::harness::sandbox::Sandbox;
+use crate::harness::query::run;
+use crate::harness::sandbox::{Sandbox, http};
+use crate::rest::basic;
 
 /// The time limit for an answer on a busy machine. Without the limits that are
 /// tested here, there would be no answer at all.
@@ -145,4 +147,26 @@ pub(crate) async fn connections_run_out_in_order(data: &Path) -> Vec<String> {
         wrong.push("max_connections is not shown".to_owned());
     }
     wrong
+}
+
+/// A user stores the slowest verifier, and sends many passwords for it.
+pub(crate) async fn slow_passwords_keep_nobody_out() -> Vec<String> {
+    let sandbox = Sandbox::start();
+    let key = format!("{}=", "A".repeat(43));
+    let slow = format!("ALTER ROLE demo PASSWORD 'SCRAM-SHA-256$1000000:c2FsdA==${key}:{key}'");
+    run(&sandbox.client().await, &slow).await;
+    let guess = format!(
+        "GET /auth/token/user HTTP/1.1\r\nHost: node\r\nAuthorization: {}\r\n\r\n",
+        basic("demo", "a guess")
+    );
+    let _guesses = Vec::from_iter((0..100).map(|_| {
+        let mut stream = TcpStream::connect(("127.0.0.1", sandbox.http)).expect("it listens");
+        stream.write_all(guess.as_bytes()).expect("it reads");
+        stream
+    }));
+    // The password of an unknown user is hashed like any other.
+    let other = http().get(format!("{}/auth/token/user", sandbox.url()));
+    let other = other.header("Authorization", basic("ann", "secret1234"));
+    let status = other.send().await.expect("it answers").status();
+    Vec::from_iter((status != 401).then(|| format!("another password was not checked: {status}")))
 }

@@ -27,6 +27,7 @@ tests! {
     endless_query_does_not_block_other_clients: fairness::endless_queries_stop_nobody().await,
     silent_connections_do_not_block_logins:
         fairness::silent_clients_keep_nobody_out(directory().path()).await,
+    slow_password_does_not_block_logins: fairness::slow_passwords_keep_nobody_out().await,
     connection_limit_is_enforced: fairness::connections_run_out_in_order(directory().path()).await,
     slow_function_does_not_block_other_clients: limits::long_functions_stop_nobody().await,
     memory_limit_counts_all_values_of_a_statement: limits::values_are_added_up().await,

@@ -4,6 +4,7 @@
 //! The key that signs tokens never leaves the data directory. Without the file,
 //! a new key is made, and all earlier tokens are invalid.
 
+use std::net::SocketAddr;
 use std::path::Path;
 
 use axum::http::StatusCode;
@@ -101,12 +102,17 @@ impl Access {
         self.user.as_ref().map(|user| user.name.clone())
     }
 
-    pub(super) async fn check(&self, credentials: Credentials) -> Result<(), Failure> {
+    pub(super) async fn check(
+        &self,
+        client: Option<SocketAddr>,
+        credentials: Credentials,
+    ) -> Result<(), Failure> {
         match credentials {
             Credentials::Password { user, password } => {
                 let known = self.user.as_ref().filter(|known| known.name == user);
                 let known = known.map(|known| (known.id, &known.verifier));
-                self.passwords.check(known, password).await
+                let attempt = self.logins.attempt(client, &user);
+                self.passwords.check(attempt, known, password).await
             }
             Credentials::Token(text) => {
                 let refused = |text: String| Failure::error(StatusCode::UNAUTHORIZED, text);

@@ -33,7 +33,8 @@ impl FromRequestParts<Arc<ServedDatabase>> for Local {
             Credentials::Password { user, .. } => Some(user.clone()),
             Credentials::Token(_) => None,
         };
-        let checked = served.access.check(credentials).await;
+        let client = audit::client(&parts.extensions);
+        let checked = served.access.check(client, credentials).await;
         audit::end_login(&served.access.logins, parts, name.as_deref(), checked).await?;
         audit::note_user(name.as_deref().unwrap_or("local service"));
         admit(

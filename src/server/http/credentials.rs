@@ -1,5 +1,6 @@
 //! Reads the credentials of requests and checks passwords.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::header::AUTHORIZATION;
@@ -8,8 +9,11 @@ use pyql_auth::header::{Credentials, HeaderError};
 use pyql_auth::password::PasswordCache;
 use pyql_auth::{header, password};
 use pyql_catalog::{ScramVerifier, User};
+use pyql_listener::logins::Attempt;
 use pyql_types::id::UserId;
 use tokio::sync::Semaphore;
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, timeout_at};
 
 use super::error::Failure;
 
@@ -42,7 +46,7 @@ pub(crate) fn wrong_password() -> Failure {
 /// Checks passwords, a limited number at the same time.
 pub struct Passwords {
     checked: PasswordCache,
-    hashes: Semaphore,
+    hashes: Arc<Semaphore>,
 }
 
 impl Passwords {
@@ -50,7 +54,7 @@ impl Passwords {
     pub fn new(key: [u8; 32]) -> Passwords {
         Passwords {
             checked: PasswordCache::new(key),
-            hashes: Semaphore::new(CONCURRENT_HASHES),
+            hashes: Arc::new(Semaphore::new(CONCURRENT_HASHES)),
         }
     }
 
@@ -64,28 +68,56 @@ impl Passwords {
     /// refused after the same time.
     pub async fn check(
         &self,
+        attempt: Attempt<'_>,
         user: Option<(UserId, &ScramVerifier)>,
         text: String,
     ) -> Result<(), Failure> {
-        if let Some((id, verifier)) = user
-            && self.checked.is_verified(id, &text, verifier)
-        {
-            return Ok(());
+        let is_right = (attempt.is_alone() && self.is_cached(user, &text))
+            || Box::pin(self.check_in_turn(&attempt, user, text)).await?;
+        attempt.finish();
+        is_right.then_some(()).ok_or_else(wrong_password)
+    }
+
+    fn is_cached(&self, user: Option<(UserId, &ScramVerifier)>, text: &str) -> bool {
+        user.is_some_and(|(id, verifier)| self.checked.is_verified(id, text, verifier))
+    }
+
+    /// Returns whether the password is right. Names and addresses take turns, because a user can
+    /// store a verifier whose hash takes a second.
+    async fn check_in_turn(
+        &self,
+        attempt: &Attempt<'_>,
+        user: Option<(UserId, &ScramVerifier)>,
+        text: String,
+    ) -> Result<bool, Failure> {
+        let deadline = Instant::now() + HASH_WAIT;
+        let of_name = timeout_at(deadline, attempt.turn_of_name())
+            .await
+            .map_err(busy)?;
+        if self.is_cached(user, &text) {
+            return Ok(true);
         }
-        let Ok(Ok(_permit)) = tokio::time::timeout(HASH_WAIT, self.hashes.acquire()).await else {
-            let text = "too many passwords to check; try again, or use a token";
-            return Err(Failure::error(StatusCode::SERVICE_UNAVAILABLE, text));
-        };
+        let of_address = timeout_at(deadline, attempt.turn_of_address())
+            .await
+            .map_err(busy)?;
+        let of_process = timeout_at(deadline, self.hashes.clone().acquire_owned())
+            .await
+            .map_err(busy)?;
         let verifier = user.map(|(_, verifier)| verifier.clone());
         let verifier = verifier.unwrap_or_else(password::unmatchable_verifier);
-        let task = tokio::task::spawn_blocking(move || (password::check(&text, &verifier), text));
-        let (right, text) = task.await.map_err(|_| wrong_password())?;
-        match user {
-            Some((id, verifier)) if right => {
-                self.checked.remember(id, &text, verifier);
-                Ok(())
-            }
-            _ => Err(wrong_password()),
-        }
+        // The thread keeps the turns, since it goes on if the client disconnects.
+        let turns = (of_name, of_address, of_process);
+        let hash = move || (password::check(&text, &verifier), text, turns);
+        let hashed = tokio::task::spawn_blocking(hash).await;
+        let (Some((id, verifier)), Ok((true, text, _))) = (user, &hashed) else {
+            return Ok(false);
+        };
+        self.checked.remember(id, text, verifier);
+        Ok(true)
     }
+}
+
+fn busy(_: Elapsed) -> Failure {
+    let text = "too many passwords to check; try again, or use a token";
+    Failure::error(StatusCode::SERVICE_UNAVAILABLE, text)
 }

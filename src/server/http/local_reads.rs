@@ -98,7 +98,8 @@ impl Login {
             client,
         } = self;
         let known = user.verifier.as_ref().map(|verifier| (user.id, verifier));
-        if node.passwords.check(known, password).await.is_ok() {
+        let attempt = node.logins.attempt(client, &user.name);
+        if node.passwords.check(attempt, known, password).await.is_ok() {
             node.logins.note_accepted(client, &user.name);
         }
     }

@@ -310,10 +310,11 @@ pub(super) async fn check_password(
     let known = user
         .as_ref()
         .and_then(|user| Some((user.id, user.verifier.as_ref()?)));
+    let client = audit::client(&parts.extensions);
     let checked = http
         .node
         .passwords
-        .check(known, text)
+        .check(http.node.logins.attempt(client, name), known, text)
         .await
         .and_then(|()| user.filter(|it| may_log_in(it)).ok_or_else(wrong_password));
     audit::end_login(&http.node.logins, parts, Some(name), checked).await

@@ -11,14 +11,16 @@
 //! The queues for a data cluster are at the node that leads it. A follower that accepted every correct password by
 //! itself would tell guesses apart without them, so it needs [`Logins::may_skip_leader`].
 
+use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use quick_cache::unsync::Cache;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::waiting::network;
 
@@ -46,11 +48,74 @@ const WAITING_MAX: usize = 256;
 /// The number of queues that are remembered, and that of successful pairs of address and name.
 const REMEMBERED_MAX: usize = 16_384;
 
+/// The number of passwords from one address that are hashed at once.
+const HASHES_PER_ADDRESS: usize = 2;
+
 /// Remembers recent failed logins, and delays more attempts accordingly.
 pub struct Logins {
     hasher: RandomState,
     history: Mutex<LoginHistory>,
     waiting: Semaphore,
+    /// The turns of the running [`Attempt`]s, by the same keys as the queues.
+    turns: Mutex<HashMap<u64, Weak<Semaphore>>>,
+}
+
+/// A login whose password the server must hash. Unless it is finished, it counts as a failure: a cached
+/// password is accepted at once, so a client that stops waiting has learned that its guess is wrong.
+pub struct Attempt<'a> {
+    logins: &'a Logins,
+    client: Option<SocketAddr>,
+    name: &'a str,
+    is_finished: bool,
+}
+
+impl Attempt<'_> {
+    /// Whether no other attempt of this address and name has its turn, or waits for it.
+    pub fn is_alone(&self) -> bool {
+        let key = self.logins.name_key(self.client, Some(self.name));
+        let turns = self.logins.turns.lock();
+        turns.get(&key).is_none_or(|it| it.strong_count() == 0)
+    }
+
+    /// Waits for the earlier attempts of this address and name.
+    pub async fn turn_of_name(&self) -> Option<OwnedSemaphorePermit> {
+        let key = self.logins.name_key(self.client, Some(self.name));
+        self.turns(key, 1).acquire_owned().await.ok()
+    }
+
+    /// Waits until this address may have another password hashed.
+    pub async fn turn_of_address(&self) -> Option<OwnedSemaphorePermit> {
+        let key = self.logins.address_key(self.client);
+        self.turns(key, HASHES_PER_ADDRESS)
+            .acquire_owned()
+            .await
+            .ok()
+    }
+
+    /// Leaves it to [`Logins::delay`] to record the result.
+    pub fn finish(mut self) {
+        self.is_finished = true;
+    }
+
+    fn turns(&self, key: u64, permits: usize) -> Arc<Semaphore> {
+        let mut turns = self.logins.turns.lock();
+        if let Some(known) = turns.get(&key).and_then(Weak::upgrade) {
+            return known;
+        }
+        turns.retain(|_, it| it.strong_count() > 0);
+        let new = Arc::new(Semaphore::new(permits));
+        turns.insert(key, Arc::downgrade(&new));
+        new
+    }
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        if !self.is_finished {
+            self.logins
+                .record(self.client, Some(self.name), false, Instant::now());
+        }
+    }
 }
 
 /// The recent failures and successes, by the hash of an address or of an address and a name.
@@ -77,11 +142,22 @@ impl Default for Logins {
                 accepted_by_leader: Cache::new(REMEMBERED_MAX),
             }),
             waiting: Semaphore::new(WAITING_MAX),
+            turns: Mutex::default(),
         }
     }
 }
 
 impl Logins {
+    /// Begins the check of a password that a client has sent as plain text.
+    pub fn attempt<'a>(&'a self, client: Option<SocketAddr>, name: &'a str) -> Attempt<'a> {
+        Attempt {
+            logins: self,
+            client,
+            name,
+            is_finished: false,
+        }
+    }
+
     /// Records an attempt, and waits until its client may learn the result. A token has no `name`.
     /// Fails with 53300 if too many attempts are already waiting.
     pub async fn delay(
@@ -135,6 +211,10 @@ impl Logins {
         is_known && from <= now
     }
 
+    fn address_key(&self, client: Option<SocketAddr>) -> u64 {
+        self.hasher.hash_one(client.map(|it| network(it.ip())))
+    }
+
     fn name_key(&self, client: Option<SocketAddr>, name: Option<&str>) -> u64 {
         let address = client.map(|client| network(client.ip()));
         self.hasher.hash_one((address, name))
@@ -148,8 +228,7 @@ impl Logins {
         is_right: bool,
         now: Instant,
     ) -> Duration {
-        let address = client.map(|client| network(client.ip()));
-        let address_key = self.hasher.hash_one(address);
+        let address_key = self.address_key(client);
         let name_key = self.name_key(client, name);
         let mut history = self.history.lock();
         let mut of_name = history.queue(name_key, now);
@@ -214,6 +293,15 @@ mod tests {
         assert!(logins.record(host(1), Some("bob"), true, now) < PAUSE_MAX);
         let later = now + WAIT_MAX;
         assert!(logins.record(host(1), Some("ann"), true, later).is_zero());
+    }
+
+    #[test]
+    fn abandoned_attempt_counts_as_a_failure() {
+        let (logins, now) = (Logins::default(), Instant::now());
+        logins.attempt(host(1), "ann").finish();
+        assert!(logins.record(host(1), Some("ann"), true, now).is_zero());
+        drop(logins.attempt(host(1), "ann"));
+        assert!(logins.record(host(1), Some("ann"), true, now) >= PAUSE_MIN);
     }
 
     #[test]
