@@ -244,6 +244,29 @@ pub(crate) async fn gaps_of_mysql() -> Vec<String> {
     Vec::new()
 }
 
+/// After a restart, a prepared transaction no longer locks the write fence. MySQL does not list it
+/// for this user either.
+pub(crate) async fn recovered_transaction() {
+    let mut moved = Move::new(Kind::Mysql, "pending", TABLE).await;
+    let no_stream = "REVOKE REPLICATION SLAVE ON *.* FROM app@'127.0.0.1'";
+    moved.bed.mysql().run("mysql", no_stream);
+    moved.join(&["--action=init"]).await;
+    let (client, server) = (moved.client().await, moved.bed.mysql());
+    run(&client, "CALL pyql.cutback()").await;
+    assert_eq!(answer(&client, PHASE).await, "standby");
+    let prepare = "XA START 'x'; INSERT INTO t VALUES (2); XA END 'x'; XA PREPARE 'x'";
+    server.run("pending", prepare);
+    server.save();
+    moved.join(&["--action=init"]).await;
+    refused(
+        failure(&client, "CALL pyql.cutover()").await,
+        "prepared (XA)",
+    );
+    moved.bed.mysql().run("pending", "XA COMMIT 'x'");
+    run(&client, "CALL pyql.cutover()").await;
+    assert_eq!(answer(&client, ROWS).await, "1 2");
+}
+
 /// The URL spells the database in another case, and the table has each character set of the server.
 pub(crate) async fn names_and_values() -> Vec<String> {
     // Unlike MariaDB, MySQL takes this setting only when its directory is initialised.

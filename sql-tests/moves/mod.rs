@@ -288,6 +288,7 @@ tests! {
     following_postgresql_goes_on_beside_other_users: self::following::other_users().await,
     following_postgresql_reports_what_it_misses: self::following::gaps_of_postgres().await,
     following_mysql_reports_what_it_misses: self::following::gaps_of_mysql().await,
+    cutover_from_standby_waits_for_a_recovered_xa_transaction: self::following::recovered_transaction().await,
     following_mysql_keeps_names_and_values: self::following::names_and_values().await,
     following_postgresql_adds_columns_in_place: self::altered::columns(Kind::Postgres).await,
     following_mysql_adds_columns_in_place: self::altered::columns(Kind::Mysql).await,

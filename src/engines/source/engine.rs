@@ -357,6 +357,12 @@ pub trait WriteFence: Send {
         Ok(Vec::new())
     }
 
+    /// Waits for the prepared transactions that have written to the tables, and that neither
+    /// [`WriteFence::prepared_transactions`] nor the closing of the write fence would notice.
+    async fn await_unlisted(&mut self, _schema: &Schema) -> Result<()> {
+        Ok(())
+    }
+
     /// Returns the statements that undo all that pyql has done to the user's tables.
     async fn removal(&mut self) -> Result<Vec<String>>;
 

@@ -83,6 +83,7 @@ impl Switch<'_> {
             SwitchStep::InstallFence(schema) => {
                 holdings::hold(self.connection, &schema).await?;
                 self.await_prepared().await?;
+                self.connection.await_unlisted(&schema).await?;
                 // Since the last cutback, the owner may have renamed a table out of the imported set.
                 let statements = self.connection.stray_triggers(&schema).await?;
                 run_each(self.connection, &statements, self.runtime).await?;

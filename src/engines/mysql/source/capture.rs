@@ -226,7 +226,7 @@ pub(super) async fn open_snapshot(
 }
 
 /// Returns a connection that holds locks until it is dropped.
-async fn lock(beside: &mut SourceConnection, tables: &str) -> Result<SourceConnection> {
+pub(super) async fn lock(beside: &mut SourceConnection, tables: &str) -> Result<SourceConnection> {
     let mut connection = SourceConnection::open(&beside.config, &beside.runtime).await?;
     for attempt in 1.. {
         match connection

@@ -7,13 +7,14 @@
 
 use pyql_catalog::schema::{Namespace, Schema, Table};
 use pyql_db_server::connection::Result;
+use pyql_engine::StorageError;
 use pyql_introspection::ForeignTrigger;
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Queries, WriteFence};
 use pyql_source::layout::stores_rows;
 use pyql_source::shard::Shard;
 use pyql_source::{holdings, state};
-use pyql_types::name::quote;
+use pyql_types::name::{joined, quote};
 use serde::{Deserialize, Serialize};
 
 use super::connection::{AFTER_SETTINGS, SourceConnection};
@@ -191,6 +192,32 @@ impl WriteFence for SourceConnection {
                 .iter()
                 .map(|row| row.string(3).escape_debug().to_string())
                 .collect()),
+        }
+    }
+
+    /// After a restart of MySQL, a prepared transaction has lost its lock on the write fence's row, but
+    /// still locks its tables. New triggers wait for that lock, and so does a followed source's snapshot.
+    async fn await_unlisted(&mut self, schema: &Schema) -> Result<()> {
+        let is_followed = schema.sources().any(|it| it.has_stream);
+        if is_followed || self.records("XA RECOVER").await.is_ok() {
+            return Ok(());
+        }
+        let prefix = self.syntax().own(PREFIX);
+        let mut found = self.records(TRIGGERS).await?;
+        found.retain(|row| row.string(0).starts_with(&prefix));
+        found.dedup_by_key(|row| row.string(1));
+        if found.is_empty() {
+            return Ok(());
+        }
+        let tables = joined(found.iter().map(|row| quote(&row.string(1)) + " READ"));
+        match super::capture::lock(self, &tables).await {
+            Ok(_) => Ok(()),
+            Err(StorageError::Locked { .. }) => Err(StorageError::locked(
+                "the source has open or prepared (XA) transactions. Commit them or roll them back",
+            )),
+            Err(error) => Err(StorageError::failed(format!(
+                "the search for prepared (XA) transactions, which needs LOCK TABLES or XA_RECOVER_ADMIN, has failed: {error}"
+            ))),
         }
     }
 
