@@ -277,6 +277,7 @@ tests! {
     unmanaged_tables_stay_untouched_in_mysql: self::ownership::ownership(Kind::Mysql).await,
     unmanaged_tables_stay_untouched_in_sqlite: self::ownership::ownership(Kind::File).await,
     table_replaced_between_writes_stays_untouched_in_mysql: self::ownership::replaced_between_writes().await,
+    cutback_with_discard_keeps_tables_of_other_schemas: self::ownership::discard_keeps_tables_of_other_schemas().await,
     mirror_in_postgresql_runs_no_cascade_of_its_owner: self::ownership::cascade_in_a_mirror(Kind::Postgres).await,
     mirror_in_sqlite_runs_no_cascade_of_its_owner: self::ownership::cascade_in_a_mirror(Kind::File).await,
     objects_changed_in_the_source_are_reported_and_not_dropped: self::ownership::changed_objects().await,

@@ -391,6 +391,32 @@ async fn discard_forgets_a_missed_table(moved: &Move, client: &Client) {
     in_sync(moved).await;
 }
 
+/// The source misses the DROP and the RENAME of tables outside the schema `public`.
+pub(crate) async fn discard_keeps_tables_of_other_schemas() {
+    let tables =
+        "CREATE SCHEMA s; CREATE TABLE s.a AS SELECT 1 AS n; CREATE TABLE s.b AS SELECT 2 AS n";
+    let mut moved = Move::new(Kind::Postgres, "source", &format!("{USERS}; {tables}")).await;
+    moved
+        .join(&["--action=init", "--tables=users,s.a,s.b"])
+        .await;
+    let client = moved.client().await;
+    run(
+        &client,
+        "BEGIN; DROP TABLE s.a; ALTER TABLE s.b RENAME TO c",
+    )
+    .await;
+    moved
+        .direct()
+        .await
+        .run("UPDATE pyql.guard SET refuses = false; INSERT INTO users VALUES (1)")
+        .await;
+    run(&client, "COMMIT").await;
+    becomes(&client, STATE, "quarantined").await;
+    run(&client, "CALL pyql.cutback(discard => true)").await;
+    becomes(&client, "SELECT phase FROM pyql.source", "following").await;
+    assert_eq!(moved.followed("TABLE s.a; TABLE s.b").await, "1 2");
+}
+
 async fn cutback_without_tables_imports_nothing(moved: &Move, client: &Client) {
     run(client, "DROP TABLE users, late").await;
     run(client, "CALL pyql.cutback()").await;

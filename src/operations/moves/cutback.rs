@@ -3,9 +3,9 @@
 //! The data cluster closes for writes, and the source confirms that it has all of them. The cutback is
 //! decided when the log ends the source's replica. Its write fence opens after that.
 
-use pyql_catalog::ReplicaState;
-use pyql_catalog::schema::{Namespace, Schema};
+use pyql_catalog::schema::Schema;
 use pyql_catalog::source::Phase;
+use pyql_catalog::{EngineKind, ReplicaState};
 use pyql_engine::ownership::{Conflict, ObjectName};
 use pyql_engine::source::message::{Position, SourceError, SourceRequest, SwitchStep};
 
@@ -85,11 +85,20 @@ impl Migration {
                 ));
             }
         }
+        let handle = self.handle()?;
+        let has_schemas = handle.endpoint.engine() == EngineKind::Postgres;
         for name in chosen.iter().filter(|it| !names.contains(it)) {
-            removed.push((name.clone(), ObjectName::relation(Namespace::Public, name)));
+            removed.push((name.clone(), ObjectName::flat(name)));
+            // Any dot of a flat name can end the name of a schema.
+            for (dot, _) in name.match_indices('.').filter(|_| has_schemas) {
+                let object = ObjectName {
+                    schema: name[..dot].to_owned(),
+                    ..ObjectName::flat(&name[dot + 1..])
+                };
+                removed.push((name.clone(), object));
+            }
         }
         let asked = Vec::from_iter(added.iter().chain(&removed).map(|it| it.1.clone()));
-        let handle = self.handle()?;
         let Some(found) = handle.endpoint.inventory(asked).await else {
             return Ok(names);
         };
