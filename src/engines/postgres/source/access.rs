@@ -159,6 +159,10 @@ fn roles(rows: Vec<[String; 10]>, report: &mut Report) -> Vec<SourceRole> {
     }
     let notes = [
         (
+            logins.clone(),
+            "after the cutover, a REVOKE or ALTER ROLE applies only where you run it, so run it both in pyql and in the source for these roles",
+        ),
+        (
             logins,
             "roles that the import creates cannot log in until ALTER ROLE gives them a password",
         ),

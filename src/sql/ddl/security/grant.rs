@@ -29,6 +29,13 @@ impl DdlPlanner<'_> {
     pub(crate) fn grant(&mut self, objects: &Objects, grant: &Grant) -> Result<&'static str> {
         let oids = self.granted_objects(objects)?;
         let grantees = self.grantees(grant)?;
+        if grant.is_revoke && oids.iter().any(|it| self.schema.adopter(*it).is_some()) {
+            let message = "REVOKE does not reach the source; repeat it there for roles that connect to the source directly";
+            self.notices.push(StatementNotice::Warning(
+                SqlState::WARNING,
+                message.to_owned(),
+            ));
+        }
         for oid in oids {
             let kind = self.schema.privilege_kind(oid).unwrap_or(Kind::Table);
             let owner = self.owner_role(oid);
