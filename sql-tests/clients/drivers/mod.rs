@@ -1,7 +1,7 @@
 //! Tests of drivers and applications. `./test` installs the drivers, and each nightly test its applications.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
 use pyql_fixtures::{Postgres, require, skip};
 
@@ -163,7 +163,7 @@ async fn through_follower(directory: &str, packages: &[&str], imports: &str) -> 
 }
 
 /// Runs a script of `sql-tests/sql/suites`, which compares PostgreSQL and a node on one of PostgreSQL's own suites.
-pub(crate) async fn suite_holds(script: &str) -> Result<(), String> {
+pub(crate) async fn suite_holds(script: &str, servers: &[Postgres]) -> Result<(), String> {
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("sql-tests/sql/suites");
     let source = Path::new(env!("CARGO_TARGET_TMPDIR"))
         .join(script)
@@ -172,26 +172,26 @@ pub(crate) async fn suite_holds(script: &str) -> Result<(), String> {
         eprintln!("{error}");
         skip("apt-get cannot fetch the source of PostgreSQL 15");
     }
-    let (postgres, group) = (Postgres::start(), Group::start(1).await);
+    let group = Group::start(1).await;
     let url = |user: &str, port, database: &str| {
         format!("postgres://{user}:{PASSWORD}@127.0.0.1:{port}/{database}")
     };
-    let create = ["-Xc", "CREATE USER admin SUPERUSER"];
-    finish(
-        Command::new(require("psql"))
-            .args(create)
-            .arg(url("test", postgres.port, "postgres")),
-    )?;
-    let servers = [
-        url("admin", postgres.port, "postgres"),
-        url("admin", group.nodes[0].pg, "pyql"),
-    ];
+    for server in servers {
+        finish(
+            Command::new(require("psql"))
+                .args(["-Xc", "CREATE USER admin SUPERUSER"])
+                .arg(url("test", server.port, "postgres")),
+        )?;
+    }
     finish(
         Command::new(python())
             .arg("-B")
             .arg(scripts.join(script))
             .arg(source)
-            .args(servers),
+            .arg(url("admin", group.nodes[0].pg, "pyql"))
+            .args(servers.iter().map(|it| url("admin", it.port, "postgres")))
+            // The manual quotes the totals, so they are shown even if the test passes.
+            .stdout(Stdio::inherit()),
     )
 }
 

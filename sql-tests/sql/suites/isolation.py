@@ -1,6 +1,6 @@
 """Runs PostgreSQL's isolation suite on PostgreSQL and on pyql, and compares each permutation.
 
-    isolation.py SOURCE POSTGRES_URL PYQL_URL
+    isolation.py SOURCE PYQL_URL POSTGRES_URL
 
 Fails if too few permutations have the same results, or on an anomaly: if serializable transactions have
 committed with results that they have in no serial order on PostgreSQL.
@@ -174,7 +174,7 @@ def has_serial_order(reference, permutation, outcome):
     return False
 
 
-def main(source, postgres, pyql):
+def main(source, pyql, postgres):
     counted, agreed, failures = 0, 0, []
     for path in sorted(pathlib.Path(source, "src/test/isolation/specs").glob("*.spec")):
         if path.stem in LEFT_OUT:

@@ -1,15 +1,18 @@
 """Runs PostgreSQL's regression suite on PostgreSQL and on pyql, statement by statement.
 
-    regression.py SOURCE POSTGRES_URL PYQL_URL
+    regression.py SOURCE PYQL_URL POSTGRES_URL REFERENCE_URL
 
 Fails if too few statements have the same answer, or if the statements with wrong answers are not
 those in `wrong_answers.txt`. With PYQL_TEST_UPDATE=1 it rewrites that list, and still reports the
-changes. Both users must be superusers with the same name.
+changes. All users must be superusers with the same name.
 
 PostgreSQL runs the suite three times. The first run has all statements, and the second only those that
 are not left out. It gives the expected answers, and what differs between the two is not compared. The
 third keeps step with pyql, and takes back what pyql refuses. An answer is wrong only if it differs from
 that one too, and so is not a consequence of a refusal.
+
+The suite and POSTGRES_URL are of version 15, but pyql follows the later version at REFERENCE_URL. That
+server also keeps step with pyql. An answer that only the later version gives is neither wrong nor counted as the same.
 """
 
 import collections
@@ -203,8 +206,8 @@ def sort_keys(outer, columns):
     return None
 
 
-def run_in_step(step, tested, mirror):
-    """Returns the answers of pyql and of the PostgreSQL that has only what pyql has accepted."""
+def run_in_step(step, tested, mirrors):
+    """Returns the answers of pyql and of the PostgreSQL servers that have only what pyql has accepted."""
     status = tested.session.status
     is_direct = (
         CONTROL.match(step.sql) or " ; " in outside_parentheses(step.sql)
@@ -217,10 +220,10 @@ def run_in_step(step, tested, mirror):
         keeps = False
     answer = tested.run(step, keeps)
     if answer.state and re.match(r"(?i)prepare\s+transaction", step.sql):
-        mirrored = mirror.session.run("ROLLBACK")
+        mirrored = [it.session.run("ROLLBACK") for it in mirrors]
     else:
-        mirrored = mirror.run(step, False if not is_direct and (answer.state or keeps is False) else None)
-    for client in (tested, mirror):
+        mirrored = [it.run(step, False if not is_direct and (answer.state or keeps is False) else None) for it in mirrors]
+    for client in (tested, *mirrors):
         client.session.assume(step.status)
     return answer, mirrored
 
@@ -241,26 +244,26 @@ def changes_of_wrong_answers(wrong):
     return new + [f"{' '.join(key)} is no longer wrong: remove it from wrong_answers.txt" for key in sorted(listed - wrong.keys())]
 
 
-def main(source, postgres, pyql):
+def main(source, pyql, postgres, reference):
     directory = pathlib.Path(source) / "src/test/regress"
     files = expectations(directory, postgres)
-    tested, mirror = Client(pyql, directory), Client(postgres, directory)
+    tested, *mirrors = (Client(it, directory) for it in (pyql, postgres, reference))
     counted, agreed, failures, wrong = 0, 0, [], {}
     for name, steps in files.items():
         occurrences = collections.Counter()
-        for step in statements(steps, tested, mirror):
+        for step in statements(steps, tested, *mirrors):
             occurrences[step.sql] += 1
-            answer, mirrored = run_in_step(step, tested, mirror)
+            answer, mirrored = run_in_step(step, tested, mirrors)
             if (answer.state or "").startswith(("08", "XX")) and answer.state != step.expected.state:
                 failures.append(f"{name}: {step.sql}\n{answer.message}")
             if step.treatment == "count":
                 is_same = agree(step, step.expected, answer)
                 counted, agreed = counted + 1, agreed + is_same
-                if not (is_same or answer.state or agree(step, mirrored, answer)):
+                if not (is_same or answer.state or any(agree(step, it, answer) for it in mirrored)):
                     wrong[name, statement_id(step.sql, occurrences[step.sql])] = (
-                        f"{step.sql}\n    {answer.rows!s:.300}, not {mirrored.message or mirrored.rows!s:.300}")
+                        f"{step.sql}\n    {answer.rows!s:.300}, not {mirrored[-1].message or mirrored[-1].rows!s:.300}")
     failures += changes_of_wrong_answers(wrong)
-    print(f"{agreed} of {counted} statements have PostgreSQL's answer")
+    print(f"{agreed} of {counted} statements have PostgreSQL's answer, and {len(wrong)} have a wrong answer")
     if agreed < SHARE_MIN * counted:
         failures.append(f"that is less than {SHARE_MIN:.0%}")
     sys.exit("\n\n".join(failures) or 0)
