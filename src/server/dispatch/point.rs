@@ -312,6 +312,7 @@ impl PointContext<'_> {
         let mut is_recent = |part: &Expression| matches!(&part.kind, ExpressionKind::Call { function, .. } if function.is_recent);
         if collated::may_apply(value, &update.table, self.schema)
             || visit::any(value, &mut is_recent)
+            || visit::any(value, &mut collated::needs_v0_5)
         {
             return None;
         }

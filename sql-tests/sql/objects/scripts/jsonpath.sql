@@ -36,6 +36,16 @@ SET TimeZone = 'Asia/Kolkata';
 SELECT v, jsonb_path_query(to_jsonb(v), '$.datetime()'), jsonb_path_query(to_jsonb(v), '$.datetime().type()')
 FROM unnest(ARRAY['2017-03-10', '2017-03-10 12:34:56', '2017-03-10T12:34:56.789-03:10', '2017-03-10 12:34:56+3', '12:34:56', '12:34:56+05']) v;
 SELECT jsonb_path_query('"10-03-2017 12:34 -05"', '$.datetime("dd-mm-yyyy HH24:MI TZH")[0]'), '$.datetime("HH24") ? (@ > $x.datetime())'::jsonpath;
+-- JavaScript writes the zone Z.
+CREATE TABLE stamped (id int PRIMARY KEY, doc jsonb CHECK (doc @? '$ ? (exists(@.datetime()))'), is_late bool);
+CREATE UNIQUE INDEX stamped_once ON stamped (jsonb_path_query_first(doc, '$.datetime()'));
+INSERT INTO stamped VALUES (1, '"2024-05-01T10:00:00.123Z"'), (2, '"2023-05-01T10:00:00Z"');
+INSERT INTO stamped VALUES (3, '"2023-05-01T10:00:00+00"') ON CONFLICT DO NOTHING;
+UPDATE stamped SET is_late = doc @@ '$.datetime() > "2024-01-01T00:00:00Z".datetime()' WHERE id = 1;
+SELECT * FROM stamped WHERE doc @? '$ ? (@.datetime() > "2024-01-01T00:00:00Z".datetime())';
+SELECT id, found, jsonb_path_exists(doc, p), jsonb_path_query_array(doc, p), jsonb_path_match(doc, 'exists($.datetime())')
+  FROM stamped, (VALUES ('$.datetime()'::jsonpath)) v(p), jsonb_path_query(doc, p) found ORDER BY id;
+DROP TABLE stamped;
 SELECT jsonb_path_query('1', '$.datetime()');
 SELECT jsonb_path_query('"soon"', '$.datetime()');
 SELECT jsonb_path_query('"10-03-2017 12"', '$.datetime("dd-mm-yyyy")');

@@ -6,10 +6,11 @@ use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::coerce::{self, Strength};
 use pyql_expression::expression::{Aggregate, Expression, ExpressionKind};
 use pyql_expression::function::resolve::{self, Resolved};
-use pyql_expression::function::{Visibility, information_schema, registry};
+use pyql_expression::function::{FunctionRef, Visibility, information_schema, registry};
 use pyql_expression::procedure::Procedure;
 use pyql_expression::visit;
 use pyql_parser::syntax::{Call, Location, Node, SortItem, TypeName};
+use pyql_types::packed::{Kind, jsonpath};
 use pyql_types::{Type, Value};
 
 use crate::Binder;
@@ -150,11 +151,25 @@ impl Binder<'_> {
         let ty = self.with_fields(resolved.function, &arguments, resolved.result);
         self.collated(Expression {
             kind: ExpressionKind::Call {
-                function: resolved.function,
+                function: self.revised(resolved.function, &arguments),
                 arguments,
             },
             ty,
         })
+    }
+
+    /// Chooses the [revision](registry::revision) of a function whose path may call `.datetime()`.
+    /// Other calls stay equal to those that 0.4 has stored, so that their indexes are still used.
+    fn revised(&self, function: FunctionRef, arguments: &[Expression]) -> FunctionRef {
+        let may_read_times = |path: &Expression| match &path.kind {
+            _ if path.ty.kind() != Some(Kind::Jsonpath) => false,
+            ExpressionKind::Constant(path) => jsonpath::text(path).contains(".datetime("),
+            _ => true,
+        };
+        if self.semantics < Semantics::V0_5 || !arguments.iter().any(may_read_times) {
+            return function;
+        }
+        registry::revision(&function.sql_id).unwrap_or(function)
     }
 
     /// Pads the arguments of a call whose result is bpchar or an array of it, and so has no length

@@ -9,11 +9,16 @@ use super::{Function, FunctionRef, topics};
 
 static REGISTRY: LazyLock<Registry> = LazyLock::new(Registry::new);
 
+/// What a [`revision`] adds to the `sql_id` of its original.
+const REVISION_SUFFIX: &str = "_v0_5";
+
 struct Registry {
     functions: Vec<Function>,
     by_name: HashMap<&'static str, Vec<usize>>,
     by_operator: HashMap<&'static str, Vec<usize>>,
     by_sql_id: HashMap<String, usize>,
+    /// By the `sql_id` of their originals.
+    revisions: HashMap<String, Function>,
 }
 
 /// Returns all functions, operators and aggregates.
@@ -41,7 +46,22 @@ pub fn spreads_operator(function: &Function) -> bool {
 
 /// Finds an overload by its unique name, such as `int4pl_int4_int4`.
 pub fn by_sql_id(sql_id: &str) -> Option<FunctionRef> {
-    pick(REGISTRY.by_sql_id.get(sql_id).map(std::slice::from_ref)).next()
+    match sql_id.strip_suffix(REVISION_SUFFIX) {
+        Some(original) => revision(original),
+        None => pick(REGISTRY.by_sql_id.get(sql_id).map(std::slice::from_ref)).next(),
+    }
+}
+
+/// Finds the form of an immutable function whose results have changed since 0.4. It has the same
+/// name and signature. The original remains for the expressions that 0.4 has stored.
+pub fn revision(sql_id: &str) -> Option<FunctionRef> {
+    let registry: &'static Registry = &REGISTRY;
+    registry.revisions.get(sql_id).map(FunctionRef)
+}
+
+/// Whether a function is a [`revision`].
+pub(crate) fn is_revision(function: &Function) -> bool {
+    function.sql_id.ends_with(REVISION_SUFFIX)
 }
 
 impl Serialize for FunctionRef {
@@ -75,7 +95,13 @@ impl Registry {
             by_name: HashMap::new(),
             by_operator: HashMap::new(),
             by_sql_id: HashMap::new(),
+            revisions: HashMap::new(),
         };
+        for mut function in topics::revisions() {
+            let original = function.sql_id.clone();
+            function.sql_id.push_str(REVISION_SUFFIX);
+            registry.revisions.insert(original, function);
+        }
         for (index, function) in registry.functions.iter().enumerate() {
             registry
                 .by_name

@@ -45,8 +45,8 @@ impl DateTime {
         })
     }
 
-    /// With `accepts_z`, a final `Z` means UTC, as since PostgreSQL 17. Immutable functions must not
-    /// accept it, because existing indexes may store their results.
+    /// With `accepts_z`, a final `Z` means UTC, as since PostgreSQL 17. Expressions that 0.4 has
+    /// stored must not accept it, because indexes may hold their results.
     pub(super) fn read(item: &Json, template: Option<&str>, accepts_z: bool) -> Result<DateTime> {
         let state = SqlState::INVALID_ARGUMENT_FOR_SQL_JSON_DATETIME_FUNCTION;
         let Json::String(text) = item else {
