@@ -70,6 +70,9 @@ async def transactions(connection):
     except asyncpg.UniqueViolationError:
         pass
     assert await connection.fetchval("SELECT count(*) FROM as_rows") == 51
+    await connection.fetchrow("SELECT id FROM as_rows WHERE pg_try_advisory_lock(4711, id)")
+    assert await connection.fetchval("SELECT count(*) FROM pg_locks WHERE classid = 4711") == 1
+    await connection.execute("SELECT pg_advisory_unlock_all()")
     async with connection.transaction(isolation="serializable", readonly=True, deferrable=True):
         assert len([row async for row in connection.cursor("SELECT * FROM as_rows", prefetch=7)]) == 51
         cursor = await connection.cursor("SELECT id FROM as_rows ORDER BY id")

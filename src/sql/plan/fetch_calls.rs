@@ -10,8 +10,8 @@ use pyql_expression::query::{Body, From, RelationId, SortBy};
 use pyql_expression::query_builder::{of_select, plain};
 use pyql_expression::replay::Repetition;
 use pyql_expression::visit;
-use pyql_types::Row;
 use pyql_types::id::SchemaVersion;
+use pyql_types::{Row, Type, Value};
 
 use crate::locking_subquery::constant_rows;
 use crate::row_by_row::take_volatile;
@@ -53,6 +53,38 @@ pub fn unfetched_writes() -> Error {
     Error::unsupported("fetching only some rows of this query")
         .detail("The query calls a function that writes, also for the rows that are not fetched.")
         .hint("Fetch all rows, or add a LIMIT.")
+}
+
+impl Plan {
+    /// Adds a LIMIT to a query of which only the first rows are needed, so that it does not write,
+    /// lock or recurse for the others. Returns `None` if the plan is to run as it is.
+    pub fn limited(&self, max_rows: usize) -> Option<Arc<Plan>> {
+        let Statement::Query(query) = &self.statement else {
+            return None;
+        };
+        let acts =
+            self.calls_writer || self.locking || self.has_effects() || visit::has_recursion(query);
+        if !acts
+            || query.limit.is_some()
+            || self.key_access().is_some_and(|it| it.one_row.is_some())
+            || query.without_clauses().is_some()
+        {
+            return None;
+        }
+        let mut query = query.clone();
+        query.limit = Some(Expression::constant(
+            Value::Int(max_rows as i64),
+            Type::Int8,
+        ));
+        Some(Arc::new(Plan {
+            statement: Statement::Query(query),
+            derived: Derived {
+                added_limit: Some(max_rows),
+                ..Derived::default()
+            },
+            ..self.clone()
+        }))
+    }
 }
 
 /// The columns of a cursor that FETCH computes.

@@ -11,8 +11,8 @@ use pyql_expression::visit;
 use pyql_parser::command::{SessionStatement, TransactionStatement};
 use pyql_parser::parse;
 use pyql_parser::script::{Conflict, Destination, StatementSource, VariablePath, VisibleVariable};
+use pyql_plan::Plan;
 use pyql_plan::statement::{RoutineCall, Statement};
-use pyql_plan::{Derived, Plan};
 use pyql_types::{Type, Value};
 
 use crate::host::{StatementRows, rows_type};
@@ -286,7 +286,10 @@ impl Script<'_> {
                 ..StatementRows::default()
             });
         }
-        let limited = limited(plan, max_rows);
+        let limited = match max_rows {
+            1 | 2 => plan.limited(max_rows),
+            _ => None,
+        };
         let found = self
             .host
             .run(limited.as_ref().unwrap_or(plan), parameters, max_rows)
@@ -321,36 +324,6 @@ fn targets_of(call: &RoutineCall, variables: &[VisibleVariable]) -> Result<Vec<V
         })
     });
     targets.collect()
-}
-
-/// Adds a LIMIT to a query of which only the first rows are needed, so that it does not write,
-/// lock or recurse for the others.
-fn limited(plan: &Plan, max_rows: usize) -> Option<Arc<Plan>> {
-    let Statement::Query(query) = &plan.statement else {
-        return None;
-    };
-    let acts = plan.calls_writer
-        || plan.locking
-        || plan.has_effects()
-        || pyql_expression::visit::has_recursion(query);
-    if !acts
-        || !matches!(max_rows, 1 | 2)
-        || query.limit.is_some()
-        || plan.key_access().is_some_and(|it| it.one_row.is_some())
-        || query.without_clauses().is_some()
-    {
-        return None;
-    }
-    let mut query = query.clone();
-    query.limit = Some(Expression::constant(
-        Value::Int(max_rows as i64),
-        Type::Int8,
-    ));
-    Some(Arc::new(Plan {
-        statement: Statement::Query(query),
-        derived: Derived::default(),
-        ..plan.clone()
-    }))
 }
 
 fn check_allowed(plan: &Plan, parameters: usize, may_write: bool) -> Result<()> {

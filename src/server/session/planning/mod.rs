@@ -150,7 +150,8 @@ impl SessionPlanner<'_> {
             None => self.plan(&plan.text, &types)?,
         };
         new.check_columns(&plan.columns)?;
-        Ok(new)
+        let limited = plan.derived.added_limit.and_then(|it| new.limited(it));
+        Ok(limited.unwrap_or(new))
     }
 
     /// Runs PREPARE. `text` is the statement to prepare, and `source` the whole PREPARE.

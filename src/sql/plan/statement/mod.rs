@@ -94,6 +94,8 @@ pub struct Derived {
     pub(crate) scans: OnceLock<Vec<Scan>>,
     pub(crate) is_stable: OnceLock<bool>,
     pub(crate) has_effects: OnceLock<bool>,
+    /// The LIMIT that [`Plan::limited`] has added, and that the plan's text lacks.
+    pub added_limit: Option<usize>,
 }
 
 /// A statement whose names and types are resolved.
