@@ -328,6 +328,8 @@ fn render_as(
     overlaid: &Overlaid,
     form: RenderOptions<'_>,
 ) -> Result<(Rendered, HashedColumns)> {
+    let moved = volatility::with_commons_in_readers(query);
+    let query = moved.as_ref().unwrap_or(query);
     let is_volatile = visit::is_volatile_query(query);
     let changes_settings = is_volatile && any_within(query, &mut changes_setting);
     let common_uses = walk::common_uses(query);

@@ -16,6 +16,7 @@ use super::expression::UNPADDED;
 use super::from::names;
 use super::loops::no_offset;
 use super::recursion::is_correlated;
+use super::volatility::limited_common;
 use super::{ColumnNaming, Renderer, Schedule, walk};
 use crate::layout::storage_type;
 use crate::values::collation;
@@ -137,10 +138,7 @@ impl Renderer<'_> {
     /// Whether the only reader of a CTE is `outer`, and has a LIMIT. PostgreSQL then computes only the
     /// rows that are read.
     fn is_ended_by_limit(&self, table: &CommonTable, outer: &Query) -> bool {
-        outer.limit.is_some()
-            && self.common_uses.get(&table.id) == Some(&1)
-            && matches!(&outer.body, Body::Select(select)
-                if matches!(select.from[..], [From::Common { common, .. }] if common == table.id))
+        self.common_uses.get(&table.id) == Some(&1) && limited_common(outer) == Some(table.id)
     }
 
     /// Renders a recursive CTE. SQLite requires that its two parts are

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::Intrinsic;
-use pyql_expression::query::{From, RelationId};
+use pyql_expression::query::{Body, CommonTable, CommonTableId, From, Query, RelationId};
 use pyql_expression::replay::Repetition;
 use pyql_expression::visit;
 use pyql_optimizer::changes_setting;
@@ -88,4 +88,43 @@ pub(super) fn has_volatile_subquery(expression: &Expression) -> bool {
     walk::any(expression, &|part| {
         visit::subquery(part).is_some_and(|it| visit::any_within(it, &mut may_vary))
     })
+}
+
+/// The CTE that is the only FROM item of a query with a LIMIT.
+pub(super) fn limited_common(query: &Query) -> Option<CommonTableId> {
+    match &query.body {
+        Body::Select(select) if query.limit.is_some() => match select.from[..] {
+            [From::Common { common, .. }] => Some(common),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// Moves each volatile CTE of the outermost query into its only reader, if that is an independent
+/// subquery with a LIMIT. Such a subquery runs once, and computes only the rows that it reads.
+/// Returns `None` if nothing moves.
+pub(super) fn with_commons_in_readers(query: &Query) -> Option<Query> {
+    let is_movable = |it: &CommonTable| {
+        visit::any_within(&it.query, &mut is_observable) && !visit::depends_on_outside(&it.query)
+    };
+    let mut movable = Vec::from_iter(query.with.iter().filter(|it| is_movable(it)));
+    if movable.is_empty() {
+        return None;
+    }
+    let uses = walk::common_uses(query);
+    movable.retain(|it| uses.get(&it.id) == Some(&1));
+    let (mut changed, mut moved) = (query.clone(), BTreeSet::new());
+    visit::subqueries_mut(&mut changed, &mut |reader| {
+        if let Some(id) = limited_common(reader)
+            && let Some(common) = movable.iter().find(|it| it.id == id)
+            && !is_correlated(reader)
+            && visit::outer_commons(reader).len() == 1
+        {
+            reader.with.push((*common).clone());
+            moved.insert(id);
+        }
+    });
+    changed.with.retain(|it| !moved.contains(&it.id));
+    (!moved.is_empty()).then_some(changed)
 }
