@@ -54,8 +54,7 @@ impl WrittenRows {
         list: impl FnOnce(&[(usize, Value)]) -> Result<(usize, Vec<Row>)>,
     ) -> Result<Selection> {
         let columns = Vec::from_iter(equal.iter().map(|it| it.0));
-        let key_of = |row: &Row| hash(columns.iter().filter_map(|it| row.get(*it)));
-        let wanted = hash(equal.iter().map(|it| &it.1));
+        let (wanted, key_of) = keys(equal);
         let rows = match &self.rows {
             Some(rows) => rows.clone(),
             None if !equal.is_empty() && self.visited < count => {
@@ -119,8 +118,14 @@ impl Selection {
 
 /// Returns a test that passes at least the rows in which SQLite finds these values.
 pub(super) fn matcher(equal: &[(usize, Value)]) -> impl Fn(&Row) -> bool {
-    let wanted = hash(equal.iter().map(|it| &it.1));
-    move |row| hash(equal.iter().filter_map(|it| row.get(it.0))) == wanted
+    let (wanted, key_of) = keys(equal);
+    move |row| key_of(row) == wanted
+}
+
+/// The hash of the searched values, and a function that hashes the same columns of a row.
+fn keys(equal: &[(usize, Value)]) -> (u64, impl Fn(&Row) -> u64) {
+    let key_of = move |row: &Row| hash(equal.iter().filter_map(|it| row.get(it.0)));
+    (hash(equal.iter().map(|it| &it.1)), key_of)
 }
 
 /// A hash that is the same for values whose stored forms SQLite finds equal without a collation.
