@@ -153,6 +153,7 @@ fn numbers(schema: &Schema, sequence: &Sequence, table: &Table, column: &Column)
     let object = ObjectRef::Relation(sequence.id.0);
     let mut tables = schema.lineage(table.id).filter_map(|id| schema.table(id));
     tables.any(|table| {
+        // Unlike `column_named`, this finds the hidden key, which has a sequence too.
         let same = table.columns.iter().find(|it| it.name == column.name);
         same.is_some_and(|column| {
             sequence.owner == Some((table.id, column.id))
