@@ -12,6 +12,9 @@ use pyql_optimizer::terms::{is_correlated, mentioned};
 
 use super::walk;
 
+/// The maximum number of CTEs in a WITH for [`with_commons_in_readers`], whose work is quadratic.
+const MOVED_COMMONS_MAX: usize = 64;
+
 /// Whether a call may return another value each time. The clock stands still within a query.
 fn may_vary(part: &Expression) -> bool {
     visit::is_volatile_call(part)
@@ -105,24 +108,29 @@ pub(super) fn limited_common(query: &Query) -> Option<CommonTableId> {
 /// subquery with a LIMIT. Such a subquery runs once, and computes only the rows that it reads.
 /// Returns `None` if nothing moves.
 pub(super) fn with_commons_in_readers(query: &Query) -> Option<Query> {
-    let is_movable = |it: &CommonTable| {
-        visit::any_within(&it.query, &mut is_observable) && !visit::depends_on_outside(&it.query)
-    };
-    let mut movable = Vec::from_iter(query.with.iter().filter(|it| is_movable(it)));
-    if movable.is_empty() {
+    let is_volatile = |it: &CommonTable| visit::any_within(&it.query, &mut is_observable);
+    if query.with.len() > MOVED_COMMONS_MAX || !query.with.iter().any(is_volatile) {
         return None;
     }
     let uses = walk::common_uses(query);
-    movable.retain(|it| uses.get(&it.id) == Some(&1));
     let (mut changed, mut moved) = (query.clone(), BTreeSet::new());
     visit::subqueries_mut(&mut changed, &mut |reader| {
-        if let Some(id) = limited_common(reader)
-            && let Some(common) = movable.iter().find(|it| it.id == id)
-            && !is_correlated(reader)
-            && visit::outer_commons(reader).len() == 1
-        {
-            reader.with.push((*common).clone());
-            moved.insert(id);
+        if limited_common(reader).is_none() || is_correlated(reader) {
+            return;
+        }
+        // The CTEs that it reads in turn move with it, or the reader would not be independent.
+        let mut needed = visit::outer_commons(reader);
+        let mut own: Vec<CommonTable> = Vec::new();
+        for common in query.with.iter().rev() {
+            if uses.get(&common.id) == Some(&1) && needed.remove(&common.id) {
+                needed.extend(visit::outer_commons(&common.query));
+                own.insert(0, common.clone());
+            }
+        }
+        if needed.is_empty() && own.iter().any(is_volatile) {
+            moved.extend(own.iter().map(|it| it.id));
+            own.append(&mut reader.with);
+            reader.with = own;
         }
     });
     changed.with.retain(|it| !moved.contains(&it.id));
