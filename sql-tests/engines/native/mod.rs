@@ -9,7 +9,7 @@ use super::external_only::{counted_reads, print_share};
 use crate::harness::agent::Agent;
 use crate::harness::group::PASSWORD;
 use crate::harness::query::{answer, becomes, check, rows, run};
-use crate::harness::testbed::Testbed;
+use crate::harness::testbed::{Engine, Testbed};
 use crate::harness::wire::Login;
 use crate::harness::{seed, tests};
 use crate::sql::differential::{self, Range};
@@ -109,6 +109,9 @@ async fn ascii_letters() -> Result<Vec<String>, String> {
         "CREATE TABLE words (w text PRIMARY KEY); INSERT INTO words VALUES ('ÉA')",
     )
     .await;
+    let url = Engine::Postgres.url(testbed.port(), "ascii");
+    let report = super::doctor::doctor(&url, 0);
+    assert!(report.contains("letters outside ASCII"), "{report}");
     let _agent = testbed
         .join("ascii", &["--action", "init", "--no-embedded"])
         .await?;

@@ -104,12 +104,17 @@ pub(super) async fn read(
 
 /// Begins the definitions of a database with this row of [`LOCALE`].
 fn in_locale(listed: &[String; 4], planner: Planner) -> Draft {
-    let [provider, of_icu, of_libc, _] = listed;
+    let [provider, of_icu, of_libc, ctype] = listed;
     let name = if provider == "libc" { of_libc } else { of_icu };
+    let letters = if provider == "libc" { ctype } else { of_icu };
     let (mut draft, note) = match locale(listed) {
         Ok(found) if provider == "libc" && found.collator.is_some() => (
             Draft::in_locale(found, planner),
             "is altered outside native mode: texts then sort as with ICU, which differs from the C library mainly for punctuation",
+        ),
+        Ok(found) if matches!(letters.as_str(), "C" | "POSIX") => (
+            Draft::in_locale(found, planner),
+            "is altered: pyql also maps the case of letters outside ASCII, in native mode only in checks, generated columns, unique indexes and citext. To keep their meaning, write lower(x COLLATE \"C\")",
         ),
         Ok(found) => return Draft::in_locale(found, planner),
         Err(_) => (
