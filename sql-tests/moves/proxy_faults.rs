@@ -10,6 +10,7 @@ use tokio_postgres::Client;
 use super::direct::Direct;
 use super::proxy::{NAMES, Server, directly, insert, port, try_directly, with_port};
 use super::{Kind, refused};
+use crate::harness::group::PASSWORD;
 use crate::harness::proxied::Proxied;
 use crate::harness::proxy::Proxy;
 use crate::harness::query::{answer, becomes, run};
@@ -308,6 +309,37 @@ async fn killed_during_a_refusal() {
     assert_eq!(answer(&client, NAMES).await, "a b");
 }
 
+/// The log has a write, which the source takes a while to refuse.
+async fn restore_during_a_refusal() {
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let proxy = Proxied::start(&source, &[]).await;
+    let (client, admin) = (proxy.client().await, proxy.admin().await);
+    run(&client, "GRANT SHARE ON DATABASE shop TO admin").await;
+    let store = crate::directory();
+    let pyql = |arguments: &[&str]| {
+        let mut command = Command::new(crate::program());
+        command.args(arguments).arg(store.path());
+        command.env("PYQL_URL", format!("http://127.0.0.1:{}", proxy.http));
+        command.envs([("PYQL_USER", "admin"), ("PYQL_PASSWORD", PASSWORD)]);
+        super::output(&mut command).expect("it succeeds");
+    };
+    pyql(&["backup", "--cluster=app/shop", "--to"]);
+    let check = "ALTER TABLE items ADD CHECK (pg_sleep(2) IS NULL) NOT VALID";
+    directly(&source, check).await;
+    let running = tokio::spawn(async move { answer(&client, &insert("refused")).await });
+    let sleeps = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    eventually("the source has the write", async || {
+        running.is_finished() || directly(&source, sleeps).await == "1"
+    })
+    .await;
+    let now = answer(&admin, "SELECT clock_timestamp()").await;
+    pyql(&["restore", "--cluster=app/copy", "--at", &now, "--from"]);
+    assert_eq!(running.await.expect("it ends"), "23514");
+    let copy = proxy.url().replace("/shop", "/copy");
+    assert_eq!(directly(&copy, NAMES).await, "a");
+}
+
 /// The application refers to a row from a table of its own, while a client of pyql deletes the row.
 async fn concurrent_reference() {
     let server = Server::start(Kind::Postgres).await;
@@ -527,6 +559,7 @@ tests! {
     release_checks_the_log_and_advances_the_mirrors_sequences: release_after_a_restore().await,
     mirror_that_has_lost_its_copy_is_copied_again: mirror_loses_its_copy().await,
     proxy_that_is_killed_during_a_refusal_heals: killed_during_a_refusal().await,
+    restore_leaves_out_what_the_source_is_refusing: restore_during_a_refusal().await,
     foreign_key_of_the_owner_holds_against_a_concurrent_insert: concurrent_reference().await,
     forced_release_keeps_a_running_proxy_from_writing: forced_release_stops_a_running_proxy().await,
     only_replica_can_be_changed_directly_in_postgresql: direct_changes(Kind::Postgres).await,
