@@ -1,7 +1,7 @@
 //! Statements that create, change and drop users and roles.
 
 use pyql_auth::password;
-use pyql_auth::password::{MAX_ITERATIONS, PasswordForm};
+use pyql_auth::password::{MAX_ITERATIONS, PasswordForm, SCRAM_ITERATIONS};
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::privilege::Role;
 use pyql_catalog::role::{Attributes, Granted, PREDEFINED, RoleChange, RoleOptions};
@@ -293,7 +293,7 @@ impl Administration<'_> {
 }
 
 /// Checks a verifier that a client has created. Returns `None` if its password
-/// is empty.
+/// is empty. A slow verifier is not tried, since one user's sessions could take all threads that way.
 async fn unless_empty(
     services: &GroupServices,
     verifier: ScramVerifier,
@@ -304,7 +304,7 @@ async fn unless_empty(
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
     }
     let check = move || {
-        if password::check("", &verifier) {
+        if verifier.iterations <= SCRAM_ITERATIONS && password::check("", &verifier) {
             None
         } else {
             Some(verifier)
