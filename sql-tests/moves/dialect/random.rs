@@ -81,11 +81,16 @@ async fn create_cases(direct: &mut Direct, kind: Kind, seed: u64) -> Vec<Case> {
             )
         } else {
             let create = format!("CREATE VIEW v{n} AS SELECT id, {expression} AS v FROM t");
+            // A view of the bare column is a boolean like the column, and prints as `t` or `f`.
+            let value = match expression.trim_matches(['(', ')']) {
+                "ok" => "CASE WHEN v THEN 1 WHEN NOT v THEN 0 END",
+                _ => "v",
+            };
             (
                 format!("view v{n}"),
                 create,
                 None,
-                format!("SELECT v FROM v{n} ORDER BY id"),
+                format!("SELECT {value} FROM v{n} ORDER BY id"),
             )
         };
         // Without parentheses, the source does not accept every expression.
