@@ -1,5 +1,6 @@
 //! What the archiving of all groups on a node shares.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -128,8 +129,21 @@ impl Archiver {
         &self,
         job: &RecurringJob,
         subject: impl Fn() -> String,
-        mut step: impl FnMut() -> F,
+        step: impl FnMut() -> F,
     ) -> T {
+        let never = |_: Error| None::<Infallible>;
+        let Ok(result) = self.retry_or(job, subject, step, never).await;
+        result
+    }
+
+    /// Like [`Self::retry`], but fails as soon as `give_up` returns `Some` for an error.
+    pub(crate) async fn retry_or<T, E, F: Future<Output = Result<T>>>(
+        &self,
+        job: &RecurringJob,
+        subject: impl Fn() -> String,
+        mut step: impl FnMut() -> F,
+        give_up: impl Fn(Error) -> Option<E>,
+    ) -> Result<T, E> {
         let runtime = self.archive.runtime();
         let mut pause = RETRY;
         let mut logged = None;
@@ -140,7 +154,7 @@ impl Archiver {
                         tracing::warn!(database = subject(), "archiving works again");
                     }
                     job.clear_failure();
-                    return result;
+                    return Ok(result);
                 }
                 Err(error) => {
                     let reason = error.message().to_owned();
@@ -153,6 +167,9 @@ impl Archiver {
                         );
                     }
                     job.end(Err(reason), runtime.now());
+                    if let Some(failure) = give_up(error) {
+                        return Err(failure);
+                    }
                 }
             }
             runtime.sleep(pause).await;

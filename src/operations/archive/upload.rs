@@ -11,7 +11,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::OpenFile;
 use pyql_manager::GroupHandle;
 use pyql_manager::archive::ArchiveProgress;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::archiver::Archiver;
@@ -95,29 +95,17 @@ impl Upload {
         let (id, offset) = (self.id, number * PIECE_BYTES);
         job.advance(offset, copy.length(), runtime.now());
         let deadline = runtime.now() + FAILING_MAX.min(self.archiver.config.backup_every);
-        let (give_up, mut given_up) = mpsc::channel::<Error>(1);
-        let give_up = &give_up;
         let write = || {
             let copy = copy.clone();
             let read = move || {
                 copy.read_part(offset, PIECE_BYTES as usize)
                     .map_err(unreadable)
             };
-            let written = archive.write(&folder, File::Copy { id, number }, read);
-            async move {
-                written.await.inspect_err(|error| {
-                    if runtime.now() >= deadline {
-                        let _ = give_up.try_send(error.clone());
-                    }
-                })
-            }
+            archive.write(&folder, File::Copy { id, number }, read)
         };
         let database = || self.database.clone();
-        tokio::select! {
-            biased;
-            () = self.archiver.retry(job, database, write) => Ok(()),
-            Some(error) = given_up.recv() => Err(error),
-        }
+        let give_up = |error: Error| (runtime.now() >= deadline).then_some(error);
+        self.archiver.retry_or(job, database, write, give_up).await
     }
 }
 
