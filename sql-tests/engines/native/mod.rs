@@ -106,7 +106,12 @@ async fn ascii_letters() -> Result<Vec<String>, String> {
     let source = testbed.database("ascii").await;
     run(
         &source,
-        "CREATE TABLE words (w text PRIMARY KEY); INSERT INTO words VALUES ('ÉA')",
+        "CREATE TABLE words (w text PRIMARY KEY); INSERT INTO words VALUES ('ÉA');
+         CREATE EXTENSION citext;
+         CREATE TABLE names (id int PRIMARY KEY, x text, c citext UNIQUE);
+         CREATE UNIQUE INDEX ON names (lower(x));
+         INSERT INTO names VALUES (1, 'öc');
+         CREATE TABLE tags (x text PRIMARY KEY, l text GENERATED ALWAYS AS (lower(x)) STORED UNIQUE)",
     )
     .await;
     let url = Engine::Postgres.url(testbed.port(), "ascii");
@@ -120,8 +125,43 @@ async fn ascii_letters() -> Result<Vec<String>, String> {
     let query = r"SELECT lower(w), w ILIKE 'éa', w ILIKE '_a', w ~ '^\w' FROM words";
     let mut wrong = compare(query, &ours, &source, Some(&ours)).await;
     wrong.extend(compare(&format!("{query} WHERE random() < 2"), &ours, &source, None).await);
+    check(&ours, ASCII_WRITES, &mut wrong).await;
     Ok(wrong)
 }
+
+/// Writes to a source that knows only the letters of ASCII, and their answers.
+const ASCII_WRITES: &[(&str, &str)] = &[
+    (
+        "INSERT INTO names VALUES (2, 'ÖC') ON CONFLICT DO NOTHING",
+        "0A000",
+    ),
+    (
+        "INSERT INTO names VALUES (2, 'ÖC') ON CONFLICT (lower(x)) DO UPDATE SET c = 'a'",
+        "0A000",
+    ),
+    (
+        "INSERT INTO names VALUES (2, 'öC') ON CONFLICT (lower(x)) DO UPDATE SET c = 'a' RETURNING id",
+        "1",
+    ),
+    (
+        "INSERT INTO names (id, c) VALUES (2, 'ü'), (3, 'Ü') ON CONFLICT DO NOTHING",
+        "0A000",
+    ),
+    (
+        "INSERT INTO names (id, c) VALUES (2, 'Üb'), (3, 'ÜB') ON CONFLICT DO NOTHING RETURNING id",
+        "2",
+    ),
+    (
+        "INSERT INTO tags VALUES ('ÖC'), ('öC'), ('Öc') ON CONFLICT DO NOTHING RETURNING l",
+        "Öc öc",
+    ),
+    ("UPDATE tags SET x = 'ÜB' WHERE x = 'ÖC' RETURNING l", "Üb"),
+    (
+        "ALTER TABLE tags ADD u text GENERATED ALWAYS AS (upper(x)) STORED",
+        "",
+    ),
+    ("SELECT l, u FROM tags ORDER BY x", "Üb ÜB öc öC"),
+];
 
 async fn same_answers() -> Result<Vec<String>, String> {
     let testbed = Testbed::start().await;

@@ -40,6 +40,14 @@ impl Binding<'_> {
         }
     }
 
+    /// Whether a source in native mode keeps the table in place, and knows only the letters of ASCII.
+    pub fn has_ascii_source(&self, table: &Table) -> bool {
+        let profile = self.schema.native.profile();
+        profile.is_some_and(|it| it.knows_only_ascii())
+            && !table.id.is_temporary()
+            && self.schema.adopter(table.id.0).is_some()
+    }
+
     /// How a collation compares texts, unless by their bytes.
     pub fn collator(&self, collation: Collation) -> Result<Option<Collator>> {
         match collation {
@@ -140,6 +148,20 @@ pub fn table_expression(
     )
 }
 
+/// Like [`table_expression`], with the letters that the table's source knows. The result depends on
+/// native mode, so it must not decide index entries or the outcomes of log entries.
+pub fn source_expression(
+    sql: &StoredSql,
+    table: &Arc<Table>,
+    binding: &Binding<'_>,
+) -> Result<(Expression, RelationId)> {
+    if binding.has_ascii_source(table) {
+        binder().ascii_expression(sql, table, binding)
+    } else {
+        table_expression(sql, table, binding)
+    }
+}
+
 /// Like [`table_expression`], for canonical text with names, as in a log entry.
 pub fn canonical_expression(
     text: &str,
@@ -177,6 +199,14 @@ pub trait StoredBinder: Sync {
         &self,
         text: &str,
         semantics: Semantics,
+        table: &Arc<Table>,
+        binding: &Binding<'_>,
+    ) -> Result<(Expression, RelationId)>;
+
+    /// Implements [`source_expression`] for a source that knows only the letters of ASCII.
+    fn ascii_expression(
+        &self,
+        sql: &StoredSql,
         table: &Arc<Table>,
         binding: &Binding<'_>,
     ) -> Result<(Expression, RelationId)>;

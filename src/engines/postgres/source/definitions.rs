@@ -114,7 +114,7 @@ fn in_locale(listed: &[String; 4], planner: Planner) -> Draft {
         ),
         Ok(found) if matches!(letters.as_str(), "C" | "POSIX") => (
             Draft::in_locale(found, planner),
-            "is altered: pyql also maps the case of letters outside ASCII, in native mode only in checks, generated columns, unique indexes and citext. To keep their meaning, write lower(x COLLATE \"C\")",
+            "is altered: pyql also maps the case of letters outside ASCII, in native mode only in checks, unique indexes and citext. To keep their meaning, write lower(x COLLATE \"C\")",
         ),
         Ok(found) => return Draft::in_locale(found, planner),
         Err(_) => (

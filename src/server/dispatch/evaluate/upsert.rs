@@ -67,6 +67,7 @@ impl WriteExecutor<'_> {
             if read && self.transaction.changed_since_snapshot(lock) {
                 return Err(concurrent_update().into());
             }
+            rules.confirm_conflict(rules.unique(key), &row, &existing)?;
             let Some(update) = &conflict.update else {
                 // DO NOTHING does not lock the existing row. It
                 // therefore counts as read: a serializable transaction fails at

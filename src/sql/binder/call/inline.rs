@@ -83,6 +83,7 @@ impl Binder<'_> {
         binder.declare(names.into());
         (binder.as_written, binder.inlined) = (self.as_written, self.inlined + 1);
         binder.collations.is_inlined_in_definition = self.is_in_definition();
+        binder.collations.has_ascii_default = self.collations.has_ascii_default;
         binder.stored = routine.sql_body.is_some();
         let query = binder.query(query, true).ok()?;
         self.checked

@@ -26,6 +26,8 @@ pub struct Collations {
     pub keeps_clauses: bool,
     /// Whether the binder is for the body of a routine in the definition of a table.
     pub(crate) is_inlined_in_definition: bool,
+    /// Whether the default has only the letters of ASCII, even in the definition of a table.
+    pub(crate) has_ascii_default: bool,
 }
 
 impl Collations {
@@ -38,6 +40,7 @@ impl Collations {
             has_clauses: false,
             keeps_clauses: false,
             is_inlined_in_definition: false,
+            has_ascii_default: false,
         }
     }
 

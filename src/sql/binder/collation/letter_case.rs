@@ -28,7 +28,8 @@ impl Binder<'_> {
     pub(crate) fn knows_only_ascii(&self, collation: Collation) -> bool {
         if collation == Collation::Default {
             let profile = self.binding.schema.native.profile();
-            return profile.is_some_and(|it| it.knows_only_ascii()) && !self.is_in_definition();
+            return self.collations.has_ascii_default
+                || profile.is_some_and(|it| it.knows_only_ascii()) && !self.is_in_definition();
         }
         let definition = self.binding.schema.collation_definition(collation);
         self.semantics >= Semantics::V0_5

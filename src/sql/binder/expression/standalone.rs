@@ -24,25 +24,25 @@ pub fn table_collation(
     binding: &Binding<'_>,
 ) -> Result<Derivation> {
     let text = stored::text(sql, Some(table), binding.schema);
-    let (bound, _, binder) = bind(&text, sql.semantics(), table, binding)?;
+    let mut binder = Binder::new(binding, &text, &[]);
+    let (bound, _) = bind(&mut binder, &text, sql.semantics(), table)?;
     binder.derivation(&bound)
 }
 
-fn bind<'a>(
-    text: &'a str,
+fn bind(
+    binder: &mut Binder<'_>,
+    text: &str,
     semantics: Semantics,
     table: &Arc<Table>,
-    binding: &Binding<'a>,
-) -> Result<(Expression, RelationId, Binder<'a>)> {
+) -> Result<(Expression, RelationId)> {
     let syntax = parse::parse_expression(text)?;
-    let mut binder = Binder::new(binding, text, &[]);
     binder.stored = true;
     binder.semantics = semantics;
     let relation = binder.relation();
     binder
         .scopes
         .push(Scope::of_table(Some(table), relation, scope::Clause::Check));
-    Ok((binder.expression(&syntax)?, relation, binder))
+    Ok((binder.expression(&syntax)?, relation))
 }
 
 /// Binds an argument of EXECUTE: an expression without columns, converted to
@@ -71,7 +71,22 @@ impl StoredBinder for Stored {
         table: &Arc<Table>,
         binding: &Binding<'_>,
     ) -> Result<(Expression, RelationId)> {
-        let (mut bound, relation, binder) = bind(text, semantics, table, binding)?;
+        let mut binder = Binder::new(binding, text, &[]);
+        let (mut bound, relation) = bind(&mut binder, text, semantics, table)?;
+        binder.collations.settle(&mut bound);
+        Ok((bound, relation))
+    }
+
+    fn ascii_expression(
+        &self,
+        sql: &StoredSql,
+        table: &Arc<Table>,
+        binding: &Binding<'_>,
+    ) -> Result<(Expression, RelationId)> {
+        let text = stored::text(sql, Some(table), binding.schema);
+        let mut binder = Binder::new(binding, &text, &[]);
+        binder.collations.has_ascii_default = true;
+        let (mut bound, relation) = bind(&mut binder, &text, sql.semantics(), table)?;
         binder.collations.settle(&mut bound);
         Ok((bound, relation))
     }

@@ -8,6 +8,7 @@ use pyql_binder::names::scope::Clause;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, Table};
 use pyql_catalog::stored_sql::StoredSql;
+use pyql_expression::binding::{Binding, source_expression};
 use pyql_expression::collated::remove_server_keys;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::{evaluate, visit};
@@ -117,7 +118,15 @@ impl DdlPlanner<'_> {
         table: &Arc<Table>,
         column: &Column,
     ) -> Result<Expression> {
-        let value = self.stored(text, table)?;
+        let binding = Binding {
+            schema: &self.schema,
+            ..self.binding
+        };
+        let value = if binding.has_ascii_source(table) {
+            source_expression(text, table, &binding)?.0
+        } else {
+            self.stored(text, table)?
+        };
         self.binder(None, Clause::Generated, |binder| {
             binder.assigned(value, column, Location(0))
         })

@@ -39,7 +39,7 @@ impl Generated {
             let Some(text) = &column.generated else {
                 continue;
             };
-            let (value, relation) = binding::table_expression(text, table, binding)?;
+            let (value, relation) = binding::source_expression(text, table, binding)?;
             let value = coerce(
                 value,
                 &column.ty,

@@ -10,6 +10,7 @@ pub mod generated;
 pub mod lookup;
 pub mod outdated;
 mod reference;
+mod source_keys;
 pub mod triggers;
 pub mod violation;
 
@@ -38,6 +39,7 @@ use entry_size::EntrySizes;
 use exclusion::Exclusion;
 use generated::Generated;
 use lookup::{LOOKUP, lookup, lookup_by, over_lookup};
+use source_keys::SourceKey;
 use triggers::EnabledTrigger;
 
 pub use reference::Reference;
@@ -72,6 +74,7 @@ pub struct Rules {
     /// `None` unless the table is partitioned.
     pub partitions: Option<Arc<Partitions>>,
     entry_tables: Vec<EntryTable>,
+    source_keys: Vec<SourceKey>,
     sizes: EntrySizes,
     /// For each index, the positions of the values in its entries.
     indexed: Vec<Vec<usize>>,
@@ -245,12 +248,14 @@ impl Rules {
             ..context.over(schema)
         });
         let checks = checks.collect::<Result<Vec<_>>>()?;
+        let uniques = uniques(table, &binding)?;
         Ok(Rules {
             needs_session: RoutineEffects::of_constraints(table.id, schema).needs_session,
             checks_cost: checks.iter().map(|check| check.cost).sum(),
             table: table.clone(),
             key: table.key_positions(),
-            uniques: uniques(table, &binding)?,
+            source_keys: SourceKey::all(table, &uniques, &binding)?,
+            uniques,
             generated: Generated::of(table, &binding)?,
             guards: binding.guards(table)?,
             triggers: EnabledTrigger::all(table, &binding)?,
