@@ -39,4 +39,6 @@ with contextlib.ExitStack() as stack:
     os.kill(int((directory / "sandbox/node1.pid").read_text()), signal.SIGKILL)
     page.sees(f"{REPLICAS * 2 // 3} of {REPLICAS}")
     page.sees(f"continue with fewer replicas in {len(DATABASES) + 1} databases")
+    page.sees("Unreachable", "table")
+    page.loses("Jobs")
     page.driver.save_screenshot(pathlib.Path(sys.argv[2]) / "console.png")
