@@ -98,6 +98,11 @@ services:
       - company-db:/var/lib/mysql
       - passwords:/run/pyql:ro
       - ./packaging/demo/mariadb.sql:/docker-entrypoint-initdb.d/tables.sql:ro
+    # An agent exits if its database stays unreachable, and Compose then gives up on the services that wait for it.
+    healthcheck:
+      test: MYSQL_PWD="$$(cat /run/pyql/company-db)" mariadb-admin ping --host 127.0.0.1 --user company
+      interval: 5s
+      start_period: 5m
     depends_on:
       passwords: {condition: service_completed_successfully}
 
@@ -116,7 +121,7 @@ services:
       DB_PASSWORD_FILE: /run/pyql/company-db
     volumes: ["company:/var/lib/pyql", "passwords:/run/pyql:ro"]
     depends_on:
-      company-db: {condition: service_started}
+      company-db: {condition: service_healthy}
       users: {condition: service_completed_successfully}
 
   company-postgres-db:
