@@ -55,7 +55,7 @@ const TABLES: [[&str; 4]; 8] = [
 /// The statements that replace the random indexes by those of a group of seeds.
 pub(super) fn statements(group: u64) -> String {
     let mut random = StdRng::seed_from_u64(group);
-    let mut sql = "CREATE EXTENSION IF NOT EXISTS pg_trgm;".to_owned();
+    let mut sql = String::new();
     for (number, [table, keys, inverted, conditions]) in TABLES.into_iter().enumerate() {
         let namespace = table.split_once('.').map_or("public", |it| it.0);
         for name in (0..EACH).map(|it| format!("random_{number}_{it}")) {

@@ -26,6 +26,7 @@ INSERT INTO packed VALUES
  (5, '10.1.2.3', '[1,5)', '{[3,10)}', '11111111', 1.5, 'abc:3B b:1,3');
 CREATE EXTENSION vector;
 CREATE EXTENSION ltree;
+CREATE EXTENSION pg_trgm;
 CREATE TABLE extended (id int4 PRIMARY KEY, e vector(3), h halfvec, p ltree);
 INSERT INTO extended VALUES (1, '[1,2,3]', '[1,2,3]', 'a.b'), (2, '[0,0,0]', '[-2,0.5,1]', ''), (3, NULL, NULL, NULL), (4, '[-1,4,0]', '[1,2,3]', 'a.b.c'), (5, '[1,2,3]', '[0,1,0]', 'a-b');
 CREATE FUNCTION halved(int4) RETURNS int4 LANGUAGE sql IMMUTABLE STRICT AS 'SELECT $1 / 2';
