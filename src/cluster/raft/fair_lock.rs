@@ -1,8 +1,8 @@
 //! A lock at which users take turns, however many sessions each of them has.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pyql_base::runtime::KeyedLocks;
 use pyql_types::id::UserId;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
@@ -10,20 +10,14 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 pub(super) struct FairLock {
     lock: Arc<Mutex<()>>,
     /// Only the first waiter of each account queues for `lock`.
-    queues: parking_lot::Mutex<BTreeMap<Option<UserId>, Arc<Mutex<()>>>>,
+    queues: KeyedLocks<Option<UserId>>,
 }
 
 impl FairLock {
     /// Waits for the lock. The calls for one account get it in their order.
     pub(super) async fn lock(&self, account: Option<UserId>) -> OwnedMutexGuard<()> {
-        let _first = self.queue_of(account).lock_owned().await;
+        let _first = self.queues.lock(account).await;
         self.lock.clone().lock_owned().await
-    }
-
-    fn queue_of(&self, account: Option<UserId>) -> Arc<Mutex<()>> {
-        let mut queues = self.queues.lock();
-        queues.retain(|_, queue| Arc::strong_count(queue) > 1);
-        queues.entry(account).or_default().clone()
     }
 }
 

@@ -3,9 +3,9 @@
 //! Each backup needs room for a copy of a replica, so they run one at a time, and accounts take turns.
 //! But an owner controls how long an external replica takes, so only that owner's account waits for it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use pyql_base::runtime::KeyedLocks;
 use pyql_catalog::ReplicaLocation;
 use pyql_types::id::UserId;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -13,7 +13,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 #[derive(Default)]
 pub(crate) struct BackupTurns {
     of_node: Arc<Mutex<()>>,
-    of_accounts: parking_lot::Mutex<BTreeMap<UserId, Arc<Mutex<()>>>>,
+    of_accounts: KeyedLocks<UserId>,
 }
 
 /// The permission to write a backup, until it is dropped.
@@ -25,18 +25,12 @@ pub(crate) struct BackupTurn {
 impl BackupTurns {
     /// Waits for the earlier backups of the account, and then for at most one of each other account.
     pub(crate) async fn take(&self, account: UserId) -> BackupTurn {
-        let of_account = self.queue_of(account).lock_owned().await;
+        let of_account = self.of_accounts.lock(account).await;
         let of_node = self.of_node.clone().lock_owned().await;
         BackupTurn {
             of_node: parking_lot::Mutex::new(Some(of_node)),
             _of_account: of_account,
         }
-    }
-
-    fn queue_of(&self, account: UserId) -> Arc<Mutex<()>> {
-        let mut queues = self.of_accounts.lock();
-        queues.retain(|_, queue| Arc::strong_count(queue) > 1);
-        queues.entry(account).or_default().clone()
     }
 }
 

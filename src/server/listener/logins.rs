@@ -11,14 +11,14 @@
 //! The queues for a data cluster are at the node that leads it. A follower that accepted every correct password by
 //! itself would tell guesses apart without them, so it needs [`Logins::may_skip_leader`].
 
-use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::runtime::KeyedLocks;
 use quick_cache::unsync::Cache;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -57,7 +57,7 @@ pub struct Logins {
     history: Mutex<LoginHistory>,
     waiting: Semaphore,
     /// The turns of the running [`Attempt`]s, by the same keys as the queues.
-    turns: Mutex<HashMap<u64, Weak<Semaphore>>>,
+    turns: KeyedLocks<u64, Semaphore>,
 }
 
 /// A login whose password the server must hash. Unless it is finished, it counts as a failure: a cached
@@ -73,8 +73,7 @@ impl Attempt<'_> {
     /// Whether no other attempt of this address and name has its turn, or waits for it.
     pub fn is_alone(&self) -> bool {
         let key = self.logins.name_key(self.client, Some(self.name));
-        let turns = self.logins.turns.lock();
-        turns.get(&key).is_none_or(|it| it.strong_count() == 0)
+        !self.logins.turns.is_in_use(&key)
     }
 
     /// Waits for the earlier attempts of this address and name.
@@ -98,14 +97,8 @@ impl Attempt<'_> {
     }
 
     fn turns(&self, key: u64, permits: usize) -> Arc<Semaphore> {
-        let mut turns = self.logins.turns.lock();
-        if let Some(known) = turns.get(&key).and_then(Weak::upgrade) {
-            return known;
-        }
-        turns.retain(|_, it| it.strong_count() > 0);
-        let new = Arc::new(Semaphore::new(permits));
-        turns.insert(key, Arc::downgrade(&new));
-        new
+        let create = || Semaphore::new(permits);
+        self.logins.turns.get_or_create(key, create)
     }
 }
 
@@ -142,7 +135,7 @@ impl Default for Logins {
                 accepted_by_leader: Cache::new(REMEMBERED_MAX),
             }),
             waiting: Semaphore::new(WAITING_MAX),
-            turns: Mutex::default(),
+            turns: KeyedLocks::default(),
         }
     }
 }

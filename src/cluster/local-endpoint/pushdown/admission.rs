@@ -1,10 +1,8 @@
 //! Divides the work and the connections of a replica's database among the users who read it.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use parking_lot::Mutex;
-use pyql_base::runtime::{Share, Shares};
+use pyql_base::runtime::{KeyedLocks, Share, Shares};
 use pyql_endpoint::pushdown::message::QueryAccount;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
@@ -21,7 +19,7 @@ const CONNECTED_MAX: usize = 40;
 pub(super) struct QueryAdmission {
     turns: Semaphore,
     /// The turns of the accounts that have or await one.
-    of_accounts: Mutex<HashMap<QueryAccount, Weak<Semaphore>>>,
+    of_accounts: KeyedLocks<QueryAccount, Semaphore>,
     connections: Arc<Shares<QueryAccount>>,
 }
 
@@ -35,7 +33,7 @@ impl QueryAdmission {
     pub(super) fn new() -> QueryAdmission {
         QueryAdmission {
             turns: Semaphore::new(RUNNING_MAX),
-            of_accounts: Mutex::default(),
+            of_accounts: KeyedLocks::default(),
             connections: Shares::new(CONNECTED_MAX),
         }
     }
@@ -62,14 +60,7 @@ impl QueryAdmission {
     }
 
     fn of_account(&self, account: QueryAccount) -> Arc<Semaphore> {
-        let mut all = self.of_accounts.lock();
-        all.get(&account)
-            .and_then(Weak::upgrade)
-            .unwrap_or_else(|| {
-                all.retain(|_, turns| turns.strong_count() > 0);
-                let turns = Arc::new(Semaphore::new(RUNNING_OF_ACCOUNT_MAX));
-                all.insert(account, Arc::downgrade(&turns));
-                turns
-            })
+        let create = || Semaphore::new(RUNNING_OF_ACCOUNT_MAX);
+        self.of_accounts.get_or_create(account, create)
     }
 }

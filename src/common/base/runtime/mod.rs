@@ -16,6 +16,7 @@ mod access;
 mod chain;
 mod disk;
 mod instant;
+mod keyed_locks;
 mod offload;
 mod pause;
 #[cfg(any(test, feature = "testing"))]
@@ -41,6 +42,7 @@ pub use access::Unprotected;
 pub use chain::chained;
 pub use disk::{DirectoryLock, Disk, FileLock, OpenFile, SpaceClaim};
 pub use instant::Instant;
+pub use keyed_locks::KeyedLocks;
 pub use offload::offload;
 pub use pause::idle_pause;
 #[cfg(any(test, feature = "testing"))]
