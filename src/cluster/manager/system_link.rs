@@ -30,6 +30,10 @@ const RENEWAL_MAX: Scaled = Scaled::from_secs(1);
 const CALL_MAX: Scaled = Scaled::from_secs(10);
 const RETRY: Duration = Duration::from_millis(25);
 
+/// The time that must be left for another attempt. An attempt that times out has an unknown
+/// outcome, even if the leader was about to refuse it like the attempts before.
+const ATTEMPT_MIN: Scaled = Scaled::from_secs(1);
+
 /// The time for which a node waits to apply an entry that the leader has applied.
 const APPLY_MAX: Scaled = Scaled::from_secs(4);
 
@@ -139,7 +143,7 @@ impl SystemLink {
             };
             may_have_run |= error.kind() == Kind::OutcomeUnknown;
             let is_transient = matches!(error.kind(), Kind::OutcomeUnknown | Kind::Unavailable);
-            if !is_transient || self.runtime.now() + RETRY >= deadline {
+            if !is_transient || self.runtime.now() + ATTEMPT_MIN.get() >= deadline {
                 break error;
             }
             self.runtime.sleep(RETRY).await;

@@ -210,7 +210,7 @@ impl fmt::Display for SqlState {
 /// What the receiver of an error can do about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The request is invalid and must be corrected.
+    /// The request is invalid or exceeds a quota, so a retry would fail too.
     Request,
     /// The data violate a constraint or are invalid (classes 22 and 23). The
     /// error is the same on every replica.
@@ -543,6 +543,7 @@ impl Error {
             (_, SqlState::INSUFFICIENT_PRIVILEGE) => Kind::Denied,
             (_, SqlState::LOCK_NOT_AVAILABLE) => Kind::Conflict,
             (_, SqlState::QUERY_CANCELED) => Kind::Cancelled,
+            (_, SqlState::CONFIGURATION_LIMIT_EXCEEDED) => Kind::Request,
             (b"0A", _) => Kind::Unsupported,
             (b"21" | b"22" | b"23" | b"44", _) => Kind::Data,
             (b"28", _) => Kind::Denied,
@@ -660,6 +661,7 @@ mod tests {
         let kind = |state| Error::new(state, "x").kind();
         assert_eq!(kind(SqlState::UNIQUE_VIOLATION), Kind::Data);
         assert_eq!(kind(SqlState::UNDEFINED_TABLE), Kind::Request);
+        assert!(!kind(SqlState::CONFIGURATION_LIMIT_EXCEEDED).is_retryable());
         assert_eq!(kind(SqlState::OUTCOME_UNKNOWN), Kind::OutcomeUnknown);
         assert_eq!(kind(SqlState::SERIALIZATION_FAILURE), Kind::Conflict);
         assert_eq!(kind(SqlState::CANNOT_CONNECT_NOW).http_status(), 503);

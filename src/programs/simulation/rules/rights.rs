@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
+use pyql_base::error::SqlState;
 use pyql_base::runtime::Rule;
+use pyql_catalog::budget::Limit;
 use pyql_raft::command::CatalogCommand;
 use pyql_types::id::NodeId;
 use pyql_types::idempotency::Relayed;
 
-use super::{needs, require, write};
-use crate::Verdict;
+use super::{ANSWER_MAX, needs, require, write};
 use crate::client::{session, sql};
 use crate::world::{CLUSTER, HEIR, USER, World};
+use crate::{Verdict, simulate};
 
 /// Gives the data cluster to another user, so that the clients' user loses its access.
 fn revocation() -> CatalogCommand {
@@ -161,4 +163,30 @@ fn an_entry_has_the_same_effect_under_a_later_catalog() {
         )?;
         world.judge().await
     });
+}
+
+#[test]
+fn a_change_over_a_quota_is_refused_without_retries() {
+    let scenario = |world: Arc<World>| async move {
+        found_on_the_third(&world).await?;
+        let quota = CatalogCommand::SetLimit {
+            limit: Limit::Databases,
+            user: None,
+            value: Some(1),
+        };
+        world.change(1, quota).await.unwrap().unwrap();
+        let admin = world.services(3).unwrap().admin();
+        let created = async move { admin.create_cluster("second", USER, None, None).await };
+        let began = world.runtime.now();
+        let created = world.process(3).run(created.boxed()).await.unwrap();
+        require(
+            created.is_err_and(|it| it.state() == SqlState::CONFIGURATION_LIMIT_EXCEEDED),
+            "the quota is not reported",
+        )?;
+        require(
+            world.runtime.now().since(began) < ANSWER_MAX,
+            "the change was retried",
+        )
+    };
+    assert_eq!(simulate(0, None, scenario).verdict, Ok(()));
 }
