@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use futures::StreamExt;
 use futures::stream::BoxStream;
 use pyql_base::error::Error;
 use pyql_catalog::schema::Schema;
@@ -147,5 +148,32 @@ impl From<StorageError> for QueryFailure {
 impl From<Untranslatable> for QueryFailure {
     fn from(reason: Untranslatable) -> QueryFailure {
         QueryFailure::Untranslatable(reason)
+    }
+}
+
+/// Lets other tasks run between batches. If the server sends rows faster than they are decoded, the
+/// stream is always ready, and would keep the agent from seeing the calls of its leader.
+pub fn yield_between(batches: RowBatches<'_>) -> RowBatches<'_> {
+    let yielding = batches.enumerate().then(|(number, batch)| async move {
+        if number > 0 {
+            tokio::task::yield_now().await;
+        }
+        batch
+    });
+    yielding.boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn ready_batches_do_not_occupy_the_thread() {
+        let mut batches = yield_between(futures::stream::repeat_with(|| Ok(Vec::new())).boxed());
+        for is_ready in [true, false, true, false, true] {
+            assert_eq!(batches.next().now_or_never().is_some(), is_ready);
+        }
     }
 }

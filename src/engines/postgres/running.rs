@@ -9,7 +9,7 @@ use futures::StreamExt;
 use futures::future::{maybe_done, try_join};
 use futures::stream::{Fuse, iter, try_unfold};
 use pyql_base::error::{Error, SqlState};
-use pyql_db_server::query::{PushdownQuery, QueryFailure, RowBatches, Started, Untranslatable};
+use pyql_db_server::query::{PushdownQuery, QueryFailure, RowBatches, Started, Untranslatable, yield_between};
 use pyql_engine::StorageError;
 use pyql_engine::transfer::READ_BYTES;
 use pyql_types::id::Index;
@@ -193,6 +193,8 @@ async fn exchange(
             if rest.is_done() {
                 break;
             }
+            // For the same reason as in `yield_between`.
+            tokio::task::yield_now().await;
         }
         Ok::<_, QueryFailure>((rows, rest))
     };
@@ -240,7 +242,7 @@ fn batches<'a>(session: &'a Session, rows: Rows, columns: &'a [Type]) -> RowBatc
         let batch = session.wait(batch).await??;
         Ok((!batch.is_empty()).then_some((batch, rows)))
     });
-    batches.boxed()
+    yield_between(batches.boxed())
 }
 
 /// Receives about [`READ_BYTES`] of rows. There are none at the end.

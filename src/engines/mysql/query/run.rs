@@ -10,7 +10,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, QueryResult, TextProtocol, Value as Field};
 use pyql_base::runtime::Runtime;
 use pyql_db_server::query::{
-    Cancellation, PushdownQuery, QueryFailure, RowBatches, Started, Untranslatable,
+    Cancellation, PushdownQuery, QueryFailure, RowBatches, Started, Untranslatable, yield_between,
 };
 use pyql_engine::StorageError;
 use pyql_macros::boxed_async;
@@ -156,7 +156,7 @@ impl<'a> Cursor<'a> {
             }
         });
         let all = iter([Ok::<_, QueryFailure>(first)]).chain(rest);
-        let mut batches = all.try_filter(|it| ready(!it.is_empty())).boxed();
+        let mut batches = yield_between(all.try_filter(|it| ready(!it.is_empty())).boxed());
         if !can_fail {
             return Ok(batches);
         }
