@@ -10,11 +10,11 @@ use tokio_postgres::Client;
 use super::direct::Direct;
 use super::proxy::{NAMES, Server, directly, insert, port, try_directly, with_port};
 use super::{Kind, refused};
-use crate::harness::group::PASSWORD;
+use crate::harness::group::{PASSWORD, join_flags};
 use crate::harness::proxied::Proxied;
 use crate::harness::proxy::Proxy;
 use crate::harness::query::{answer, becomes, run};
-use crate::harness::sandbox::http;
+use crate::harness::sandbox::{Sandbox, http};
 use crate::harness::tests;
 use crate::harness::wait::eventually;
 
@@ -309,11 +309,47 @@ async fn killed_during_a_refusal() {
     assert_eq!(answer(&client, NAMES).await, "a b");
 }
 
+/// Adds two nodes, and a database `copy` whose leader is a follower of `shop`.
+async fn lead_copy_on_a_follower(proxy: &Proxied, directory: &std::path::Path) -> [Sandbox; 2] {
+    let flags = join_flags(&format!("127.0.0.1:{}", proxy.http));
+    let nodes = ["2", "3"].map(|it| Sandbox::node(&directory.join(it), &flags));
+    let admin = proxy.admin().await;
+    run(&admin, "CREATE DATABASE copy OWNER app").await;
+    let voters = "SELECT count(*) FROM pyql.members
+        WHERE cluster IN ('shop', 'copy') AND state IN ('leader', 'follower')";
+    becomes(&admin, voters, "6").await;
+    run(&admin, "CALL pyql.pause_balancer()").await;
+    for (node, name) in [("1", "shop"), ("2", "copy")] {
+        becomes(
+            &admin,
+            &format!("CALL pyql.move_leader({node}, '{name}')"),
+            "",
+        )
+        .await;
+        let leader = format!("SELECT leader FROM pyql.clusters WHERE name = '{name}'");
+        becomes(&admin, &leader, node).await;
+    }
+    let copy = proxy.url().replace("/shop", "/copy");
+    directly(&copy, "GRANT SHARE ON DATABASE copy TO admin").await;
+    nodes
+}
+
 /// The log has a write, which the source takes a while to refuse.
-async fn restore_during_a_refusal() {
+async fn restore_during_a_refusal(on_follower: bool) {
     let server = Server::start(Kind::Postgres).await;
     let source = server.shop().await;
-    let proxy = Proxied::start(&source, &[]).await;
+    let peer = format!("--peer=127.0.0.1:{}", pyql_fixtures::free_port());
+    let proxy = Proxied::try_start(&source, &[], &[&peer])
+        .await
+        .expect("it starts");
+    let directory = crate::directory();
+    let mut restore = vec!["restore", "--cluster=app/copy"];
+    let _nodes = if on_follower {
+        restore.push("--replace");
+        Some(lead_copy_on_a_follower(&proxy, directory.path()).await)
+    } else {
+        None
+    };
     let (client, admin) = (proxy.client().await, proxy.admin().await);
     run(&client, "GRANT SHARE ON DATABASE shop TO admin").await;
     let store = crate::directory();
@@ -334,7 +370,8 @@ async fn restore_during_a_refusal() {
     })
     .await;
     let now = answer(&admin, "SELECT clock_timestamp()").await;
-    pyql(&["restore", "--cluster=app/copy", "--at", &now, "--from"]);
+    restore.extend(["--at", &now, "--from"]);
+    pyql(&restore);
     assert_eq!(running.await.expect("it ends"), "23514");
     let copy = proxy.url().replace("/shop", "/copy");
     assert_eq!(directly(&copy, NAMES).await, "a");
@@ -559,7 +596,8 @@ tests! {
     release_checks_the_log_and_advances_the_mirrors_sequences: release_after_a_restore().await,
     mirror_that_has_lost_its_copy_is_copied_again: mirror_loses_its_copy().await,
     proxy_that_is_killed_during_a_refusal_heals: killed_during_a_refusal().await,
-    restore_leaves_out_what_the_source_is_refusing: restore_during_a_refusal().await,
+    restore_leaves_out_what_the_source_is_refusing: restore_during_a_refusal(false).await,
+    restore_on_a_follower_leaves_out_what_the_source_is_refusing: restore_during_a_refusal(true).await,
     foreign_key_of_the_owner_holds_against_a_concurrent_insert: concurrent_reference().await,
     forced_release_keeps_a_running_proxy_from_writing: forced_release_stops_a_running_proxy().await,
     only_replica_can_be_changed_directly_in_postgresql: direct_changes(Kind::Postgres).await,

@@ -45,10 +45,12 @@ pub enum Service {
     Jobs = 8,
     /// A session has the leader of a template clone it.
     Clones = 9,
+    /// A follower asks the leader to answer once the last writes are stable.
+    Stable = 10,
 }
 
 impl Service {
-    const ALL: [Service; 9] = [
+    const ALL: [Service; 10] = [
         Service::Log,
         Service::Replica,
         Service::Catalog,
@@ -58,6 +60,7 @@ impl Service {
         Service::Indirect,
         Service::Jobs,
         Service::Clones,
+        Service::Stable,
     ];
 }
 

@@ -9,7 +9,9 @@ use futures::StreamExt;
 use futures::future::{maybe_done, try_join};
 use futures::stream::{Fuse, iter, try_unfold};
 use pyql_base::error::{Error, SqlState};
-use pyql_db_server::query::{PushdownQuery, QueryFailure, RowBatches, Started, Untranslatable, yield_between};
+use pyql_db_server::query::{
+    PushdownQuery, QueryFailure, RowBatches, Started, Untranslatable, yield_between,
+};
 use pyql_engine::StorageError;
 use pyql_engine::transfer::READ_BYTES;
 use pyql_types::id::Index;

@@ -18,6 +18,7 @@ use super::message::{JobFailure, Restore};
 use super::point_in_time::PointInTime;
 use super::privileges::{RestoreTarget, check_new_owner, with_own_roles};
 use super::reader::BackupReader;
+use super::refusals::wait_for_refusals;
 use super::row_source::RowSource;
 use super::stage::Stage;
 
@@ -181,13 +182,7 @@ async fn replay(
 ) -> Result<()> {
     let told = job.begin("applying the log", "entries");
     let log = &history::source_log(&job.services.group.parts.logs, head).await?;
-    let leading = job.services.node_services.leading(Some(head.cluster));
-    if let Some(cluster) = leading.and_then(|it| it.cluster.get().ok())
-        && cluster.replicas.source().is_some()
-    {
-        // The source may yet refuse the last writes. The log has its refusals once they are stable.
-        cluster.replicas.confirm_evaluation().await?;
-    }
+    wait_for_refusals(&job.services, log, head.cluster).await?;
     let history = History::find(log, head, at).await?;
     let mut after = head.index;
     while let entries = history::page(log, after, history.end).await?

@@ -35,6 +35,7 @@ pub mod message;
 pub mod point_in_time;
 mod privileges;
 pub mod reader;
+mod refusals;
 mod renumber;
 pub mod replay;
 mod row_source;

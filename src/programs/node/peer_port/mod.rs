@@ -304,6 +304,7 @@ impl PeerServer {
             Service::Report => self.groups.node_services.answer_node(bytes).await,
             Service::Indirect => self.indirect_routes.pass_on(parts, bytes).await,
             Service::Clones => self.groups.node_services.answer_clone_call(bytes),
+            Service::Stable => self.wait_until_stable(bytes).await,
             Service::Jobs => self.http.has_job(bytes),
         };
         answer.ok_or(CallRefusal::Invalid)
@@ -343,6 +344,13 @@ impl PeerServer {
         let mut roster = peers.roster();
         roster.nodes.retain(|it| !roster.removed.contains(&it.id));
         serde_json::to_vec(&roster).ok()
+    }
+
+    /// Answers a follower once the last writes of a data cluster are stable.
+    async fn wait_until_stable(&self, bytes: &[u8]) -> Option<Vec<u8>> {
+        let cluster = self.groups.parts().led(msgpack::decode(bytes).ok()?)?;
+        cluster.replicas.confirm_evaluation().await.ok()?;
+        Some(Vec::new())
     }
 
     /// Tells a former leader what has become of a transaction.
