@@ -115,6 +115,7 @@ impl Parser<'_> {
             "table" => Maintained::Table(self.path()?),
             "schema" => Maintained::Schema(self.name()?),
             "system" if concurrently => return self.unsupported("REINDEX SYSTEM CONCURRENTLY"),
+            _ if self.at_end() => Maintained::Database,
             _ => self.name().map(|_| Maintained::Database)?,
         };
         Ok(Statement::Maintenance(Box::new(Maintenance {
