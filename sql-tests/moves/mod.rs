@@ -10,6 +10,7 @@ mod collations;
 mod dialect;
 mod direct;
 mod endings;
+mod filled;
 mod following;
 mod join_faults;
 mod mysql;

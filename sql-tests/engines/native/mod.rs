@@ -152,14 +152,14 @@ const ASCII_WRITES: &[(&str, &str)] = &[
         "2",
     ),
     (
-        "ALTER TABLE tags ADD u text GENERATED ALWAYS AS (upper(x)) STORED",
-        "",
-    ),
-    (
         "INSERT INTO tags VALUES ('ÖC'), ('öC'), ('Öc') ON CONFLICT DO NOTHING RETURNING l",
         "Öc öc",
     ),
     ("UPDATE tags SET x = 'ÜB' WHERE x = 'ÖC' RETURNING l", "Üb"),
+    (
+        "ALTER TABLE tags ADD u text GENERATED ALWAYS AS (upper(x)) STORED",
+        "",
+    ),
     ("SELECT l, u FROM tags ORDER BY x", "Üb ÜB öc öC"),
 ];
 

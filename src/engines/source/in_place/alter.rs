@@ -117,6 +117,9 @@ pub(super) struct SchemaEntry {
     has_committed: bool,
     /// Whether other programs have made the changes; see [`is_reimport`].
     pub(super) is_reimport: bool,
+    /// The table and position of a generated column that the last change has added. The server has
+    /// computed its values at once, but for the log they are NULL until the step's rows are written.
+    unfilled: Option<(TableId, usize)>,
 }
 
 impl SchemaEntry {
@@ -176,6 +179,20 @@ impl SchemaEntry {
         self.created.contains(&table)
     }
 
+    /// Makes stored rows look as the log expects them: NULL in a generated column that it has yet to fill.
+    pub(super) fn hide_unfilled(&self, table: TableId, rows: &mut [Row]) {
+        if let Some((_, position)) = self.unfilled.filter(|it| it.0 == table) {
+            for row in rows {
+                row[position] = Value::Null;
+            }
+        }
+    }
+
+    /// Notes that the rows of a table are written. Returns the position of the generated column that they fill.
+    pub(super) fn take_unfilled(&mut self, table: TableId) -> Option<usize> {
+        self.unfilled.take_if(|it| it.0 == table).map(|it| it.1)
+    }
+
     /// Passes over a change that does not concern the adopted objects.
     pub(super) fn skip(&mut self) {
         self.lasts.pop_front();
@@ -233,6 +250,7 @@ impl SchemaEntry {
                     .await?;
             }
         }
+        self.unfilled = unfilled_column(change, schemas.after);
         self.done += 1;
         tables.use_schema(schemas.after);
         Ok(())
@@ -323,6 +341,16 @@ impl SchemaEntry {
             connection.run(&statement).await?;
         }
         Ok(())
+    }
+}
+
+/// The table and position of the generated column that a change adds without a value.
+fn unfilled_column(change: &SchemaChange, after: &Schema) -> Option<(TableId, usize)> {
+    match change {
+        SchemaChange::AddColumn { table, column, fill } if column.generated.is_some() && fill.is_null() => {
+            Some((*table, after.table(*table)?.position(column.id)?))
+        }
+        _ => None,
     }
 }
 

@@ -37,6 +37,17 @@ pub(super) fn target(layout: &Layout, is_fenced: bool) -> Target {
     }
 }
 
+/// Limits a layout to its first `count` columns.
+pub(super) fn first_columns(layout: &Layout, count: usize) -> Layout {
+    Layout {
+        table: layout.table.clone(),
+        name: layout.name.clone(),
+        columns: layout.columns.iter().take(count).cloned().collect(),
+        shape: layout.shape,
+        unknown_column: layout.unknown_column.clone(),
+    }
+}
+
 /// Whether a key finds exactly its row, so that nobody needs to count the rows that are written.
 pub(super) fn has_exact_key(layout: &Layout) -> bool {
     let key = layout.table.key_positions();

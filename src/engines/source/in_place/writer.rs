@@ -271,6 +271,7 @@ impl Writer {
     /// Queues the changes of a table, unless they must be written `at_once` or need answers in between.
     async fn write_table(&mut self, changes: &TableChanges, at_once: bool) -> Result<()> {
         let table = &changes.table;
+        let unfilled = self.altering.take_unfilled(table.id);
         // The log takes a table that is imported again for new and empty.
         let keeps_rows = self.altering.is_reimport && stores_rows(&self.tables.schema, table.id);
         if keeps_rows || self.tables.schema.is_progress_table(table.id.0) {
@@ -311,7 +312,9 @@ impl Writer {
                     .run(&format!("DELETE FROM {}", layout.name))
                     .await?;
             }
-            return rows::write(connection, &layout, &paired).await;
+            // A row without a key is found by the values of its old copy, which lacks the new value.
+            let known = unfilled.filter(|_| is_keyless(table)).map(|it| rows::first_columns(&layout, it));
+            return rows::write(connection, known.as_ref().unwrap_or(&layout), &paired).await;
         }
         let target = &rows::target(&layout, is_fenced);
         batch
@@ -515,8 +518,9 @@ impl WriteConnection for Writer {
                 rows
             };
         }
-        for (it, rows) in all.iter().zip(&found) {
+        for (it, rows) in all.iter().zip(&mut found) {
             self.batch.remember(it.table, rows);
+            self.altering.hide_unfilled(it.table.id, rows);
         }
         Ok(found)
     }

@@ -445,7 +445,7 @@ impl TableChange<'_> {
             definition(column, self.new, self.context),
             quote(&column.name),
         );
-        if fill.is_null() {
+        if fill.is_null() || column.generated.is_some() {
             self.alter(&format!("ADD {definition}"));
         } else {
             self.alter(&format!(
