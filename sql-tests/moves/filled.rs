@@ -33,7 +33,8 @@ async fn filled(flags: &[&str]) {
     run(&plain, &tables).await;
     becomes(&client, STATE, "in_sync").await;
     for table in ["keyed", "bare", "split"] {
-        let identity = (table != "split").then_some("ALTER TABLE @ ADD i int GENERATED ALWAYS AS IDENTITY");
+        let identity =
+            (table != "split").then_some("ALTER TABLE @ ADD i int GENERATED ALWAYS AS IDENTITY");
         let rows = format!("SELECT t::text FROM {table} AS t ORDER BY id");
         for change in identity.iter().chain(CHANGES) {
             let change = change.replace('@', table);

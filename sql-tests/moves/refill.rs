@@ -71,6 +71,11 @@ async fn refill(kind: Kind) {
     moved.join(manual).await;
     run(&client, "INSERT INTO items (name) VALUES ('c')").await;
     becomes(&client, STATE, "quarantined").await;
+    let said = moved.step(&[]).expect("the state is shown");
+    assert!(
+        said.contains("was emptied, run `pyql move repair`"),
+        "{said}"
+    );
     // The driver looks at the source between two orders.
     run(&client, "CALL pyql.catch_up()").await;
     run(&client, "CALL pyql.catch_up()").await;

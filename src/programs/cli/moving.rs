@@ -339,7 +339,8 @@ fn next(state: &Json) -> &'static str {
         }
         (Some("serving"), _) if is_in_sync => "`cutback` goes back, and `remove` ends the move.",
         (Some("serving"), _) => {
-            "wait until the source is in sync. If it is quarantined: `repair`, or `cutback --discard`."
+            "wait until the source is in sync. If it is quarantined or was emptied, run `pyql move repair`, which overwrites its rows. \
+             Only if it still has its tables and its rows are right, use `cutback --discard` instead."
         }
         (Some("handed over"), _) => {
             "point the application at that database. Once it works there, drop the data cluster."

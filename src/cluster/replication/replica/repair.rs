@@ -55,8 +55,8 @@ const DOUBLINGS_MAX: u32 = 7;
 const MANAGED_COPIES_MAX: u32 = 6;
 
 /// What the owner of a source can do if only a copy could repair it.
-const ADVICE: &str = "The source stays as it is until CALL pyql.repair_source() overwrites the rows that differ, \
-    or CALL pyql.cutback(discard => true) imports its rows again. A row that it refuses must first be changed in the data cluster";
+const ADVICE: &str = "The source stays as it is until CALL pyql.repair_source() overwrites the rows that differ and refills lost tables. \
+    If it still has its tables, CALL pyql.cutback(discard => true) can import its rows instead. A row that it refuses must first be changed in the data cluster";
 
 /// Replaces [`ADVICE`] if the source has not brought all tables, which rules out a cutback.
 const SHARED_ADVICE: &str = "The source stays as it is until CALL pyql.repair_source() overwrites the rows that differ in all quarantined sources, \

@@ -347,7 +347,11 @@ impl SchemaEntry {
 /// The table and position of the generated column that a change adds without a value.
 fn unfilled_column(change: &SchemaChange, after: &Schema) -> Option<(TableId, usize)> {
     match change {
-        SchemaChange::AddColumn { table, column, fill } if column.generated.is_some() && fill.is_null() => {
+        SchemaChange::AddColumn {
+            table,
+            column,
+            fill,
+        } if column.generated.is_some() && fill.is_null() => {
             Some((*table, after.table(*table)?.position(column.id)?))
         }
         _ => None,

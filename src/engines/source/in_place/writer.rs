@@ -313,7 +313,9 @@ impl Writer {
                     .await?;
             }
             // A row without a key is found by the values of its old copy, which lacks the new value.
-            let known = unfilled.filter(|_| is_keyless(table)).map(|it| rows::first_columns(&layout, it));
+            let known = unfilled
+                .filter(|_| is_keyless(table))
+                .map(|it| rows::first_columns(&layout, it));
             return rows::write(connection, known.as_ref().unwrap_or(&layout), &paired).await;
         }
         let target = &rows::target(&layout, is_fenced);
