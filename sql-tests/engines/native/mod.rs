@@ -25,6 +25,8 @@ tests! {
     native_mode_checks_replicas_and_ends_only_with_consent: checks_and_consent().await,
     mirrors_have_extra_indexes_until_a_row_is_refused: extra_indexes().await,
     nodes_know_the_letters_of_the_server: ascii_letters().await,
+    citext_has_the_letters_of_the_source: ascii_citext(&["--action", "init", "--no-embedded"]).await,
+    citext_has_the_letters_of_the_source_in_embedded_replicas: ascii_citext(&["--action", "init"]).await,
     vectors_and_paths_are_pushed_down: extensions::are_pushed_down().await,
     random_statements_agree_in_native_mode: random_statements(Range { first: 1, count: 200 }).await,
 }
@@ -144,8 +146,8 @@ const ASCII_WRITES: &[(&str, &str)] = &[
         "1",
     ),
     (
-        "INSERT INTO names (id, c) VALUES (2, 'ü'), (3, 'Ü') ON CONFLICT DO NOTHING",
-        "0A000",
+        "INSERT INTO names (id, c) VALUES (4, 'ü'), (5, 'Ü') ON CONFLICT DO NOTHING RETURNING id",
+        "4 5",
     ),
     (
         "INSERT INTO names (id, c) VALUES (2, 'Üb'), (3, 'ÜB') ON CONFLICT DO NOTHING RETURNING id",
@@ -162,6 +164,39 @@ const ASCII_WRITES: &[(&str, &str)] = &[
     ),
     ("SELECT l, u FROM tags ORDER BY x", "Üb ÜB öc öC"),
 ];
+
+async fn ascii_citext(options: &[&str]) -> Result<Vec<String>, String> {
+    let testbed = Testbed::start().await;
+    let schema = "CREATE EXTENSION citext;
+        CREATE TABLE keys (k citext PRIMARY KEY, u citext UNIQUE);
+        CREATE TABLE marks (id int PRIMARY KEY, c citext REFERENCES keys);
+        INSERT INTO keys VALUES ('Öa', 'Äb'), ('öa', 'äb');
+        INSERT INTO marks VALUES (1, 'Öa'), (2, 'öA'), (3, 'ÖA')";
+    for (name, sql) in [("ascii", schema), ("plain", schema), ("mirror", "")] {
+        let create = format!("CREATE DATABASE {name} TEMPLATE template0 LOCALE 'C'");
+        run(&testbed.database("postgres").await, &create).await;
+        run(&testbed.database(name).await, sql).await;
+    }
+    let _source = testbed.join("ascii", options).await?;
+    let _mirror = testbed.join_as("mirror", "ascii", &[]).await?;
+    testbed.is_in_sync("ascii").await?;
+    let (ours, plain) = (
+        testbed.client("ascii").await,
+        testbed.database("plain").await,
+    );
+    let script = include_str!("ascii_citext.sql");
+    let reads = &script[..script.find("INSERT").unwrap()];
+    let mut wrong = Vec::new();
+    for id in rows(&ours, "SELECT id FROM pyql.replicas").await {
+        let client = testbed.client("ascii").await;
+        run(&client, &format!("SET pyql.replica = {}", id[0])).await;
+        wrong.extend(compare(reads, &client, &plain, None).await);
+    }
+    wrong.extend(compare(script, &ours, &plain, None).await);
+    check(&ours, &[("CALL pyql.verify()", "")], &mut wrong).await;
+    wrong.extend(testbed.is_in_sync("ascii").await.err());
+    Ok(wrong)
+}
 
 async fn same_answers() -> Result<Vec<String>, String> {
     let testbed = Testbed::start().await;

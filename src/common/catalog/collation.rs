@@ -71,6 +71,10 @@ pub struct Definition {
     pub collator: Option<Collator>,
     /// The [`KEY_VERSION`] at the time of creation, if there is a collator.
     pub version: Option<String>,
+    /// Whether `CREATE EXTENSION citext` makes a type in which only the letters of ASCII have a case.
+    /// An import sets this in the locale of a data cluster. Needs the format of release 0.5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_ascii_citext: bool,
 }
 
 impl Collation {
@@ -154,6 +158,7 @@ impl Definition {
             ctype: Some(ctype.to_owned()),
             icu_locale: None,
             version: collator.as_ref().map(|_| KEY_VERSION.to_owned()),
+            has_ascii_citext: false,
             collator,
         })
     }
@@ -170,6 +175,7 @@ impl Definition {
                 maps_case: true,
             }),
             version: Some(KEY_VERSION.to_owned()),
+            has_ascii_citext: false,
         })
     }
 
@@ -233,6 +239,18 @@ pub fn is_icu(provider: Option<&str>) -> Result<bool> {
 }
 
 impl Schema {
+    /// Whether only the letters of ASCII have a case in `citext`, or would if it were created now.
+    pub fn has_ascii_citext(&self) -> bool {
+        if let Some(existing) = self.types.values().find(|it| it.ty().is_citext()) {
+            return existing.ty().is_ascii_citext();
+        }
+        self.locale.as_ref().is_some_and(|it| it.has_ascii_citext)
+            || self
+                .native
+                .profile()
+                .is_some_and(|it| it.knows_only_ascii())
+    }
+
     /// Whether no object was ever created. The locale is then the one in the directory.
     pub fn is_new(&self) -> bool {
         self.next_object == FIRST_USER_OID && self.locale.is_none()

@@ -34,6 +34,10 @@ pub fn compare(a: &Value, b: &Value) -> Ordering {
         (Value::Jsonb(a), Value::Jsonb(b)) => json::compare(a, b),
         (Value::Enum(a), Value::Enum(b)) => super::label::rank(a).cmp(super::label::rank(b)),
         (Value::Citext(a), Value::Citext(b)) => super::unicode::compare_ignoring_case(a, b),
+        (Value::AsciiCitext(a), Value::AsciiCitext(b)) => {
+            let lower = |byte: u8| byte.to_ascii_lowercase();
+            a.bytes().map(lower).cmp(b.bytes().map(lower))
+        }
         (Value::Array(a), Value::Array(b)) => compare_arrays(a, b),
         (Value::Record(a), Value::Record(b)) => compare_lists(a, b),
         (Value::Packed(kind, a), Value::Packed(_, b)) => {
@@ -174,7 +178,7 @@ fn rank(value: &Value) -> u8 {
     match value {
         Value::Bool(_) => 0,
         Value::Int(_) | Value::Float(_) | Value::Numeric(_) => 1,
-        Value::Text(_) | Value::Enum(_) | Value::Citext(_) => 2,
+        Value::Text(_) | Value::Enum(_) | Value::Citext(_) | Value::AsciiCitext(_) => 2,
         Value::Bytes(_) => 3,
         Value::Date(_) => 4,
         Value::Time(_) | Value::Timetz(_) => 5,

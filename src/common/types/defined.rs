@@ -44,7 +44,12 @@ impl Type {
 
     /// Whether this is the type of the extension `citext`.
     pub fn is_citext(&self) -> bool {
-        matches!(self.shape(), Some(Shape::Citext))
+        matches!(self.shape(), Some(Shape::Citext | Shape::AsciiCitext))
+    }
+
+    /// Whether this is a `citext` in which only the letters of ASCII have a case.
+    pub fn is_ascii_citext(&self) -> bool {
+        matches!(self.shape(), Some(Shape::AsciiCitext))
     }
 
     /// For a range or multirange type of a user, the range type.
@@ -64,7 +69,7 @@ impl Type {
     /// The name of the extension that defines this type.
     pub fn extension(&self) -> Option<&'static str> {
         match self.shape() {
-            Some(Shape::Citext) => Some("citext"),
+            Some(Shape::Citext | Shape::AsciiCitext) => Some("citext"),
             Some(Shape::Hstore) => Some(hstore::NAME),
             _ => self.kind()?.extension(),
         }
@@ -250,6 +255,7 @@ impl Defined {
             Some(position) => Ok(Value::Enum(Arc::clone(&self.labels()[position].value))),
             None if self.shape == Shape::Hstore => Ok(Hstore::parse(text)?.to_value()),
             None if self.shape == Shape::Citext => Ok(Value::Citext(text.into())),
+            None if self.shape == Shape::AsciiCitext => Ok(Value::AsciiCitext(text.into())),
             None => {
                 let message = format!(
                     "invalid input value for enum {}: \"{text}\"",

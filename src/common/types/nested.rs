@@ -106,6 +106,7 @@ impl TextSize {
             _ if depth <= UNCOUNTED_DEPTH => (&[], value.heap_bytes(), 0),
             Value::Text(text)
             | Value::Citext(text)
+            | Value::AsciiCitext(text)
             | Value::Enum(text)
             | Value::Json(text)
             | Value::Jsonb(text) => (&[], text.len(), quoted(text)),

@@ -38,6 +38,7 @@ pub fn put(value: &Value, out: &mut Vec<u8>) {
         Value::Text(text) | Value::Json(text) => put_text(text, out),
         Value::Enum(text) => put_text(label::rank(text), out),
         Value::Citext(text) => put_text(&super::unicode::lower(text), out),
+        Value::AsciiCitext(text) => put_text(&text.to_ascii_lowercase(), out),
         Value::Bytes(bytes) => put_bytes(bytes, out),
         Value::Jsonb(text) => match json::parse(text) {
             // As a whole value, the empty array is less than all scalars.

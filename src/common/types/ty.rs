@@ -140,6 +140,9 @@ pub enum Shape {
     /// A packed type of an extension. It occurs only in the schema's list of types: columns and
     /// expressions have a [`Type::Packed`].
     Packed(Kind),
+    /// The `citext` of a source with `LC_CTYPE` C, in which only the letters of ASCII have a case.
+    /// Needs the format of release 0.5.
+    AsciiCitext,
 }
 
 /// A label of an enum.

@@ -64,6 +64,8 @@ pub enum Value {
     Timetz(Timetz),
     /// The parts of a value of a type of [`super::packed`].
     Packed(Kind, Arc<[Value]>),
+    /// Like `Citext`, but only the letters of ASCII have a case.
+    AsciiCitext(Arc<str>),
 }
 
 /// An array value: PostgreSQL's dimensions, lower bounds and elements in row-major order.
@@ -131,7 +133,8 @@ impl Value {
             Value::Json(_) => *ty == Type::Json,
             Value::Jsonb(_) => *ty == Type::Jsonb,
             Value::Enum(_) => ty.is_enum(),
-            Value::Citext(_) => ty.is_citext(),
+            Value::Citext(_) => ty.is_citext() && !ty.is_ascii_citext(),
+            Value::AsciiCitext(_) => ty.is_ascii_citext(),
             Value::Record(_) => ty.is_composite() || ty.is_record(),
             Value::Packed(kind, _) => ty.kind() == Some(*kind),
             Value::Array(array) => {
@@ -150,7 +153,7 @@ impl Value {
     pub fn heap_bytes(&self) -> usize {
         match self {
             Value::Text(text) | Value::Json(text) | Value::Jsonb(text) => text.len(),
-            Value::Enum(text) | Value::Citext(text) => text.len(),
+            Value::Enum(text) | Value::Citext(text) | Value::AsciiCitext(text) => text.len(),
             Value::Bytes(bytes) => bytes.len(),
             Value::Numeric(number) => number.heap_bytes(),
             Value::Array(array) => row_bytes(&array.values),
@@ -170,7 +173,7 @@ pub fn row_bytes(values: &[Value]) -> usize {
 pub fn estimated_bytes(values: &[Value]) -> usize {
     let value = |value: &Value| match value {
         Value::Text(text) | Value::Json(text) | Value::Jsonb(text) => text.len() + 5,
-        Value::Enum(text) | Value::Citext(text) => text.len() + 5,
+        Value::Enum(text) | Value::Citext(text) | Value::AsciiCitext(text) => text.len() + 5,
         Value::Bytes(bytes) => bytes.len() + 5,
         Value::Numeric(number) => number.text_bytes().max(24),
         Value::Uuid(_) => 24,

@@ -19,6 +19,9 @@ pub struct Definitions {
     /// The locale of the database; `None` if it has none that a data cluster could have.
     #[serde(default)]
     pub locale: Option<Arc<collation::Definition>>,
+    /// Whether only the letters of ASCII have a case in the database's `citext`.
+    #[serde(default)]
+    pub has_ascii_citext: bool,
     /// The objects to create before the rows are copied, each after those that it needs.
     pub before_rows: Vec<Definition>,
     /// The other objects. The last ones are those that are expected to fail.

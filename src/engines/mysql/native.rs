@@ -146,9 +146,14 @@ impl Native {
             (_, Value::Bool(it)) => (Literal::Integer(i64::from(*it)), true),
             (_, Value::Int(it)) => (Literal::Integer(*it), true),
             (_, Value::Bytes(bytes)) => (Literal::Bytes(Cow::Borrowed(bytes)), true),
-            (_, Value::Text(it) | Value::Json(it) | Value::Jsonb(it) | Value::Citext(it)) => {
-                (Literal::Text(Cow::Borrowed(it)), true)
-            }
+            (
+                _,
+                Value::Text(it)
+                | Value::Json(it)
+                | Value::Jsonb(it)
+                | Value::Citext(it)
+                | Value::AsciiCitext(it),
+            ) => (Literal::Text(Cow::Borrowed(it)), true),
             (_, Value::Float(it)) => {
                 let number = if it.is_nan() { f64::INFINITY } else { *it };
                 let nearest = match self {

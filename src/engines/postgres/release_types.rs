@@ -156,7 +156,7 @@ pub(crate) fn create(user: &UserType, context: &Context) -> String {
         }
         // The server has created it with its range type.
         Shape::Multirange(_) => format!("SELECT NULL::{ty}"),
-        Shape::Citext | Shape::Hstore | Shape::Packed(_) => format!(
+        Shape::Citext | Shape::AsciiCitext | Shape::Hstore | Shape::Packed(_) => format!(
             "CREATE EXTENSION IF NOT EXISTS {} SCHEMA {}",
             ty.extension().unwrap_or_default(),
             quote(user.namespace.name())

@@ -110,7 +110,9 @@ pub(super) fn listed(number: usize, ty: &Type) -> String {
 
 /// The expression by which the server finds equal values.
 pub(super) fn compared(value: &str, ty: &Type) -> String {
-    if ty.is_citext() {
+    if ty.is_ascii_citext() {
+        format!("(pg_catalog.lower(CAST({value} AS text) COLLATE \"C\") COLLATE \"C\")")
+    } else if ty.is_citext() {
         format!("(pyql.fold_case({value}) COLLATE \"C\")")
     } else {
         value.to_owned()

@@ -5,9 +5,11 @@
 //! only got more columns is altered instead.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation;
+use pyql_catalog::group::Format;
 use pyql_catalog::named::ObjectChange;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::ImportedObject;
@@ -153,6 +155,56 @@ pub(crate) async fn adopt_locale(
         work.statements.change(vec![change]).await?;
     }
     Ok(())
+}
+
+/// Makes a future `citext` know the same letters as in the source. An existing type stays as it is,
+/// since keys and indexes depend on it.
+pub(crate) async fn adopt_citext(
+    work: &mut Work,
+    site: &Site,
+    definitions: &Definitions,
+) -> Result<()> {
+    let schema = work.schema();
+    if schema.has_ascii_citext() == definitions.has_ascii_citext
+        || schema.extensions.contains_key("citext")
+        || schema.native.is_on()
+        || site.cluster.log.node.catalog().common_format() < Format::V0_5
+    {
+        return Ok(());
+    }
+    let mut locale = match schema.locale.as_deref() {
+        Some(locale) => locale.clone(),
+        None => collation::Definition::of_libc("C", "C")?,
+    };
+    locale.has_ascii_citext = definitions.has_ascii_citext;
+    let change = SchemaChange::Objects(ObjectChange::Locale(Some(Arc::new(locale))));
+    work.statements.change(vec![change]).await
+}
+
+/// Names the `citext` columns that know other letters than in the source, in tables from this oid on.
+pub(crate) fn altered_citext(
+    schema: &Schema,
+    first_oid: u32,
+    definitions: &Definitions,
+) -> Vec<String> {
+    let mut found = Vec::new();
+    for table in schema.tables.values().filter(|it| it.id.0 >= first_oid) {
+        for (_, column) in table.visible() {
+            let ty = column.ty.element();
+            if ty.is_citext() && ty.is_ascii_citext() != definitions.has_ascii_citext {
+                let how = if ty.is_ascii_citext() {
+                    "different"
+                } else {
+                    "equal"
+                };
+                found.push(format!(
+                    "column {} of table {} is altered: in the citext of this data cluster, Ö and ö are {how}. To avoid this, import the source into a new data cluster",
+                    column.name, table.flat_name()
+                ));
+            }
+        }
+    }
+    found
 }
 
 /// Drops all imported objects.

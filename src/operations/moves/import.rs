@@ -107,6 +107,7 @@ impl Migration {
     ) -> Result<Work> {
         work.create_progress_table().await?;
         define::adopt_locale(&mut work, &self.site, definitions).await?;
+        define::adopt_citext(&mut work, &self.site, definitions).await?;
         let mut stale = &self.doubts.tables | &work.progress.unloaded;
         if work.progress.position.is_none() {
             stale = row_tables(&work.schema());
@@ -119,6 +120,9 @@ impl Migration {
         // If this is interrupted, it must be known that the new tables have no rows.
         let position = work.progress.position.take();
         work = define::create(work, &definitions.before_rows, report).await?;
+        report
+            .notes
+            .extend(define::altered_citext(&work.schema(), 0, definitions));
         work.progress.position = position;
         work.progress.unloaded = &row_tables(&work.schema()) - &loaded;
         define::expect_tables(&work, definitions, report)?;

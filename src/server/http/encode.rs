@@ -106,7 +106,9 @@ impl RowEncoder {
                     print_text(&printed, out);
                 }
             }
-            Value::Text(text) | Value::Citext(text) if is_structure(text) => {
+            Value::Text(text) | Value::Citext(text) | Value::AsciiCitext(text)
+                if is_structure(text) =>
+            {
                 out.push_str(text.trim())
             }
             // Only char(n) is printed differently from how it is stored: it is

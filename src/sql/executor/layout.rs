@@ -124,6 +124,7 @@ pub fn storage_type(ty: &Type) -> &'static str {
         Type::Jsonb => "TEXT COLLATE pyql_jsonb",
         Type::Bytea => "BLOB",
         Type::Packed(kind, _) if kind.is_blob() => "BLOB",
+        ty if ty.is_ascii_citext() => "TEXT COLLATE NOCASE",
         ty if ty.is_citext() => "TEXT COLLATE pyql_citext",
         ty if matches!(ty, Type::Array(_)) || ty.kind().is_some() || ty.is_composite() => {
             "TEXT COLLATE pyql_value"

@@ -14,7 +14,7 @@
 //! | interval | TEXT in PostgreSQL's form, collation `pyql_interval` |
 //! | jsonb | TEXT, canonical, collation `pyql_jsonb` |
 //! | enums | TEXT: rank and label, byte order |
-//! | citext | TEXT, collation `pyql_citext` |
+//! | citext | TEXT, collation `pyql_citext`, or `NOCASE` if only ASCII has case |
 //! | arrays, records, packed types | TEXT: the canonical encoding in hex, collation `pyql_value` |
 //!
 //! Not handled: a value with the wrong storage class, which another program
@@ -46,7 +46,7 @@ const DECODED_PART: usize = 4;
 pub(super) fn check_copy(value: &Value) -> Result<()> {
     let bytes = match value {
         Value::Text(text) | Value::Json(text) | Value::Jsonb(text) => text.len(),
-        Value::Citext(text) => text.len(),
+        Value::Citext(text) | Value::AsciiCitext(text) => text.len(),
         Value::Bytes(bytes) => bytes.len(),
         Value::Numeric(number) => ENCODED_PART * number.heap_bytes(),
         Value::Array(_) | Value::Record(_) | Value::Packed(..) => {
@@ -83,7 +83,12 @@ pub fn encode(value: &Value) -> ToSqlOutput<'_> {
             return ToSqlOutput::Borrowed(ValueRef::Text(NAN.as_bytes()));
         }
         Value::Float(f) => SqlValue::Real(*f),
-        Value::Text(t) | Value::Json(t) | Value::Jsonb(t) | Value::Enum(t) | Value::Citext(t) => {
+        Value::Text(t)
+        | Value::Json(t)
+        | Value::Jsonb(t)
+        | Value::Enum(t)
+        | Value::Citext(t)
+        | Value::AsciiCitext(t) => {
             return ToSqlOutput::Borrowed(ValueRef::Text(t.as_bytes()));
         }
         Value::Bytes(b) => return ToSqlOutput::Borrowed(ValueRef::Blob(b)),
@@ -224,6 +229,7 @@ fn from_text(bytes: &[u8], ty: &Type) -> Result<Value> {
         Type::Jsonb => Value::Jsonb(Arc::from(read)),
         Type::Defined(_) if ty.is_hstore() => Value::text(read),
         Type::Defined(_) if ty.is_enum() => Value::Enum(Arc::from(read)),
+        Type::Defined(_) if ty.is_ascii_citext() => Value::AsciiCitext(Arc::from(read)),
         Type::Defined(_) if ty.is_citext() => Value::Citext(Arc::from(read)),
         Type::Array(_)
         | Type::Record
@@ -291,6 +297,7 @@ pub fn collation(ty: &Type) -> Option<&'static str> {
         Type::Interval(_) => Some("pyql_interval"),
         Type::Jsonb => Some("pyql_jsonb"),
         Type::Packed(kind, _) if !kind.is_blob() => Some("pyql_value"),
+        Type::Defined(_) if ty.is_ascii_citext() => Some("NOCASE"),
         Type::Defined(_) if ty.is_citext() => Some("pyql_citext"),
         Type::Defined(_) if ty.is_composite() || ty.kind().is_some() => Some("pyql_value"),
         Type::Array(_) | Type::Record | Type::Row(_) | Type::Int2Vector | Type::OidVector => {

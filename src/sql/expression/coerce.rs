@@ -323,7 +323,7 @@ pub fn category(ty: &Type) -> char {
             Shape::Enum(_) => 'E',
             Shape::Composite { .. } => 'C',
             Shape::Domain(over) => category(over),
-            Shape::Citext => STRING,
+            Shape::Citext | Shape::AsciiCitext => STRING,
             Shape::Hstore | Shape::Packed(_) => 'U',
             Shape::Range(_) | Shape::Multirange(_) => 'R',
         },

@@ -61,9 +61,7 @@ impl Comparer {
     pub fn key(&self, value: Expression) -> Expression {
         match self {
             Comparer::Texts(collator) => key(value, collator),
-            Comparer::Server(..) if value.ty.is_citext() => {
-                self.sort_key(call(lower(), vec![as_text(value)], Type::Text))
-            }
+            Comparer::Server(..) if value.ty.is_citext() => self.sort_key(lower_citext(value)),
             Comparer::Server(..) => self.sort_key(value),
             Comparer::Fields(_) => self.row_key(value, false),
         }
@@ -126,7 +124,7 @@ impl Comparer {
 pub fn key(value: Expression, collator: &Collator) -> Expression {
     // One of MySQL ignores case itself. Its keys are then the same for citext and for a cast to text.
     let value = if value.ty.is_citext() && collator.locale.mysql_rules().is_none() {
-        call(lower(), vec![as_text(value)], Type::Text)
+        lower_citext(value)
     } else {
         value
     };
@@ -310,8 +308,11 @@ pub fn as_clause(expression: &Expression) -> Option<(&Expression, Collation)> {
 /// Whether the result of an expression over a table may depend on a collation. Its text then does
 /// not give the same result, since it has lost its COLLATE clauses.
 pub fn may_apply(expression: &Expression, table: &Table, schema: &Schema) -> bool {
-    let has_collations =
-        schema.locale.is_some() || table.columns.iter().any(|it| it.collation.is_some());
+    let has_collations = schema
+        .locale
+        .as_ref()
+        .is_some_and(|it| it.collator.is_some())
+        || table.columns.iter().any(|it| it.collation.is_some());
     visit::any(expression, &mut |part| {
         as_call(part).is_some() || has_collations && has_texts(&part.ty)
     })
@@ -361,6 +362,11 @@ fn function(kind: CollationCall) -> FunctionRef {
     found.expect("each kind has a definition")
 }
 
-fn lower() -> FunctionRef {
-    registry::by_sql_id("lower_text").expect("it has a definition")
+/// The text by which a `citext` is compared.
+fn lower_citext(value: Expression) -> Expression {
+    if value.ty.is_ascii_citext() {
+        return in_ascii(CollationCall::AsciiLower, as_text(value));
+    }
+    let lower = registry::by_sql_id("lower_text").expect("it has a definition");
+    call(lower, vec![as_text(value)], Type::Text)
 }

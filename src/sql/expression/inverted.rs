@@ -131,7 +131,10 @@ impl TokenClass {
                     add(pair(&name, value.as_deref()))?;
                 }
             }
-            (TokenClass::Trigrams, Value::Text(text) | Value::Citext(text)) => {
+            (
+                TokenClass::Trigrams,
+                Value::Text(text) | Value::Citext(text) | Value::AsciiCitext(text),
+            ) => {
                 let mut trigrams = trigram::trigrams(text)?.into_iter();
                 trigrams.try_for_each(|it| add(of_trigram(it)))?
             }
@@ -178,9 +181,11 @@ impl TokenClass {
                     _ => Some(TokenTest::any(keys)),
                 }
             }
-            (C::Trigrams, "~~" | "~~*", Value::Text(pattern) | Value::Citext(pattern)) => {
-                TokenTest::all(pattern_tokens(pattern).into_iter().map(TokenTest::Has))
-            }
+            (
+                C::Trigrams,
+                "~~" | "~~*",
+                Value::Text(pattern) | Value::Citext(pattern) | Value::AsciiCitext(pattern),
+            ) => TokenTest::all(pattern_tokens(pattern).into_iter().map(TokenTest::Has)),
             (C::Trigrams, "%", _) => similar(tokens(self)?, Extent::Whole.threshold(context)),
             (C::Trigrams, "%>", _) => similar(tokens(self)?, Extent::Part.threshold(context)),
             (C::Trigrams, "%>>", _) => similar(tokens(self)?, Extent::Words.threshold(context)),

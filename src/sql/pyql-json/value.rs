@@ -79,7 +79,11 @@ pub fn of_type(json: &Json, ty: &Type, io: Io<'_>) -> Result<Value> {
 /// Whether the values of a type are texts, however they are compared. An import turns MySQL's
 /// case-insensitive texts and SQLite's NOCASE into citext, and MySQL's ENUM into an enum.
 fn is_text(ty: &Type) -> bool {
-    ty.is_string() || matches!(ty.shape(), Some(Shape::Citext | Shape::Enum(_)))
+    ty.is_string()
+        || matches!(
+            ty.shape(),
+            Some(Shape::Citext | Shape::AsciiCitext | Shape::Enum(_))
+        )
 }
 
 /// The text that the original system stores for a value.

@@ -128,7 +128,7 @@ pub(crate) fn described(ty: &Type) -> TypeDescription {
         }
         (_, Shape::Range(_)) => described(&Type::packed(Kind::Range(Subtype::Int8))),
         (_, Shape::Multirange(_)) => described(&Type::packed(Kind::Multirange(Subtype::Int8))),
-        (_, Shape::Citext) => described(&Type::Text),
+        (_, Shape::Citext | Shape::AsciiCitext) => described(&Type::Text),
         (_, Shape::Hstore | Shape::Packed(_)) => TypeDescription {
             storage: if ty.is_vector() { 'e' } else { 'x' },
             category: 'U',

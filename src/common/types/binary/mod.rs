@@ -219,7 +219,7 @@ pub fn send(value: &Value, ty: &Type, out: &mut Vec<u8>) {
             out.extend_from_slice(text.as_bytes());
         }
         Value::Enum(value) => out.extend_from_slice(super::label::text(value).as_bytes()),
-        Value::Citext(text) => out.extend_from_slice(text.as_bytes()),
+        Value::Citext(text) | Value::AsciiCitext(text) => out.extend_from_slice(text.as_bytes()),
         Value::Array(array) => send_array(array, array.element_in(ty), out),
         Value::Record(values) => send_record(values, ty, out),
         Value::Packed(kind, _) => packed::format::send(value, *kind, &send_sized, out),

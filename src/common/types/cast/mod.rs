@@ -38,12 +38,14 @@ pub fn cast(value: &Value, from: &Type, to: &Type, explicit: bool, io: Io<'_>) -
             return text::input(&json::build::of_hstore(pairs, false), to, io);
         }
         Value::Array(array) if to.is_hstore() => Some(Hstore::of_array(array)?.to_value()),
-        Value::Text(text) | Value::Citext(text)
+        Value::Text(text) | Value::Citext(text) | Value::AsciiCitext(text)
             if matches!(to.element(), Type::Packed(..) | Type::Interval(_)) =>
         {
             Some(text::input(text, &to.without_modifier(), io)?)
         }
-        Value::Text(text) | Value::Citext(text) => return text::input(text, to, io),
+        Value::Text(text) | Value::Citext(text) | Value::AsciiCitext(text) => {
+            return text::input(text, to, io);
+        }
         _ if to.is_citext() => {
             let text = cast_to_string(value, from, &Type::Text, explicit, io)?;
             return cast(&text, &Type::Text, to, explicit, io);

@@ -54,6 +54,7 @@ mod tag {
     pub(super) const CITEXT: u8 = 33;
     /// Followed by the oid of the type and the list of the parts.
     pub(super) const PACKED: u8 = 34;
+    pub(super) const ASCII_CITEXT: u8 = 35;
 }
 
 /// Appends the version byte and the values.
@@ -143,6 +144,7 @@ pub fn encode_value(value: &Value, out: &mut Vec<u8>) {
         Value::Jsonb(text) => put_bytes(tag::JSONB, text.as_bytes(), out),
         Value::Enum(text) => put_bytes(tag::ENUM, text.as_bytes(), out),
         Value::Citext(text) => put_bytes(tag::CITEXT, text.as_bytes(), out),
+        Value::AsciiCitext(text) => put_bytes(tag::ASCII_CITEXT, text.as_bytes(), out),
         Value::Array(array) => put_array(array, encode_value, out),
         Value::Record(values) => put_record(values, encode_value, out),
         Value::Packed(kind, parts) => {
@@ -167,6 +169,9 @@ fn encode_key_value(value: &Value, out: &mut Vec<u8>) {
         Value::Jsonb(text) => put_bytes(tag::JSONB, json::key_form(text).as_bytes(), out),
         Value::Enum(text) => put_bytes(tag::ENUM, super::label::rank(text).as_bytes(), out),
         Value::Citext(text) => put_bytes(tag::CITEXT, super::unicode::lower(text).as_bytes(), out),
+        Value::AsciiCitext(text) => {
+            put_bytes(tag::ASCII_CITEXT, text.to_ascii_lowercase().as_bytes(), out);
+        }
         Value::Array(array) => put_array(&array.unpadded(), encode_key_value, out),
         Value::Record(values) => put_record(values, encode_key_value, out),
         Value::Packed(kind, parts) => put_record(kind.compared(parts), encode_key_value, out),
@@ -285,6 +290,7 @@ fn take_value(input: &mut &[u8], depth: usize) -> Result<Value> {
         tag::JSONB => Value::Jsonb(take_text(input)?),
         tag::ENUM => Value::Enum(take_text(input)?),
         tag::CITEXT => Value::Citext(take_text(input)?),
+        tag::ASCII_CITEXT => Value::AsciiCitext(take_text(input)?),
         tag::ARRAY => Value::Array(Arc::new(take_array(input, depth)?)),
         tag::RECORD => Value::Record(take_list(input, depth + 1)?.into()),
         tag::PACKED => {

@@ -53,7 +53,9 @@ pub(super) fn convert(
             _,
         )
         | (Type::Text | Type::Varchar(_) | Type::Char(_), _)
-        | (_, Some(Shape::Enum(_) | Shape::Citext)) => return text(input, out),
+        | (_, Some(Shape::Enum(_) | Shape::Citext | Shape::AsciiCitext)) => {
+            return text(input, out);
+        }
         _ => {}
     }
     out.extend_from_slice(input);

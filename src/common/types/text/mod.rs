@@ -155,7 +155,7 @@ pub fn output(value: &Value, ty: &Type, io: Io<'_>, out: &mut String) {
             array::write(array, &|value, out| output(value, element, io, out), out);
         }
         Value::Enum(value) => out.push_str(super::label::text(value)),
-        Value::Citext(text) => out.push_str(text),
+        Value::Citext(text) | Value::AsciiCitext(text) => out.push_str(text),
         Value::Record(values) => write_record(values, ty, io, out),
         Value::Packed(kind, _) => {
             packed::format::output(
@@ -198,7 +198,7 @@ pub fn natural_type(value: &Value) -> Type {
         Value::Array(array) => Type::Array(Box::new(array.element.clone())),
         Value::Record(_) => Type::Record,
         Value::Packed(kind, _) => Type::packed(*kind),
-        Value::Enum(_) | Value::Citext(_) => Type::Text,
+        Value::Enum(_) | Value::Citext(_) | Value::AsciiCitext(_) => Type::Text,
     }
 }
 

@@ -107,14 +107,15 @@ fn in_locale(listed: &[String; 4], planner: Planner) -> Draft {
     let [provider, of_icu, of_libc, ctype] = listed;
     let name = if provider == "libc" { of_libc } else { of_icu };
     let letters = if provider == "libc" { ctype } else { of_icu };
+    let is_ascii = matches!(letters.as_str(), "C" | "POSIX");
     let (mut draft, note) = match locale(listed) {
         Ok(found) if provider == "libc" && found.collator.is_some() => (
             Draft::in_locale(found, planner),
             "is altered outside native mode: texts then sort as with ICU, which differs from the C library mainly for punctuation",
         ),
-        Ok(found) if matches!(letters.as_str(), "C" | "POSIX") => (
+        Ok(found) if is_ascii => (
             Draft::in_locale(found, planner),
-            "is altered: pyql also maps the case of letters outside ASCII, in native mode only in checks, unique indexes and citext. To keep their meaning, write lower(x COLLATE \"C\")",
+            "is altered: pyql also maps the case of letters outside ASCII, in native mode only in checks and unique indexes. To keep their meaning, write lower(x COLLATE \"C\")",
         ),
         Ok(found) => return Draft::in_locale(found, planner),
         Err(_) => (
@@ -122,6 +123,7 @@ fn in_locale(listed: &[String; 4], planner: Planner) -> Draft {
             "is not carried: texts sort as the data cluster was told to",
         ),
     };
+    draft.found.has_ascii_citext = is_ascii;
     draft
         .report()
         .notes
@@ -370,6 +372,8 @@ fn carried_type(draft: &mut Draft, table: &str, column: &ListedColumn) -> String
 /// The name of the type `citext`, whose extension is added if it is missing.
 fn citext(draft: &mut Draft) -> String {
     if !draft.schema().extensions.contains_key("citext") {
+        // The type then only stands in for collations, which know all letters.
+        draft.found.has_ascii_citext = false;
         draft.offer([Definition::citext()]);
     }
     let namespace = draft.schema().namespace_of(Some("citext"));

@@ -93,7 +93,7 @@ fn is_defined(defined: &Defined, schema: &Schema) -> bool {
                     .iter()
                     .all(|it| is_rank(label::rank(&it.value)) && !it.value.contains('\0'))
         }
-        Shape::Citext | Shape::Hstore => is_same,
+        Shape::Citext | Shape::AsciiCitext | Shape::Hstore => is_same,
         Shape::Packed(_) => false,
         Shape::Range(subtype) => is_same && Subtype::own(&subtype.ty()) == Some(*subtype),
         Shape::Multirange(range) => {

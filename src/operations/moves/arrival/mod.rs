@@ -99,9 +99,14 @@ impl Migration {
         carry::keep_new(&work, &mut attempt.definitions, &mut attempt.report);
         let found = &attempt.definitions;
         check_report(&found.forecast(), options(arrival))?;
+        if found.all().any(|it| it.object == "extension citext") {
+            define::adopt_citext(&mut work, &self.site, found).await?;
+        }
         let earlier = std::mem::take(&mut work.source_mut().imported);
         work = define::create(work, &found.before_rows, &mut attempt.report).await?;
         define::expect_tables(&work, found, &attempt.report)?;
+        let altered = define::altered_citext(&work.schema(), before.next_object, found);
+        attempt.report.set_aside.extend(altered);
         attempt.imported = std::mem::replace(&mut work.source_mut().imported, earlier);
         let created = found
             .before_rows

@@ -438,7 +438,7 @@ fn row_bytes(row: &[Value]) -> usize {
 fn value_bytes(value: &Value) -> usize {
     match value {
         Value::Text(text) | Value::Json(text) | Value::Jsonb(text) => text.len(),
-        Value::Enum(text) | Value::Citext(text) => text.len(),
+        Value::Enum(text) | Value::Citext(text) | Value::AsciiCitext(text) => text.len(),
         Value::Bytes(bytes) => bytes.len(),
         Value::Numeric(_) => 32,
         Value::Array(array) => row_bytes(&array.values),

@@ -162,7 +162,13 @@ impl DdlPlanner<'_> {
         }
         let mut types = Vec::new();
         if extension == CITEXT {
-            types.push(self.type_in(namespace, CITEXT, Shape::Citext)?);
+            let shape = if self.schema.has_ascii_citext() {
+                self.binding.context.catalog.require_format(Format::V0_5)?;
+                Shape::AsciiCitext
+            } else {
+                Shape::Citext
+            };
+            types.push(self.type_in(namespace, CITEXT, shape)?);
         }
         for defined in Defined::fixed().filter(|it| it.ty().extension() == Some(extension)) {
             if matches!(defined.shape, Shape::Packed(_)) {

@@ -293,9 +293,11 @@ const CALL_UNITS: usize = 16;
 /// for a numeric the steps of a multiplication.
 fn handled_units(value: &Value) -> usize {
     match value {
-        Value::Text(text) | Value::Citext(text) | Value::Json(text) | Value::Jsonb(text) => {
-            text.len()
-        }
+        Value::Text(text)
+        | Value::Citext(text)
+        | Value::AsciiCitext(text)
+        | Value::Json(text)
+        | Value::Jsonb(text) => text.len(),
         Value::Bytes(bytes) => bytes.len(),
         Value::Numeric(number) => number.heap_bytes() * (1 + number.heap_bytes() / 256),
         Value::Packed(..) => value.heap_bytes(),

@@ -49,9 +49,11 @@ pub(super) fn numeric(value: &Value) -> Result<&Numeric> {
 /// Returns an argument that is stored as text, which includes json.
 pub(super) fn text(value: &Value) -> Result<&Arc<str>> {
     match value {
-        Value::Text(inner) | Value::Citext(inner) | Value::Json(inner) | Value::Jsonb(inner) => {
-            Ok(inner)
-        }
+        Value::Text(inner)
+        | Value::Citext(inner)
+        | Value::AsciiCitext(inner)
+        | Value::Json(inner)
+        | Value::Jsonb(inner) => Ok(inner),
         other => Err(mismatch("a text", other)),
     }
 }

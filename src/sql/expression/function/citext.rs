@@ -2,6 +2,7 @@
 
 use pyql_base::error::{Error, Result};
 use pyql_types::array::element;
+use pyql_types::regex::ascii_pattern;
 use pyql_types::{Row, Value, unicode};
 
 use super::arguments::{array, text};
@@ -12,15 +13,15 @@ use super::{Call, FunctionBody, like, regex, string};
 macro_rules! with_operators {
     ($($symbol:literal $name:literal),*; $($others:expr,)*) => {
         &[$(
-            untyped!($name, fn(citext, citext) -> bool, |call, a| of_text($name, call, a)).operator($symbol),
-            untyped!($name, fn(citext, text) -> bool, |call, a| of_text($name, call, a)).operator($symbol),
+            untyped!($name, fn(citext, citext) -> bool, |call, a| operator($name, call, a)).operator($symbol),
+            untyped!($name, fn(citext, text) -> bool, |call, a| operator($name, call, a)).operator($symbol),
         )* $($others,)*]
     };
 }
 
 pub(super) const TABLE: &[Definition] = with_operators![
     "~~" "texticlike", "!~~" "texticnlike", "~" "texticregexeq", "!~" "texticregexne";
-    scalar!("strpos", fn(Call, citext, citext) -> raw<int4>, position),
+    scalar!("strpos", fn(Call, raw<citext>, citext) -> raw<int4>, position),
     scalar!("replace", fn(Call, raw<citext>, citext, raw<citext>) -> raw<text>, replace),
     scalar!("split_part", fn(Call, raw<citext>, citext, int4) -> raw<text>, split_part),
     scalar!("translate", fn(Call, raw<citext>, citext, raw<text>) -> raw<text>, translate),
@@ -48,6 +49,34 @@ fn of_text(name: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
 }
 
+/// Applies LIKE or a regular expression. `name` is the function for text that ignores case.
+fn operator(name: &str, call: &Call<'_>, a: &[Value]) -> Result<Value> {
+    let exact = match name {
+        _ if !has_ascii_case(&a[0]) => return of_text(name, call, a),
+        "texticlike" => "textlike",
+        "texticnlike" => "textnlike",
+        _ => return of_text(name, call, &[a[0].clone(), pattern(a)?]),
+    };
+    of_text(
+        exact,
+        call,
+        &[lower(text(&a[0])?, &a[0])?, lower(text(&a[1])?, &a[0])?],
+    )
+}
+
+fn has_ascii_case(source: &Value) -> bool {
+    matches!(source, Value::AsciiCitext(_))
+}
+
+/// The second argument, as a regular expression that knows the same letters as the first.
+fn pattern(arguments: &[Value]) -> Result<Value> {
+    Ok(if has_ascii_case(&arguments[0]) {
+        Value::text(ascii_pattern(text(&arguments[1])?))
+    } else {
+        arguments[1].clone()
+    })
+}
+
 fn rows_of_text(name: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Row>> {
     match body(name) {
         Some(FunctionBody::Rows(body)) => body(call, &flagged(arguments, 2)?),
@@ -62,11 +91,22 @@ fn flagged(arguments: &[Value], index: usize) -> Result<Vec<Value>> {
         .map(text)
         .transpose()?
         .map_or("", |it| it);
-    Ok([&arguments[..index], &[Value::text(format!("i{flags}"))]].concat())
+    let mut all = vec![
+        Value::Text(text(&arguments[0])?.clone()),
+        pattern(arguments)?,
+    ];
+    all.extend_from_slice(&arguments[2..index]);
+    all.push(Value::text(format!("i{flags}")));
+    Ok(all)
 }
 
-fn lower(value: &str) -> Result<Value> {
-    Ok(Value::text(string::lower(value)?))
+/// Converts the letters that have a case in the type of `source`.
+fn lower(value: &str, source: &Value) -> Result<Value> {
+    Ok(Value::text(if has_ascii_case(source) {
+        value.to_ascii_lowercase()
+    } else {
+        string::lower(value)?
+    }))
 }
 
 /// A regular expression that matches exactly this text.
@@ -82,8 +122,12 @@ fn escaped(value: &str) -> Result<Value> {
     ))
 }
 
-fn position(call: &Call<'_>, source: &str, wanted: &str) -> Result<Value> {
-    of_text("strpos", call, &[lower(source)?, lower(wanted)?])
+fn position(call: &Call<'_>, source: &Value, wanted: &str) -> Result<Value> {
+    of_text(
+        "strpos",
+        call,
+        &[lower(text(source)?, source)?, lower(wanted, source)?],
+    )
 }
 
 fn replace(call: &Call<'_>, source: &Value, from: &str, to: &Value) -> Result<Value> {
@@ -104,9 +148,13 @@ fn translate(call: &Call<'_>, source: &Value, from: &str, to: &Value) -> Result<
     let once = of_text(
         "translate",
         call,
-        &[source.clone(), lower(from)?, to.clone()],
+        &[source.clone(), lower(from, source)?, to.clone()],
     )?;
-    let upper = Value::text(from.chars().map(unicode::to_upper).collect::<String>());
+    let upper = Value::text(if has_ascii_case(source) {
+        from.to_ascii_uppercase()
+    } else {
+        from.chars().map(unicode::to_upper).collect()
+    });
     of_text("translate", call, &[once, upper, to.clone()])
 }
 
@@ -115,11 +163,7 @@ fn first_match(call: &Call<'_>, a: &[Value]) -> Result<Value> {
 }
 
 fn replace_match(call: &Call<'_>, a: &[Value]) -> Result<Value> {
-    of_text(
-        "regexp_replace",
-        call,
-        &flagged(&[&[Value::Text(text(&a[0])?.clone())], &a[1..]].concat(), 3)?,
-    )
+    of_text("regexp_replace", call, &flagged(a, 3)?)
 }
 
 fn split(call: &Call<'_>, a: &[Value]) -> Result<Value> {

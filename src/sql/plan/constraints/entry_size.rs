@@ -134,7 +134,7 @@ fn size(value: &Value) -> usize {
         Value::Bytes(bytes) => bytes.len() + WORD,
         // Two bytes for four digits.
         Value::Numeric(number) => number.to_string().len() / 2 + WORD,
-        Value::Enum(text) | Value::Citext(text) => text.len() + WORD,
+        Value::Enum(text) | Value::Citext(text) | Value::AsciiCitext(text) => text.len() + WORD,
         Value::Array(array) => {
             let header = (3 + array.dimensions.len()) * WORD + array.values.len() / 8;
             header + array.values.iter().map(size).sum::<usize>()

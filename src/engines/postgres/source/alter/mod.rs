@@ -168,7 +168,11 @@ fn named_object(change: &ObjectChange, before: &Schema, context: &Context) -> Ve
 fn is_part_of_other(user: &UserType) -> bool {
     matches!(
         user.defined.shape,
-        Shape::Citext | Shape::Hstore | Shape::Packed(_) | Shape::Multirange(_)
+        Shape::Citext
+            | Shape::AsciiCitext
+            | Shape::Hstore
+            | Shape::Packed(_)
+            | Shape::Multirange(_)
     )
 }
 

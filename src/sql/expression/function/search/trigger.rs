@@ -63,7 +63,7 @@ pub fn update_vector(firing: &Firing, context: &Context) -> Result<Value> {
         let is_text = |it: &Type| {
             matches!(it, Type::Text | Type::Varchar(_) | Type::Char(_)) || it.is_citext()
         };
-        if let Value::Text(text) | Value::Citext(text) =
+        if let Value::Text(text) | Value::Citext(text) | Value::AsciiCitext(text) =
             &fields[place(name, ("column", "a character"), is_text)?]
         {
             document.add(text)?;
