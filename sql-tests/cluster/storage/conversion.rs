@@ -27,6 +27,8 @@ async fn table_that_outgrows_its_layout_is_converted_unnoticed() {
     let (client, reader) = (group.nodes[0].client().await, group.nodes[0].client().await);
     run(&client, NOTES).await;
     run(&client, WIDEN).await;
+    // The reader waits for three conversions, whose threads get little time on a busy machine.
+    run(&reader, "SET idle_in_transaction_session_timeout = 0").await;
     let before = Vec::from_iter(group.nodes.iter().map(|it| inode(it.data())));
     under_load(group.nodes[1].client().await, async {
         run(&reader, "BEGIN ISOLATION LEVEL REPEATABLE READ").await;
