@@ -358,9 +358,10 @@ async fn restore_during_a_refusal(on_follower: bool) {
         command.args(arguments).arg(store.path());
         command.env("PYQL_URL", format!("http://127.0.0.1:{}", proxy.http));
         command.envs([("PYQL_USER", "admin"), ("PYQL_PASSWORD", PASSWORD)]);
-        super::output(&mut command).expect("it succeeds");
+        super::output(&mut command).expect("it succeeds")
     };
-    pyql(&["backup", "--cluster=app/shop", "--to"]);
+    let printed = pyql(&["backup", "--cluster=app/shop", "--to"]);
+    let backup = printed.lines().next().expect("its name is printed");
     let check = "ALTER TABLE items ADD CHECK (pg_sleep(2) IS NULL) NOT VALID";
     directly(&source, check).await;
     let running = tokio::spawn(async move { answer(&client, &insert("refused")).await });
@@ -370,7 +371,7 @@ async fn restore_during_a_refusal(on_follower: bool) {
     })
     .await;
     let now = answer(&admin, "SELECT clock_timestamp()").await;
-    restore.extend(["--at", &now, "--from"]);
+    restore.extend(["--backup", backup, "--at", &now, "--from"]);
     pyql(&restore);
     assert_eq!(running.await.expect("it ends"), "23514");
     let copy = proxy.url().replace("/shop", "/copy");
