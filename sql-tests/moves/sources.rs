@@ -136,6 +136,28 @@ async fn altered_managed_table() {
     assert_eq!(owner.run(kept).await, "3 2 t");
 }
 
+async fn ascii_citext() {
+    const MATCHES: &str = "SELECT count(*) FROM words JOIN tags USING (c)";
+    let mut moved = Move::new(Kind::File, "company", STOCKS).await;
+    let words = "CREATE EXTENSION citext; CREATE TABLE words (c citext PRIMARY KEY); INSERT INTO words VALUES ('Öa'), ('öa')";
+    let mut shop = Other::new(&moved, "shop", Some("TEMPLATE template0 LOCALE 'C'"), words).await;
+    let tags = "CREATE TABLE tags (id integer PRIMARY KEY, c text COLLATE NOCASE); INSERT INTO tags VALUES (1, 'öA')";
+    let mut file = Other::new(&moved, "tags", None, tags).await;
+    moved.join(&[INIT]).await;
+    shop.join(&moved, &[INIT]).await.expect("it joins");
+    file.join(&moved, &[INIT]).await.expect("it joins");
+    let client = moved.client().await;
+    expect(&client, &[(MATCHES, "1")]).await;
+    for (clone, template) in [("child", "company"), ("grandchild", "child")] {
+        run(
+            &client,
+            &format!("CREATE DATABASE {clone} TEMPLATE {template} LOCALE 'C'"),
+        )
+        .await;
+        assert_eq!(answer(&moved.bed.client(clone).await, MATCHES).await, "1");
+    }
+}
+
 pub(crate) async fn three_engines() {
     let mut hr = Move::new(Kind::Mysql, "company", EMPLOYEES).await;
     let mut file = Other::new(&hr, "stocks", None, STOCKS).await;
@@ -577,6 +599,7 @@ tests! {
     altered_managed_table_keeps_grants_and_views: altered_managed_table().await,
     sqlite_mirror_brings_tables_later: later_tables(Kind::File).await,
     failed_import_leaves_both_sides_unchanged: failed_imports().await,
+    ascii_citext_admits_sqlite_and_clones: ascii_citext().await,
     two_sources_stay_in_native_mode: native_mode().await,
 }
 

@@ -13,7 +13,7 @@ use pyql_types::id::UserId;
 use super::Backups;
 use super::export::Export;
 use super::job::{Job, user_dropped};
-use super::load::{StagedRestore, replace};
+use super::load::{StagedRestore, declared_locale, replace};
 use super::message::{JobRequest, JobStatus};
 use super::snapshot::{self, SnapshotRequest};
 
@@ -86,8 +86,12 @@ pub(super) async fn run(job: &Arc<Job>, order: &CloneOrder) -> Result<()> {
         services.admin().on_behalf_of(vec![job.user]),
         order.temporary_name(),
     );
-    let created =
-        admin.create_unchecked(&name, owner, Some(services.node()), schema.locale.clone());
+    let created = admin.create_unchecked(
+        &name,
+        owner,
+        Some(services.node()),
+        declared_locale(&schema),
+    );
     let first = services.node_services.first_term(created.await?).await?;
     let _lead = first.group.pin_leadership();
     Box::pin(replace(job, None, first.cluster.get()?, (&staged, &schema))).await?;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::SchemaStep;
+use pyql_catalog::collation::Definition;
 use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{ClusterState, EngineKind, ReplicaState, SequenceValue};
@@ -96,7 +97,7 @@ pub(super) async fn load(job: &Job, restore: &Restore, staged: &StagedRestore) -
                         &hidden,
                         *owner,
                         Some(services.node()),
-                        schema.locale.clone(),
+                        declared_locale(&schema),
                     )
                     .await?;
                 let first = services.node_services.first_term(id).await?;
@@ -385,4 +386,14 @@ async fn page(
         Ok(rows)
     })
     .await
+}
+
+/// The locale of a schema as CREATE DATABASE declares it: without an import's choice of `citext`.
+pub(super) fn declared_locale(schema: &Schema) -> Option<Arc<Definition>> {
+    let locale = Definition {
+        has_ascii_citext: false,
+        ..Definition::clone(schema.locale.as_ref()?)
+    };
+    let is_plain = Definition::of_libc("C", "C").is_ok_and(|it| it == locale);
+    (!is_plain).then(|| Arc::new(locale))
 }

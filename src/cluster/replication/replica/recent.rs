@@ -14,7 +14,8 @@ pub(super) fn is_recent(change: &SchemaChange, allowed: Semantics) -> bool {
         |sql: &StoredSql| sql.semantics() > allowed || sql.fragments().iter().any(has_call);
     match change {
         SchemaChange::PutTypes(types) => types.iter().any(|it| {
-            matches!(it.defined.shape, Shape::Packed(_) | Shape::AsciiCitext) || it.expressions().any(is_recent_sql)
+            matches!(it.defined.shape, Shape::Packed(_) | Shape::AsciiCitext)
+                || it.expressions().any(is_recent_sql)
         }),
         SchemaChange::PutPartitioning { partitioning, .. } => {
             let mut parts = partitioning.key.iter().flat_map(|key| &key.parts);

@@ -11,10 +11,10 @@ mod definitions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use pyql_catalog::ReplicaState;
 use pyql_catalog::adoption::Arrival;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{CutoverOptions, ImportedObject};
+use pyql_catalog::{EngineKind, ReplicaState};
 use pyql_engine::source::message::{SnapshotRequest, SourceError, SwitchStep};
 use pyql_introspection::definitions::{Definitions, Report};
 
@@ -105,8 +105,11 @@ impl Migration {
         let earlier = std::mem::take(&mut work.source_mut().imported);
         work = define::create(work, &found.before_rows, &mut attempt.report).await?;
         define::expect_tables(&work, found, &attempt.report)?;
-        let altered = define::altered_citext(&work.schema(), before.next_object, found);
-        attempt.report.set_aside.extend(altered);
+        // SQLite's NOCASE knows only the letters of ASCII, so an ASCII-only citext does not alter it.
+        if self.agent()?.0.engine() != EngineKind::Sqlite {
+            let altered = define::altered_citext(&work.schema(), before.next_object, found);
+            attempt.report.set_aside.extend(altered);
+        }
         attempt.imported = std::mem::replace(&mut work.source_mut().imported, earlier);
         let created = found
             .before_rows
