@@ -9,6 +9,7 @@ SELECT id, k FROM marks JOIN keys ON k = c ORDER BY id
 SELECT id FROM marks WHERE c LIKE 'öa%' ORDER BY id
 SELECT c = 'öa', c < 'öa', c LIKE 'öa', c NOT LIKE 'Öa', c ~ 'öa', c !~ 'Öa', c = ANY ('{öa}') FROM marks WHERE random() < 2 ORDER BY id
 SELECT strpos(c, 'öa'), replace(c, 'öa', '-'), split_part(c, 'ö', 2), translate(c, 'öa', '12'), regexp_match(c, 'öa') FROM marks ORDER BY id
+SELECT c FROM split WHERE c = 'öa'
 SELECT k FROM keys WHERE k = 'öA'
 INSERT INTO keys VALUES ('üa', 'é'), ('Üa', 'É'), ('ÜA', 'x') ON CONFLICT DO NOTHING RETURNING k
 INSERT INTO keys VALUES ('üA', 'y')

@@ -170,6 +170,10 @@ async fn ascii_citext(options: &[&str]) -> Result<Vec<String>, String> {
     let schema = "CREATE EXTENSION citext;
         CREATE TABLE keys (k citext PRIMARY KEY, u citext UNIQUE);
         CREATE TABLE marks (id int PRIMARY KEY, c citext REFERENCES keys);
+        CREATE TABLE split (c citext) PARTITION BY LIST (c);
+        CREATE TABLE capital PARTITION OF split FOR VALUES IN ('Öa');
+        CREATE TABLE small PARTITION OF split FOR VALUES IN ('öa');
+        INSERT INTO split VALUES ('ÖA'), ('öA');
         INSERT INTO keys VALUES ('Öa', 'Äb'), ('öa', 'äb');
         INSERT INTO marks VALUES (1, 'Öa'), (2, 'öA'), (3, 'ÖA')";
     for (name, sql) in [("ascii", schema), ("plain", schema), ("mirror", "")] {

@@ -123,7 +123,7 @@ fn in_locale(listed: &[String; 4], planner: Planner) -> Draft {
             "is not carried: texts sort as the data cluster was told to",
         ),
     };
-    draft.found.has_ascii_citext = is_ascii;
+    draft.set_ascii_citext(is_ascii);
     draft
         .report()
         .notes
@@ -373,7 +373,7 @@ fn carried_type(draft: &mut Draft, table: &str, column: &ListedColumn) -> String
 fn citext(draft: &mut Draft) -> String {
     if !draft.schema().extensions.contains_key("citext") {
         // The type then only stands in for collations, which know all letters.
-        draft.found.has_ascii_citext = false;
+        draft.set_ascii_citext(false);
         draft.offer([Definition::citext()]);
     }
     let namespace = draft.schema().namespace_of(Some("citext"));

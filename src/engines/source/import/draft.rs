@@ -70,6 +70,15 @@ impl Draft {
         draft
     }
 
+    /// Sets whether only the letters of ASCII have a case in a `citext` that is added later.
+    pub fn set_ascii_citext(&mut self, is_ascii: bool) {
+        self.found.has_ascii_citext = is_ascii;
+        // Not in `found.locale`: the leader sets it there once all nodes are upgraded.
+        if let Some(locale) = &mut Arc::make_mut(&mut self.schema).locale {
+            Arc::make_mut(locale).has_ascii_citext = is_ascii;
+        }
+    }
+
     /// Adds the roles, owners and grants. Later policies can name these roles.
     pub fn set_access(&mut self, access: Access) {
         let ids = (1..).map(|it| UserId(uuid::Uuid::from_u128(it)));
