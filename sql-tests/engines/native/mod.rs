@@ -189,7 +189,7 @@ async fn ascii_citext(options: &[&str]) -> Result<Vec<String>, String> {
         testbed.database("plain").await,
     );
     let script = include_str!("ascii_citext.sql");
-    let reads = &script[..script.find("INSERT").unwrap()];
+    let reads = &script[..script.find("INSERT").expect("the script writes")];
     let mut wrong = Vec::new();
     for id in rows(&ours, "SELECT id FROM pyql.replicas").await {
         let client = testbed.client("ascii").await;
