@@ -71,10 +71,11 @@ pub(super) async fn as_admin(node: &Sandbox, database: &str) -> tokio_postgres::
     login.expect("the admin can log in")
 }
 
-/// Waits until the nodes have had nothing to archive for a second.
+/// Waits until the nodes have had nothing to archive for two seconds. A leader needs up to 1.5 s
+/// to notice that a backup is due, as after a restore.
 pub(crate) async fn is_archived(nodes: &[Sandbox]) {
     eventually("the archive", async || {
-        for _ in 0..5 {
+        for _ in 0..8 {
             tokio::time::sleep(Duration::from_millis(250)).await;
             for node in nodes {
                 let page = node.metrics().await;
