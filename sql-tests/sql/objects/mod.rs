@@ -202,7 +202,13 @@ async fn compare(testbed: &Testbed, name: &str, script: &Path, joins: bool) -> R
         .filter(|it| it.contains("ERROR"))
         .collect();
     same(testbed, "restoring", "", &errors)?;
-    same(testbed, "restored", &dumped, &dump(node, &restored))?;
+    // A restore puts the columns that a parent has got later before those of its children.
+    let expected = if name == "of_inheritance" {
+        dump_after_restore(name, &path)
+    } else {
+        dumped
+    };
+    same(testbed, "restored", &expected, &dump(node, &restored))?;
     if runs == 1 {
         return Ok(());
     }
@@ -316,6 +322,13 @@ fn dump(port: u16, database: &str) -> String {
         database,
         "pg_dump | grep -v -e '^--' -e '^.\\(un\\)\\?restrict '",
     )
+}
+
+/// Restores a dump into a new PostgreSQL server, and dumps that server.
+fn dump_after_restore(database: &str, path: &Path) -> String {
+    let server = reference(database);
+    psql(server.port, database, path);
+    dump(server.port, database)
 }
 
 /// What a command prints, with its errors in between.
