@@ -9,11 +9,12 @@ use std::time::Duration;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::client::{Roots, Verification};
+use pyql_base::tls::tls_error;
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::keys::{CallerKeys, ExpectedPeer, tls_error, with_tls};
+use super::keys::{CallerKeys, ExpectedPeer, with_tls};
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);

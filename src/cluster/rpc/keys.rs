@@ -10,7 +10,6 @@
 //! their cluster, and it accepts no other. After a key rotation they connect with the old key
 //! once more, and hand over the new key in the same way.
 
-use std::error::Error as StdError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -267,13 +266,4 @@ pub fn with_tls(mut url: reqwest::Url) -> Option<reqwest::Url> {
         .and(url.set_port(port))
         .ok()
         .map(|()| url)
-}
-
-/// The error of TLS that has caused an error, if there is one.
-pub fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Error> {
-    match error.downcast_ref::<std::io::Error>() {
-        // Its `source` skips the error that it wraps.
-        Some(wrapper) => tls_error(wrapper.get_ref()?),
-        None => error.downcast_ref().or_else(|| tls_error(error.source()?)),
-    }
 }

@@ -8,12 +8,14 @@
 //! - fails with a [`StorageError`].
 //!
 //! A database server decides no outcome itself: its entries are applied to a [`partial`] replica.
-//! [`source`] has the messages for a database that joins with its own tables.
+//! [`source`] has the messages for a database that joins with its own tables, and [`database`] the
+//! interface through which an agent answers REST requests itself.
 //!
 //! This crate opens no database and runs no SQL.
 
 pub mod apply;
 pub mod copy;
+pub mod database;
 pub mod difference;
 mod error;
 pub mod expression;

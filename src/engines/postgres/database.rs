@@ -16,13 +16,13 @@ use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::pooler::{PROBE_MAX, PROBE_TIMED_OUT};
 use pyql_engine::StorageError;
-use pyql_expression::function::names::with_modifier;
-use pyql_introspection::Existing;
-use pyql_json::Translation;
-use pyql_json::database::{
+use pyql_engine::database::{
     BATCHES, Database, RowBatch, STATEMENT_LIMIT, Selected, StatementSlots, outcome_unknown,
     stored_uuid, too_slow, unreadable,
 };
+use pyql_expression::function::names::with_modifier;
+use pyql_introspection::Existing;
+use pyql_json::Translation;
 use pyql_macros::boxed_async;
 use pyql_types::settings::{Io, Settings};
 use pyql_types::{Row, Type, Value, text};

@@ -8,7 +8,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::TlsConfig;
 use pyql_endpoint::directory::failed;
-use pyql_json::database::Database;
+use pyql_engine::database::Database;
 use pyql_mysql as mysql;
 use pyql_mysql::database::MysqlDatabase;
 use pyql_postgres as postgres;

@@ -9,7 +9,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_endpoint::directory::keep;
 use pyql_engine::StorageError;
-use pyql_json::database::Database;
+use pyql_engine::database::Database;
 use pyql_source::engine::Connection;
 use pyql_source::holdings::{self, Holding};
 use pyql_source::shard::Shard;

@@ -7,8 +7,8 @@ use futures::stream::FuturesUnordered;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::client::Roots;
+use pyql_base::tls::tls_error;
 use pyql_rpc::joining::{cause, node_client, reason, with_scheme};
-use pyql_rpc::keys::tls_error;
 use reqwest::{Client, Method, StatusCode};
 
 /// The REST address of a node on this machine, unless it was told another.

@@ -8,7 +8,6 @@
 //! Not handled: OR, and aggregates other than a count.
 
 mod condition;
-pub mod database;
 mod define;
 pub mod describe;
 mod join;

@@ -10,6 +10,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use pyql_base::limits::NodeLimits;
+use pyql_base::tls::tls_error;
 use pyql_catalog::group::Format;
 use pyql_catalog::{Agent, Catalog};
 use pyql_endpoint::Fault;
@@ -19,7 +20,7 @@ use pyql_endpoint::message::{
 };
 use pyql_rpc::joining;
 use pyql_rpc::joining::AnyError;
-use pyql_rpc::keys::{CallerKeys, ExpectedPeer, tls_error, with_tls};
+use pyql_rpc::keys::{CallerKeys, ExpectedPeer, with_tls};
 use reqwest::header::{CONNECTION, UPGRADE};
 use reqwest::{Method, RequestBuilder, Response, StatusCode, Upgraded};
 use uuid::Uuid;

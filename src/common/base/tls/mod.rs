@@ -209,6 +209,15 @@ fn check_key(path: &Path) -> Result<(), TlsError> {
     })
 }
 
+/// Finds the TLS error among the causes of an error.
+pub fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rustls::Error> {
+    match error.downcast_ref::<std::io::Error>() {
+        // Its `source` skips the error that it wraps.
+        Some(wrapper) => tls_error(wrapper.get_ref()?),
+        None => error.downcast_ref().or_else(|| tls_error(error.source()?)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;

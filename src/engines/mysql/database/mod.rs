@@ -13,12 +13,12 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Runtime, TaskSet};
 use pyql_catalog::schema::Schema;
 use pyql_engine::StorageError;
-use pyql_introspection::Existing;
-use pyql_json::Translation;
-use pyql_json::database::{
+use pyql_engine::database::{
     BATCHES, Database, RowBatch, STATEMENT_LIMIT, Selected, StatementSlots, outcome_unknown,
     stored_uuid, too_slow, unreadable,
 };
+use pyql_introspection::Existing;
+use pyql_json::Translation;
 use pyql_macros::boxed_async;
 use pyql_types::{Row, Type};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, mpsc, oneshot};

@@ -5,8 +5,8 @@
 
 use mysql_async::consts::ColumnType;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_engine::database::between_names;
 use pyql_json::Translation;
-use pyql_json::database::between_names;
 use pyql_types::name::joined;
 use pyql_types::settings::Io;
 use pyql_types::text::to_text;

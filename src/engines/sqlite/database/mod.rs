@@ -16,12 +16,12 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Runtime;
 use pyql_catalog::schema::Schema;
-use pyql_introspection::{Existing, unknown_type};
-use pyql_json::Translation;
-use pyql_json::database::{
+use pyql_engine::database::{
     BATCHES, Database, RowBatch, STATEMENT_LIMIT, Selected, StatementSlots, between_names,
     stored_uuid, too_slow, unreadable,
 };
+use pyql_introspection::{Existing, unknown_type};
+use pyql_json::Translation;
 use pyql_macros::boxed_async;
 use pyql_types::{Row, Type};
 use rusqlite::config::DbConfig;

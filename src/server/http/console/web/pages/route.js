@@ -1,4 +1,4 @@
-// Draws the route of a statement from the lines of EXPLAIN; see src/server/dispatch/explain.rs.
+// Draws the route of a statement from the lines of EXPLAIN; see src/query/dispatch/explain.rs.
 
 import { h } from "../lib/dom.js";
 import { count, engine } from "../lib/format.js";

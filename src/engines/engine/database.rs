@@ -9,13 +9,12 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{Runtime, Task};
 use pyql_catalog::schema::Schema;
 use pyql_introspection::Existing;
+use pyql_json::Translation;
 use pyql_macros::boxed_async;
 use pyql_types::{Row, Type, row_bytes};
 use tokio::sync::mpsc::Receiver;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use uuid::Uuid;
-
-use crate::Translation;
 
 /// The timeout of a statement, until its last row is sent.
 pub const STATEMENT_LIMIT: Duration = Duration::from_secs(60);
