@@ -7,16 +7,18 @@ RUN find /src -type f ! -name Cargo.toml -delete && find /src -type d -empty -de
     && for crate in /src /src/*/*/; do touch "$crate/lib.rs"; done && echo 'fn main() {}' > /src/main.rs
 
 FROM rust:1.95-slim-bookworm AS build
+# The profile `release` builds in about half the time, and gives a slower binary.
+ARG PROFILE=dist
 WORKDIR /pyql
 COPY .cargo .cargo
 COPY Cargo.toml Cargo.lock ./
 # Libraries have a layer of their own, which is used again when the source changes.
 COPY --from=manifests /src src
-RUN cargo build --release --bin pyql --locked --features otel
+RUN cargo build --profile $PROFILE --bin pyql --locked --features otel
 COPY src src
 # Cargo compares the times of files, and those of the source may be older.
-RUN touch src/*.rs src/*/*/lib.rs && cargo build --release --bin pyql --locked --features otel \
-    && strip target/release/pyql
+RUN touch src/*.rs src/*/*/lib.rs && cargo build --profile $PROFILE --bin pyql --locked --features otel \
+    && strip -o pyql target/$PROFILE/pyql
 
 FROM debian:bookworm-slim
 LABEL org.opencontainers.image.title=pyql org.opencontainers.image.licenses=MIT
@@ -25,7 +27,7 @@ RUN useradd --system --home-dir /var/lib/pyql --uid 900 pyql \
     && install -d -o pyql -g pyql -m 700 /var/lib/pyql /run/pyql
 # For nodes behind a proxy with TLS.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-COPY --from=build /pyql/target/release/pyql /usr/local/bin/
+COPY --from=build /pyql/pyql /usr/local/bin/
 USER pyql
 ENV PYQL_DATA=/var/lib/pyql PYQL_VOLUME_PATH=/var/lib/pyql \
     PYQL_PG=0.0.0.0:5433 PYQL_HTTP=0.0.0.0:8080 PYQL_PEER=0.0.0.0:7433

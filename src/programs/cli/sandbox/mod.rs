@@ -27,7 +27,7 @@ const NODES_MAX: i64 = 9;
 const UNOPTIMISED: &str = "\
 This build is not optimised, and many times slower than a release. For measurements and real use:
 
-  cargo run --release -- sandbox
+  cargo run --profile dist -- sandbox
 ";
 
 const EXAMPLES: &str = "\
