@@ -7,11 +7,9 @@ use std::sync::atomic::Ordering::SeqCst;
 use pyql_auth::ticket::Ticket;
 use pyql_auth::token;
 use pyql_base::runtime::Runtime;
+use pyql_catalog::Catalog;
 use pyql_catalog::group::Format;
-use pyql_catalog::key_rotation::RotationStep;
-use pyql_catalog::{Catalog, TokenKey};
 use pyql_raft::StoppedLogs;
-use pyql_raft::command::CatalogCommand;
 use pyql_rpc::joining::tls_client;
 use pyql_rpc::keys::{CallerKeys, ExpectedPeer, Key};
 use pyql_rpc::{Peers, Service, says_removed};
@@ -265,11 +263,4 @@ async fn older_key_is_ignored(group: &mut Group, mirror: &mut Mirror, old: &Stol
         400
     );
     assert_eq!(old.opens_agent(mirror).await, [false, true]);
-}
-
-#[test]
-fn rotation_is_not_logged_for_nodes_of_0_4() {
-    let command = CatalogCommand::RotateKey(RotationStep::Prepare(TokenKey(vec![0])));
-    let older = command.for_older_nodes(&Catalog::default()).unwrap();
-    assert_eq!(older.format(), Format::V0_5);
 }

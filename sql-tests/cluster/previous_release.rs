@@ -1,23 +1,63 @@
-//! Raft snapshots between the release in `PYQL_PREVIOUS` and this version, and a downgrade.
+//! Clusters with nodes of the release in `PYQL_PREVIOUS`: a rolling upgrade, Raft snapshots, and a downgrade.
 
 use pyql_catalog::group::Format;
 use pyql_vfs::checksum::UNCHECKED_VFS;
 use rusqlite::{Connection, OpenFlags};
 use tokio_postgres::Client;
 
+use super::changes::under_load;
+use super::upgrades::{
+    THIS_RELEASE, assert_no_divergence, await_format, previous_release, restart_as,
+};
 use crate::backup::BANK;
 use crate::harness::group::{Group, PASSWORD, join_flags};
 use crate::harness::query::{answer, run};
 use crate::harness::sandbox::{Sandbox, has_logged};
 use crate::harness::wait::eventually;
 
-const THIS_RELEASE: &str = ":";
-
 /// Several times as many entries as a log gets before it is compacted.
 const ENTRIES_MAX: usize = 20_000;
 
 /// The length of a comment with which a snapshot has more than one chunk.
 const COMMENT_BYTES: usize = 1_200_000;
+
+const WORDS: &str = r#"CREATE TABLE words (id int PRIMARY KEY, v text, is_lowered boolean, padded char(3)[], bytes int, n int);
+    CREATE TABLE codes (id int PRIMARY KEY, v text COLLATE "C", is_lowered boolean);
+    INSERT INTO words (id, padded) VALUES (1, '{a}'); INSERT INTO codes (id) VALUES (1)"#;
+
+/// Updates by key. If these expressions were logged, a replica of 0.5.0 would lower `Ö` under the
+/// collation "C", and drop the padding in an array.
+const POINT_WRITES: [&str; 8] = [
+    "UPDATE words SET v = 'ÖA', is_lowered = NULL, bytes = NULL, n = 0 WHERE id = 1",
+    r#"UPDATE words SET is_lowered = (lower(v COLLATE "C") = 'Öa') WHERE id = 1"#,
+    r#"UPDATE words SET v = lower(v COLLATE "C") WHERE id = 1"#,
+    "UPDATE words SET bytes = octet_length(padded::text) WHERE id = 1",
+    "UPDATE words SET n = n + 1 WHERE id = 1",
+    "UPDATE codes SET v = 'ÖA', is_lowered = NULL WHERE id = 1",
+    "UPDATE codes SET is_lowered = (lower(v) = 'Öa') WHERE id = 1",
+    "UPDATE codes SET v = lower(v) WHERE id = 1",
+];
+
+/// Starts a cluster of one node, with an empty database that every new node will store.
+async fn start(release: &str) -> Group {
+    let directory = crate::directory();
+    let founds = ["--peer=127.0.0.1:0", "--init", "--admin-password", PASSWORD].map(str::to_owned);
+    let first = Sandbox::node_after(release, &directory.path().join("0"), &founds);
+    let group = Group {
+        nodes: vec![first],
+        replicas: 1,
+        directory,
+    };
+    let admin = group.admin(0).await;
+    for sql in [
+        "CREATE USER demo PASSWORD 'demo1234'",
+        "CREATE DATABASE company OWNER demo",
+        "CALL pyql.set_placement(5, -1, database => 'company')",
+    ] {
+        run(&admin, sql).await;
+    }
+    group
+}
 
 async fn join(group: &mut Group, release: &str) {
     let data = group.directory.path().join(group.nodes.len().to_string());
@@ -75,8 +115,7 @@ async fn make_system_leader(group: &mut Group, node: usize) {
     panic!("node {node} is never elected");
 }
 
-/// Has a node lead, and so use its own copy of the state, for one more transfer.
-async fn transfer_on(group: &Group, node: usize, transfers: usize) {
+async fn make_leader(group: &Group, node: usize) {
     let (admin, id) = (group.admin(node).await, node + 1);
     let call = format!("CALL pyql.move_leader({id}, 'company')");
     let leader = "SELECT leader FROM pyql.clusters WHERE name = 'company'";
@@ -88,6 +127,11 @@ async fn transfer_on(group: &Group, node: usize, transfers: usize) {
     })
     .await;
     group.is_whole().await;
+}
+
+/// Has a node lead, and so use its own copy of the state, for one more transfer.
+async fn transfer_on(group: &Group, node: usize, transfers: usize) {
+    make_leader(group, node).await;
     run(&group.nodes[node].client().await, "CALL transfer()").await;
     let state =
         "SELECT count(*), length(obj_description('audit'::regclass, 'pg_class')) FROM audit";
@@ -97,31 +141,59 @@ async fn transfer_on(group: &Group, node: usize, transfers: usize) {
     }
 }
 
+/// Runs [`POINT_WRITES`] under a leader, and reads the result from the replica of each node.
+async fn point_writes_on(group: &Group, leader: usize) {
+    make_leader(group, leader).await;
+    let client = group.nodes[leader].client().await;
+    for sql in POINT_WRITES {
+        run(&client, sql).await;
+    }
+    let state = "SELECT v, is_lowered, bytes, n FROM words; SELECT v, is_lowered FROM codes";
+    for (number, node) in group.nodes.iter().enumerate() {
+        let found = answer(&node.client().await, state).await;
+        assert_eq!(found, "Öa t 7 1 Öa t", "node {number}, leader {leader}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test all"]
+async fn upgrade_under_load_keeps_writes_and_their_meaning_nightly() {
+    let previous = previous_release();
+    let mut group = start(&previous).await;
+    join(&mut group, &previous).await;
+    join(&mut group, &previous).await;
+    run(&group.nodes[0].client().await, WORDS).await;
+    under_load(group.nodes[2].client().await, async {
+        for node in [0, 1] {
+            restart_as(&mut group, node, THIS_RELEASE).await;
+            point_writes_on(&group, node).await;
+            point_writes_on(&group, 2).await;
+        }
+    })
+    .await;
+
+    let client = group.nodes[0].client().await;
+    run(&client, "ALTER TABLE numbers RENAME TO earlier").await;
+    let earlier = "SELECT count(*) FROM earlier";
+    let acknowledged = answer(&client, earlier).await;
+    under_load(client, async {
+        restart_as(&mut group, 2, THIS_RELEASE).await;
+        await_format(&group, 2, Format::own()).await;
+        point_writes_on(&group, 2).await;
+    })
+    .await;
+    for node in &group.nodes {
+        assert_eq!(answer(&node.client().await, earlier).await, acknowledged);
+    }
+    assert_no_divergence(&group.nodes[2]).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by ./test all"]
 async fn upgrade_sends_snapshots_both_ways_and_can_be_undone_nightly() {
-    let previous = std::env::var("PYQL_PREVIOUS");
-    let previous = previous.unwrap_or_else(|_| pyql_fixtures::skip("PYQL_PREVIOUS is not set"));
-    let previous = &*format!("exec '{previous}' \"$@\"");
-    let directory = crate::directory();
-    let founds = ["--peer=127.0.0.1:0", "--init", "--admin-password", PASSWORD].map(str::to_owned);
-    let mut group = Group {
-        nodes: vec![Sandbox::node_after(
-            previous,
-            &directory.path().join("0"),
-            &founds,
-        )],
-        replicas: 1,
-        directory,
-    };
+    let previous = &*previous_release();
+    let mut group = start(previous).await;
     let admin = group.admin(0).await;
-    run(&admin, "CREATE USER demo PASSWORD 'demo1234'").await;
-    run(&admin, "CREATE DATABASE company OWNER demo").await;
-    run(
-        &admin,
-        "CALL pyql.set_placement(5, -1, database => 'company')",
-    )
-    .await;
     let (client, text) = (group.nodes[0].client().await, "x".repeat(COMMENT_BYTES));
     run(&client, BANK).await;
     join(&mut group, THIS_RELEASE).await;
@@ -148,6 +220,6 @@ async fn upgrade_sends_snapshots_both_ways_and_can_be_undone_nightly() {
         group.is_whole().await;
         transfer_on(&group, node, transfers).await;
     }
-    super::upgrades::await_format(&group, 0, Format::own()).await;
+    await_format(&group, 0, Format::own()).await;
     assert!(!has_logged("damaged") && !has_logged("wrong checksum"));
 }

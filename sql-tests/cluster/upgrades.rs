@@ -1,4 +1,4 @@
-//! Nodes and directories of other formats: rolling upgrades, and the refusal of versions before 0.4.
+//! Nodes and directories of other formats: rolling upgrades, and the refusal of versions before 0.5.0.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,11 +9,11 @@ use serde_json::json;
 use super::changes::{data, run, under_load};
 use super::values;
 use crate::harness::group::{Group, PASSWORD};
-use crate::harness::sandbox::{Sandbox, http};
+use crate::harness::sandbox::{Sandbox, has_logged, http};
 use crate::harness::wait::eventually;
 
 /// Shell commands after which the program acts as this release, and as the next one.
-const THIS_RELEASE: &str = ":";
+pub(super) const THIS_RELEASE: &str = ":";
 const NEXT_RELEASE: &str = "export PYQL_TEST_NEXT_FORMAT=1";
 
 /// The statement that stands for a feature of the next release. A node of this one stops if it has
@@ -23,8 +23,19 @@ const NEW_FEATURE: &str = "CREATE DATABASE next_format";
 /// The command that starts a node on free ports.
 const NODE: &str = "node --pg 127.0.0.1:0 --http 127.0.0.1:0 --peer 127.0.0.1:0";
 
+/// The path of the binary of the previous release. Skips the test without it.
+pub(crate) fn previous_program() -> String {
+    std::env::var("PYQL_PREVIOUS")
+        .unwrap_or_else(|_| pyql_fixtures::skip("PYQL_PREVIOUS is not set"))
+}
+
+/// The shell command with which a node runs the previous release.
+pub(crate) fn previous_release() -> String {
+    format!("exec '{}' \"$@\"", previous_program())
+}
+
 /// Asks a group to admit a node that never comes. Returns the status and the text of the answer.
-pub(crate) async fn register_absent(member: &Sandbox, format: u32) -> (u16, String) {
+pub(super) async fn register_absent(member: &Sandbox, format: u32) -> (u16, String) {
     let absent = json!({"name": "absent", "address": "127.0.0.1:1", "replicas": 1, "timeout_scale": 1,
         "peer": {"address": "127.0.0.1:1", "certificate": "AAAA"},
         "version": {"release": "other", "format": format}});
@@ -41,7 +52,7 @@ pub(crate) async fn register_absent(member: &Sandbox, format: u32) -> (u16, Stri
     )
 }
 
-async fn restart_as(group: &mut Group, node: usize, release: &str) {
+pub(super) async fn restart_as(group: &mut Group, node: usize, release: &str) {
     assert!(group.nodes[node].terminate(), "it stops cleanly");
     group.nodes[node].restart_after(release);
     group.is_whole().await;
@@ -54,6 +65,20 @@ pub(super) async fn await_format(group: &Group, node: usize, format: Format) {
         std::fs::read_to_string(&path).expect("it exists") == format.to_string()
     })
     .await;
+}
+
+/// Checks that no replica has differed from the others. The log keeps that count through restarts.
+pub(crate) async fn assert_no_divergence(leader: &Sandbox) {
+    let metrics = leader.metrics().await;
+    let counts: Vec<&str> = metrics
+        .lines()
+        .filter(|line| line.starts_with("pyql_replica_divergences{"))
+        .collect();
+    assert!(
+        !counts.is_empty() && counts.iter().all(|line| line.ends_with(" 0")),
+        "{counts:?}"
+    );
+    assert!(!has_logged("quarantine"));
 }
 
 /// The contents of all files below a directory. Those of directories are empty.
@@ -126,49 +151,25 @@ pub(crate) async fn rolling_upgrade() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "run by ./test"]
-async fn nodes_and_directories_of_version_0_2_are_refused() {
+async fn nodes_and_directories_before_0_5_are_refused() {
     let mut group = Group::start(1).await;
-    let (status, text) = register_absent(&group.nodes[0], 7).await;
+    let (status, text) = register_absent(&group.nodes[0], Format::OLDEST.0 - 1).await;
     assert!(
-        status == 400 && text.contains("pyql backup"),
+        status == 400 && text.contains("too old for this cluster"),
         "{status} {text}"
     );
 
     // A node that was killed leaves write-ahead logs, which opening a file would change.
     group.nodes[0].kill();
     let format = data(&group, "0").join("format");
-    std::fs::write(&format, "7").expect("it can be written");
+    std::fs::write(&format, "12").expect("it can be written");
     for command in [
         NODE,
         "sandbox --pg 127.0.0.1:0 --http 127.0.0.1:0",
         "recover --dry-run",
     ] {
-        assert_refused(&group, "0", command, "pyql backup");
+        assert_refused(&group, "0", command, "dump each database with pg_dump");
     }
     std::fs::remove_file(&format).expect("it exists");
-    assert_refused(&group, "0", NODE, "pyql 0.1 or 0.2");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "run by ./test"]
-async fn clusters_of_version_0_3_must_upgrade_to_0_4_first() {
-    let old = Format::OLDEST_DIRECTORY;
-    let mark_as_old = |group: &mut Group, node: usize| {
-        group.nodes[node].kill();
-        let file = data(group, &node.to_string()).join("format");
-        std::fs::write(file, old.to_string()).expect("it can be written");
-    };
-    let mut group = Group::start(2).await;
-    let (status, text) = register_absent(&group.nodes[0], old.0).await;
-    assert!(
-        status == 400 && text.contains("0.4 first"),
-        "{status} {text}"
-    );
-    mark_as_old(&mut group, 1);
-    assert_refused(&group, "1", NODE, "0.4 first");
-
-    let mut single = Group::start(1).await;
-    mark_as_old(&mut single, 0);
-    single.nodes[0].restart_after(THIS_RELEASE);
-    await_format(&single, 0, Format::own()).await;
+    assert_refused(&group, "0", NODE, "older than 0.5.0");
 }

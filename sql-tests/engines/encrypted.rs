@@ -220,7 +220,7 @@ async fn token_only_introduces_the_nodes() {
 
 #[tokio::test]
 #[ignore = "run by ./test"]
-async fn agents_and_nodes_refuse_version_0_2_of_each_other() {
+async fn agents_and_nodes_refuse_each_other_without_a_format() {
     let testbed = Testbed::start().await;
     run(&testbed.client("pyql").await, "CREATE DATABASE shop").await;
     let client = testbed.client("shop").await;
@@ -235,13 +235,16 @@ async fn agents_and_nodes_refuse_version_0_2_of_each_other() {
             .text()
             .await
             .expect("it is text")
-            .contains("pyql 0.3 or older")
+            .contains("a pyql older than 0.5.0")
     );
 
     let proxy = served.intercept(&testbed, "own").await;
     proxy.hides_format.store(true, SeqCst);
     let refusal = format!("{:?}", client.batch_execute(&served.call("")).await);
-    assert!(refusal.contains("it runs pyql 0.3 or older"), "{refusal}");
+    assert!(
+        refusal.contains("it runs a pyql older than 0.5.0"),
+        "{refusal}"
+    );
     proxy.hides_format.store(false, SeqCst);
     run(&client, &served.call("")).await;
 }

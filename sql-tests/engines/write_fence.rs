@@ -281,8 +281,8 @@ async fn tables_outside_public_are_imported() {
 
 #[tokio::test]
 #[ignore = "run by ./test"]
-async fn databases_that_version_0_2_has_joined_are_refused() {
-    const REFUSAL: &str = "a replica of pyql 0.1 or 0.2";
+async fn databases_with_an_older_layout_are_refused() {
+    const REFUSAL: &str = "this version";
     for (engine, table) in [
         (Engine::Postgres, "pyql.position"),
         (Engine::Mysql, "_pyql_position"),

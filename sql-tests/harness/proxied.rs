@@ -38,12 +38,22 @@ impl Proxied {
         mirrors: &[&str],
         flags: &[&str],
     ) -> Result<Proxied, String> {
+        Proxied::try_start_program(crate::program(), database, mirrors, flags).await
+    }
+
+    /// Like [`Proxied::try_start`], with another binary. A restart runs the binary under test.
+    pub(crate) async fn try_start_program(
+        program: &str,
+        database: &str,
+        mirrors: &[&str],
+        flags: &[&str],
+    ) -> Result<Proxied, String> {
         let mut databases = vec![format!("--db={database}")];
         databases.extend(mirrors.iter().map(|it| format!("--mirror={it}")));
         let directory = crate::directory();
         let mut flags = Vec::from_iter(flags.iter().map(|it| it.to_string()));
         flags.push(format!("--data={}/data", directory.path().display()));
-        let (child, log) = spawn(&databases, &flags);
+        let (child, log) = spawn(program, &databases, &flags);
         let mut proxy = Proxied {
             child,
             log,
@@ -145,7 +155,7 @@ impl Proxied {
     /// Like [`Proxied::restart`]. Returns the messages of a proxy that ends.
     pub(crate) async fn try_restart(&mut self) -> Result<(), String> {
         self.kill();
-        (self.child, self.log) = spawn(&self.databases, &self.flags);
+        (self.child, self.log) = spawn(crate::program(), &self.databases, &self.flags);
         self.await_ready().await
     }
 
@@ -181,9 +191,9 @@ pub(crate) fn proxy_command(flags: &[&str]) -> Result<String, String> {
     }
 }
 
-fn spawn(databases: &[String], flags: &[String]) -> (Child, ServerLog) {
+fn spawn(program: &str, databases: &[String], flags: &[String]) -> (Child, ServerLog) {
     let log = ServerLog::create();
-    let child = Command::new(crate::program())
+    let child = Command::new(program)
         .args(["proxy", "--yes", "--admin-password", PASSWORD])
         .envs(["PYQL_PG", "PYQL_HTTP", "PYQL_PEER"].map(|it| (it, "127.0.0.1:0")))
         .args(databases)

@@ -28,7 +28,7 @@ pub(crate) struct Proxy {
     pub(crate) recorded: parking_lot::Mutex<Option<Vec<u8>>>,
     /// Unless it is 0, new connections go to this port instead.
     pub(crate) diverted: AtomicU16,
-    /// While it is set, answers do not tell the agent's format, like those of version 0.2.
+    /// While it is set, answers do not tell the agent's format.
     pub(crate) hides_format: AtomicBool,
     /// With these it ends TLS on both sides, so that it can tell one call from another.
     tls: Option<(TlsAcceptor, TlsConnector)>,

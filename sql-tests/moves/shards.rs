@@ -77,13 +77,6 @@ pub(crate) async fn two_data_clusters(kind: Kind) {
     moved.assert_served("events").await;
     direct.run("INSERT INTO unlisted VALUES (1)").await;
     assert_eq!(answer(&orders, "SELECT * FROM events").await, "42P01");
-    let first = direct
-        .run(&format!("SELECT uuid FROM {}", moved.own("identity")))
-        .await;
-    assert!(
-        first.starts_with("pyql"),
-        "version 0.4.0 would start with {first}"
-    );
 
     run(&events, "CREATE TABLE later (id int PRIMARY KEY)").await;
     becomes(&events, STATE, "in_sync").await;

@@ -1,48 +1,64 @@
-//! A node, a source and a mirror are upgraded one by one from the release in `PYQL_PREVIOUS`.
+//! Upgrades from the release in `PYQL_PREVIOUS`: a node, a source and a mirror one by one, and a proxy.
 
 use std::process::Command;
+use std::time::Duration;
 
-use pyql_catalog::group::Format;
 use tokio_postgres::Client;
+use tokio_util::sync::CancellationToken;
 
 use super::direct::Direct;
-use super::{Kind, Move, PHASE, failure, refused};
-use crate::backup::Tool;
-use crate::cluster::upgrades::register_absent;
+use super::proxy::{Server, directly};
+use super::{FOLLOW, Kind, Move, PHASE, STATE, failure, refused};
+use crate::cluster::upgrades::{assert_no_divergence, previous_program, previous_release};
 use crate::harness::agent::Agent;
 use crate::harness::group::{PASSWORD, join_token};
+use crate::harness::proxied::Proxied;
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::sandbox::{Sandbox, ServerLog, has_logged};
+use crate::harness::tests;
 use crate::harness::wait::eventually;
-use crate::harness::{replicas, tests};
 
 const TABLES: &str =
     "CREATE TABLE items (id int PRIMARY KEY, name varchar(20) UNIQUE, price decimal(6, 2));
-    CREATE TABLE notes (item int); CREATE VIEW cheap AS SELECT id FROM items WHERE price < 9";
+    CREATE TABLE notes (item int); CREATE VIEW cheap AS SELECT id FROM items WHERE price < 9;
+    CREATE TABLE written (id int PRIMARY KEY); INSERT INTO written VALUES (0);
+    CREATE VIEW positive AS SELECT id FROM written WHERE id > 0";
 
 const TOTALS: &str = "SELECT count(*), max(id) FROM cheap JOIN notes ON item = id";
-const NATIVE: &str = "CALL pyql.set_native_mode(true)";
+
+/// The oids of a table and a view that no test changes. Another import would give them new oids.
+const OIDS: &str = "SELECT 'written'::regclass::oid, 'positive'::regclass::oid";
+
+/// Makes the view `cheap` return no rows.
+const CHANGE_VIEW: &str =
+    "DROP VIEW cheap; CREATE VIEW cheap AS SELECT id FROM items WHERE price > 9";
+
+/// The pause between two writes during the upgrade of a process.
+const PAUSE: Duration = Duration::from_millis(50);
+
+const NODE_FIRST: [Process; 3] = [Process::Node, Process::Source, Process::Mirror];
+const NODE_LAST: [Process; 3] = [Process::Mirror, Process::Source, Process::Node];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Process {
     Node,
     Source,
     Mirror,
-    SecondMirror,
 }
 
 struct Upgrade {
     moved: Move,
-    previous: String,
     /// The flags with which the source joins.
     flags: &'static [&'static str],
     mirror_url: String,
     mirror: Option<Agent>,
     rows: usize,
+    /// The keys that the table `written` must have.
+    acknowledged: Vec<usize>,
 }
 
 async fn revocation_survives() {
-    let mut upgrade = Upgrade::start(Kind::Postgres, super::FOLLOW).await;
+    let mut upgrade = Upgrade::start(Kind::Postgres, FOLLOW).await;
     let grant = "GRANT SELECT ON items, notes TO PUBLIC";
     upgrade.moved.direct().await.run(grant).await;
     upgrade.moved.followed("").await;
@@ -69,23 +85,22 @@ async fn revocation_survives() {
 
 impl Upgrade {
     async fn start(kind: Kind, flags: &'static [&'static str]) -> Upgrade {
-        let previous = std::env::var("PYQL_PREVIOUS");
-        let previous = previous.unwrap_or_else(|_| pyql_fixtures::skip("PYQL_PREVIOUS is not set"));
+        let previous = previous_program();
         let mut moved = Move::new(kind, "copy", "SELECT 1").await;
         let mirror_url = moved.url();
         moved.create("shop", TABLES).await;
         let founds =
             ["--peer=127.0.0.1:0", "--init", "--admin-password", PASSWORD].map(str::to_owned);
         let data = moved.bed.directory.path().join("previous");
-        moved.bed.node = Sandbox::node_after(&format!("exec '{previous}' \"$@\""), &data, &founds);
+        moved.bed.node = Sandbox::node_after(&previous_release(), &data, &founds);
         moved.bed.token = join_token(&moved.bed.node).await;
         let mut upgrade = Upgrade {
             moved,
-            previous: previous.clone(),
             flags,
             mirror_url,
             mirror: None,
             rows: 0,
+            acknowledged: vec![0],
         };
         for process in [Process::Source, Process::Mirror] {
             upgrade
@@ -104,7 +119,13 @@ impl Upgrade {
         *slot = None;
         let (bed, log) = (&self.moved.bed, ServerLog::create());
         let child = Command::new(program)
-            .args(["rest", "--http=127.0.0.1:0", "--cluster=shop", "--db", &url])
+            .args([
+                "agent",
+                "--http=127.0.0.1:0",
+                "--cluster=shop",
+                "--db",
+                &url,
+            ])
             .args([
                 "--cluster-svc",
                 &bed.node.url(),
@@ -132,6 +153,39 @@ impl Upgrade {
         }
     }
 
+    /// Upgrades a process while the application writes, through pyql or to the followed source.
+    async fn upgrade_under_load(&mut self, process: Process) {
+        let url = if is_following(&self.in_sync().await).await {
+            self.moved.url()
+        } else {
+            let port = self.moved.bed.node.pg;
+            format!("postgres://admin:{PASSWORD}@127.0.0.1:{port}/shop")
+        };
+        let mut application = Direct::open(&url).await.expect("it serves");
+        let insert = |id: usize| format!("INSERT INTO written VALUES ({id})");
+        let mut id = self.rows * 1_000_000;
+        application.run(&insert(id)).await;
+        let stop = CancellationToken::new();
+        let guard = stop.clone().drop_guard();
+        let writing = tokio::spawn(async move {
+            let mut acknowledged = vec![id];
+            while !stop.is_cancelled() {
+                id += 1;
+                // Writes fail while the only node restarts.
+                if application.answer(&insert(id)).await.is_ok() {
+                    acknowledged.push(id);
+                }
+                tokio::time::sleep(PAUSE).await;
+            }
+            acknowledged
+        });
+        self.upgrade(process).await;
+        self.in_sync().await;
+        drop(guard);
+        self.acknowledged
+            .extend(writing.await.expect("the writer does not panic"));
+    }
+
     async fn in_sync(&self) -> Client {
         let client = self.moved.client().await;
         let behind =
@@ -144,10 +198,7 @@ impl Upgrade {
     async fn work(&mut self) {
         self.rows += 1;
         let (n, client) = (self.rows, self.in_sync().await);
-        let is_following = answer(&client, PHASE)
-            .await
-            .split(' ')
-            .any(|it| it != "serving");
+        let is_following = is_following(&client).await;
         for sql in [
             format!("ALTER TABLE items ADD c{n} int"),
             format!("CREATE INDEX by_c{n} ON items (c{n})"),
@@ -167,6 +218,11 @@ impl Upgrade {
         }
         let client = self.in_sync().await;
         run(&client, "CALL pyql.verify()").await;
+        let keys: Vec<String> = self.acknowledged.iter().map(usize::to_string).collect();
+        let written = format!(
+            "SELECT count(*) FROM written WHERE id IN ({})",
+            keys.join(", ")
+        );
         for id in answer(
             &client,
             "SELECT id FROM pyql.replicas WHERE state = 'in_sync'",
@@ -175,11 +231,11 @@ impl Upgrade {
         .split(' ')
         {
             let sql = format!(
-                "SET pyql.replica = {id}; {TOTALS}; SELECT price FROM items WHERE id = {n}"
+                "SET pyql.replica = {id}; {TOTALS}; SELECT price FROM items WHERE id = {n}; {written}"
             );
             assert_eq!(
                 answer(&client, &sql).await,
-                format!("{n} {n} 1.50"),
+                format!("{n} {n} 1.50 {}", keys.len()),
                 "{sql}"
             );
         }
@@ -192,240 +248,128 @@ impl Upgrade {
     }
 
     async fn give_back(&self) {
-        for sign in ["imported again", "quarantine", "differ from the others"] {
-            assert!(!has_logged(sign), "{sign}");
-        }
         self.moved.remove().await;
         self.moved.direct().await.run("DELETE FROM notes").await;
         assert!(!self.moved.dump().await.contains("pyql"));
     }
 }
 
-async fn serving(kind: Kind, order: [Process; 3]) {
-    let mut upgrade = Upgrade::start(kind, &["--action=init", "--no-embedded"]).await;
+async fn is_following(client: &Client) -> bool {
+    answer(client, PHASE).await != "serving"
+}
+
+/// Checks that pyql has not taken the upgrade for a change of the source.
+async fn assert_undisturbed(client: &Client, oids: &str) {
+    run(client, "CALL pyql.verify()").await;
+    assert_eq!(answer(client, OIDS).await, oids);
+    for sign in [
+        "imported again",
+        "direct changes of the source",
+        "quarantine",
+        "differ from the others",
+    ] {
+        assert!(!has_logged(sign), "{sign}");
+    }
+}
+
+/// Starts the previous release, upgrades its processes in an order, and works after each of them.
+async fn upgraded(kind: Kind, flags: &'static [&'static str], order: [Process; 3]) -> Upgrade {
+    let mut upgrade = Upgrade::start(kind, flags).await;
+    upgrade.work().await;
+    let oids = answer(&upgrade.in_sync().await, OIDS).await;
     for process in order {
+        upgrade.upgrade_under_load(process).await;
         let client = upgrade.in_sync().await;
         let pushed = "SELECT sum(whole_reads) FROM pyql.replicas";
         let before = answer(&client, pushed).await;
         upgrade.work().await;
-        for new in [
-            NATIVE,
-            "CREATE EXTENSION ltree",
-            "CREATE INDEX ON items (hashint4(id))",
-        ] {
-            assert!(
-                failure(&client, new).await.is_err(),
-                "{process:?} is too old for {new}"
-            );
-        }
         // An agent runs the queries of an older node, and refuses those of a newer node.
         // On a server, reads by key count too.
-        let are_refused = kind == Kind::File && order == NODE_FIRST && process == Process::Source;
+        let are_refused = kind == Kind::File && order == NODE_FIRST && process == Process::Node;
         assert_eq!(
             answer(&client, pushed).await == before,
             are_refused,
-            "before {process:?}"
+            "after {process:?}"
         );
-        upgrade.upgrade(process).await;
+        assert_undisturbed(&client, &oids).await;
     }
-    if kind == Kind::Postgres {
-        becomes(&upgrade.in_sync().await, NATIVE, "").await;
-        let previous = upgrade.previous.clone();
-        let downgraded = upgrade.start_agent(Process::Mirror, &previous).await;
-        let mode = answer(
-            &upgrade.moved.client().await,
-            "SELECT enabled FROM pyql.native_mode",
-        )
-        .await;
-        assert!(
-            downgraded.is_err() || mode == "f",
-            "an old agent serves in native mode"
-        );
-        upgrade.upgrade(Process::Mirror).await;
-    }
-    upgrade.work().await;
+    assert_no_divergence(&upgrade.moved.bed.node).await;
+    upgrade
+}
+
+async fn serving(kind: Kind, order: [Process; 3]) {
+    let upgrade = upgraded(kind, &["--action=init", "--no-embedded"], order).await;
     upgrade.give_back().await;
 }
 
-async fn following(kind: Kind) {
-    let mut upgrade = Upgrade::start(kind, super::FOLLOW).await;
-    for process in NODE_FIRST {
-        upgrade.work().await;
-        upgrade.upgrade(process).await;
-    }
-    upgrade.work().await;
-    run(&upgrade.in_sync().await, "CALL pyql.cutover()").await;
-    upgrade.work().await;
-    upgrade.give_back().await;
-}
-
-async fn second_source() {
-    let mut upgrade = Upgrade::start(Kind::File, &["--action=init"]).await;
-    upgrade
-        .moved
-        .bed
-        .create_file("more", "CREATE TABLE more (n int)");
-    let url = format!("sqlite:{}", upgrade.moved.bed.file("more").display());
-    let join = async |upgrade: &Upgrade| {
-        upgrade.in_sync().await;
-        upgrade
-            .moved
-            .bed
-            .join_at(&url, "more", "shop", &["--action=init"])
-            .await
-    };
-    upgrade.upgrade(Process::Node).await;
-    for process in [Process::Source, Process::Mirror] {
-        refused(join(&upgrade).await.map(|it| it.log.text()), "upgrade");
-        upgrade.upgrade(process).await;
-    }
-    let _more = eventually("it joins", async || join(&upgrade).await).await;
-    upgrade.work().await;
-    let previous = upgrade.previous.clone();
-    assert!(
-        upgrade
-            .start_agent(Process::Source, &previous)
-            .await
-            .is_err()
-    );
-}
-
-const NODE_FIRST: [Process; 3] = [Process::Node, Process::Source, Process::Mirror];
-const NODE_LAST: [Process; 3] = [Process::Mirror, Process::Source, Process::Node];
-
-/// A source of the previous release gets a second shard, once its agent is upgraded.
-async fn second_shard(kind: Kind) {
-    let mut upgrade = Upgrade::start(kind, &["--action=init", "--tables=items,notes"]).await;
-    upgrade
-        .moved
-        .direct()
-        .await
-        .run("CREATE TABLE events (id int PRIMARY KEY)")
-        .await;
-    upgrade.upgrade(Process::Node).await;
-    let (url, flags) = (upgrade.moved.url(), ["--action=init", "--tables=events"]);
-    let early = upgrade
-        .moved
-        .bed
-        .join_at(&url, "events", "events", &flags)
-        .await;
-    refused(early.map(|_| String::new()), "is a replica of data cluster");
-    upgrade.upgrade(Process::Source).await;
-    let joined = upgrade
-        .moved
-        .bed
-        .join_at(&url, "events", "events", &flags)
-        .await;
-    let _agent = joined.expect("it can join");
-    upgrade.work().await;
-    let previous = upgrade.previous.clone();
-    let downgraded = upgrade.start_agent(Process::Source, &previous).await;
-    refused(downgraded.map(|()| String::new()), "holds no uuid");
-}
-
-/// A node of the previous release keeps restores and imports from creating what it cannot apply.
-async fn new_features() {
-    const REFUSAL: &str = "once all nodes are upgraded";
-    let mut upgrade = Upgrade::start(Kind::Postgres, super::FOLLOW).await;
-    upgrade.work().await;
-    let (status, text) = register_absent(&upgrade.moved.bed.node, Format::OLDEST.0).await;
-    assert_eq!(status, 200, "{text}");
-    for process in NODE_FIRST {
-        upgrade.upgrade(process).await;
-    }
-    let sandbox = Sandbox::start();
-    let (client, tool) = (
-        sandbox.client().await,
-        Tool::new(&sandbox, "demo", "demo1234"),
-    );
-    let target = tool.on(&upgrade.moved.bed.node, "admin", PASSWORD);
-    for (number, sql) in [
-        "CREATE TABLE t () INHERITS (stocks)",
-        "DROP TABLE t, stocks CASCADE; CREATE TABLE t (a text CHECK (a IS JSON))",
-        "DROP TABLE t; CREATE TABLE t (a jsonb); CREATE INDEX ON t (json_value(a, '$.b'))",
-        "DROP TABLE t; CREATE EXTENSION vector",
-    ]
-    .into_iter()
-    .enumerate()
-    {
-        run(&client, sql).await;
-        tool.backup(&format!("store{number}"));
-        target.fails(
-            &format!("restore --from store{number} --cluster copy --no-owner"),
-            REFUSAL,
-        );
-    }
-    upgrade
-        .moved
-        .direct()
-        .await
-        .run("CREATE EXTENSION ltree; ALTER TABLE items ADD path ltree")
-        .await;
-    eventually("the import is refused", async || has_logged(REFUSAL)).await;
-}
-
-/// Files keep the old format while a node of the previous release is a member. After that, an agent
-/// of that release can still load a copy of them.
-async fn file_formats(kind: Kind) {
-    let mut upgrade = Upgrade::start(kind, &["--action=init"]).await;
-    let (status, text) = register_absent(&upgrade.moved.bed.node, Format::OLDEST.0).await;
-    assert_eq!(status, 200, "{text}");
-    upgrade.upgrade(Process::Node).await;
+async fn following(kind: Kind, order: [Process; 3]) {
+    let mut upgrade = upgraded(kind, FOLLOW, order).await;
     let client = upgrade.in_sync().await;
-    run(&client, "CREATE DATABASE later").await;
-    let clients = [client, upgrade.moved.bed.client("later").await];
-    let on_both = async |sql: &str| {
-        for client in &clients {
-            run(client, sql).await;
-        }
-    };
-    on_both("CREATE TABLE wide (id varchar(20) PRIMARY KEY, body text)").await;
-    // A new replica would replay fewer entries.
-    for n in 0..100 {
-        on_both(&format!(
-            "INSERT INTO wide VALUES ('{n}', repeat('x', 30000))"
-        ))
-        .await;
-    }
+    let mut source = upgrade.moved.direct().await;
+    let count = "SELECT count(*) FROM cheap";
+    source.run(CHANGE_VIEW).await;
+    becomes(&client, count, "0").await;
+    source.run(&CHANGE_VIEW.replace('>', "<")).await;
+    becomes(&client, count, &upgrade.rows.to_string()).await;
+
+    run(&client, "CALL pyql.cutover()").await;
     upgrade.work().await;
-    let data = upgrade.moved.bed.node.data().to_owned();
-    let has_heap = |number| {
-        let file = replicas::open_sealing(&replicas::file(&data, number));
-        file.execute_batch("SELECT _pyql_rowid FROM wide LIMIT 0")
-            .is_ok()
-    };
-    assert_eq!([0, 1].map(has_heap), [false; 2]);
-    run(&clients[0], "CALL pyql.remove_node(2)").await;
-    let count = "SELECT count(*) FROM wide";
-    eventually("both files are converted", async || {
-        on_both(count).await;
-        [0, 1].map(has_heap) == [true; 2]
+    upgrade.give_back().await;
+}
+
+/// The directory of a proxy is used by this version, which still notices direct changes.
+async fn proxy(kind: Kind, has_mirror: bool) {
+    let previous = previous_program();
+    let server = Server::start(kind).await;
+    let source = server.create("shop").await;
+    directly(&source, TABLES).await;
+    let mirror = server.create("copy").await;
+    let mirrors: &[&str] = if has_mirror { &[&mirror] } else { &[] };
+    let started = Proxied::try_start_program(&previous, &source, mirrors, &[]).await;
+    let mut proxy = started.expect("the previous release starts");
+    let client = proxy.client().await;
+    run(&client, "INSERT INTO items VALUES (1, 'a', 1)").await;
+    let oids = answer(&client, OIDS).await;
+
+    proxy.restart().await;
+    proxy.await_sync().await;
+    let client = proxy.client().await;
+    run(&client, "ALTER TABLE items ADD more int").await;
+    run(&client, "INSERT INTO items VALUES (2, 'b', 1, 7)").await;
+    proxy.await_sync().await;
+    let totals = "SELECT count(*), sum(more) FROM items";
+    assert_eq!(directly(&source, totals).await, "2 7");
+    assert_undisturbed(&client, &oids).await;
+
+    directly(&source, CHANGE_VIEW).await;
+    eventually("the changed view is reported", async || {
+        let verified = failure(&client, "CALL pyql.verify()").await;
+        verified.is_err_and(|error| error.contains("cheap"))
     })
     .await;
-    let (source, _first) = (upgrade.moved.agent.take(), upgrade.mirror.take());
-    upgrade.moved.create("second", "SELECT 1").await;
-    upgrade.mirror_url = upgrade.moved.url();
-    (upgrade.moved.name, upgrade.moved.agent) = ("shop", source);
-    let previous = upgrade.previous.clone();
-    let joined = upgrade.start_agent(Process::SecondMirror, &previous).await;
-    joined.expect("it joins");
-    upgrade.work().await;
-    let mut mirror = Direct::open(&upgrade.mirror_url).await.expect("it serves");
-    assert_eq!(mirror.run(count).await, "100");
+    directly(&source, "ALTER TABLE notes ADD extra int").await;
+    if has_mirror {
+        becomes(&client, STATE, "quarantined").await;
+    } else {
+        // The only replica is imported again, but not its unchanged objects.
+        becomes(&client, "SELECT count(extra) FROM notes", "0").await;
+        becomes(&client, OIDS, &oids).await;
+    }
 }
 
 tests! {
     #![ignore = "run by ./test all"]
     upgrade_keeps_a_revocation_from_public_nightly: revocation_survives().await,
-    upgraded_source_gets_a_second_shard_nightly: second_shard(Kind::Postgres).await,
-    postgresql_serves_through_an_upgrade_nightly: serving(Kind::Postgres, NODE_FIRST).await,
-    mysql_serves_through_an_upgrade_nightly: serving(Kind::Mysql, NODE_FIRST).await,
-    sqlite_serves_through_an_upgrade_nightly: serving(Kind::File, NODE_FIRST).await,
-    upgraded_agents_serve_an_older_node_nightly: serving(Kind::Postgres, NODE_LAST).await,
-    postgresql_is_followed_through_an_upgrade_nightly: following(Kind::Postgres).await,
-    mysql_is_followed_through_an_upgrade_nightly: following(Kind::Mysql).await,
-    restores_and_imports_wait_for_the_upgrade_nightly: new_features().await,
-    old_sqlite_agent_loads_a_converted_file_nightly: file_formats(Kind::File).await,
-    old_postgresql_agent_loads_a_converted_file_nightly: file_formats(Kind::Postgres).await,
-    second_source_waits_for_the_upgrade_nightly: second_source().await,
+    postgresql_serves_with_the_node_upgraded_first_nightly: serving(Kind::Postgres, NODE_FIRST).await,
+    postgresql_serves_with_the_agents_upgraded_first_nightly: serving(Kind::Postgres, NODE_LAST).await,
+    mysql_serves_with_the_node_upgraded_first_nightly: serving(Kind::Mysql, NODE_FIRST).await,
+    mysql_serves_with_the_agents_upgraded_first_nightly: serving(Kind::Mysql, NODE_LAST).await,
+    sqlite_serves_with_the_node_upgraded_first_nightly: serving(Kind::File, NODE_FIRST).await,
+    sqlite_serves_with_the_agents_upgraded_first_nightly: serving(Kind::File, NODE_LAST).await,
+    postgresql_is_followed_with_the_node_upgraded_first_nightly: following(Kind::Postgres, NODE_FIRST).await,
+    mysql_is_followed_with_the_node_upgraded_first_nightly: following(Kind::Mysql, NODE_FIRST).await,
+    mysql_is_followed_with_the_agents_upgraded_first_nightly: following(Kind::Mysql, NODE_LAST).await,
+    proxy_of_postgresql_with_a_mirror_is_upgraded_nightly: proxy(Kind::Postgres, true).await,
+    proxy_of_mysql_is_upgraded_nightly: proxy(Kind::Mysql, false).await,
+    proxy_of_sqlite_is_upgraded_nightly: proxy(Kind::File, false).await,
 }

@@ -39,8 +39,7 @@ spec:
         - name: pyql-rest
           image: {{ include "pyql.image" $ }}
           imagePullPolicy: {{ $.Values.image.pullPolicy }}
-          # An alias of "agent" that images of 0.4.0 know too.
-          args: [rest]
+          args: [agent]
           envFrom:
             - secretRef: {name: {{ .secretName }}}
           env:

@@ -30,6 +30,17 @@ fn run_checks(sandbox: &Sandbox, database: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "run by ./test"]
+async fn backup_from_before_0_5_is_refused() {
+    let sandbox = Sandbox::start();
+    let printed = Tool::new(&sandbox, "demo", "demo1234").fails(
+        &format!("restore --from - --cluster old <'{DIRECTORY}/0.4.refused'"),
+        "made by a pyql older than 0.5.0",
+    );
+    assert!(printed.contains("pg_dump"), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "run by ./test"]
 async fn backups_of_earlier_releases_behave_as_their_originals() {
     let sandbox = Sandbox::start();
     run(&admin(&sandbox, "pyql").await, include_str!("roles.sql")).await;

@@ -5,8 +5,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
-use pyql_vfs::checksum::{UNCHECKED_VFS, is_enabled, verify_file};
-use rusqlite::{Connection, OpenFlags};
 use tokio_postgres::Client;
 
 use crate::backup::Tool;
@@ -172,40 +170,4 @@ async fn damage_in_the_wal_of_the_log_loses_no_write() {
     assert!(pages.get() > 4);
     sandbox.restart();
     becomes(&sandbox.client().await, "TABLE kept", "7").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run by ./test"]
-async fn log_without_checksums_is_converted_and_survives_a_downgrade() {
-    let data = crate::directory();
-    let mut sandbox = Sandbox::on(data.path());
-    assert!(sandbox.terminate());
-    let [log, new] = ["log/log.db", "new.db"].map(|it| data.path().join(it));
-    let open = || {
-        Connection::open_with_flags_and_vfs(&log, OpenFlags::default(), UNCHECKED_VFS)
-            .expect("it opens")
-    };
-    open()
-        .execute_batch("PRAGMA wal_checkpoint(TRUNCATE)")
-        .expect("it runs");
-    std::fs::rename(&log, &new).expect("it exists");
-    let older = format!(
-        "PRAGMA application_id = 0x7079716c; PRAGMA user_version = 2; ATTACH '{}' AS new;
-        CREATE TABLE entries (idx INTEGER PRIMARY KEY, progress, data);
-        CREATE TABLE meta (slot, name, data, PRIMARY KEY (slot, name)) WITHOUT ROWID;
-        CREATE TABLE snapshot (slot INTEGER PRIMARY KEY, meta, state);
-        INSERT INTO entries SELECT * FROM new.entries; INSERT INTO meta SELECT * FROM new.meta;
-        INSERT INTO snapshot SELECT * FROM new.snapshot",
-        new.display()
-    );
-    for written_by_0_4 in [&*older, "UPDATE entries SET progress = progress + 1"] {
-        open().execute_batch(written_by_0_4).expect("it runs");
-        let format = pyql_catalog::group::Format::OLDEST.to_string();
-        std::fs::write(data.path().join("format"), format).expect("it can be written");
-        sandbox.restart();
-        run(&sandbox.client().await, "UPDATE stocks SET qty = qty + 1").await;
-        assert!(sandbox.terminate());
-        assert_eq!(is_enabled(&open()), Ok(true));
-        verify_file(&log).expect("all pages are sealed");
-    }
 }

@@ -52,7 +52,7 @@ for workload in nodes, agent:
 assert nodes["template"]["spec"]["topologySpreadConstraints"] == SPREAD
 assert {"secretRef": {"name": "more"}} in nodes["template"]["spec"]["containers"][0]["envFrom"]
 assert {"name": "PYQL_RETAINED_MAX", "value": "2147483648"} in agent["template"]["spec"]["containers"][0]["env"]
-assert agent["template"]["spec"]["containers"][0]["args"] == ["rest"], "images of 0.4.0 lack `agent`"
+assert agent["template"]["spec"]["containers"][0]["args"] == ["agent"]
 [rule] = objects["Ingress", "db"]["spec"]["rules"]
 assert rule["http"]["paths"][0]["backend"]["service"]["name"] == "db-lb"
 

@@ -157,9 +157,9 @@ fn commands(data: &Path) -> Corpus {
     vec![pyql_raft::fuzz::commands_of(&entries.expect("it is a log"))]
 }
 
-/// The definitions of the backup of version 0.2, with each part of its rows.
+/// The definitions of the backup of version 0.5, with each part of its rows.
 fn backups() -> Corpus {
-    let mut rest = &include_bytes!("../../backup/old/0.2.backup")[..];
+    let mut rest = &include_bytes!("../../backup/old/0.5.backup")[..];
     let mut start = Vec::new();
     let mut corpus = Corpus::new();
     while let Ok((header, length)) = Header::parse(rest) {
