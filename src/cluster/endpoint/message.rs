@@ -40,8 +40,7 @@ pub const PATH: &str = "/replica";
 /// The reason with which agents of all versions refuse a call for a database that they do not serve.
 pub const OTHER_DATABASE: &str = "the agent at its address serves another database";
 
-/// The header in which nodes and agents tell each other their [`Format`]. Versions 0.1 and 0.2 send
-/// none.
+/// The header in which nodes and agents tell each other their [`Format`].
 pub const FORMAT_HEADER: &str = "pyql-format";
 
 /// Whether the value of [`FORMAT_HEADER`] names a format with which this version works.
@@ -169,7 +168,7 @@ pub enum EndpointRequest {
     KeepDifferences(CopyHead, ChangedKeys),
     /// Replaces the replica with a copy of which all parts were received.
     CopyIn(CopyHead),
-    /// Converts an outdated file. Only nodes of format 0.5 know this request.
+    /// Converts an outdated file.
     ConvertFile,
 }
 
@@ -430,13 +429,10 @@ pub struct DatabaseDescription {
     /// accepted that.
     pub is_unguarded: bool,
     /// The data cluster whose source the database is.
-    #[serde(default)]
     pub source_of: Option<ClusterId>,
     /// The location of the database without the password.
-    #[serde(default)]
     pub location: String,
     /// What the answers of a PostgreSQL database depend on; `None` for other engines.
-    #[serde(default)]
     pub profile: Option<ServerProfile>,
     /// The endpoint ids of all table shards in the database.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -15,13 +15,10 @@ use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Scaled;
 use pyql_catalog::collation::Definition;
-use pyql_catalog::group::Format;
 use pyql_catalog::key_rotation::RotationStep;
 use pyql_catalog::role::RoleOptions;
 use pyql_catalog::{Catalog, ScramVerifier, TokenKey, UserKind};
-use pyql_raft::command::{
-    Answer, CatalogChange, CatalogCommand, CheckedCommand, Command, Condition,
-};
+use pyql_raft::command::{Answer, CatalogChange, CatalogCommand, CheckedCommand, Command};
 use pyql_raft::{check_bounds, preview};
 use pyql_types::datetime::format::write_date;
 use pyql_types::datetime::{MICROSECONDS_PER_DAY, UNIX_EPOCH_DAYS};
@@ -179,38 +176,20 @@ impl CatalogAdmin {
     ) -> BoxFuture<'_, Result<(Index, Answer)>> {
         Box::pin(async move {
             check_bounds(&command.command)?;
-            let mut attempts_with_conditions = 0;
-            for _ in 0..ATTEMPTS_MAX {
-                let catalog = self.group.catalog();
-                let logs_conditions = catalog.common_format() >= Format::V0_5;
-                let mut change = if logs_conditions {
-                    attempts_with_conditions += 1;
-                    CatalogChange {
-                        conditions: command.conditions.clone(),
-                        ignores_revocations: attempts_with_conditions > STRICT_ATTEMPTS,
-                        ..CatalogChange::new(command.command.clone())
-                    }
-                } else {
-                    // During an upgrade this node checks the conditions itself. A revocation after
-                    // the check makes the change outdated, and the next attempt checks again.
-                    Condition::check_all(&command.conditions, &catalog)?;
-                    let older = command.command.for_older_nodes(&catalog)?;
-                    // An older leader could not even decode a newer command in order to refuse it.
-                    catalog.require_format(older.format())?;
-                    CatalogChange::new(older)
+            for attempt in 0..ATTEMPTS_MAX {
+                let change = CatalogChange {
+                    id: Some(self.group.runtime.random_u64()),
+                    checked_at: self.checked.as_ref().map(|checked| checked.lock().at),
+                    command: command.command.clone(),
+                    conditions: command.conditions.clone(),
+                    ignores_revocations: attempt >= STRICT_ATTEMPTS,
                 };
-                change.id = Some(self.group.runtime.random_u64());
-                change.checked_at = self.checked.as_ref().map(|it| it.lock().at);
-                let (index, answer) = self.log(change.clone(), request).await?;
+                let (index, answer) = self.log(change, request).await?;
                 // A node that does not receive the entry loses its lease.
                 let _ = self.group.parts.link.apply(index).await;
                 let result = answer.check();
                 self.advance(index, result.is_ok().then_some(&command.command));
-                // The answer of an older leader does not say whether the change was outdated.
-                let is_conflict = |it: &Error| it.state() == SqlState::SERIALIZATION_FAILURE;
-                let seems_outdated = result.as_ref().is_err_and(is_conflict)
-                    && change.is_outdated_in(&self.group.catalog());
-                if !answer.is_outdated && !seems_outdated {
+                if !answer.is_outdated {
                     return result.map(|()| (index, answer));
                 }
                 // The change may have been barred by a later leader of this group.
@@ -307,8 +286,8 @@ impl CatalogAdmin {
         Ok((!is_removed).then(|| format!("the removal of node {id} has begun, and continues")))
     }
 
-    /// Replaces the cluster key; see [`pyql_catalog::key_rotation`]. Fails with 55000 during an
-    /// upgrade from 0.4 or the removal of a node.
+    /// Replaces the cluster key; see [`pyql_catalog::key_rotation`]. Fails with 55000 during the
+    /// removal of a node.
     pub async fn rotate_key(&self, key: [u8; 32]) -> Result<()> {
         let key = TokenKey(key.to_vec());
         self.prepare(CatalogCommand::RotateKey(RotationStep::Prepare(

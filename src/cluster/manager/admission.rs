@@ -23,7 +23,7 @@ pub struct NodeRecord {
     pub peer: Option<PeerAddress>,
     /// The number of embedded replicas that the node keeps of each data cluster.
     pub replicas: u32,
-    /// The memory limit of the node's process, in bytes. The default lets a record of version 0.1
+    /// The memory limit of the node's process, in bytes. The default lets the record of any version
     /// be decoded, so that its refusal can name the reason.
     #[serde(default)]
     pub memory: u64,
@@ -49,8 +49,7 @@ pub struct Admission {
     pub group: uuid::Uuid,
     /// The nodes of the group.
     pub nodes: Vec<KnownNode>,
-    /// The newest format that all nodes support. Versions 0.1 and 0.2 send none.
-    #[serde(default)]
+    /// The newest format that all nodes support.
     pub format: Format,
 }
 
@@ -176,16 +175,12 @@ impl NodeManager {
 /// Fails if a node with this version could not read what the group may have logged.
 fn check_version(version: &Version, catalog: &Catalog) -> Result<()> {
     let Version { release, format } = version;
-    let needed = catalog.common_format().max(Format::OLDEST);
+    let needed = catalog.common_format();
     if *format >= needed {
         return Ok(());
     }
-    let mut message = format!(
+    let message = format!(
         "pyql {release} is too old for this cluster: it knows format {format}, but the log has format {needed}"
     );
-    if *format < Format::OLDEST {
-        // Nodes of 0.1 and 0.2 print no hints.
-        message = format!("{message}. {}", format.upgrade_hint());
-    }
     Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::group::Format;
 use pyql_catalog::{Agent, ClusterState, EngineKind, Replica, ReplicaLocation, SequenceValues};
 use pyql_endpoint::message::{DatabaseDescription, OTHER_DATABASE};
 use pyql_endpoint::{AgentEndpoint, Fault};
@@ -101,16 +100,6 @@ impl JoinManager {
         applicant: &Applicant,
         found: &DatabaseDescription,
     ) -> Result<()> {
-        // For a new replica, the join has already ended native mode.
-        let is_known = known_replica(cluster, found.database).is_some();
-        let has_new_state = cluster.schema.is_shared() || is_known && cluster.schema.native.is_on();
-        if has_new_state && found.machine.version.format < Format::V0_5 {
-            let message = "the data cluster is in native mode, or has tables from several databases: the agent must be upgraded first";
-            return Err(Error::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                message,
-            ));
-        }
         let mut agent = applicant.agent();
         agent.engine = found.engine;
         let is_imported = cluster.schema.is_source(found.database);
@@ -119,13 +108,11 @@ impl JoinManager {
                 refuse_clash(cluster, found)?;
             }
             self.tell_where_to_write(applicant, found).await?;
-            if found.machine.version.format >= Format::V0_5 {
-                let told = self
-                    .connect(applicant, found)?
-                    .allow_replace(applicant.replace)
-                    .await;
-                told.map_err(|fault| Error::unavailable(cannot_join(&agent, &fault).message()))?;
-            }
+            let told = self
+                .connect(applicant, found)?
+                .allow_replace(applicant.replace)
+                .await;
+            told.map_err(|fault| Error::unavailable(cannot_join(&agent, &fault).message()))?;
         }
         let location = ReplicaLocation::Remote(agent);
         self.open
@@ -168,13 +155,10 @@ impl JoinManager {
             others.push((replica.endpoint, name));
         }
         let remote = self.connect_to_replica(cluster, source)?;
-        let stored = self.group.runtime.timeout(LIST_MAX, async {
-            let Ok(found) = remote.describe().await else {
-                return false;
-            };
-            // An older agent cannot store the list. It joins again when it is upgraded.
-            found.machine.version.format < Format::V0_5 || remote.list_replicas(others).await
-        });
+        let stored = self
+            .group
+            .runtime
+            .timeout(LIST_MAX, remote.list_replicas(others));
         Ok(matches!(stored.await, Ok(true)))
     }
 

@@ -12,12 +12,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use pyql_base::error::Result;
 use pyql_base::runtime::{Instant, Scaled};
-use pyql_catalog::group::Format;
 use pyql_catalog::placement::{GroupReport, Hibernation, MemberId, MemberRole, majority_of};
 use pyql_catalog::{Catalog, Cluster, ClusterState, Replica, ReplicaLocation, ReplicaState};
 use pyql_raft::command::{CatalogCommand, Command};
 use pyql_replication::cluster::DataCluster;
-use pyql_types::id::{Index, NodeId};
+use pyql_types::id::NodeId;
 
 use super::admin::CatalogAdmin;
 use super::drain::is_long_work;
@@ -368,12 +367,6 @@ impl Membership {
     fn closure(&self, state: &ClusterState, known: Option<&Hibernation>) -> Option<Hibernation> {
         let index = self.group.log.position().applied;
         let known = known.filter(|it| it.index == index);
-        let is_upgraded = self.group.catalog().common_format() >= Format::V0_5;
-        // Version 0.4 has stored reasons of any length.
-        let shortened = |replica: &Replica| Replica {
-            reason: replica.reason.clone().map(Replica::short_reason),
-            ..replica.clone()
-        };
         self.cluster
             .replicas
             .idle
@@ -381,12 +374,8 @@ impl Membership {
             .then(|| Hibernation {
                 at: known.map_or_else(|| self.group.log.node.clock.now(), |it| it.at),
                 index,
-                last_write: if is_upgraded {
-                    state.last_write
-                } else {
-                    Index(0)
-                },
-                replicas: state.replicas.values().map(shortened).collect(),
+                last_write: state.last_write,
+                replicas: state.replicas.values().cloned().collect(),
             })
     }
 

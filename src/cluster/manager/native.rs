@@ -66,7 +66,7 @@ impl ClusterManager {
 pub fn mismatch(found: &DatabaseDescription, expected: &ServerProfile) -> Option<String> {
     match (&found.profile, found.engine) {
         (Some(profile), EngineKind::Postgres) => profile.difference(expected),
-        (None, EngineKind::Postgres) => Some("an agent of an older release".to_owned()),
+        (None, EngineKind::Postgres) => Some("a server whose settings are unknown".to_owned()),
         (_, engine) => Some(format!("the engine {}", engine.name())),
     }
 }

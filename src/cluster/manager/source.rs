@@ -41,9 +41,6 @@ pub enum Order {
     /// Gives the source back, and keeps the data cluster's tables if their import is complete. The uuid
     /// names one of several sources.
     Detach(Option<uuid::Uuid>),
-    /// Drops the hidden tables that version 0.3.0 left behind when its import of the database with
-    /// this uuid was interrupted. A data directory of 0.4.0 can still hold them.
-    DropUnfinishedImport(uuid::Uuid),
     /// Closes the data cluster for writes, and leaves its tables to the database with this uuid. With
     /// `sets_aside`, the owner accepts that it lacks what its engine cannot have.
     Release {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, SqlState};
 use pyql_catalog::archive::ArchiveChange;
 use pyql_catalog::budget::Limit;
 use pyql_catalog::collation::Definition;
@@ -62,14 +62,6 @@ impl CatalogChange {
     /// Whether a revocation in this catalog has made the change outdated, which is final.
     pub fn is_outdated_in(&self, catalog: &Catalog) -> bool {
         !self.ignores_revocations && self.checked_at.is_some_and(|at| at < catalog.revoked_at)
-    }
-
-    pub(super) fn format(&self) -> Format {
-        if self.conditions.is_empty() && !self.ignores_revocations {
-            self.command.format()
-        } else {
-            self.command.format().max(Format::V0_5)
-        }
     }
 }
 
@@ -364,52 +356,8 @@ impl CatalogCommand {
             {
                 Format::SIMULATED
             }
-            CatalogCommand::ReportDamage { .. } | CatalogCommand::ReplaceMember { .. } => {
-                Format::V0_5
-            }
-            CatalogCommand::Archive(_) | CatalogCommand::RotateKey(_) => Format::V0_5,
-            CatalogCommand::Scale { .. } | CatalogCommand::SetDefaultVoters { .. } => Format::V0_5,
-            CatalogCommand::SetPlacement { placement, .. }
-                if placement.read_replicas.maximum().is_some() =>
-            {
-                Format::V0_5
-            }
-            CatalogCommand::CreateUser { options, .. } => options.format(),
-            CatalogCommand::AlterUser { attributes, .. } => {
-                RoleOptions::default().with(*attributes).format()
-            }
-            CatalogCommand::Share { .. }
-            | CatalogCommand::ChangePlacement { .. }
-            | CatalogCommand::SetLimit {
-                limit: Limit::CatalogBytes | Limit::CatalogBytesPerUser,
-                ..
-            } => Format::V0_5,
             _ => Format::OLDEST,
         }
-    }
-
-    /// Returns a command that has the same effect on `catalog` in formats before [`Format::V0_5`].
-    /// It must be computed again for each attempt.
-    pub fn for_older_nodes(&self, catalog: &Catalog) -> Result<CatalogCommand> {
-        let entry = |id: &ClusterId| catalog.cluster(*id).ok_or_else(no_cluster);
-        Ok(match self {
-            CatalogCommand::Share {
-                cluster,
-                change,
-                users,
-            } => {
-                let entry = entry(cluster)?;
-                CatalogCommand::SetAccess {
-                    cluster: *cluster,
-                    access: change.apply(&entry.access, users, entry.owner),
-                }
-            }
-            CatalogCommand::ChangePlacement { cluster, change } => CatalogCommand::SetPlacement {
-                cluster: *cluster,
-                placement: entry(cluster)?.placement.with(change)?,
-            },
-            other => other.clone(),
-        })
     }
 
     pub(super) fn adds_data(&self) -> bool {

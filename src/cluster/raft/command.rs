@@ -114,7 +114,6 @@ pub enum Command {
         /// The node or agent that serves the replica.
         location: ReplicaLocation,
         /// Whether the database has brought its own tables, so that a new replica gets the weight 0.
-        #[serde(default)]
         is_imported: bool,
     },
     /// Puts the followed source in sync, since it has the rows of the last write.
@@ -159,7 +158,7 @@ impl Command {
     /// node has an older one.
     pub fn format(&self) -> Format {
         match self {
-            Command::Catalog(change) => change.format(),
+            Command::Catalog(change) => change.command.format(),
             _ => Format::OLDEST,
         }
     }

@@ -10,7 +10,6 @@ use std::time::Duration;
 use pyql_base::error::{Error, Result};
 use pyql_base::shell::shell_word;
 use pyql_catalog::Cluster;
-use pyql_catalog::group::Format;
 use pyql_catalog::placement::{MemberId, MemberRole, has_majority};
 use pyql_macros::Msgpack;
 use pyql_types::id::{ClusterId, Index};
@@ -168,7 +167,6 @@ impl Log {
             let mut absent = self.damaged_others();
             absent.insert(self.member);
             if self.cluster_id.is_some()
-                && self.node.catalog().common_format() >= Format::V0_5
                 && self
                     .quorum_sets()
                     .iter()

@@ -119,7 +119,7 @@ impl Log {
     /// Whether this node's disk hangs, while a majority of the voters can write without it.
     ///
     /// Such a leader has usually transferred its leadership by now. But the disk may also block the
-    /// threads that would do so, and voters of version 0.4 do not report their health.
+    /// threads that would do so.
     pub fn is_stuck(&self) -> bool {
         let node = &self.node;
         let can_write = |voter: NodeId| {

@@ -125,7 +125,7 @@ pub use network::{Call, PendingAnswer, Transport, no_transport};
 pub use propose::{PendingProposal, Proposed};
 pub use recovery::{StoppedLog, StoppedLogs};
 pub use start::LogConfig;
-pub use store::prepare_log_file;
+pub use store::{log_file_is_outdated, prepare_log_file};
 
 /// The number of entries that a closed member may have to replay when it is opened.
 const REPLAYED_MAX: u64 = 32;

@@ -84,7 +84,7 @@ pub(super) enum Question {
 pub(super) struct Reply {
     pub(super) mark: NodeMark,
     pub(super) response: Response,
-    /// Only in the answers to questions. Nodes of version 0.4 skip it, and send none.
+    /// Only in the answers to questions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) clock: Option<ClockReport>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -93,17 +93,17 @@ pub(super) struct Reply {
     /// For each member that was asked [`Question::Pulse`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) pre_votes: BTreeMap<u64, PreVote>,
-    /// Only in the answer to a poll of the node. Nodes of version 0.4 skip it, and send none.
+    /// Only in the answer to a poll of the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) health: Option<HealthReport>,
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Response {
-    Append(Result<AppendAnswer, MemberFailure>),
+    Append(Result<AppendAnswer, NoFailure>),
     /// A vote, and the time since the voter last supported a leader.
-    Vote(Result<VoteResponse<Group>, MemberFailure>, Duration),
-    Snapshot(Result<SnapshotResponse<Group>, MemberFailure>),
+    Vote(Result<VoteResponse<Group>, NoFailure>, Duration),
+    Snapshot(Result<SnapshotResponse<Group>, NoFailure>),
     /// An answer to each question; `None` if the member is not there.
     Answers(Vec<Option<ShortAnswer>>),
     /// The member is not there, has failed, or supports a leader and so does not vote.
@@ -122,9 +122,9 @@ pub(super) enum AppendAnswer {
     HigherVote(Vote),
 }
 
-/// An error of a node of version 0.4, whose content is skipped. Later versions decline instead.
+/// The answers are encoded as the `Ok` of a result. A member that fails declines instead.
 #[derive(Serialize, Deserialize)]
-pub(super) struct MemberFailure {}
+pub(super) enum NoFailure {}
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) enum ShortAnswer {

@@ -90,8 +90,7 @@ impl Log {
             }
             std::mem::take(&mut *partial).data
         };
-        // Version 0.4 gives all transfers of a snapshot the same id, although their entries differ.
-        // A mixture of them must not count as damage of this member.
+        // A snapshot that arrives damaged must not count as damage of this member.
         codec::verified_body(&snapshot).ok()?;
         let meta = SnapshotMeta {
             last_log_id: chunk.meta.last_log_id,

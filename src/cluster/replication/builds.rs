@@ -11,7 +11,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::EngineKind;
-use pyql_catalog::group::Format;
 use pyql_engine::index_build::{
     BUILD_UNWANTED, BuildId, BuildRequest, BuildState, PlannedChange, PlannedLoad,
 };
@@ -104,7 +103,6 @@ impl Build {
                 .handles_in_sync()
                 .iter()
                 .any(|it| is_external(it))
-            || cluster.log.node.catalog().common_format() < Format::V0_5
         {
             return Ok(None);
         }

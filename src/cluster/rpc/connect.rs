@@ -103,10 +103,6 @@ impl Connector {
             });
         let mut config = configured.and_then(|it| it).map_err(io::Error::other)?;
         config.alpn_protocols = vec![protocol.name().to_vec()];
-        if protocol == Protocol::Commits {
-            // Version 0.4 serves all calls alike.
-            config.alpn_protocols.push(Protocol::Calls.name().to_vec());
-        }
         Ok(TlsConnector::from(Arc::new(config)))
     }
 }

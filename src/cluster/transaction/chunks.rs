@@ -5,7 +5,6 @@ use std::slice;
 use std::sync::Arc;
 
 use pyql_base::error::Result;
-use pyql_catalog::group::Format;
 use pyql_raft::command::{ChunkEntry, Command};
 use pyql_raft::{Log, MAX_COMMAND_BYTES, entry_too_large};
 use pyql_types::chunk;
@@ -57,7 +56,7 @@ async fn propose(
 ) -> Result<ChunkRef> {
     let needed = (position as u64 + 1) * FREE_BYTES_PER_COMPRESSED_CHUNK;
     let has_room = log.node.disk_bytes().is_none_or(|[free, _]| free >= needed);
-    if has_room && log.node.catalog().common_format() >= Format::V0_5 {
+    if has_room {
         entry.bytes = chunk::compress(entry.bytes);
     }
     let proposed = log.propose(Command::Chunk(Arc::new(entry))).await?;

@@ -6,13 +6,13 @@ use pyql_macros::Msgpack;
 use pyql_types::id::{Index, Term};
 use serde::{Deserialize, Serialize};
 
-/// The hint that explains how to migrate data from versions 0.1 and 0.2.
-pub const MIGRATION_HINT: &str = "Back each data cluster up with `pyql backup` of version 0.2, which also \
-    opens the data of 0.1. Then start this version with an empty data directory, and run `pyql restore`.";
+/// The hint that explains how to get the data out of a version before [`Format::OLDEST`].
+pub const DUMP_HINT: &str = "Start the pyql that wrote the data, and dump each database with pg_dump. \
+    Then start this version with an empty data directory, and restore the dumps.";
 
-/// The hint for a cluster that still has nodes of version 0.3.
-const UPGRADE_HINT: &str =
-    "Upgrade all nodes and agents to pyql 0.4 first, and wait until they are ready.";
+/// The same for a backup or an archive.
+pub const RESTORE_HINT: &str = "Restore it with the pyql that wrote it, dump the database with pg_dump, \
+    and restore the dump in this version.";
 
 /// The number of node ids that a recovery skips, since the lost nodes may have admitted others.
 pub const SKIPPED_IDS: u64 = 100;
@@ -21,18 +21,13 @@ pub const SKIPPED_IDS: u64 = 100;
 ///
 /// It grows with each release that adds a kind of log entry, a message or a stored field. Each node
 /// publishes its format in the catalog, and an addition is used only once all nodes know it.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Msgpack,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Msgpack)]
 #[serde(transparent)]
 pub struct Format(pub u32);
 
 impl Format {
-    /// The oldest format of a data directory that this version reads. Version 0.3.0 wrote it, and
-    /// so does 0.4.0 until it learns that all nodes are upgraded.
-    pub const OLDEST_DIRECTORY: Format = Format(12);
-    /// The oldest format of the nodes and agents that this version works with: release 0.4.0.
-    pub const OLDEST: Format = Format(15);
+    /// The oldest format of the nodes, agents and data that this version works with: release 0.5.0.
+    pub const OLDEST: Format = Format(16);
     /// The format of release 0.5. Every entry, message or field that 0.4.0 lacks needs it.
     pub const V0_5: Format = Format(16);
     /// The format of release 0.6. Every entry, message or field that 0.5.0 lacks needs it.
@@ -42,15 +37,6 @@ impl Format {
 
     /// The format of an imaginary next release, with which tests rehearse a rolling upgrade.
     pub const SIMULATED: Format = Format(Format::LATEST.0 + 1);
-
-    /// Tells the user how to get from a format before [`Format::OLDEST`] to this version.
-    pub fn upgrade_hint(self) -> &'static str {
-        if self < Format::OLDEST_DIRECTORY {
-            MIGRATION_HINT
-        } else {
-            UPGRADE_HINT
-        }
-    }
 
     /// The newest format that this process knows. A debug build knows [`Format::SIMULATED`] if the
     /// variable `PYQL_TEST_NEXT_FORMAT` is set.
@@ -72,7 +58,7 @@ impl fmt::Display for Format {
 /// The version of a node or an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Msgpack)]
 pub struct Version {
-    /// The release number, such as `0.4.0`.
+    /// The release number, such as `0.5.0`.
     pub release: String,
     /// The newest format that the process supports.
     pub format: Format,

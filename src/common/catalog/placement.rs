@@ -163,7 +163,7 @@ pub struct Hibernation {
     pub at: i64,
     /// The last entry of its log.
     pub index: Index,
-    /// The last entry with a write, which the archive must have; 0 before the format of release 0.5.
+    /// The last entry with a write, which the archive must have.
     #[serde(default)]
     pub last_write: Index,
     /// The replicas as they were when hibernation began.
@@ -193,7 +193,7 @@ pub struct Tombstone {
     /// When the data cluster was dropped, in microseconds since 1970; `None` if only this member
     /// was removed. The log of a dropped one is kept as long as any other, for restores.
     pub dropped_at: Option<i64>,
-    /// The user towards whose quota the tombstone counts; `None` before format 0.5.
+    /// The user towards whose quota the tombstone counts; `None` if the data cluster was not listed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub charged_to: Option<UserId>,
 }

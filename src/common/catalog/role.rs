@@ -6,7 +6,6 @@ use pyql_macros::Msgpack;
 use pyql_types::id::{ClusterId, UserId};
 use serde::{Deserialize, Serialize};
 
-use super::group::Format;
 use super::privilege::Privileges;
 
 pub(crate) const READ_ALL: UserId = predefined(6181);
@@ -168,15 +167,6 @@ impl RoleOptions {
     /// Whether the password has expired at a time in microseconds since 2000-01-01 UTC.
     pub fn has_expired(&self, now: i64) -> bool {
         self.valid_until.is_some_and(|end| end < now)
-    }
-
-    /// The oldest format whose nodes observe these options.
-    pub fn format(&self) -> Format {
-        if self.charged_to.is_some() {
-            Format::V0_5
-        } else {
-            Format::OLDEST
-        }
     }
 }
 

@@ -35,10 +35,10 @@ pub struct Source {
     pub progress_table: Option<TableId>,
     /// The result of the last comparison; `None` before the first.
     pub verification: Option<Verification>,
-    /// What was carried besides the definitions. It stays empty before format 0.5.
+    /// What was carried besides the definitions.
     #[serde(default, skip_serializing_if = "Carried::is_empty")]
     pub carried: Carried,
-    /// The source's part of the objects. It is the whole before format 0.5.
+    /// The source's part of the objects.
     #[serde(default, skip_serializing_if = "Share::is_whole")]
     pub share: Share,
 }

@@ -17,10 +17,8 @@ use crate::access::{Access, Setting};
 #[derive(Clone, Debug, Default, Serialize, Deserialize, Msgpack)]
 pub struct Definitions {
     /// The locale of the database; `None` if it has none that a data cluster could have.
-    #[serde(default)]
     pub locale: Option<Arc<collation::Definition>>,
     /// Whether only the letters of ASCII have a case in the database's `citext`.
-    #[serde(default)]
     pub has_ascii_citext: bool,
     /// The objects to create before the rows are copied, each after those that it needs.
     pub before_rows: Vec<Definition>,
@@ -32,17 +30,13 @@ pub struct Definitions {
     pub cascades: Vec<Cascade>,
     /// The materialized views that have rows, as qualified names.
     pub populated: Vec<String>,
-    /// False from an agent of version 0.4.0, which does not send the next three fields.
-    #[serde(default)]
+    /// Always true. A leader of version 0.5.0 carries the settings only if it is set.
     pub is_complete: bool,
     /// All materialized views.
-    #[serde(default)]
     pub materialized: Vec<MaterializedView>,
     /// The roles, owners and grants; `None` unless the source is a PostgreSQL database.
-    #[serde(default)]
     pub access: Option<Access>,
     /// The settings with which sessions start.
-    #[serde(default)]
     pub settings: Vec<Setting>,
     /// The obstacles and notes, apart from those in `failing`.
     pub report: Report,
@@ -73,7 +67,6 @@ pub struct Definition {
     /// What it means if `create` fails.
     pub importance: Importance,
     /// Set for a table that has columns which the data cluster's table lacks.
-    #[serde(default)]
     pub growth: Option<Growth>,
 }
 

@@ -262,19 +262,6 @@ pub(crate) async fn queue_proof(session: &mut Session, table: &Table) -> Result<
         .await
 }
 
-/// The statement that labels the tables of a mirror that version 0.4.0 has created. Unlike the fence,
-/// the label survives the loss of the schema `pyql`. A busy table is left for the next time.
-pub(crate) fn add_missing_labels() -> String {
-    format!(
-        "DO $$ DECLARE own regclass; BEGIN
-        FOR own IN SELECT tgrelid FROM pg_trigger JOIN pg_class c ON c.oid = tgrelid
-            WHERE tgname = '_pyql_edit' AND relnamespace <> 'pyql'::regnamespace AND obj_description(tgrelid, 'pg_class') IS NULL
-        LOOP BEGIN
-            EXECUTE format('LOCK TABLE %s IN SHARE UPDATE EXCLUSIVE MODE NOWAIT; COMMENT ON TABLE %1$s IS %2$L', own, '{LABEL}');
-        EXCEPTION WHEN lock_not_available OR insufficient_privilege THEN END; END LOOP; END $$"
-    )
-}
-
 /// The statement that removes the labels from the tables and schemas of a mirror that is released.
 pub(crate) fn remove_labels() -> String {
     format!(

@@ -97,7 +97,6 @@ pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), St
     session.run(edits::CREATE_FENCE).await?;
     session.run(edits::CREATE).await?;
     session.run(&ownership::create_proof()).await?;
-    session.run(&ownership::add_missing_labels()).await?;
     session.run(privileges::CREATE).await?;
     session.run(&super::stored::CREATE_CASE_FUNCTIONS).await?;
     let position = format!(

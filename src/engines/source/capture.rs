@@ -62,7 +62,7 @@ pub(crate) async fn poll(connection: &mut dyn Connection) -> Result<Poll, Source
     Ok(Poll {
         fingerprint: connection.fingerprint().await?,
         retained_bytes: connection.retained_bytes().await?,
-        // Version 0.4.0 has started its captures without a heartbeat.
+        // Starting the capture again brings back a heartbeat's row that was deleted.
         is_capture_impaired: heartbeat.is_none() || connection.is_capture_impaired().await?,
         heartbeat,
     })

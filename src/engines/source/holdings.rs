@@ -16,12 +16,11 @@ use uuid::Uuid;
 
 use crate::engine::Queries;
 use crate::shard::Shard;
-use crate::state::{self, entry};
+use crate::state;
 
 const TABLE: &str = "shards";
 
-/// Precedes the first shard's endpoint id while there are other shards. An agent of version 0.4.0
-/// then refuses to start. It would take their tables for its own.
+/// Version 0.5.0 stores this before the first shard's endpoint id while there are other shards.
 const SHARED_MARK: &str = "pyql";
 
 /// What one shard holds.
@@ -302,23 +301,6 @@ pub(crate) async fn hold(
         update(connection, "table_names", &earlier.unwrap_or_default()).await?;
         return Err(SourceError::Refused(reason));
     }
-    if read(connection)
-        .await?
-        .iter()
-        .any(|it| it.shard != Shard::FIRST)
-    {
-        mark_shared(connection, true).await?;
-    }
-    Ok(())
-}
-
-/// Gives a row to a source that version 0.4.0 has cut over with a list of tables.
-pub async fn hold_stored(connection: &mut dyn Queries) -> std::result::Result<(), SourceError> {
-    if own(connection).await?.is_some_and(|it| it.tables.is_none())
-        && let Some((_, schema)) = state::get::<Schema>(connection, entry::SCHEMA).await?
-    {
-        hold(connection, &schema).await?;
-    }
     Ok(())
 }
 
@@ -338,22 +320,7 @@ pub async fn leave(connection: &mut dyn Queries) -> Result<()> {
             connection.run(&sql).await?;
         }
     }
-    if !rest.is_empty() {
-        mark_shared(connection, rest.iter().any(|it| it.shard != Shard::FIRST)).await?;
-    }
     remove(connection).await
-}
-
-async fn mark_shared(connection: &mut dyn Queries, is_shared: bool) -> Result<()> {
-    let first = identity(connection, Shard::FIRST)
-        .await?
-        .unwrap_or_default();
-    let stored = if is_shared {
-        format!("{SHARED_MARK}{}", first.simple())
-    } else {
-        first.to_string()
-    };
-    store_identity(connection, Shard::FIRST, &stored).await
 }
 
 /// Reads the endpoint id of a shard. A mirror has that of the first shard.
@@ -382,13 +349,6 @@ pub async fn identify(connection: &mut dyn Queries, shard: Shard, new: Uuid) -> 
         return Ok(found);
     }
     store_identity(connection, shard, &new.to_string()).await?;
-    if read(connection)
-        .await?
-        .iter()
-        .any(|it| it.is_claimed && it.shard != Shard::FIRST)
-    {
-        mark_shared(connection, true).await?;
-    }
     Ok(new)
 }
 

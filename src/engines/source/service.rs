@@ -239,7 +239,7 @@ impl SourceService {
     }
 
     /// Records whether a mirror may move its owner's objects aside. A source never does.
-    pub async fn allow_replace(&self, is_allowed: bool) -> Result<(), StorageError> {
+    async fn allow_replace(&self, is_allowed: bool) -> Result<(), StorageError> {
         let mut connection = self.engine.connect(&self.runtime).await?;
         if claim_of(&mut *connection).await?.is_some() {
             return Ok(());

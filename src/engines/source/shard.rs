@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct Shard(u8);
 
 impl Shard {
-    /// The only shard of most databases, and the only one that version 0.4.0 knows.
+    /// The only shard of most databases.
     pub const FIRST: Shard = Shard(0);
 
     /// The maximum number of data clusters that can share a database.

@@ -38,7 +38,7 @@ pub(crate) mod entry {
     pub(crate) const POSITION: &str = "position";
     pub(crate) const SCHEMA: &str = "schema";
     /// Replaces [`SCHEMA`] while the source has not adopted all objects, and also has the source's
-    /// uuid. An agent of version 0.4.0 then finds no replica.
+    /// uuid.
     pub(crate) const SHARED_SCHEMA: &str = "shared schema";
     /// The readable tables that pyql has created for the managed tables.
     pub(crate) const READABLE: &str = "readable tables";

@@ -106,7 +106,7 @@ impl Archiver {
         Ok(())
     }
 
-    /// Checks the store and the key, and publishes the store's id. Version 0.4 wrote no id.
+    /// Checks the store and the key, and publishes the store's id.
     pub(crate) async fn read_store_id(&self) -> Result<Option<Uuid>> {
         if !self.archive.files("").await?.contains(&File::Group) {
             let message =

@@ -1,13 +1,12 @@
 //! Finds out up to which time an archive is complete, and when its timestamps are unreliable.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use pyql_base::error::Result;
 use pyql_raft::clock::Jumps;
 use pyql_types::id::{ClusterId, Index, NodeId};
 
 use crate::archive::{Archive, unless_damaged};
-use crate::inspect;
 use crate::layout::{CATALOGS, File, NODES, cluster_folder};
 use crate::records::{Complete, Heartbeat};
 
@@ -26,7 +25,7 @@ pub struct Coverage {
     databases: BTreeMap<ClusterId, Complete>,
     /// The longest `--archive-log-every` of any node, in microseconds.
     log_every: i64,
-    /// Whether version 0.4 wrote the archive. `databases` then has all databases that were not dropped.
+    /// Whether the store has no heartbeat, so that `last_seen` is unknown.
     pub lacks_heartbeats: bool,
     /// The time of the newest catalog, if the store has lost it.
     pub lost_catalog: Option<i64>,
@@ -61,24 +60,7 @@ impl Coverage {
         let written = heartbeats.values().filter_map(|it| it.last_catalog).max();
         let stored = archive.files(CATALOGS).await?.pop();
         coverage.lost_catalog = written.filter(|&time| stored < Some(File::Catalog { time }));
-        // Version 0.4 wrote no heartbeats, so its last sign of life stands for all databases.
-        if heartbeats.is_empty()
-            && let Some(last) = unless_damaged(inspect::last_catalog(archive).await)?.flatten()
-        {
-            let existing = BTreeSet::from_iter(last.catalog.clusters.keys().copied());
-            let mut time = last.time;
-            for id in &existing {
-                let extent = unless_damaged(inspect::extent(archive, *id).await)?;
-                time = time.max(extent.and_then(|it| it.last).unwrap_or(0));
-            }
-            let complete = Complete {
-                time,
-                last_write: Index(0),
-            };
-            coverage.databases = existing.iter().map(|id| (*id, complete)).collect();
-            coverage.last_seen = time;
-            coverage.lacks_heartbeats = true;
-        }
+        coverage.lacks_heartbeats = heartbeats.is_empty();
         Ok(coverage)
     }
 
@@ -90,10 +72,6 @@ impl Coverage {
         cluster: ClusterId,
         archived: Index,
     ) -> Result<Option<i64>> {
-        // Version 0.4 only marked the dropped databases that lack writes, by a gap in their logs.
-        if self.lacks_heartbeats && !self.databases.contains_key(&cluster) {
-            return Ok(Some(i64::MAX));
-        }
         let claims = self.claims(archive, cluster).await?;
         let held = claims.iter().filter(|it| it.last_write <= archived);
         Ok(held.map(|it| it.time).max())

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use pyql_backup::format::Head;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::group::Format;
+use pyql_catalog::group::{Format, RESTORE_HINT};
 use pyql_catalog::{Catalog, SequenceValue, SequenceValues};
 use pyql_raft::LogEntry;
 use pyql_raft::command::{Batch, ChunkList, Command, SchemaEntry};
@@ -129,11 +129,16 @@ impl Entry {
     }
 }
 
-/// Fails with 0A000 for a record of nodes that had a later format.
+/// Fails with 0A000 for a record of nodes whose format this version does not know.
 pub(crate) fn check_format(format: Format) -> Result<()> {
     if format > Format::own() {
         let message = "the archive was written by a later version of pyql";
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    if format < Format::OLDEST {
+        let message =
+            "the archive was written by a pyql older than 0.5.0, which this version cannot read";
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).hint(RESTORE_HINT));
     }
     Ok(())
 }

@@ -8,7 +8,6 @@ use futures::future::BoxFuture;
 use pyql_base::error::{Error, Result};
 use pyql_catalog::SYSTEM_CLUSTER;
 use pyql_catalog::archive::{ArchiveChange, ExpectedStore};
-use pyql_catalog::group::Format;
 use pyql_manager::archive::ArchiveProgress;
 use pyql_manager::{GroupHandle, Leaders};
 use pyql_raft::clock::micros;
@@ -42,7 +41,7 @@ pub(crate) fn run(
     progress: Arc<ArchiveProgress>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        // A new cluster has no format until its founder is registered, and could remember nothing.
+        // The catalog of a new cluster is not complete until its founder is registered.
         let mut applied = group.log.node.catalog_applied();
         while group.catalog().nodes.is_empty() && applied.changed().await.is_ok() {}
         loop {
@@ -112,18 +111,13 @@ async fn remember_store(archiver: &Archiver, group: &GroupHandle, progress: &Arc
     };
     let mut applied = group.log.node.catalog_applied();
     loop {
-        if can_remember_store(group) {
+        if group.catalog().archive.store.is_none() {
             archiver.retry(&progress.changes, name, attempt).await;
         }
         if applied.changed().await.is_err() {
             return std::future::pending().await;
         }
     }
-}
-
-fn can_remember_store(group: &GroupHandle) -> bool {
-    let catalog = group.catalog();
-    catalog.archive.store.is_none() && catalog.common_format() >= Format::V0_5
 }
 
 /// Returns the id of the store, which gets one if it has none.
@@ -159,7 +153,7 @@ fn name() -> String {
 async fn begin(archiver: &Archiver, group: &GroupHandle) -> Result<i64> {
     let archive = &archiver.archive;
     if !archive.files("").await?.contains(&File::Group) {
-        if can_remember_store(group)
+        if group.catalog().archive.store.is_none()
             && let Some(other) = archive.other_cluster().await?
         {
             tracing::warn!(%other, "the store has the archive of another cluster; pyql doctor says what to do");

@@ -64,17 +64,13 @@ pub struct GroupDirectory {
     pub clusters: BTreeSet<String>,
     /// The names of the roles.
     pub roles: BTreeMap<UserId, String>,
-    /// More about `clusters`. Nodes of version 0.4 send none of the fields from here on.
-    #[serde(default)]
+    /// More about `clusters`.
     pub databases: Vec<ExistingDatabase>,
     /// The cluster time, in microseconds since 1970.
-    #[serde(default)]
     pub time: Option<i64>,
     /// Whether the node that answers writes an archive.
-    #[serde(default)]
     pub is_archived: bool,
     /// The roles that users with CREATEROLE have created.
-    #[serde(default)]
     pub created_by_users: BTreeSet<UserId>,
 }
 

@@ -87,8 +87,7 @@ pub struct BackupPart<'a> {
 /// The first part of a backup, which identifies the data cluster and the point in its log.
 #[derive(Clone, Debug, Serialize, Deserialize, Msgpack)]
 pub struct Head {
-    /// The format of the nodes that made it. Unlike other data, it may be older than
-    /// [`Format::OLDEST`].
+    /// The format of the nodes that made it.
     pub format: Format,
     /// The id of the cluster that made the backup.
     pub group: Uuid,

@@ -263,11 +263,6 @@ fn entry(cluster: &DataCluster, old: &Schema, new: &Schema) -> Result<SchemaEntr
         let hint = "Restore under another name, or remove the source with pyql.remove.";
         return Err(Error::new(SqlState::OBJECT_IN_USE, message).hint(hint));
     }
-    if !old.imports.is_empty() {
-        let message = "cannot restore in place while an import of version 0.3.0 is unfinished";
-        let hint = "Restore under another name, or remove its database with pyql.remove.";
-        return Err(Error::new(SqlState::OBJECT_IN_USE, message).hint(hint));
-    }
     let entry = SchemaEntry {
         cluster: cluster.id,
         id: cluster.ids.next(),

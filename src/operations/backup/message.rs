@@ -71,7 +71,6 @@ pub struct JobProgress {
     /// Warnings about a backup, or what a restore has left out.
     pub notes: Vec<String>,
     /// The database that a restore overwrites.
-    #[serde(default)]
     pub overwrites: Option<ExistingDatabase>,
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::group::Format;
+use pyql_catalog::group::{Format, RESTORE_HINT};
 use pyql_catalog::schema::Schema;
 use uuid::Uuid;
 
@@ -30,6 +30,11 @@ impl BackupReader {
         if head.format > Format::own() {
             let message = "the backup was made by a later version of pyql";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        if head.format < Format::OLDEST {
+            let message =
+                "the backup was made by a pyql older than 0.5.0, which this version cannot read";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).hint(RESTORE_HINT));
         }
         Ok(BackupReader {
             head,

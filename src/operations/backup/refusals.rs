@@ -5,7 +5,6 @@
 
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Scaled;
-use pyql_catalog::group::Format;
 use pyql_manager::GroupServices;
 use pyql_raft::Log;
 use pyql_replication::stable::wait_at_leader;
@@ -35,10 +34,6 @@ pub(super) async fn wait_for_refusals(
                 .is_some()
         {
             return log.catch_up().await;
-        }
-        // A leader of version 0.4 does not know the call.
-        if services.catalog().common_format() < Format::V0_5 {
-            return Ok(());
         }
         services.runtime().sleep(RETRY.get()).await;
         log.catch_up().await?;

@@ -79,7 +79,7 @@ impl Agent {
         ask!(self, SourceRequest::Poll, SourceAnswer::Polled(it) => it)
     }
 
-    /// Fails only if definitions are known to differ. An agent of version 0.4.0 cannot tell.
+    /// Fails only if definitions are known to differ. An agent that does not answer cannot tell.
     pub(crate) async fn check_drift(&self) -> Result<()> {
         match self.tell(SourceRequest::CheckDrift).await {
             Err(failure) if failure.is_lasting() => Err(failure),

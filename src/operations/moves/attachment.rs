@@ -21,7 +21,7 @@ use crate::cutover::check_report;
 use crate::failure::{Failure, Result, refuse_any};
 use crate::migration::Migration;
 use crate::work::{Statements, Work};
-use crate::{arrival, carry, counters, define, losses};
+use crate::{arrival, counters, define, losses};
 
 /// The timeout for taking the last changes of a source that is removed.
 const LAST_CHANGES_MAX: Duration = Duration::from_secs(10);
@@ -98,7 +98,7 @@ impl Migration {
             progress_table: None,
             verification: None,
             carried: Carried {
-                admin: admin.filter(|_| carry::can_remember(&self.site)),
+                admin,
                 ..Carried::default()
             },
             share: Share::default(),

@@ -213,16 +213,15 @@ impl Migration {
         let handle = self.handle()?;
         let schema = self.site.schema()?;
         let mut notes = self.prepare_refill(true).await?.unwrap_or_default();
-        // An agent of version 0.4.0 cannot answer, and would overwrite its owner's tables.
+        // Without this check the repair could overwrite the owner's own tables.
         match handle
             .endpoint
             .ask_source(SourceRequest::CheckRepair(schema.clone()))
             .await
         {
             Err(SourceError::Failed(reason)) => {
-                let message = format!(
-                    "the source's tables cannot be checked: {reason}. Start its agent, in this version of pyql"
-                );
+                let message =
+                    format!("the source's tables cannot be checked: {reason}. Start its agent");
                 return Err(SourceError::Failed(message).into());
             }
             checked => drop(checked?),

@@ -21,7 +21,7 @@ use crate::failure::{Failure, Result, refuse_any};
 use crate::migration::Migration;
 use crate::verify::{Compared, unstreamed};
 use crate::work::Work;
-use crate::{carry, counters, load};
+use crate::{counters, load};
 
 /// The write fence is only closed once catching up takes less than this. Each failed attempt allows
 /// [`NEAR_STEP`] more, since a distant source or busy nodes never get that near.
@@ -246,17 +246,6 @@ impl Migration {
         work.commit().await?;
         self.adopt(&agent, options.copies_nothing).await?;
         self.end_cutover().await?;
-        // An agent of version 0.4.0 has not sent the rows of materialized views.
-        if let Some(known) = self
-            .known
-            .clone()
-            .filter(|it| options.copies_nothing && !it.is_complete)
-        {
-            let (mut work, mut report) = (Work::begin(&self.site).await?, self.report.clone());
-            carry::recompute_views(&mut work, &known, &mut report).await?;
-            work.commit().await?;
-            self.show_report(report);
-        }
         self.settle().await
     }
 

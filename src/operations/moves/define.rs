@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation;
-use pyql_catalog::group::Format;
 use pyql_catalog::named::ObjectChange;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::ImportedObject;
@@ -159,16 +158,11 @@ pub(crate) async fn adopt_locale(
 
 /// Makes a future `citext` know the same letters as in the source. An existing type stays as it is,
 /// since keys and indexes depend on it.
-pub(crate) async fn adopt_citext(
-    work: &mut Work,
-    site: &Site,
-    definitions: &Definitions,
-) -> Result<()> {
+pub(crate) async fn adopt_citext(work: &mut Work, definitions: &Definitions) -> Result<()> {
     let schema = work.schema();
     if schema.has_ascii_citext() == definitions.has_ascii_citext
         || schema.extensions.contains_key("citext")
         || schema.native.is_on()
-        || site.cluster.log.node.catalog().common_format() < Format::V0_5
     {
         return Ok(());
     }

@@ -14,7 +14,6 @@ use pyql_base::error::Error;
 use pyql_base::invariant;
 use pyql_catalog::EngineKind;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::group::Format;
 use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::source::{Phase, Source};
@@ -57,7 +56,6 @@ impl Migration {
     /// Accepts the direct changes, if there are any. `named` has the tables of the owner's command.
     pub(crate) async fn accept_direct_changes(&mut self, named: Option<&[String]>) -> Result<()> {
         let cluster = self.site.cluster.clone();
-        cluster.log.node.catalog().require_format(Format::V0_5)?;
         let Some(reimport) = self.examine_suspended(named).await? else {
             return Ok(());
         };

@@ -107,7 +107,7 @@ impl Migration {
     ) -> Result<Work> {
         work.create_progress_table().await?;
         define::adopt_locale(&mut work, &self.site, definitions).await?;
-        define::adopt_citext(&mut work, &self.site, definitions).await?;
+        define::adopt_citext(&mut work, definitions).await?;
         let mut stale = &self.doubts.tables | &work.progress.unloaded;
         if work.progress.position.is_none() {
             stale = row_tables(&work.schema());

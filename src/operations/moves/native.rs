@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::group::Format;
 use pyql_catalog::named::ObjectChange;
 use pyql_catalog::native::{NativeMode, ServerProfile};
 use pyql_catalog::schema::Schema;
@@ -18,17 +17,12 @@ use crate::work::Statements;
 impl Migration {
     /// Carries out `pyql.set_native_mode`. Returns notices.
     pub(crate) async fn set_native_mode(&self, is_on: bool) -> Result<Vec<String>> {
-        let catalog = self.site.cluster.log.node.catalog();
-        catalog.require_format(Format::V0_5)?;
         let mut statements = Statements::begin(&self.site)?;
         let (mode, notice) = if is_on {
             let profile = self.qualify(&statements.schema).await?;
             let notice = format!("native mode is on: {profile} sorts text");
             (NativeMode::On(profile), notice)
         } else {
-            if !statements.schema.native.is_on() {
-                self.expect_current_agents().await?;
-            }
             let notice = "native mode is off: pyql's collator sorts text";
             (NativeMode::Off, notice.to_owned())
         };
@@ -62,36 +56,9 @@ impl Migration {
         statements.change(change_to(mode)).await
     }
 
-    /// Fails if an agent might not be able to read the log entry that changes the mode.
-    async fn expect_current_agents(&self) -> Result<()> {
-        let definition = self.site.cluster.definition()?;
-        for replica in definition.replicas.values() {
-            if !replica.location.is_remote() {
-                continue;
-            }
-            let agent = self
-                .manager
-                .joins
-                .connect_to_replica(&definition, replica.endpoint)?;
-            if !agent
-                .describe()
-                .await
-                .is_ok_and(|it| it.machine.version.format >= Format::V0_5)
-            {
-                return Err(Failure::refused(format!(
-                    "the agent of replica {} does not answer, or must be upgraded first",
-                    replica.id
-                )));
-            }
-        }
-        Ok(())
-    }
-
     /// Returns the profile that all replicas share, or why there can be no native mode.
     async fn qualify(&self, schema: &Schema) -> Result<Arc<ServerProfile>> {
         let refused = |why: &str| Failure::refused(format!("native mode is not possible: {why}"));
-        let catalog = self.site.cluster.log.node.catalog();
-        catalog.require_format(Format::V0_5)?;
         let definition = self.site.cluster.definition()?;
         if !has_only_postgres(&definition) {
             return Err(refused(

@@ -21,9 +21,8 @@ impl Migration {
         match self.handle()?.endpoint.ask_source(request).await {
             Ok(SourceAnswer::Refilling(notes)) => Ok(Some(notes)),
             Err(SourceError::Failed(reason)) if is_commanded => {
-                let message = format!(
-                    "the source's tables cannot be checked: {reason}. Start its agent, in this version of pyql"
-                );
+                let message =
+                    format!("the source's tables cannot be checked: {reason}. Start its agent");
                 Err(SourceError::Failed(message).into())
             }
             Ok(_) | Err(SourceError::Failed(_)) => Ok(None),

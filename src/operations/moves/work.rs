@@ -297,8 +297,7 @@ impl Scan {
 pub(crate) struct Progress {
     /// The position whose rows the loaded tables have; `None` if no table's rows can be trusted.
     pub(crate) position: Option<Position>,
-    /// The last transaction before the position. It is stored as a word among the unloaded tables,
-    /// which version 0.4.0 ignores, and drops when it moves the position.
+    /// The last transaction before the position. It is stored as a word among the unloaded tables.
     pub(crate) landmark: Option<Landmark>,
     /// The last hidden key that a row of any table has got.
     pub(crate) last_key: i64,

@@ -236,9 +236,6 @@ pub(super) async fn join(
     {
         tracing::warn!(%error, "the endpoint id stays in the database");
     }
-    if joining.replace && asked.is_ok() {
-        served.replica.allow_replace().await;
-    }
     match asked {
         // The token may have expired since. The nodes still call the address they know.
         Err(error)

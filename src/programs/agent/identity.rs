@@ -109,15 +109,6 @@ impl Identities {
             None if wanted.tables.is_empty() => without_list(wanted, &held)?,
             None => for_list(connection, wanted, &held).await?,
         };
-        if is_back
-            && shard == Shard::FIRST
-            && let Err(error) = holdings::hold_stored(connection).await
-        {
-            tracing::warn!(
-                reason = error.reason(),
-                "the source's list of tables was not recorded"
-            );
-        }
         let new = if shard == former {
             uuid
         } else {

@@ -75,7 +75,7 @@ impl FromRequestParts<Arc<ServedDatabase>> for NodeCaller {
         node.check(served)?;
         if !is_supported_format(parts.headers.get(FORMAT_HEADER)) {
             // These nodes show only the status, so the reason must be in this log.
-            let text = "the nodes run pyql 0.3 or older, with which this version cannot work";
+            let text = "the nodes run a pyql older than 0.5.0, with which this version cannot work";
             tracing::warn!("{text}");
             return Err(Failure::error(StatusCode::UPGRADE_REQUIRED, text));
         }

@@ -6,15 +6,18 @@ use std::path::Path;
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::{DirectoryLock, Runtime, TIMEOUT_SCALE_MAX, set_timeout_scale};
-use pyql_catalog::group::{Format, MIGRATION_HINT, Version};
+use pyql_catalog::Catalog;
+use pyql_catalog::group::{DUMP_HINT, Format, Version};
 use pyql_endpoint::directory::{failed, keep, open};
 use pyql_manager::LEASES_MAX;
 use serde::de::DeserializeOwned;
 
-use super::group_file::GroupFile;
-
 /// The file with the latest format that the data may use.
 const FORMAT_FILE: &str = "format";
+
+/// The format that 0.5.0 writes into a new directory, and raises once it has received the catalog.
+/// A directory of the release before it has this format too.
+const INITIAL_FORMAT_OF_0_5: Format = Format(15);
 
 /// The file with the `--timeout-scale` of the last start. Without it that was 1.
 const SCALE_FILE: &str = "timeout-scale";
@@ -24,7 +27,9 @@ pub(super) fn open_directory(data: &Path, runtime: &Runtime) -> Result<Directory
     // This comes first, so that a directory that is refused stays as it is.
     check_format(data, runtime)?;
     let lock = open(data, runtime)?;
-    raise_format(data, runtime, Format::OLDEST)?;
+    if stored_format(data, runtime)?.is_none() {
+        raise_format(data, runtime, Format::OLDEST)?;
+    }
     let disk = runtime.disk();
     let replicas = data.join("replicas");
     disk.create_directory(&replicas).map_err(|error| {
@@ -39,11 +44,10 @@ pub(super) fn open_directory(data: &Path, runtime: &Runtime) -> Result<Directory
     Ok(lock)
 }
 
-/// Checks and converts the file of the logs, before they are opened.
+/// Checks the file of the logs, before they are opened.
 pub(super) async fn prepare_log(data: &Path, runtime: &Runtime) -> Result<()> {
-    let allows_downgrade = stored_format(data, runtime)? < Some(Format::V0_5);
     let (disk, log) = (runtime.disk(), data.join("log"));
-    let prepare = move || pyql_raft::prepare_log_file(&disk, &log, allows_downgrade);
+    let prepare = move || pyql_raft::prepare_log_file(&disk, &log);
     runtime.blocking(prepare).await
 }
 
@@ -92,10 +96,10 @@ pub(super) fn raise_format(data: &Path, runtime: &Runtime, format: Format) -> Re
 }
 
 /// Fails if the data are too old for this version, or so new that it would misread them.
-fn check_format(data: &Path, runtime: &Runtime) -> Result<()> {
-    let refused = |message| Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+pub fn check_format(data: &Path, runtime: &Runtime) -> Result<()> {
     let shown = data.display();
     let own = Version::current();
+    let log = data.join("log");
     match stored_format(data, runtime)? {
         Some(stored) if stored > own.format => {
             let message = format!(
@@ -104,29 +108,33 @@ fn check_format(data: &Path, runtime: &Runtime) -> Result<()> {
             );
             let hint =
                 "Start the later version again. Once all nodes are upgraded, none can go back.";
-            Err(refused(message).hint(hint))
+            Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(hint))
         }
         Some(stored) if stored >= Format::OLDEST => Ok(()),
-        Some(stored) if stored >= Format::OLDEST_DIRECTORY => {
-            // The data are readable, but another node may be unable to apply what this version logs.
-            let cluster = GroupFile::read(runtime, data)?;
-            if cluster.is_none_or(|it| it.nodes.iter().all(|node| node.id == it.id)) {
-                return Ok(());
-            }
-            let message = format!(
-                "the data in {shown} belong to a cluster that may still have nodes of pyql 0.3"
-            );
-            Err(refused(message).hint(stored.upgrade_hint()))
-        }
-        // This version writes the file before the log. Older ones wrote it later, or never.
-        None if !runtime.disk().exists(&data.join("log")) => Ok(()),
-        _ => {
-            let message = format!(
-                "the data in {shown} are of pyql 0.1 or 0.2, which this version cannot read"
-            );
-            Err(refused(message).hint(MIGRATION_HINT))
-        }
+        Some(INITIAL_FORMAT_OF_0_5) if !pyql_raft::log_file_is_outdated(&log) => Ok(()),
+        // The file is written before the log.
+        None if !runtime.disk().exists(&log) => Ok(()),
+        _ => Err(too_old(data)),
     }
+}
+
+/// Fails if the directory belongs to a cluster that was still being upgraded to 0.5.0. Only the
+/// catalog tells such a directory from one that 0.5.0 has just created.
+pub(super) fn check_nodes(data: &Path, runtime: &Runtime, catalog: &Catalog) -> Result<()> {
+    if stored_format(data, runtime)? == Some(INITIAL_FORMAT_OF_0_5)
+        && catalog.common_format() < Format::OLDEST
+    {
+        return Err(too_old(data));
+    }
+    Ok(())
+}
+
+fn too_old(data: &Path) -> Error {
+    let message = format!(
+        "the data in {} are of a pyql older than 0.5.0, which this version cannot read",
+        data.display()
+    );
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).hint(DUMP_HINT)
 }
 
 fn stored_format(data: &Path, runtime: &Runtime) -> Result<Option<Format>> {
@@ -143,5 +151,43 @@ pub(super) fn stored<T: DeserializeOwned>(path: &Path, runtime: &Runtime) -> Res
             Ok(None)
         }
         Err(error) => Err(failed("read", path, &error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks a directory with this format, and a log whose pages reserve this many bytes.
+    fn check(format: Option<u32>, reserved_bytes: Option<u8>) -> Result<()> {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path();
+        if let Some(format) = format {
+            std::fs::write(data.join(FORMAT_FILE), format.to_string()).unwrap();
+        }
+        if let Some(reserved_bytes) = reserved_bytes {
+            let mut page = [0; 4096];
+            page[16..18].copy_from_slice(&4096_u16.to_be_bytes());
+            page[20] = reserved_bytes;
+            std::fs::create_dir(data.join("log")).unwrap();
+            std::fs::write(data.join("log/log.db"), page).unwrap();
+        }
+        check_format(data, &Runtime::real())
+    }
+
+    #[tokio::test]
+    async fn directories_of_0_5_are_accepted_before_their_format_is_raised() {
+        check(None, None).unwrap();
+        check(Some(15), None).unwrap();
+        check(Some(15), Some(8)).unwrap();
+        check(Some(16), Some(8)).unwrap();
+    }
+
+    #[tokio::test]
+    async fn older_directories_are_refused() {
+        for format in [None, Some(7), Some(12), Some(15)] {
+            let error = check(format, Some(0)).unwrap_err();
+            assert!(error.message().contains("older than 0.5.0"), "{error}");
+        }
     }
 }

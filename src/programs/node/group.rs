@@ -14,7 +14,7 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::limits::NodeLimits;
 use pyql_base::runtime::Runtime;
 use pyql_base::tls::client::Roots;
-use pyql_catalog::group::{Format, Version};
+use pyql_catalog::group::{DUMP_HINT, Format, Version};
 use pyql_catalog::{Node, SYSTEM_CLUSTER};
 use pyql_endpoint::directory::keep;
 use pyql_manager::admission::{Admission, NodeRecord};
@@ -301,14 +301,15 @@ async fn join(
     let admission: Admission = serde_json::from_slice(&answer)
         .map_err(|error| Error::unavailable(format!("{url} does not admit this node: {error}")))?;
     if admission.format < Format::OLDEST {
-        let message =
-            format!("the cluster at {url} runs pyql 0.3 or older, which this version cannot join");
+        let message = format!(
+            "the cluster at {url} runs a pyql older than 0.5.0, which this version cannot join"
+        );
         let detail = format!(
             "It has registered this node. Undo that with CALL pyql.remove_node({}).",
             admission.id
         );
         let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
-        return Err(error.detail(detail).hint(admission.format.upgrade_hint()));
+        return Err(error.detail(detail).hint(DUMP_HINT));
     }
     Ok(admission)
 }

@@ -58,6 +58,7 @@ use directory::{open_directory, raise_format};
 use group::GroupMembership;
 
 pub use config::{Bootstrap, GroupConfig, NodeConfig};
+pub use directory::check_format;
 pub use password_reset::reset_password;
 
 /// How often the metrics of dropped replicas are removed.
@@ -148,6 +149,7 @@ impl Node {
             );
             let logs = open_logs(config, runtime, &membership).await;
             let logs = logs.map_err(|error| membership.refuse_log(runtime, error))?;
+            directory::check_nodes(&config.data, runtime, &logs.node.catalog())?;
             membership.learn(&logs.node.catalog());
             let tasks = TaskSet::new(runtime);
             let clients = TaskSet::new(runtime);

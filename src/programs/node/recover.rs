@@ -20,7 +20,7 @@ use pyql_rpc::Peers;
 use pyql_types::id::{ClusterId, Index, NodeId, ReplicaId, Term};
 
 use super::config::refused_certificate;
-use super::directory::{last_timeout_scale, open_directory, prepare_log};
+use super::directory::{check_format, last_timeout_scale, open_directory, prepare_log};
 use super::group_file::GroupFile;
 
 /// The effects of a recovery, for its report.
@@ -84,6 +84,7 @@ pub async fn last_write(
     let Some(group_file) = GroupFile::read(runtime, data)? else {
         return Ok(None);
     };
+    check_format(data, runtime)?;
     prepare_log(data, runtime).await?;
     let logs = StoppedLogs::open(runtime, &data.join("log")).await?;
     let found: Result<Option<Index>> = async {

@@ -87,7 +87,7 @@ impl Process {
     pub(super) async fn start_node(self: Arc<Self>, transport: Transport, catalog: Transport) {
         let runtime = Runtime::current();
         let data = &self.directory;
-        pyql_raft::prepare_log_file(&runtime.disk(), &data.join("log"), false)
+        pyql_raft::prepare_log_file(&runtime.disk(), &data.join("log"))
             .expect("no crash damages the log");
         let config = LogConfig {
             node: NodeId(self.pid.machine),

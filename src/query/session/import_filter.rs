@@ -22,7 +22,7 @@ impl ImportFilter {
             .source
             .as_ref()
             .is_some_and(|it| it.hides_all() || it.progress_table.is_some());
-        if schema.imports.is_empty() && !has_progress && schema.arriving_source().is_none() {
+        if !has_progress && schema.arriving_source().is_none() {
             return schema.clone();
         }
         let mut last = self.last.lock();
@@ -41,29 +41,14 @@ impl ImportFilter {
     }
 }
 
-/// Fails with 55006 if a statement changes a type while there are hidden tables. They may use
-/// it, and the statement was planned without them.
-pub(crate) fn protect_types(schema: &Schema, statement: &Statement) -> Result<()> {
+/// Fails with 55006 if a statement could clash with the hidden objects that a source is bringing, or
+/// drop something that these need.
+pub(crate) fn protect_arrival(schema: &Schema, statement: &Statement) -> Result<()> {
+    use SchemaChange as Change;
     let Statement::Schema(statement) = statement else {
         return Ok(());
     };
-    protect_arrival(schema, &statement.changes)?;
-    let changes_type = statement.changes.iter().any(|change| match change {
-        SchemaChange::PutTypes(types) => types.iter().any(|it| schema.types.contains_key(&it.id())),
-        change => matches!(change, SchemaChange::DropType(_)),
-    });
-    if changes_type && !schema.imports.is_empty() {
-        let message = "cannot change a type while tables are being imported";
-        let hint = "Wait for the join. If it was interrupted, pyql.remove ends it.";
-        return Err(Error::new(SqlState::OBJECT_IN_USE, message).hint(hint));
-    }
-    Ok(())
-}
-
-/// Fails with 55006 if changes could clash with the hidden objects that a source is bringing, or drop
-/// something that these need.
-fn protect_arrival(schema: &Schema, changes: &[SchemaChange]) -> Result<()> {
-    use SchemaChange as Change;
+    let changes = &statement.changes;
     let Some(source) = schema.arriving_source() else {
         return Ok(());
     };

@@ -249,13 +249,6 @@ pub fn remove<'a>(
         if cluster.schema.source_in(database).is_some() {
             return manager.source.order(Order::Detach(Some(database))).await;
         }
-        if cluster.schema.imports.contains_key(&database) {
-            let order = Order::DropUnfinishedImport(database);
-            manager.source.order(order).await?;
-            if known_replica(cluster, database).is_none() {
-                return Ok(Vec::new());
-            }
-        }
         manager.joins.remove_endpoint(cluster, database).await?;
         Ok(Vec::new())
     })

@@ -45,7 +45,6 @@ pub struct Checkup {
     /// The agents of the external replicas.
     pub agents: Vec<ExaminedAgent>,
     /// How many nodes the databases can lose.
-    #[serde(default)]
     pub tolerance: Tolerance,
     /// The data clusters that have fewer voters than their placement asks for, although
     /// there are more nodes.

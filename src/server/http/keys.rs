@@ -146,7 +146,7 @@ async fn check(http: &Http, cluster: &Cluster, agent: &Agent) -> Json {
             cluster,
             address,
             "old",
-            "upgrade the agent if it runs pyql 0.4",
+            "it has not switched to the new key; see docs/guides/tls.md",
         ),
         Ok(Err(fault)) => row(cluster, address, "unknown", &fault.to_string()),
         Err(_) => row(cluster, address, "unknown", "no answer in time"),

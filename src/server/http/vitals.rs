@@ -30,33 +30,24 @@ pub struct Vitals {
     /// vote.
     pub is_rolled_back: bool,
     /// The data clusters whose members on this node are damaged.
-    #[serde(default)]
     pub damaged: Vec<DamageSummary>,
     /// The name of the database and the path for each directory with files of a damaged member.
-    #[serde(default)]
     pub kept_files: Vec<(String, String)>,
     /// A node of another cluster that expects one of its members at this node's address.
-    #[serde(default)]
     pub foreign_caller: Option<IpAddr>,
     /// The checks of invariants that have failed since the node started.
-    #[serde(default)]
     pub violations: Option<Violations>,
     /// When the certificate for clients expires; `None` if it was generated.
     pub certificate_ends: Option<i64>,
     /// The resident bytes of the process, and the most that it may have.
-    #[serde(default)]
     pub memory: Option<[u64; 2]>,
     /// `None` if the node has no archive.
-    #[serde(default)]
     pub archive: Option<ArchiveVitals>,
     /// Why the node does not write to the store that the cluster expects.
-    #[serde(default)]
     pub archive_mismatch: Option<String>,
     /// Another cluster whose archive was in the store first.
-    #[serde(default)]
     pub archive_other_cluster: Option<uuid::Uuid>,
-    /// Where the node listens for PostgreSQL clients; `None` before version 0.5.
-    #[serde(default)]
+    /// Where the node listens for PostgreSQL clients.
     pub pg: Option<SocketAddr>,
 }
 

@@ -17,7 +17,6 @@ use pyql_base::error::{Error, SqlState};
 use pyql_base::limits::{PoolPermit, QuotaUser, watchdog};
 use pyql_base::tls::ServerTls;
 use pyql_catalog::User;
-use pyql_catalog::group::Format;
 use pyql_listener::waiting::ConnectionSlot;
 use pyql_manager::{GroupServices, Leader, NodeParts, resolve_name};
 use pyql_rpc::SessionStream;
@@ -192,10 +191,7 @@ async fn screen(
     let named = named_cluster(server, packet).await.map_err(Stop::Fatal)?;
     let catalog = server.parts().logs.node.catalog();
     let cluster = named.and_then(|id| catalog.cluster(id));
-    // A leader of version 0.4 would authenticate the client again.
-    if cluster.is_none_or(|it| it.group.report.closure.is_none())
-        || catalog.common_format() < Format::V0_5
-    {
+    if cluster.is_none_or(|it| it.group.report.closure.is_none()) {
         return Ok(());
     }
     let parameters = StartupParameters::decode(packet)?;

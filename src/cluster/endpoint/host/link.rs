@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, Weak};
 
-use pyql_catalog::group::Format;
 use pyql_engine::index_build::PlannedLoad;
 use pyql_raft::Logs;
 use pyql_raft::command::ChunkList;
@@ -27,12 +26,6 @@ impl HostLink {
             logs: Arc::downgrade(logs),
             converting: Arc::default(),
         }
-    }
-
-    /// Whether all nodes can write to files of the current format, and none can be downgraded.
-    pub fn allows_current_format(&self) -> bool {
-        let logs = self.logs.upgrade();
-        logs.is_some_and(|it| it.node.catalog().common_format() >= Format::V0_5)
     }
 
     /// Returns `None` while the node converts another file. Each conversion takes disk space.

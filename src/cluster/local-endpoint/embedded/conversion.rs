@@ -69,8 +69,7 @@ impl Embedded {
         &self,
         progress: Arc<CopyProgress>,
     ) -> Result<(), Fault> {
-        let host = self.conversion.host.as_ref();
-        let Some(host) = host.filter(|it| it.allows_current_format()) else {
+        let Some(host) = &self.conversion.host else {
             return Ok(());
         };
         if !self.ask(WriterJob::NeedsConversion).await? {

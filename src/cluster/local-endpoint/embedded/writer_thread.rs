@@ -23,7 +23,6 @@ use pyql_engine::recent::ChangeHistory;
 use pyql_engine::{Reason, StorageError};
 use pyql_executor::read::Reader;
 use pyql_sqlite::checkpoint::Checkpointer;
-use pyql_sqlite::format::FileFormat;
 use pyql_sqlite::hash::HashSnapshot;
 use pyql_sqlite::writer::Writer;
 use pyql_sqlite::{copy, user_file};
@@ -627,14 +626,6 @@ impl WriterThread {
         let is_users = self.config.user_copies.is_some();
         let (open, set_aside): (OpenFile, SetAside) = if is_users {
             (Writer::open_user_file, user_file::set_aside)
-        } else if self
-            .config
-            .host
-            .as_ref()
-            .is_some_and(|it| !it.allows_current_format())
-        {
-            let open: OpenFile = |path, born| Writer::open_as(path, born, FileFormat::Portable);
-            (open, copy::set_aside)
         } else {
             (Writer::open, copy::set_aside)
         };

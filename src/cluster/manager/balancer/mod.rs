@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use pyql_base::runtime::Instant;
 use pyql_catalog::Catalog;
-use pyql_catalog::group::Format;
 use pyql_raft::command::{CatalogChange, CatalogCommand, Command, Condition};
 use pyql_types::id::{ClusterId, NodeId};
 
@@ -102,9 +101,7 @@ pub(super) async fn run(group: Arc<GroupHandle>, services: Arc<NodeServices>) {
 /// a newer wish. The balancer plans again after a refusal.
 fn unless_changed(command: CatalogCommand, id: ClusterId, catalog: &Catalog) -> Command {
     let mut change = CatalogChange::new(command);
-    if let Some(cluster) = catalog.cluster(id)
-        && catalog.common_format() >= Format::V0_5
-    {
+    if let Some(cluster) = catalog.cluster(id) {
         change.conditions = vec![
             Condition::Placement(id, cluster.placement.clone()),
             Condition::Successor(id, cluster.group.successor),

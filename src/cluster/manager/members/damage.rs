@@ -10,7 +10,6 @@ use std::time::Duration;
 use futures::FutureExt;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::Cluster;
-use pyql_catalog::group::Format;
 use pyql_endpoint::directory::{failed, keep};
 use pyql_raft::Damage;
 use pyql_raft::command::CatalogCommand;
@@ -137,9 +136,7 @@ async fn report(parts: &NodeParts, system: &Serving, announced: &mut BTreeSet<u6
         if let Some(damage) = damage.filter(|_| announced.insert(member.number)) {
             announce(parts, entry, member.number, damage).await;
         }
-        if is_damaged == entry.group.damaged.contains(&member)
-            || catalog.common_format() < Format::V0_5
-        {
+        if is_damaged == entry.group.damaged.contains(&member) {
             continue;
         }
         is_done = false;

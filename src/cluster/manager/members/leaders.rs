@@ -11,7 +11,6 @@ use futures::future::{OptionFuture, join_all};
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result};
 use pyql_base::runtime::Scaled;
-use pyql_catalog::group::Format;
 use pyql_catalog::placement::majority_of;
 use pyql_catalog::{Catalog, ReplicaLocation};
 use pyql_raft::{DEMAND_FOR, DamageSummary, LocalNode, LogPosition};
@@ -179,7 +178,7 @@ impl LeaderFinder {
         let node = self.node();
         let catalog = node.catalog();
         let cluster = self.group.and_then(|it| catalog.cluster(it));
-        let Some(cluster) = cluster.filter(|_| catalog.common_format() >= Format::V0_5) else {
+        let Some(cluster) = cluster else {
             return Vec::new();
         };
         let mut nodes = Vec::from_iter(cluster.group.assignment.members.keys().map(|it| it.node));

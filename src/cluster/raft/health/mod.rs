@@ -131,7 +131,7 @@ impl NodeHealth {
 #[derive(Default)]
 pub(super) struct HealthComparison {
     pub(super) own: NodeHealth,
-    /// The reports of the nodes that answer. Nodes of version 0.4 send none.
+    /// The reports of the nodes that answer.
     pub(super) others: BTreeMap<NodeId, NodeHealth>,
     /// For how many rounds each other node has been better than this node.
     better_rounds: BTreeMap<NodeId, u32>,

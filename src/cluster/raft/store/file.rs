@@ -28,7 +28,7 @@ use crate::raft::{Entry, Vote};
 pub(super) const FILE: &str = "log.db";
 
 /// The disk space that a copy of a log must leave free.
-pub(super) const COPY_RESERVE_BYTES: u64 = 256 << 20;
+const COPY_RESERVE_BYTES: u64 = 256 << 20;
 
 /// Whether a directory contains a log; an empty file does not count. The
 /// database is not opened for this, since that would delete the files beside
@@ -454,9 +454,7 @@ fn open(
     let stored: Option<Identity> = database::meta(&connection, Slot::SYSTEM, MetaKey::Identity)?;
     let identity = identity(stored)?;
     let inventory = take_inventory(&connection)?;
-    // Version 0.4 stored the last number only when it deleted a member.
-    let last = database::meta(&connection, Slot::SYSTEM, MetaKey::LastMember)?.unwrap_or(0);
-    if stored.is_none() || inventory.members.last > last {
+    if stored.is_none() {
         let changes = [
             meta(MetaKey::Identity, &identity)?,
             meta(MetaKey::LastMember, &inventory.members.last)?,

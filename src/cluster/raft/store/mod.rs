@@ -30,7 +30,7 @@ use tokio::sync::watch;
 use self::database::{MetaKey, Slot, StoreChange};
 pub(super) use self::file::{Identity, LogFile, LogProgress, StoredMember, exists};
 use self::file::{encode, meta};
-pub use self::integrity::prepare_log_file;
+pub use self::integrity::{log_file_is_outdated, prepare_log_file};
 pub(super) use self::invariants::Step;
 use self::sizes::EntrySizes;
 use self::tail::Tail;

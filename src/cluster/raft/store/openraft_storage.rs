@@ -97,9 +97,8 @@ impl RaftLogStorage<Group> for Store {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.check(Step::Vote(*vote)).map_err(violated)?;
-        // The winner of an election has stored its vote as a candidate. If the disk also said that it
-        // has won, version 0.4 would continue the term after a downgrade, and reuse the ids of
-        // entries that were sent but not synced.
+        // The winner of an election has stored its vote as a candidate, which is enough: a node that
+        // restarts never continues its term. It could reuse the ids of entries that it had not synced.
         let has_won = self.0.member.get() == Some(&vote.leader_id.node_id)
             && self.vote().is_some_and(|it| it.leader_id == vote.leader_id);
         if !has_won {

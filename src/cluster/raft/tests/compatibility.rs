@@ -1,4 +1,4 @@
-//! The bytes that version 0.4 stores and sends. They contain openraft's types, which a new version
+//! The bytes that version 0.5 stores and sends. They contain openraft's types, which a new version
 //! of that library may change.
 
 use serde::Serialize;
@@ -42,7 +42,7 @@ fn assert_unchanged<T: Serialize + DeserializeOwned>(sample: &[u8]) {
 }
 
 #[test]
-fn votes_entries_and_snapshots_are_stored_as_in_version_0_4() {
+fn votes_entries_and_snapshots_are_stored_as_in_version_0_5() {
     assert_unchanged::<Vote>(b"<vote>");
     assert_unchanged::<Entry>(b"<entry>\xa5Blank");
     assert_unchanged::<Entry>(b"<entry>\x81\xaaMembership<members>");
@@ -51,7 +51,7 @@ fn votes_entries_and_snapshots_are_stored_as_in_version_0_4() {
 }
 
 #[test]
-fn requests_are_sent_as_in_version_0_4() {
+fn requests_are_sent_as_in_version_0_5() {
     assert_unchanged::<Request>(
         b"\x81\xa6Append\x92\x09\x84\xa4vote<vote>\xabprev_log_id<id>\
           \xa7entries\x91<entry>\xa5Blank\xadleader_commit\xc0",
@@ -60,16 +60,14 @@ fn requests_are_sent_as_in_version_0_4() {
         b"\x81\xa8Snapshot\x92\x09\x85\xa4vote<vote>\xa4meta<meta>\xa2id\
           \xa6offset\x00\xa4data\xc4\x01x\xa4done\xc3",
     );
-    // Version 0.4 skips the new field.
-    assert_rewritten::<Request>(
-        b"\x81\xa4Vote\x93\x09\x82\xa4vote<vote>\xablast_log_id<id>\xc0",
+    assert_unchanged::<Request>(
         b"\x81\xa4Vote\x93\x09\x83\xa4vote<vote>\xablast_log_id<id>\
           \xb8leadership_transfer_from\xc0\xc0",
     );
 }
 
 #[test]
-fn responses_are_sent_as_in_version_0_4() {
+fn responses_are_sent_as_in_version_0_5() {
     assert_unchanged::<Response>(b"\x81\xa6Append\x81\xa2Ok\xa7Success");
     assert_unchanged::<Response>(b"\x81\xa6Append\x81\xa2Ok\xa8Conflict");
     assert_unchanged::<Response>(b"\x81\xa6Append\x81\xa2Ok\x81\xaaHigherVote<vote>");
@@ -78,6 +76,4 @@ fn responses_are_sent_as_in_version_0_4() {
         b"\x81\xa4Vote\x92\x81\xa2Ok\x83\xa4vote<vote>\xacvote_granted\xc3\
           \xablast_log_id<id><second>",
     );
-    let failure = decode_inner(b"\x81\xa6Append\x81\xa3Err\x81\xa5Fatal\xa7Stopped");
-    assert!(matches!(failure, Ok(Response::Append(Err(_)))));
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use pyql_base::limits::{Limits, NodeLimits};
 use pyql_catalog::EngineKind;
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::message::{
     CallResult, CopyHead, CopyId, EndpointAnswer, EndpointRequest, PART_BYTES,
@@ -149,18 +148,17 @@ impl RemoteCopies {
     }
 
     /// Writes a copy again without heaps, if it has some and the receiver needs that. A user's SQLite
-    /// file takes over the definitions of the copy, and an agent of 0.4 would sort a heap again for
-    /// each page of rows.
+    /// file takes over the definitions of the copy.
     async fn portable_copy(&self, copy: &Path) -> Result<Option<CopyFile>, Fault> {
         let failed = |error: &dyn std::fmt::Display| Fault::Failed(format!("a copy: {error}"));
         let (runtime, path) = (&self.calls.runtime, copy.to_owned());
         let has_heaps = move || TransferSource::open(&path)?.has_heaps();
         if self.expectation.is_none()
+            || self.engine != EngineKind::Sqlite
             || !runtime
                 .blocking(has_heaps)
                 .await
                 .map_err(|it| failed(&it))?
-            || self.agent_reads_heaps().await
         {
             return Ok(None);
         }
@@ -172,14 +170,6 @@ impl RemoteCopies {
         let write =
             move || transfer::copy_out(&path, target.path(), &|_, _| {}).map(|_| Some(target));
         runtime.blocking(write).await.map_err(|it| failed(&it))
-    }
-
-    async fn agent_reads_heaps(&self) -> bool {
-        self.engine != EngineKind::Sqlite
-            && matches!(
-                self.ask(EndpointRequest::Describe).await,
-                Ok(EndpointAnswer::Described(it)) if it.machine.version.format >= Format::V0_5
-            )
     }
 
     async fn part(&self, path: &Path, offset: u64) -> Result<Vec<u8>, Fault> {

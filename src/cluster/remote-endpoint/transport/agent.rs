@@ -173,7 +173,7 @@ impl AgentTransport {
         }
         if !is_supported_format(answer.headers().get(FORMAT_HEADER)) {
             let reason =
-                "it runs pyql 0.3 or older, with which this version cannot work: upgrade it";
+                "it runs a pyql older than 0.5.0, with which this version cannot work: upgrade it";
             return Err(Fault::Failed(reason.to_owned()));
         }
         let mut bytes = Vec::new();

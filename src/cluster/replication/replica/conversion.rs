@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pyql_catalog::group::Format;
 use pyql_endpoint::{CopyProgress, Fault};
 
 use super::{ReplicaHandle, Replicas};
@@ -39,9 +38,6 @@ async fn run(replicas: &Replicas) {
     while replicas.definition().is_some() {
         replicas.runtime.sleep(ROUND_PAUSE * (1 << failures)).await;
         replicas.idle.pause(IDLE_PAUSE, &replicas.runtime).await;
-        if replicas.log.node.catalog().common_format() < Format::V0_5 {
-            continue;
-        }
         let mut has_failed = false;
         let mut handles = replicas.handles_in_sync();
         handles.retain(|it| it.endpoint.agent().is_none());

@@ -30,7 +30,7 @@ use rusqlite::{Connection, ffi};
 pub(crate) use layer::Checked;
 pub use recovery::{WalState, prepare_wal};
 pub use seal::seal;
-use seal::{SEAL_BYTES, bind, corrected, is_sealed, number_at, reserves_seal};
+use seal::{SEAL_BYTES, bind, is_sealed, number_at, reserves_seal};
 use sum::{HEADER_BYTES, page_bytes};
 
 /// The offset of the page that SQLite reserves for locks, and never writes.
@@ -124,13 +124,12 @@ fn report_correction(path: &Path, in_wal: bool, offset: u64) {
     tracing::error!(path = %path.display(), in_wal, offset, "a flipped bit has caused a wrong checksum, and is corrected: check the disk");
 }
 
-/// Whether no page of a closed file has more than one flipped bit.
-pub fn is_correctable(path: &Path) -> bool {
-    let check = |page: &mut [u8], offset: u64| match corrected(page, number_at(offset, page)) {
-        Some(_) => Ok(()),
-        None => Err(io::Error::from(io::ErrorKind::InvalidData)),
-    };
-    File::open(path).is_ok_and(|file| for_each_unsealed(&file, check).is_ok())
+/// Whether a closed file has the header of a database without checksums. Unlike [`is_enabled`], this
+/// leaves the file and its write-ahead log as they are.
+pub fn is_disabled_in(path: &Path) -> bool {
+    let mut header = [0; HEADER_BYTES];
+    let read = File::open(path).and_then(|file| file.read_exact_at(&mut header, 0));
+    read.is_ok() && page_bytes(&header).is_some() && !reserves_seal(&header)
 }
 
 /// Fails with `InvalidData` if a page is damaged. No connection of this process may have the file

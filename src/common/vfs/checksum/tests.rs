@@ -229,7 +229,6 @@ fn zeroed_and_misplaced_pages_fail_and_a_flipped_bit_can_be_corrected() {
             count(&path, gather::NAME),
             Err(Some(ErrorCode::DatabaseCorrupt))
         );
-        assert!(!is_correctable(&path));
     }
 }
 

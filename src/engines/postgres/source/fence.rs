@@ -199,7 +199,7 @@ impl WriteFence for SourceConnection {
             "SET pyql.writer = {pass}; {FOR_ROWS}; SELECT pg_advisory_lock_shared({lock})"
         ))
         .await?;
-        // It is created here, because the sources of version 0.4.0 lack it.
+        // The first writer creates the functions that all shards share.
         if self
             .list("SELECT to_regproc('pyql.expect_own') IS NULL")
             .await?

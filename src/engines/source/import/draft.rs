@@ -73,7 +73,7 @@ impl Draft {
     /// Sets whether only the letters of ASCII have a case in a `citext` that is added later.
     pub fn set_ascii_citext(&mut self, is_ascii: bool) {
         self.found.has_ascii_citext = is_ascii;
-        // Not in `found.locale`: the leader sets it there once all nodes are upgraded.
+        // Not in `found.locale`: the leader sets it there, unless the type exists already.
         if let Some(locale) = &mut Arc::make_mut(&mut self.schema).locale {
             Arc::make_mut(locale).has_ascii_citext = is_ascii;
         }

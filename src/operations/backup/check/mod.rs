@@ -78,8 +78,8 @@ fn check(given: &Schema, system: &Arc<Schema>) -> Result<Arc<Schema>> {
     Ok(schema)
 }
 
-/// Parses all expressions and queries, and replaces the names in them by ids. Backups of 0.2 have
-/// only names, and a forged one could hide a call in text that is taken to have none.
+/// Parses all expressions and queries, and replaces the names in them by ids. A forged backup
+/// could hide a call in text that is taken to have none.
 fn with_resolved_names(schema: Schema) -> Result<Schema> {
     let schema = Arc::new(schema);
     let context = constant_context(&schema);

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use pyql_base::error::{Error, SqlState};
 use pyql_catalog::adoption::{Arrival, SOURCES_MAX, Share};
-use pyql_catalog::group::Format;
 use pyql_catalog::source::{Carried, Phase, Source};
 use pyql_catalog::{ClusterState, Replica};
 use pyql_engine::source::message::SourceRequest;
@@ -65,13 +64,7 @@ impl Migration {
             }
         }
         check_cluster(&cluster, attachment, &tables[0], &definitions)?;
-        self.site
-            .cluster
-            .log
-            .node
-            .catalog()
-            .require_format(Format::V0_5)?;
-        self.expect_current_replicas(&cluster).await?;
+        self.expect_agents(&cluster).await?;
         let options = attachment.automatic.unwrap_or_default();
         check_refusals(&definitions.forecast())?;
         check_report(&definitions.forecast(), options)?;
@@ -115,9 +108,8 @@ impl Migration {
         Ok(source.phase != Phase::Standby)
     }
 
-    /// Fails if an agent has version 0.4.0, which would take all tables for those of the first source.
-    /// A mirror that is away is checked when it joins again.
-    async fn expect_current_replicas(&self, cluster: &ClusterState) -> Result<()> {
+    /// Fails if the agent of a replica in sync, or of the only source, does not answer.
+    async fn expect_agents(&self, cluster: &ClusterState) -> Result<()> {
         for replica in cluster.replicas.values() {
             let is_whole =
                 cluster.schema.is_source(replica.endpoint) && !cluster.schema.is_shared();
@@ -135,19 +127,7 @@ impl Migration {
                     "the agent of replica {id} does not answer: start it"
                 ))
             };
-            if agent
-                .describe()
-                .await
-                .map_err(silent)?
-                .machine
-                .version
-                .format
-                < Format::V0_5
-            {
-                return Err(Failure::refused(format!(
-                    "the agent of replica {id} must be upgraded first"
-                )));
-            }
+            agent.describe().await.map_err(silent)?;
         }
         Ok(())
     }
@@ -243,8 +223,6 @@ fn check_cluster(
         "the data cluster's source accepts the writes. CALL pyql.cutover() first, or join without tables (--action join)"
     } else if is_new && attachment.automatic.is_none() {
         "a database is only followed by a new data cluster. Use --action init, or follow it in another data cluster"
-    } else if found.machine.version.format < Format::V0_5 {
-        "the database's agent must be upgraded first"
     } else if is_new && schema.sources().count() >= SOURCES_MAX {
         "the data cluster has the maximum number of sources. Remove one"
     } else if is_new && cluster.in_sync().all(|it| it.endpoint == found.database) {

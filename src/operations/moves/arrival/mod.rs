@@ -100,7 +100,7 @@ impl Migration {
         let found = &attempt.definitions;
         check_report(&found.forecast(), options(arrival))?;
         if found.all().any(|it| it.object == "extension citext") {
-            define::adopt_citext(&mut work, &self.site, found).await?;
+            define::adopt_citext(&mut work, found).await?;
         }
         let earlier = std::mem::take(&mut work.source_mut().imported);
         work = define::create(work, &found.before_rows, &mut attempt.report).await?;

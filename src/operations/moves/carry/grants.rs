@@ -6,7 +6,7 @@ use pyql_catalog::change::SchemaChange;
 use pyql_catalog::object_privileges::{DefaultGrants, ObjectPrivileges, PrivilegeChange};
 use pyql_catalog::privilege::{Grant, Grants, Kind, Privileges, Role};
 use pyql_catalog::schema::{Namespace, Schema};
-use pyql_catalog::source::{Carried, Phase};
+use pyql_catalog::source::Carried;
 use pyql_introspection::access::{Access, ObjectAccess, SourceGrant, Target};
 use pyql_introspection::definitions::{Definitions, Report};
 use pyql_source::import::catalog_of_roles;
@@ -34,7 +34,6 @@ pub(super) async fn carry(
     };
     let unprotected = unprotected_tables(definitions, work);
     let earlier = std::mem::take(&mut carried.privileges);
-    let is_upgraded = earlier.is_empty() && work.source.phase == Phase::Following;
     let (mut changes, mut next_id) = (Vec::new(), schema.next_object);
     for object in &access.objects {
         for defaults in mapping.defaults(object) {
@@ -72,9 +71,6 @@ pub(super) async fn carry(
         if let Some(kind) = schema.privilege_kind(oid) {
             let is_local = |id: UserId| id != owner && !carried.roles.contains_key(&id);
             keep_local_grants(old, &mut new, kind, is_local);
-            if is_upgraded {
-                keep_revocations(old, &mut new, kind);
-            }
         }
         if earlier.get(&oid) != Some(&version) && new != *old {
             changes.push(PrivilegeChange::Put(oid, Box::new(new)));
@@ -90,19 +86,6 @@ pub(super) async fn carry(
     }
     let changes = Vec::from_iter(changes.into_iter().map(SchemaChange::Privileges));
     work.statements.change(changes).await
-}
-
-/// Gives PUBLIC no more than it has. Version 0.4.0 carried no grants, so any in `old` were set in pyql.
-fn keep_revocations(old: &ObjectPrivileges, new: &mut ObjectPrivileges, kind: Kind) {
-    let Some(grants) = &old.grants else { return };
-    let (held, _) = grants.held_by(|it| it == Role::Public);
-    let whole = new.grants.get_or_insert_with(|| kind.usual_grants());
-    for list in new.columns.values_mut().chain([whole]) {
-        for grant in list.0.iter_mut().filter(|it| it.grantee == Role::Public) {
-            grant.privileges = grant.privileges & held;
-        }
-        list.0.retain(|it| !it.privileges.is_empty());
-    }
 }
 
 /// The tables that lack a restrictive policy. They get no grants, or roles would see too many rows.

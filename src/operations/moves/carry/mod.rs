@@ -13,7 +13,6 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result as ErrorResult};
-use pyql_catalog::group::Format;
 use pyql_catalog::{Catalog, Cluster, User, UserKind};
 use pyql_introspection::access::Target;
 use pyql_introspection::definitions::{Definitions, Importance, Report};
@@ -27,7 +26,7 @@ use crate::define;
 use crate::failure::{Failure, Result};
 use crate::work::{Site, Work};
 
-pub(crate) use self::views::recompute_views;
+use self::views::recompute_views;
 
 /// The maximum number of memberships and settings that a source adds to the cluster's catalog, and the
 /// size of the settings. No quota applies if an admin has joined the source.
@@ -82,14 +81,9 @@ pub(crate) async fn complete(
         )
         .await?;
     }
-    if definitions.is_complete {
-        importer
-            .carry_settings(definitions, &roles, &mut carried, report)
-            .await?;
-    } else {
-        let note = "settings, roles and grants are not carried, and functions are not checked: upgrade the agent";
-        report.notes.push(note.to_owned());
-    }
+    importer
+        .carry_settings(definitions, &roles, &mut carried, report)
+        .await?;
     let has_copied = views::copy(&mut work, agent, definitions, &mut carried).await?;
     let has_new = work
         .schema()
@@ -100,7 +94,7 @@ pub(crate) async fn complete(
     if (has_copied || has_new || work.source.hides_all()) && !copies_nothing {
         recompute_views(&mut work, definitions, report).await?;
     }
-    if can_remember(site) && work.source.carried != carried {
+    if work.source.carried != carried {
         work.source_mut().carried = carried;
     }
     Ok(work)
@@ -141,11 +135,6 @@ pub(crate) async fn complete_more(
     carried.views.extend(earlier.views);
     carried.settings = earlier.settings;
     Ok(work)
-}
-
-/// Whether all nodes would keep what an import remembers. Until then each import applies all items.
-pub(crate) fn can_remember(site: &Site) -> bool {
-    site.cluster.log.node.catalog().common_format() >= Format::V0_5
 }
 
 /// Changes the cluster's catalog with no more privileges than the user who has joined the source.

@@ -91,8 +91,8 @@ async fn copy_rows(work: &mut Work, agent: &Agent, table: &Arc<Table>) -> Result
     Ok(())
 }
 
-/// Computes the views whose rows the agent cannot read, or does not send since it has version 0.4.0.
-pub(crate) async fn recompute_views(
+/// Computes the views whose rows the agent cannot read.
+pub(super) async fn recompute_views(
     work: &mut Work,
     definitions: &Definitions,
     report: &mut Report,

@@ -10,7 +10,6 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use pyql_base::error::{Error, SqlState};
 use pyql_base::runtime::Instant;
-use pyql_catalog::group::Format;
 use pyql_catalog::source::{CutoverOptions, Phase, Source};
 use pyql_catalog::{ReplicaState, SequenceValue};
 use pyql_engine::source::message::{Counter, SourceError};
@@ -249,8 +248,7 @@ impl Driver {
                 .is_err_and(|it| !it.is_lasting() || self.was_stalled),
         };
         self.was_stalled = is_stalled;
-        let is_known = cluster.log.node.catalog().common_format() >= Format::V0_5;
-        let Some(source) = self.migration.sole_source()?.filter(|_| is_known) else {
+        let Some(source) = self.migration.sole_source()? else {
             self.acceptance.take_if(|_| is_open);
             return Ok(());
         };
@@ -258,7 +256,7 @@ impl Driver {
         sole.rule_out_restore().await?;
         if is_stalled || is_open {
             self.acceptance = Some(match self.accept_in(source, None).await {
-                // An agent of version 0.4.0 cannot answer, so no error is shown. The next step asks again.
+                // The agent may still be starting, so no error is shown. The next step asks again.
                 Err(Failure::Source(SourceError::Failed(_)))
                     if self.acceptance.is_none() && !is_stalled =>
                 {
@@ -422,7 +420,6 @@ impl Driver {
                 Ok(true) => return self.awaiting.push(reply),
                 attached => attached.map(|_| Vec::new()),
             },
-            Order::DropUnfinishedImport(database) => self.drop_unfinished_import(database).await,
             Order::Detach(database) => self.remove_source(database).await,
             Order::Release {
                 database,
@@ -477,14 +474,6 @@ impl Driver {
         };
         self.migration.show_activity(None);
         let _ = reply.send(done.map_err(Failure::into_error));
-    }
-
-    async fn drop_unfinished_import(&mut self, database: uuid::Uuid) -> Result<Vec<String>> {
-        let mut statements = Statements::begin(&self.migration.site)?;
-        let changes = statements.schema.end_import(database);
-        statements.change(changes).await?;
-        statements.commit().await?;
-        Ok(Vec::new())
     }
 
     /// Carries out an order that needs the present definitions of a source that is followed.

@@ -191,14 +191,6 @@ impl AgentReplica {
         forgotten.map_err(failed)
     }
 
-    /// Lets a mirror move its owner's objects aside. A leader of version 0.4.0 does not pass the
-    /// option `replace` on, so the agent records its own flag too.
-    pub async fn allow_replace(&self) {
-        if let Err(error) = self.source.allow_replace(true).await {
-            tracing::warn!(%error, "--replace may not have been recorded in the database");
-        }
-    }
-
     /// See [`holdings::end_join`].
     pub(crate) async fn end_join(&self, cluster: &str, has_joined: bool) {
         let ended = async {

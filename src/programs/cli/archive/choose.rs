@@ -83,6 +83,7 @@ pub(super) async fn ambiguous(archives: &[Archive], target: Uuid) -> Error {
     let mut choices = Vec::new();
     for archive in archives {
         let state = match Coverage::read(archive).await {
+            Ok(coverage) if coverage.lacks_heartbeats => "has no heartbeats".to_owned(),
             Ok(coverage) => format!("was last written at {}", shown_time(coverage.last_seen)),
             Err(error) => format!("cannot be read: {}", error.message()),
         };

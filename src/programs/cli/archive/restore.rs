@@ -292,7 +292,7 @@ impl Restoring<'_> {
         }
         if coverage.lacks_heartbeats {
             say(
-                "warning: this archive does not record up to which time each database is complete, as with pyql 0.4. Check the times below.",
+                "warning: this archive has no heartbeats, which record up to which time each database is complete. Check the times below.",
             );
         }
     }

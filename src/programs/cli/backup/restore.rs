@@ -171,8 +171,6 @@ pub(crate) fn overwritten(existing: &ExistingDatabase, source: ClusterId) -> Str
 fn announce(progress: &JobProgress, head: &Head, restore: &message::Restore) {
     let action = match &progress.overwrites {
         Some(existing) => format!("overwrite {}", overwritten(existing, head.cluster)),
-        // Nodes of version 0.4 do not say whether the database exists.
-        None if restore.replace => format!("create or overwrite {}", restore.cluster),
         None => format!("create {}", restore.cluster),
     };
     let log = restore

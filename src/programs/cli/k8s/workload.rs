@@ -183,8 +183,7 @@ impl Workload<'_> {
             "name": "pyql-rest",
             "image": self.image,
             "imagePullPolicy": "IfNotPresent",
-            // An alias of `agent` that images of 0.4.0 know too.
-            "args": ["rest"],
+            "args": ["agent"],
             // The path of a SQLite file is relative to it.
             "workingDir": "/mnt/pyql-rest/database",
             "envFrom": [

@@ -156,6 +156,8 @@ impl Proxy {
             return Err(refused("the data directory is missing: set --data"));
         }
         let admin_password = secret(self.admin_password, self.admin_password_file.as_deref())?;
+        // The agents start before the node, and must not touch the databases of a refused directory.
+        pyql_node::check_format(&config.data, &runtime)?;
         drop(directory::open(&config.data, &runtime)?);
         config.prepare_process()?;
         let setup = Setup {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::collation::Definition;
-use pyql_catalog::group::Format;
 use pyql_catalog::{Cluster, SYSTEM_NAMES};
 use pyql_manager::admin::check_cluster_name;
 use pyql_manager::clones::{CloneOrder, leader_lost};
@@ -30,7 +29,6 @@ impl Administration<'_> {
         };
         let (services, cancel) = (self.env.services.clone(), self.env.control.token());
         let catalog = services.catalog();
-        catalog.require_format(Format::V0_5)?;
         check_cluster_name(name)?;
         if locale.is_some_and(|it| *it != source.locale) {
             let message = "new locale is incompatible with the locale of the template database";

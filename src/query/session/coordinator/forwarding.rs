@@ -38,10 +38,7 @@ impl Session {
                 T::Modes(_) | T::Savepoint(_) | T::Release(_) | T::RollbackTo(_),
             ) => takes_step,
             Statement::Transaction(T::Commit { .. } | T::Rollback { .. }) => !block.is_explicit(),
-            Statement::Session(S::Set { name, .. } | S::Reset { name }) => {
-                let is_known = self.env.settings.variables().get(name).is_ok();
-                takes_step && (is_known || self.failover().may_define_settings())
-            }
+            Statement::Session(S::Set { .. } | S::Reset { .. }) => takes_step,
             Statement::Session(S::Show { .. } | S::ShowAll) => true,
             _ => false,
         };

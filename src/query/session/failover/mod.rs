@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::User;
-use pyql_catalog::group::Format;
 use pyql_dispatch::runs_on_follower;
 use pyql_expression::effects::Effects;
 use pyql_macros::Msgpack;
@@ -190,13 +189,6 @@ impl Failover<'_> {
         matches!(&plan.statement, Statement::Query(query) if only_sets(query, block.is_explicit()))
             && !plan.needs_session
             && block.steps.has_room()
-            && self.may_define_settings()
-    }
-
-    /// Whether a follower may define custom settings. They outlast their transaction, and a leader
-    /// of 0.4 cannot be told of them.
-    pub(crate) fn may_define_settings(&self) -> bool {
-        self.env.services.catalog().common_format() >= Format::V0_5
     }
 
     /// Whether a follower may run a query at the isolation level of the open block.

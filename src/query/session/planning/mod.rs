@@ -21,7 +21,7 @@ use pyql_types::{Type, Value, text};
 use crate::activity::audit;
 use crate::environment::Environment;
 use crate::failover::request::ClientRequest;
-use crate::import_filter::protect_types;
+use crate::import_filter::protect_arrival;
 use plans::{PlanLookup, SessionPlanCache};
 use prepared::{PreparedStatements, SqlPreparedStatement};
 
@@ -236,7 +236,7 @@ pub(crate) fn new_plan(
             let mut plan = bind(&one, &binding)
                 .inspect_err(|error| audit::log_unplanned(env, &one, error))
                 .map_err(|error| error.shift_position(&sql[..start]))?;
-            protect_types(schema, &plan.statement)?;
+            protect_arrival(schema, &plan.statement)?;
             plan.text = Arc::from(sql);
             is_reusable = !context.clock_read.load(Ordering::Relaxed);
             plan

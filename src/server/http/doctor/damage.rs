@@ -1,7 +1,6 @@
 //! The checks for damaged logs, violated invariants, and a node that has founded a second cluster
 //! after the loss of its disk. They find nothing in a healthy cluster.
 
-use pyql_catalog::group::Format;
 use pyql_rpc::SECOND_CLUSTER_ADVICE;
 
 use super::findings::Finding;
@@ -9,14 +8,8 @@ use super::machines::reporting_nodes;
 use crate::checkup::Checkup;
 
 pub(super) fn damage(checkup: &Checkup) -> Vec<Finding> {
-    const UPGRADE: &str =
-        "Finish the upgrade: no member is rebuilt or given up before all nodes run version 0.5.";
     const REBUILT: &str = "Wait: the database's leader rebuilds the copy. If the database has no leader, \
         see docs/guides/disaster-recovery.md.";
-    let is_upgraded = checkup
-        .nodes
-        .iter()
-        .all(|it| it.version.format >= Format::V0_5);
     let mut findings: Vec<Finding> = Vec::new();
     for (id, vitals) in reporting_nodes(checkup) {
         for damage in &vitals.damaged {
@@ -26,9 +19,7 @@ pub(super) fn damage(checkup: &Checkup) -> Vec<Finding> {
             } else {
                 "The database has fewer intact copies."
             };
-            findings.push(if !is_upgraded {
-                Finding::problem(text, impact, UPGRADE)
-            } else if damage.is_stopped {
+            findings.push(if damage.is_stopped {
                 Finding::problem(text, impact, way_out)
             } else {
                 Finding::warning(text, impact, REBUILT)

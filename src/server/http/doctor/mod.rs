@@ -133,7 +133,7 @@ fn diagnose(checkup: &Checkup, status: Option<&StatusReport>) -> Vec<Finding> {
             "replicas and transactions were not checked, because the leader has not answered"
                 .to_owned(),
             "This report may be incomplete.",
-            "Try again in a few seconds. During an upgrade, try again when the leader is upgraded.",
+            "Try again in a few seconds.",
         );
         all.extend(merged("replicas", vec![unchecked]));
     }

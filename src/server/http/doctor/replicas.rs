@@ -22,7 +22,6 @@ const TRANSACTION_SECONDS_MAX: f64 = 300.0;
 pub(super) struct StatusReport {
     replicas: Vec<ReplicaReport>,
     transactions: Vec<TransactionReport>,
-    #[serde(default)]
     source: Vec<SourceReport>,
 }
 

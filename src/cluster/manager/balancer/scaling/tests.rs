@@ -201,13 +201,3 @@ fn history_is_bounded() {
     }
     assert_eq!(run.cluster().group.scaling.len(), ScalingDecision::KEPT_MAX);
 }
-
-#[test]
-fn ranges_wait_for_the_upgrade_of_all_nodes() {
-    let placement = Run::new(1, 0, 1).cluster().placement.clone();
-    let command = CatalogCommand::SetPlacement {
-        cluster: FIRST,
-        placement,
-    };
-    assert_eq!(command.format(), pyql_catalog::group::Format::V0_5);
-}

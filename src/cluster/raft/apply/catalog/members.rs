@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::Node;
-use pyql_catalog::group::Format;
 use pyql_catalog::placement::{
     Assignment, Founder, GroupRecord, GroupReport, MemberId, MemberRole, PendingRecovery,
     Placement, Tombstone,
@@ -319,9 +318,7 @@ impl CatalogMachine {
 
     fn bury(&mut self, cluster: ClusterId, member: MemberId, dropped_at: Option<i64>) {
         let catalog = &self.catalog;
-        let listed = catalog
-            .cluster(cluster)
-            .filter(|_| catalog.common_format() >= Format::V0_5);
+        let listed = catalog.cluster(cluster);
         let charged_to = listed.map(|it| catalog.account_of(it.owner));
         if let Ok(node) = self.node_mut(member.node) {
             node.tombstones.push(Tombstone {

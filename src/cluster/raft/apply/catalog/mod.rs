@@ -31,9 +31,7 @@ pub(super) struct CatalogMachine {
     pub(super) catalog: Arc<Catalog>,
     /// The answers to the last changes that had an id, the oldest first.
     answers: VecDeque<(u64, Answer)>,
-    /// The index of the last [`CatalogCommand::BarChanges`]. Version 0.4 does not store it, so nodes
-    /// agree on it only from the entry on with which the last of them was upgraded.
-    #[serde(default)]
+    /// The index of the last [`CatalogCommand::BarChanges`].
     barred_at: Index,
     #[serde(default, skip_serializing_if = "Revocations::is_empty")]
     revocations: Revocations,

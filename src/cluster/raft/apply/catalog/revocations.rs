@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use pyql_catalog::group::Format;
 use pyql_catalog::role::{Granted, Sharing};
 use pyql_catalog::{Catalog, UserKind};
 use pyql_types::id::{ClusterId, Index, UserId};
@@ -70,9 +69,7 @@ impl Revocations {
 
     /// Records a command that was applied to the catalog.
     pub(super) fn note(&mut self, index: Index, command: &CatalogCommand, catalog: &Catalog) {
-        let Some((kind, objects, users)) =
-            parts(command).filter(|_| catalog.common_format() >= Format::V0_5)
-        else {
+        let Some((kind, objects, users)) = parts(command) else {
             return;
         };
         match kind {

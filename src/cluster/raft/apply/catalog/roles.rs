@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::actor::memberships;
-use pyql_catalog::group::Format;
 use pyql_catalog::privilege::Privileges;
 use pyql_catalog::role::{Granted, RoleChange, Sharing};
 use pyql_catalog::role_graph::RoleGraph;
@@ -115,9 +114,7 @@ impl CatalogMachine {
     pub(super) fn forget_role(&mut self, id: UserId) {
         let catalog = Arc::make_mut(&mut self.catalog);
         // The roles that the user has created stay in its account, or they would get new quotas.
-        // Older nodes do not do this, and all nodes must have the same result.
-        let is_known = catalog.common_format() >= Format::V0_5;
-        let heir = catalog.creator_of(id).filter(|_| is_known);
+        let heir = catalog.creator_of(id);
         for user in Arc::make_mut(&mut catalog.users).values_mut() {
             if heir.is_some() && user.options.charged_to.or(user.options.creator) == Some(id) {
                 Arc::make_mut(user).options.charged_to = heir;
@@ -155,7 +152,7 @@ impl CatalogMachine {
     }
 }
 
-/// Removes repetitions, of which an entry of version 0.4 can have hundreds of thousands.
+/// Removes repetitions, so that a role that is named twice is changed once.
 fn distinct(ids: &[UserId]) -> Vec<UserId> {
     let mut seen = BTreeSet::new();
     ids.iter().copied().filter(|it| seen.insert(*it)).collect()

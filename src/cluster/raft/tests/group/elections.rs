@@ -185,7 +185,10 @@ fn restarted_leader_is_elected_again_without_waiting_for_its_own_proofs() {
         group.stop(node).await;
         group.start(node).await;
         let stored = group.logs[&node].machine.store().vote().unwrap();
-        assert!(!stored.committed, "version 0.4 would continue the term");
+        assert!(
+            !stored.committed,
+            "the disk has only the vote of a candidate"
+        );
         group.runtime.sleep(PROOF_AGE_MAX.get() / 2).await;
         let new = group.logs[&node].leadership();
         assert!(new.leads && new.term > old.term, "{new:?}");

@@ -1,5 +1,4 @@
 //! Compares the searches of the role graph with plain definitions that ask each user for its roles.
-//! Version 0.4 applies entries by these definitions, and all nodes must have the same result.
 
 use proptest::prelude::*;
 use pyql_catalog::NameBinding;

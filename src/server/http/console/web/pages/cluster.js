@@ -28,8 +28,7 @@ function findings() {
   return findings.map(finding);
 }
 
-/** A leader of version 0.4 sends only the severity, the text and the advice. */
-function finding({ severity, text, similar = [], impact, advice, commands = [] }) {
+function finding({ severity, text, similar, impact, advice, commands }) {
   // A quoted name may contain backticks. Without them it would be the name of another database.
   const withCode = (text) =>
     text.split(/`((?:'[^']*'|"[^"]*"|\\.|[^`'"\\])*)`/).map((part, at) => (at % 2 ? h("code", part) : part));
