@@ -1,5 +1,8 @@
 //! Tells what a statement in the binary log does to the followed tables.
 
+use pyql_introspection::tokens::{is_letter, split};
+use pyql_introspection::translate::Dialect;
+
 #[derive(Debug, PartialEq)]
 pub(super) enum Statement<'a> {
     Begin,
@@ -43,50 +46,9 @@ fn words(sql: &str) -> Vec<String> {
         .collect()
 }
 
-fn is_letter(it: char) -> bool {
-    it.is_alphanumeric() || it == '_' || it == '$'
-}
-
 /// The words, quoted names, texts and signs of a statement, without its comments.
-pub(super) fn tokens(mut sql: &str) -> Vec<&str> {
-    let mut tokens = Vec::new();
-    while let Some(first) = sql.chars().next() {
-        let until = |end: &str, from: usize| {
-            sql[from..]
-                .find(end)
-                .map_or(sql.len(), |it| it + from + end.len())
-        };
-        let length = match first {
-            // The server runs what is in such a comment.
-            '/' if sql.starts_with("/*!") || sql.starts_with("/*M!") => {
-                let start = until("!", 0);
-                start
-                    + sql[start..]
-                        .find(|it: char| !it.is_ascii_digit())
-                        .unwrap_or(0)
-            }
-            '/' if sql.starts_with("/*") => until("*/", 2),
-            '#' => until("\n", 0),
-            '-' if sql.starts_with("-- ") => until("\n", 0),
-            '\'' | '`' | '"' => {
-                let mut length = until(&sql[..1], 1);
-                while sql[length..].starts_with(first) {
-                    length = until(&sql[..1], length + 1);
-                }
-                tokens.push(&sql[..length]);
-                length
-            }
-            _ if first.is_whitespace() => first.len_utf8(),
-            _ => {
-                let word = sql.find(|it| !is_letter(it)).unwrap_or(sql.len());
-                let length = word.max(first.len_utf8());
-                tokens.push(&sql[..length]);
-                length
-            }
-        };
-        sql = &sql[length..];
-    }
-    tokens
+pub(super) fn tokens(sql: &str) -> Vec<&str> {
+    split(sql, Dialect::Mysql)
 }
 
 /// Classifies a statement that was run in the database `current`, for the tables of `database`.
@@ -186,6 +148,8 @@ mod tests {
                 "other",
                 rewrite(&["shop", "t", "u"]),
             ),
+            ("/*M!100100 TRUNCATE Größe */ # a", "shop", rewrite(&["größe"])),
+            (r"UPDATE t SET a = 'it\'s', b = shop.f()", "mysql", Statement::Write),
             ("TRUNCATE t", "shop", rewrite(&["t"])),
             (
                 "CREATE TABLE n (a INT REFERENCES t)",

@@ -1,5 +1,8 @@
 //! Tokenizes SQLite's SQL, to find in the text of CREATE TABLE what its pragmas do not report.
 
+use pyql_introspection::tokens::{is_letter, split};
+use pyql_introspection::translate::Dialect;
+
 /// A token of a statement. Comments and blanks are left out.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token {
@@ -13,10 +16,19 @@ pub(super) enum Token {
     Sign(String),
 }
 
-/// Operators of two characters.
-const PAIRS: [&str; 8] = ["==", "<>", "!=", "<=", ">=", "||", "<<", ">>"];
-
 impl Token {
+    fn of(text: &str) -> Token {
+        let is_number = text.trim_start_matches('.').starts_with(|first: char| first.is_ascii_digit());
+        match text.chars().next() {
+            Some('\'') => Token::Text(unquoted(text, "'")),
+            Some('"' | '`') => Token::Name(unquoted(text, &text[..1])),
+            Some('[') => Token::Name(unquoted(text, "]")),
+            _ if is_number => Token::Number(text.to_owned()),
+            _ if text.starts_with(is_letter) => Token::Word(text.to_owned()),
+            _ => Token::Sign(text.to_owned()),
+        }
+    }
+
     /// Whether this is the keyword, which is given in upper case.
     pub(super) fn is(&self, keyword: &str) -> bool {
         match self {
@@ -29,87 +41,19 @@ impl Token {
 
 /// Returns the tokens of a statement that SQLite has accepted before.
 pub(super) fn tokens(sql: &str) -> Vec<Token> {
-    let mut tokens = Vec::new();
-    let mut rest = sql.trim_start();
-    while let Some(first) = rest.chars().next() {
-        let length = match first {
-            '-' if rest.starts_with("--") => rest.find('\n').unwrap_or(rest.len()),
-            '/' if rest.starts_with("/*") => rest.find("*/").map_or(rest.len(), |end| end + 2),
-            '\'' | '"' | '`' | '[' => {
-                let (text, length) = quoted(rest, first);
-                tokens.push(match first {
-                    '\'' => Token::Text(text),
-                    _ => Token::Name(text),
-                });
-                length
-            }
-            _ if first.is_ascii_digit() => {
-                let length = number_length(rest);
-                tokens.push(Token::Number(rest[..length].to_owned()));
-                length
-            }
-            _ if is_letter(first) => {
-                let length = rest.find(|c| !is_letter(c)).unwrap_or(rest.len());
-                tokens.push(Token::Word(rest[..length].to_owned()));
-                length
-            }
-            _ => {
-                let pair = PAIRS.iter().find(|pair| rest.starts_with(**pair));
-                let length = pair.map_or(first.len_utf8(), |pair| pair.len());
-                tokens.push(Token::Sign(rest[..length].to_owned()));
-                length
-            }
-        };
-        rest = rest[length..].trim_start();
-    }
-    tokens
+    split(sql, Dialect::Sqlite).into_iter().map(Token::of).collect()
 }
 
 /// The part of a statement after the name with which it begins.
 pub(crate) fn after_name(sql: &str) -> &str {
-    let length = match sql.chars().next() {
-        Some(open @ ('"' | '`' | '[' | '\'')) => quoted(sql, open).1,
-        _ => sql.find(|c| !is_letter(c)).unwrap_or(sql.len()),
-    };
-    &sql[length..]
+    let tokens = split(sql, Dialect::Sqlite);
+    tokens.first().and_then(|name| sql.strip_prefix(*name)).unwrap_or(sql)
 }
 
-fn is_letter(c: char) -> bool {
-    c.is_alphanumeric() || matches!(c, '_' | '$') || !c.is_ascii()
-}
-
-/// Reads a quoted text at the beginning. Returns it with its length in the
-/// statement.
-fn quoted(text: &str, open: char) -> (String, usize) {
-    let close = if open == '[' { ']' } else { open };
-    let mut out = String::new();
-    let mut at = 1;
-    loop {
-        let Some(end) = text[at..].find(close) else {
-            return (out, text.len());
-        };
-        out.push_str(&text[at..at + end]);
-        at += end + 1;
-        if open == '[' || !text[at..].starts_with(close) {
-            return (out, at);
-        }
-        // A doubled quote stands for one.
-        out.push(close);
-        at += 1;
-    }
-}
-
-/// The length of the number at the beginning, with its exponent.
-fn number_length(text: &str) -> usize {
-    let mut previous = ' ';
-    for (at, c) in text.char_indices() {
-        let signed = matches!(c, '+' | '-') && matches!(previous, 'e' | 'E');
-        if !(c.is_ascii_alphanumeric() || c == '.' || signed) {
-            return at;
-        }
-        previous = c;
-    }
-    text.len()
+/// The contents of a quoted token. A doubled closing quote stands for a single quote.
+fn unquoted(token: &str, close: &str) -> String {
+    let inner = &token[1..];
+    inner.strip_suffix(close).unwrap_or(inner).replace(&close.repeat(2), close)
 }
 
 #[cfg(test)]
@@ -140,5 +84,12 @@ mod tests {
         ];
         assert_eq!(found, expected);
         assert!(found[3].is("AND") && !found[4].is("B C"));
+    }
+
+    #[test]
+    fn skips_the_first_name_however_it_is_quoted() {
+        for name in ["größe$1", "[a b]", "`a``b`", "\"é\n\"\"\"", "'a'"] {
+            assert_eq!(after_name(&format!("{name}(x) AS 1")), "(x) AS 1");
+        }
     }
 }
