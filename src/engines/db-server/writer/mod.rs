@@ -50,15 +50,25 @@ pub struct Writer {
     /// server's log after it.
     unflushed: Option<(Index, i64)>,
     durable: Index,
-    /// Whether an abandoned call may have left a transaction open.
-    unsettled: bool,
+    state: State,
     /// Whether the stored position or schema is unusable. Only a copy repairs that.
     is_damaged: bool,
-    /// Whether the delivery is being repeated to find the transaction that the source refuses.
-    seeks_refusal: bool,
     speculation: Option<speculation::Speculation>,
     cluster: Option<ClusterId>,
     recent: Arc<ChangeHistory>,
+}
+
+/// What the writer knows about its connection. A call leaves [`State::Ready`] before it sends
+/// anything, so the state also holds if the call fails or its future is dropped.
+#[derive(Clone, Copy, PartialEq)]
+enum State {
+    /// The position is that of the database. Only a speculation can have a transaction open.
+    Ready,
+    /// A transaction may be open, or may have committed. [`Writer::recover_position`] finds out.
+    InDoubt,
+    /// Like [`State::InDoubt`], while a delivery that the source has refused is repeated with one
+    /// transaction at a time, to find the transaction that is to blame.
+    SeekingRefusal,
 }
 
 /// The effects of a delivery in its open transaction so far.
@@ -103,8 +113,7 @@ impl Writer {
             schema,
             unflushed: None,
             durable: born,
-            unsettled: false,
-            seeks_refusal: false,
+            state: State::Ready,
             speculation: None,
             is_damaged,
         };
@@ -149,14 +158,14 @@ impl Writer {
 
     /// Ends the replica. Its tables stay as ordinary tables.
     pub async fn release(&mut self, sequence_values: &SequenceValues) -> Result<(), StorageError> {
-        self.settle().await?;
+        self.recover_position().await?;
         let schema = Arc::clone(&self.schema);
         let mut done = self
             .session_to_replace()
             .release(&schema, sequence_values)
             .await;
         if let Err(error) = &mut done {
-            self.settle().await?;
+            self.recover_position().await?;
             self.name_holders(error).await;
         }
         done
@@ -169,13 +178,13 @@ impl Writer {
         source: &mut dyn CopyReader,
         on_progress: &(dyn Fn(u64) + Sync),
     ) -> Result<(), StorageError> {
-        self.settle().await?;
+        self.recover_position().await?;
         let old = (!self.is_damaged).then(|| Arc::clone(self.schema()));
         let mut done = self
             .session_to_replace()
             .replace(old.as_deref(), source, on_progress)
             .await;
-        self.settle().await?;
+        self.recover_position().await?;
         if let Err(error) = &mut done {
             self.name_holders(error).await;
         }
@@ -191,8 +200,8 @@ impl Writer {
     /// It is not if a backup was restored. Also fails after an edit by another program.
     pub async fn check(&mut self) -> Result<(), StorageError> {
         self.discard_speculation().await;
-        if self.unsettled {
-            return self.settle().await.and(self.expect_intact());
+        if self.state != State::Ready {
+            return self.recover_position().await.and(self.expect_intact());
         }
         self.expect_intact()?;
         let found = unless_damaged(self.session.check(self.log_position.applied).await)?;
@@ -240,36 +249,42 @@ impl Writer {
         batch: &ApplyBatch<'_>,
         announce: Announce<'_>,
     ) -> Result<Vec<Outcome>, StorageError> {
+        // The recovery would roll back a speculation that this delivery can use.
         if !self.has_speculated(batch) {
-            self.settle().await?;
+            self.recover_position().await?;
         }
         self.expect_intact()?;
-        self.unsettled = true;
-        self.seeks_refusal = false;
+        self.state = State::InDoubt;
         let mut done = self.apply_batch(batch, announce).await;
+
+        // A mirror must take every row, so an extra index that refuses a row has to go.
         // Each round drops at least one index.
         while let Err(error) = &done
             && (error.data_error().is_some() || matches!(error, StorageError::Transaction { .. }))
             && !self.session.may_refuse()
-            && self.settle().await.is_ok()
+            && self.recover_position().await.is_ok()
             && self
                 .session
                 .drop_refusing_indexes(&self.schema, error)
                 .await?
         {
-            self.unsettled = true;
+            self.state = State::InDoubt;
             done = self.apply_batch(batch, announce).await;
         }
+
+        // A source may refuse a row, but its error does not say which transaction has written it.
         if self.session.may_refuse() && done.as_ref().is_err_and(|it| it.data_error().is_some()) {
-            self.settle().await?;
+            self.recover_position().await?;
             self.expect_intact()?;
-            (self.unsettled, self.seeks_refusal) = (true, true);
+            self.state = State::SeekingRefusal;
             done = self.apply_batch(batch, announce).await;
         }
+
+        // A failed transaction must not keep its locks until the next call.
         match &mut done {
-            Ok(_) => self.unsettled = false,
+            Ok(_) => self.state = State::Ready,
             Err(failure) => {
-                if let Err(error) = self.settle().await {
+                if let Err(error) = self.recover_position().await {
                     tracing::warn!(%error, "the position after a failed delivery");
                 }
                 self.name_holders(failure).await;
@@ -288,6 +303,8 @@ impl Writer {
             return Err(StorageError::WrongPosition);
         }
         batch.check_order()?;
+
+        // The leader repeats entries whose answer it has missed, and needs the same outcomes again.
         let entries = &batch.entries;
         let known = entries.partition_point(|entry| entry.index <= applied);
         let (repeated, new) = entries.split_at(known);
@@ -297,12 +314,16 @@ impl Writer {
             let stored = stored.map(|it| unpack(&it)).transpose()?;
             outcomes.extend(entry.check_stored(stored)?);
         }
+
+        // A schema entry gets its own transaction, because DDL commits at once on some servers.
         let mut parts = new.chunk_by(|one, next| !one.is_schema() && !next.is_schema());
         let last = parts.next_back().unwrap_or_default();
         for part in parts.collect::<Vec<_>>() {
             let upto = part.last().map_or(applied, |entry| entry.index);
             outcomes.extend(self.deliver((batch.term, upto), part, announce).await?);
         }
+
+        // The position also moves past the entries that have nothing for a replica.
         if batch.upto > applied {
             outcomes.extend(
                 self.deliver((batch.term, batch.upto), last, announce)
@@ -319,8 +340,9 @@ impl Writer {
         entries: &[ApplyEntry<'_>],
         announce: Announce<'_>,
     ) -> Result<Vec<Outcome>, StorageError> {
+        // Transactions share round trips, unless an error must be traced to one of them.
         let (mut run, rest) = self.begin_or_resume(entries).await?;
-        let divided = if self.seeks_refusal {
+        let divided = if self.state == State::SeekingRefusal {
             single_groups(rest)
         } else {
             groups(rest)
@@ -328,7 +350,7 @@ impl Writer {
         for group in divided {
             match group[..] {
                 [entry] if entry.is_schema() => self.change_schema(&entry, &mut run).await?,
-                [entry] if self.seeks_refusal => {
+                [entry] if self.state == State::SeekingRefusal => {
                     let done = self.transactions(&group, &mut run).await;
                     done.map_err(|error| attribute(error, &entry))?;
                 }
@@ -338,6 +360,8 @@ impl Writer {
         for entry in entries {
             entry.note_tables(&mut run.changed);
         }
+
+        // The position and the outcomes commit with the rows, so no crash can separate them.
         let mut after = LogPosition {
             applied: upto,
             term: term.max(self.log_position.term),
@@ -358,6 +382,8 @@ impl Writer {
             outcomes: packed.collect::<Result<_, _>>()?,
             oldest_outcomes: oldest_outcomes(self.log_position.applied, upto),
         };
+
+        // Readers must know of a change before they can see it.
         let schema = alters.then_some(after.applied);
         announce(&PendingChange {
             tables: &run.changed,
@@ -374,6 +400,8 @@ impl Writer {
         } else {
             self.recent.note(&run.changed, run.touched, &[]);
         }
+
+        // If the commit fails, the writer keeps its old position until it has read the stored one.
         self.session.commit(commit).await?;
         self.log_position = after;
         self.recent.committed(&after);
@@ -387,6 +415,7 @@ impl Writer {
         entries: &[ApplyEntry<'_>],
         run: &mut OpenDelivery,
     ) -> Result<(), StorageError> {
+        // The lookups of all transactions are collected first, so that they share a round trip.
         let mut tables = BTreeSet::new();
         for entry in entries {
             let ApplyContent::Transactions {
@@ -408,9 +437,11 @@ impl Writer {
                     positions: 0..chunks.map_or(0, |chunks| chunks.count()),
                     writes: &transaction.writes,
                 };
-                self.expect(writes, &run.schema, &mut tables).await?;
+                self.plan_lookups(writes, &run.schema, &mut tables).await?;
             }
         }
+
+        // The loaded rows can call for more rows, as in a cascade.
         let outcomes = loop {
             self.load_missing(&run.schema, false).await?;
             if let Some(outcomes) = self.partial.decide(entries, &mut run.changed)? {
@@ -421,6 +452,8 @@ impl Writer {
             let all = run.outcomes.entry(entry.index).or_default();
             all.extend(outcomes);
         }
+
+        // The server gets only the resulting rows, so it cannot decide differently.
         self.write_changes(tables, run).await
     }
 
@@ -441,6 +474,8 @@ impl Writer {
         else {
             return Ok(());
         };
+
+        // A skipped change has no effect. A reverted change and its undoing only use up versions.
         if !reverted && entry.skip.contains(&id) {
             return Ok(());
         }
@@ -449,6 +484,8 @@ impl Writer {
             Arc::make_mut(&mut run.schema).version.0 += 2;
             return Ok(());
         }
+
+        // An error names the transaction, so that the leader can give up this change alone.
         let work = SchemaWork {
             changes,
             writes,
@@ -492,13 +529,15 @@ impl Writer {
                 .extend(step.changes.iter().filter_map(SchemaChange::table_of_rows));
             run.schema = self.apply_changes(&run.schema, step.changes).await?;
             self.partial = (self.new_partial)(Arc::clone(&run.schema))?;
+
+            // The step's rows have the new definitions, and the next step may depend on them.
             let mut tables = BTreeSet::new();
             let writes = Writes {
                 chunks: step.chunks,
                 positions: step.positions.clone(),
                 writes: step.writes,
             };
-            self.expect(writes, &run.schema, &mut tables).await?;
+            self.plan_lookups(writes, &run.schema, &mut tables).await?;
             written = loop {
                 self.load_missing(&run.schema, false).await?;
                 if let Some(written) = self.partial.decide_step(&step, &written)? {
@@ -507,6 +546,7 @@ impl Writer {
             };
             self.write_changes(tables, run).await?;
         }
+
         // All steps together increase the schema version by one.
         Arc::make_mut(&mut run.schema).version = version;
         self.session.end_steps(&run.schema).await?;
@@ -589,7 +629,7 @@ impl Writer {
 
     /// Prepares for writes that will be decided: adds what they search for,
     /// and notes their tables. Rows are loaded in between if there are many.
-    async fn expect(
+    async fn plan_lookups(
         &mut self,
         all: Writes<'_>,
         schema: &Schema,
@@ -599,12 +639,12 @@ impl Writer {
             let chunk = all.chunks.map(|chunks| chunks.read(position));
             let writes = chunk.transpose().map_err(StorageError::failed)?;
             let writes = writes.unwrap_or_default();
-            self.expect_part(&writes, schema, tables).await?;
+            self.plan_lookups_of_part(&writes, schema, tables).await?;
         }
-        self.expect_part(all.writes, schema, tables).await
+        self.plan_lookups_of_part(all.writes, schema, tables).await
     }
 
-    async fn expect_part(
+    async fn plan_lookups_of_part(
         &mut self,
         writes: &[Write],
         schema: &Schema,
@@ -628,7 +668,7 @@ impl Writer {
         for table in tables {
             let changes = self.partial.changes(table)?;
             run.touched.entry(table).or_default().add(&changes);
-            if self.seeks_refusal || run.schema.version != self.schema.version {
+            if self.state == State::SeekingRefusal || run.schema.version != self.schema.version {
                 self.session.write_now(&changes).await?;
             } else {
                 self.session.write(&changes).await?;
@@ -637,10 +677,10 @@ impl Writer {
         self.partial.clear()
     }
 
-    /// The session, for replacing all data. Afterwards [`Self::settle`] must be
+    /// The session, for replacing all data. Afterwards [`Self::recover_position`] must be
     /// called.
     fn session_to_replace(&mut self) -> &mut dyn WriteConnection {
-        self.unsettled = true;
+        self.state = State::InDoubt;
         self.unflushed = None;
         self.durable = Index(0);
         &mut *self.session
@@ -648,22 +688,26 @@ impl Writer {
 
     /// Ends the transaction that a failed or abandoned call may have left, and reads
     /// the position, since a failed commit may have succeeded after all.
-    async fn settle(&mut self) -> Result<(), StorageError> {
+    async fn recover_position(&mut self) -> Result<(), StorageError> {
         self.discard_speculation().await;
-        if !self.unsettled {
+        if self.state == State::Ready {
             return Ok(());
         }
+
+        // Only the database knows whether the last commit has succeeded.
         let mut found = self.session.recover().await;
         if let Err(error) = &mut found {
             self.name_holders(error).await;
         }
         let found = found?;
+
+        // What is in memory may have the effects of a transaction that was rolled back.
         self.is_damaged = found.is_none();
         (self.log_position, self.schema) = found.unwrap_or_default();
         self.partial = (self.new_partial)(Arc::clone(&self.schema))?;
         let last = last_change(&mut *self.session, self.log_position.applied).await?;
         self.recent.reset(&self.log_position, last);
-        self.unsettled = false;
+        self.state = State::Ready;
         Ok(())
     }
 }

@@ -12,7 +12,7 @@ use pyql_types::chunk::changes;
 use pyql_types::id::{Index, Term, TransactionId};
 use pyql_types::write::Write;
 
-use super::{OpenDelivery, Writer};
+use super::{OpenDelivery, State, Writer};
 
 /// The number of changed rows up to which an entry is worth it. Larger ones need more round trips.
 const CHANGES_MAX: u64 = 200;
@@ -58,15 +58,16 @@ fn first_entry(batch: &ApplyBatch<'_>) -> Option<EntryIdentity> {
 impl Writer {
     /// Prepares the first entry of a batch that will probably be delivered next.
     pub async fn speculate(&mut self, batch: &ApplyBatch<'_>) {
-        let is_idle = !self.unsettled && !self.is_damaged && self.speculation.is_none();
+        let is_idle = self.state == State::Ready && !self.is_damaged && self.speculation.is_none();
         let is_next = batch.after == self.log_position.applied && batch.is_in_order();
         let Some(entry) = first_entry(batch).filter(|_| is_idle && is_next) else {
             return;
         };
-        (self.unsettled, self.seeks_refusal) = (true, false);
+        self.state = State::InDoubt;
         if let Ok(run) = self.decide_ahead(&batch.entries[..1]).await {
-            (self.unsettled, self.speculation) = (false, Some(Speculation { entry, run }));
-        } else if let Err(error) = self.settle().await {
+            self.state = State::Ready;
+            self.speculation = Some(Speculation { entry, run });
+        } else if let Err(error) = self.recover_position().await {
             // The delivery will meet the same errors, and report them.
             tracing::debug!(%error, "the position after a failed speculation");
         }
@@ -83,9 +84,11 @@ impl Writer {
 
     /// Rolls back what [`Writer::speculate`] has prepared.
     pub async fn discard_speculation(&mut self) {
-        if self.speculation.take().is_some() && !self.unsettled {
-            self.unsettled = true;
-            self.unsettled = self.session.roll_back().await.is_err();
+        if self.speculation.take().is_some() && self.state == State::Ready {
+            self.state = State::InDoubt;
+            if self.session.roll_back().await.is_ok() {
+                self.state = State::Ready;
+            }
         }
     }
 

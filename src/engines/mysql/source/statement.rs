@@ -148,8 +148,16 @@ mod tests {
                 "other",
                 rewrite(&["shop", "t", "u"]),
             ),
-            ("/*M!100100 TRUNCATE Größe */ # a", "shop", rewrite(&["größe"])),
-            (r"UPDATE t SET a = 'it\'s', b = shop.f()", "mysql", Statement::Write),
+            (
+                "/*M!100100 TRUNCATE Größe */ # a",
+                "shop",
+                rewrite(&["größe"]),
+            ),
+            (
+                r"UPDATE t SET a = 'it\'s', b = shop.f()",
+                "mysql",
+                Statement::Write,
+            ),
             ("TRUNCATE t", "shop", rewrite(&["t"])),
             (
                 "CREATE TABLE n (a INT REFERENCES t)",

@@ -18,7 +18,9 @@ pub(super) enum Token {
 
 impl Token {
     fn of(text: &str) -> Token {
-        let is_number = text.trim_start_matches('.').starts_with(|first: char| first.is_ascii_digit());
+        let is_number = text
+            .trim_start_matches('.')
+            .starts_with(|first: char| first.is_ascii_digit());
         match text.chars().next() {
             Some('\'') => Token::Text(unquoted(text, "'")),
             Some('"' | '`') => Token::Name(unquoted(text, &text[..1])),
@@ -41,19 +43,28 @@ impl Token {
 
 /// Returns the tokens of a statement that SQLite has accepted before.
 pub(super) fn tokens(sql: &str) -> Vec<Token> {
-    split(sql, Dialect::Sqlite).into_iter().map(Token::of).collect()
+    split(sql, Dialect::Sqlite)
+        .into_iter()
+        .map(Token::of)
+        .collect()
 }
 
 /// The part of a statement after the name with which it begins.
 pub(crate) fn after_name(sql: &str) -> &str {
     let tokens = split(sql, Dialect::Sqlite);
-    tokens.first().and_then(|name| sql.strip_prefix(*name)).unwrap_or(sql)
+    tokens
+        .first()
+        .and_then(|name| sql.strip_prefix(*name))
+        .unwrap_or(sql)
 }
 
 /// The contents of a quoted token. A doubled closing quote stands for a single quote.
 fn unquoted(token: &str, close: &str) -> String {
     let inner = &token[1..];
-    inner.strip_suffix(close).unwrap_or(inner).replace(&close.repeat(2), close)
+    inner
+        .strip_suffix(close)
+        .unwrap_or(inner)
+        .replace(&close.repeat(2), close)
 }
 
 #[cfg(test)]
