@@ -3,14 +3,14 @@
 //! Each connection is a task with its own message loop ([`connection`]) and
 //! session. pgwire provides SCRAM and encodes the server's messages, except for
 //! those that every statement needs ([`frame`], [`encode`]). Its server loop is not
-//! used, because it flushes after every message and keeps whole results in memory,
-//! and its decoders are not, because they silently replace invalid UTF-8 ([`message`]).
+//! used, because it flushes after every message, and its decoders are not, because they
+//! silently replace invalid UTF-8 ([`message`]).
 //!
 //! A follower does not run the loop for its clients' sessions: it answers reads itself, also in
 //! transactions, and passes everything else on to the leader ([`relay`], [`forwarding`]).
 //!
-//! Not handled: GSSAPI encryption, TLS without an SSLRequest, replication
-//! connections, and function calls.
+//! Not handled: GSSAPI encryption, TLS without an SSLRequest, and replication
+//! connections. Function calls are handled only for large objects ([`function_call`]).
 //!
 //! No other crate uses pgwire. This one never names an engine, and runs every statement through a
 //! session.
