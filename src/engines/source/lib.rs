@@ -19,6 +19,7 @@ pub mod capture;
 pub mod compare;
 mod drift;
 pub mod engine;
+pub mod fingerprint;
 pub mod holdings;
 pub mod import;
 mod in_place;

@@ -44,6 +44,7 @@ pub(crate) mod entry {
     pub(crate) const READABLE: &str = "readable tables";
     /// Exists from the adoption of more tables until their triggers are set aside.
     pub(crate) const ARRIVED: &str = "arrived";
+    /// Its number is the version of their encoding; see [`crate::fingerprint`].
     pub(crate) const SHAPES: &str = "shapes";
     /// The versions of the objects that cannot carry a mark; see [`crate::drift`].
     pub(crate) const VERSIONS: &str = "versions";

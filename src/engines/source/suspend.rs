@@ -3,7 +3,7 @@
 //! A suspension replaces the marks of the other programs by its own, so that the replica keeps
 //! failing until it is resumed, also across restarts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use pyql_catalog::EngineKind;
 use pyql_catalog::schema::Schema;
@@ -13,6 +13,7 @@ use pyql_engine::source::message::{SourceAnswer, SourceError, Suspension};
 use pyql_types::id::{Index, TableId};
 
 use crate::engine::Connection;
+use crate::fingerprint::stored_shapes;
 use crate::in_place::ReadableTables;
 use crate::ownership::stored_schema;
 use crate::state::{self, entry};
@@ -96,9 +97,9 @@ impl Switch<'_> {
         let earlier = altered_tables(self.connection).await?;
         let checked = unaltered(self.connection, &schema).await?;
         let mut altered = self.restore_fences(&checked, is_commanded).await?;
-        let shapes = state::get::<BTreeMap<TableId, u64>>(self.connection, entry::SHAPES).await?;
+        let shapes = stored_shapes(self.connection).await?;
         let layouts = self.connection.layouts(&checked).await?;
-        for (id, shape) in shapes.unwrap_or_default().1 {
+        for (id, shape) in shapes {
             if layouts.get(&id).is_none_or(|it| it.shape != shape) {
                 altered.insert(id);
             }

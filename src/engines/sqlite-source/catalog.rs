@@ -19,6 +19,7 @@ use pyql_plan::Planner;
 use pyql_source::engine::{
     Alteration, Catalog, Creation, ForeignKey, Queries, SchemaStep, Translation,
 };
+use pyql_source::fingerprint::Fingerprint;
 use pyql_source::import::{Examination, examine};
 use pyql_source::layout::{Assignment, Layout, Layouts, PLAIN, StoredColumn, stores_rows};
 use pyql_source::views::VIEW_TIME_MAX;
@@ -157,6 +158,16 @@ fn name_remainder(connection: &Connection, report: &mut Report) -> rusqlite::Res
     Ok(())
 }
 
+/// The [`Layout::shape`] of columns, each with its name, its type and whether it is generated.
+fn shape(columns: &[(String, String, bool)]) -> u64 {
+    let mut hash = Fingerprint::default();
+    for (name, declared, is_generated) in columns {
+        hash.add([name, declared]);
+        hash.add_number(u64::from(*is_generated));
+    }
+    hash.finish()
+}
+
 fn layout(connection: &Connection, table: &Arc<Table>) -> rusqlite::Result<Option<Layout>> {
     let mut statement = connection
         .prepare_cached("SELECT name, type, hidden >= 2 FROM pragma_table_xinfo(?1, 'main')")?;
@@ -179,7 +190,6 @@ fn layout(connection: &Connection, table: &Arc<Table>) -> rusqlite::Result<Optio
             ..stored(connection, table, column, declared)?
         });
     }
-    let shape = xxh3_64(format!("{listed:?}").as_bytes());
     let unknown = listed
         .iter()
         .find(|it| !it.2 && table.column_named(&it.0).is_none());
@@ -188,7 +198,7 @@ fn layout(connection: &Connection, table: &Arc<Table>) -> rusqlite::Result<Optio
         table: table.clone(),
         name: quote(&table.name),
         columns: columns.into(),
-        shape,
+        shape: shape(&listed),
     }))
 }
 
@@ -406,5 +416,16 @@ impl Catalog for FileConnection {
             now,
             at_end: Vec::new(),
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_shape_is_stable() {
+        let columns = [("id".to_owned(), "INTEGER".to_owned(), false)];
+        assert_eq!(shape(&columns), 0x8bf5_a85b_9b1a_2a7f);
     }
 }

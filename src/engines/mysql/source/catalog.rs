@@ -14,15 +14,15 @@ use pyql_plan::Planner;
 use pyql_source::engine::{
     Alteration, Catalog, Creation, ForeignKey, Queries, SchemaStep, Translation,
 };
+use pyql_source::fingerprint::Fingerprint;
 use pyql_source::import::{Examination, examine};
 use pyql_source::layout::{Layout, Layouts, PLAIN, stores_rows};
 use pyql_source::views::VIEW_TIME_MAX;
 use pyql_types::name::{joined, quote};
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::capture::LoggedNames;
 use super::connection::{AFTER_SETTINGS, SourceConnection};
-use super::{added, alter, fence, remainder, requirements, values};
+use super::{added, alter, fence, fingerprint, remainder, requirements, values};
 use crate::existing::listed::ServerCatalog;
 use crate::existing::{self, catalog};
 use crate::names::backquoted;
@@ -71,34 +71,22 @@ impl Listing {
     }
 
     fn fingerprint(&self) -> u64 {
-        let mut hash = Xxh3::new();
-        for it in self.catalog.chosen(&self.catalog.names()) {
-            let parts = (
-                &it.name,
-                &it.kind,
-                &it.engine,
-                &it.comment,
-                &it.fields,
-                &it.keys,
-                &it.references,
-                &it.checks,
-            );
-            hash.update(format!("{parts:?}").as_bytes());
+        let mut hash = Fingerprint::default();
+        let names = self.catalog.names();
+        hash.add_list(&names);
+        for table in self.catalog.chosen(&names) {
+            fingerprint::add_table(&mut hash, table);
         }
-        // The journal of an unfinished schema change can have a fingerprint that 0.4.0 computed.
         let own = format!("{}.", backquoted(&self.database));
-        let views = joined(self.views.iter().map(|it| {
-            let (name, columns, query) = (&it.name, &it.columns, it.query.replace(&own, ""));
-            format!("ForeignView {{ name: {name:?}, columns: {columns:?}, query: {query:?} }}")
-        }));
-        let triggers = joined(self.triggers.iter().map(|it| {
-            format!(
-                "ForeignTrigger {{ name: {:?}, table: {:?}, head: {:?}, condition: None, body: {:?} }}",
-                it.name, it.table, it.head, it.body
-            )
-        }));
-        hash.update(format!("([{views}], [{triggers}])").as_bytes());
-        hash.digest()
+        hash.add_number(self.views.len() as u64);
+        for view in &self.views {
+            hash.add([&view.name, &view.query.replace(&own, "")]);
+            hash.add_list(&view.columns);
+        }
+        for trigger in &self.triggers {
+            hash.add([&trigger.name, &trigger.table, &trigger.head, &trigger.body]);
+        }
+        hash.finish()
     }
 }
 
@@ -116,12 +104,6 @@ pub(super) fn layouts(catalog: &ServerCatalog, schema: &Schema) -> Layouts {
             let columns = table.visible().map(|(_, column)| {
                 Some(values::stored(table, column, listed.field(&column.name)?))
             });
-            let shape = Vec::from_iter(
-                listed
-                    .fields
-                    .iter()
-                    .map(|it| (&it.name, &it.declared, &it.collation)),
-            );
             let unknown = listed.fields.iter().find(|it| {
                 !it.extra.contains(" generated") && table.column_named(&it.name).is_none()
             });
@@ -130,7 +112,7 @@ pub(super) fn layouts(catalog: &ServerCatalog, schema: &Schema) -> Layouts {
                 table: table.clone(),
                 name: quote(&table.name),
                 columns: columns.collect::<Option<_>>()?,
-                shape: xxh3_64(format!("{shape:?}").as_bytes()),
+                shape: fingerprint::shape(&listed.fields),
             };
             Some((table.id, Arc::new(layout)))
         });
@@ -303,5 +285,29 @@ impl Catalog for SourceConnection {
 
     async fn alteration(&mut self, step: SchemaStep<'_>) -> Result<Translation<Alteration>> {
         alter::translate(self, step).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_fingerprint_is_stable() {
+        let listing = Listing {
+            database: "shop".to_owned(),
+            catalog: ServerCatalog::default(),
+            views: vec![ForeignView {
+                name: "v".to_owned(),
+                columns: vec!["a".to_owned()],
+                query: "select a from `shop`.t".to_owned(),
+                check_option: None,
+            }],
+            triggers: vec![ForeignTrigger {
+                name: "g".to_owned(),
+                ..ForeignTrigger::default()
+            }],
+        };
+        assert_eq!(listing.fingerprint(), 0x4fd9_d011_16f3_9fda);
     }
 }

@@ -11,6 +11,7 @@ mod catalog;
 mod clauses;
 mod connection;
 mod fence;
+mod fingerprint;
 mod json;
 mod reading;
 mod remainder;

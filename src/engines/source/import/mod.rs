@@ -5,6 +5,7 @@ mod planning;
 #[cfg(test)]
 mod tests;
 
+use pyql_catalog::schema::Action;
 use pyql_expression::function::string::quote_literal;
 use pyql_introspection::definitions::{Cascade, Definition, Importance, ImportedTable};
 use pyql_introspection::translate::{Dialect, Translator};
@@ -52,6 +53,28 @@ fn cascades(table: &Table, dialect: Dialect) -> Vec<Cascade> {
         .collect()
 }
 
+/// A cascade as a part of [`Definition::version`]. The log has hashes of this text, and a leader copies
+/// a table again if its text changes.
+fn cascade_version(cascade: &Cascade) -> String {
+    let name = |name: &String| format!("\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""));
+    let action = |action| match action {
+        Action::NoAction => "NoAction",
+        Action::Restrict => "Restrict",
+        Action::Cascade => "Cascade",
+        Action::SetNull => "SetNull",
+        Action::SetDefault => "SetDefault",
+    };
+    format!(
+        "Cascade {{ child: {}, columns: [{}], parent: {}, parent_columns: [{}], on_delete: {}, on_update: {} }}",
+        name(&cascade.child),
+        joined(cascade.columns.iter().map(name)),
+        name(&cascade.parent),
+        joined(cascade.parent_columns.iter().map(name)),
+        action(cascade.on_delete),
+        action(cascade.on_update),
+    )
+}
+
 /// The definition of a table with its columns and its primary key.
 pub fn table_definition(table: &Table, dialect: Dialect) -> Definition {
     let name = public(&table.name);
@@ -59,7 +82,11 @@ pub fn table_definition(table: &Table, dialect: Dialect) -> Definition {
     let parts = joined(table.columns.iter().map(Column::definition).chain(key));
     let create = format!("CREATE TABLE {name} ({parts})");
     Definition {
-        version: format!("{} {:?}", table.version, cascades(table, dialect)),
+        version: format!(
+            "{} [{}]",
+            table.version,
+            joined(cascades(table, dialect).iter().map(cascade_version))
+        ),
         ..Definition::new(
             format!("table {}", table.name),
             create,

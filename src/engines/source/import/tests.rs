@@ -1,5 +1,7 @@
 //! Tests of the translation of views and triggers.
 
+use pyql_catalog::schema::Action;
+use pyql_introspection::definitions::Cascade;
 use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Column, Existing, ForeignTrigger, ForeignView, Table};
 use pyql_types::Type;
@@ -149,4 +151,20 @@ fn simple_triggers_are_translated_and_others_reported() {
         );
         assert!(found.contains(expected), "{found}");
     }
+}
+
+#[test]
+fn version_of_a_cascade_is_stable() {
+    let cascade = Cascade {
+        child: "größe".to_owned(),
+        columns: vec!["a".to_owned(), "b\"".to_owned()],
+        parent: "p".to_owned(),
+        parent_columns: vec!["c".to_owned(), "d".to_owned()],
+        on_delete: Action::SetNull,
+        on_update: Action::Restrict,
+    };
+    assert_eq!(
+        super::cascade_version(&cascade),
+        r#"Cascade { child: "größe", columns: ["a", "b\""], parent: "p", parent_columns: ["c", "d"], on_delete: SetNull, on_update: Restrict }"#
+    );
 }

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::tables::Tables;
 use crate::engine::{Alteration, Connection, SchemaStep};
+use crate::fingerprint::{ENCODING, stored_shapes};
 use crate::keyless;
 use crate::layout::is_keyless;
 use crate::ownership;
@@ -99,6 +100,42 @@ pub(super) struct Journal {
     /// The position of the change among those of the entry.
     change: usize,
     fingerprint: u64,
+    /// The [`ENCODING`] of the fingerprint.
+    #[serde(default)]
+    encoding: u8,
+}
+
+impl Journal {
+    /// Whether the definitions may have changed since the journal was written for this step.
+    async fn is_overtaken(
+        self,
+        connection: &mut dyn Connection,
+        step: SchemaStep<'_>,
+    ) -> Result<bool> {
+        if self.encoding == ENCODING {
+            return Ok(connection.fingerprint().await? != self.fingerprint);
+        }
+        // Without a fingerprint, only the names of tables and columns tell. Any other change is made
+        // again, which has the same result or fails. To skip it could lose it silently.
+        match (step.change, step.change.table()) {
+            (SchemaChange::CreateTable(_) | SchemaChange::DropTable(_), _) => Ok(true),
+            (_, Some(table)) => Ok(has_columns(connection, step.after, table).await?
+                && !has_columns(connection, step.before, table).await?),
+            (_, None) => Ok(false),
+        }
+    }
+}
+
+/// Whether the source has a table with exactly the columns that it has in a schema.
+async fn has_columns(
+    connection: &mut dyn Connection,
+    schema: &Schema,
+    table: TableId,
+) -> Result<bool> {
+    let layouts = connection.layouts(&with_only(schema, &[table])).await?;
+    Ok(layouts
+        .get(&table)
+        .is_some_and(|layout| layout.unknown_column.is_none()))
 }
 
 /// A schema entry that is being applied.
@@ -270,7 +307,7 @@ impl SchemaEntry {
         }
         let footprint = Footprint::of(ownership::kind(connection), step.before, [step.change])?;
         if journal.change == self.done
-            && connection.fingerprint().await? != journal.fingerprint
+            && journal.is_overtaken(connection, step).await?
             && names_show(connection, step.change, &footprint).await?
         {
             return Ok(true);
@@ -301,6 +338,7 @@ impl SchemaEntry {
                 version: self.version,
                 change: self.done,
                 fingerprint: connection.fingerprint().await?,
+                encoding: ENCODING,
             };
             let note = state::put_statements(syntax, entry::JOURNAL, 0, &journal)?;
             let is_first = !std::mem::replace(&mut self.has_committed, true);
@@ -360,9 +398,7 @@ fn unfilled_column(change: &SchemaChange, after: &Schema) -> Option<(TableId, us
 
 /// Returns the stored shapes that tables have lost by the changes of other programs.
 pub(super) async fn lost_shapes(tables: &mut Tables) -> Result<BTreeMap<TableId, u64>> {
-    let stored =
-        state::get::<BTreeMap<TableId, u64>>(&mut *tables.connection, entry::SHAPES).await?;
-    let mut shapes = stored.unwrap_or_default().1;
+    let mut shapes = stored_shapes(&mut *tables.connection).await?;
     let layouts = tables.connection.layouts(&tables.adopted).await?;
     shapes.retain(|id, shape| layouts.get(id).is_some_and(|it| it.shape != *shape));
     Ok(shapes)

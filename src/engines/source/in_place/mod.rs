@@ -23,7 +23,6 @@ mod sequences;
 mod tables;
 mod writer;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -41,6 +40,7 @@ pub(crate) use self::managed::ReadableTables;
 pub(crate) use self::sequences::FreeSequences;
 use self::tables::{LayoutCache, shapes};
 use crate::engine::{Connection, Engine};
+use crate::fingerprint::shape_statements;
 use crate::state::{self, entry};
 
 pub(crate) struct InPlace {
@@ -113,12 +113,12 @@ pub(crate) async fn adoption(
 ) -> Result<String> {
     state::expect_fenced(connection).await?;
     let syntax = connection.syntax();
-    let shapes: BTreeMap<_, _> = shapes(schema, &connection.layouts(schema).await?)?;
+    let shapes = shapes(schema, &connection.layouts(schema).await?)?;
     let statements = [
         format!("DELETE FROM {}", syntax.own("source_outcomes")),
         state::removal(syntax, entry::VERSIONS),
         state::put_statements(syntax, entry::SCHEMA, 0, schema)?,
-        state::put_statements(syntax, entry::SHAPES, 0, &shapes)?,
+        shape_statements(syntax, &shapes)?,
         state::put_statements(syntax, entry::POSITION, position.applied.0, position)?,
     ];
     Ok(statements.join("; "))

@@ -3,19 +3,18 @@
 //! Managed tables are replaced. Adopted tables are only overwritten if their owner has asked for that.
 //! Otherwise they must have the rows of the copy already, because a replica has only one position.
 
-use std::collections::BTreeMap;
-
 use pyql_catalog::schema::{Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
 use pyql_engine::hash::key_of;
 use pyql_engine::transfer::CopyReader;
-use pyql_types::id::{Index, TableId};
+use pyql_types::id::Index;
 
 use super::managed::ReadableTables;
 use super::repair;
 use super::writer::Writer;
 use crate::engine::Connection;
+use crate::fingerprint::stored_shapes;
 use crate::ownership;
 use crate::state::{self, entry};
 
@@ -125,11 +124,8 @@ impl Writer {
 /// Fails unless the adopted tables have the definitions of a copy, and their write fence.
 async fn expect_unaltered(connection: &mut dyn Connection, adopted: &Schema) -> Result<()> {
     let stored = ownership::stored_schema(connection).await?;
-    let shapes = state::get::<BTreeMap<TableId, u64>>(connection, entry::SHAPES).await?;
-    let (shapes, layouts) = (
-        shapes.unwrap_or_default().1,
-        connection.layouts(&stored).await?,
-    );
+    let shapes = stored_shapes(connection).await?;
+    let layouts = connection.layouts(&stored).await?;
     for table in stored.tables.values() {
         if adopted.table(table.id) != Some(table)
             || shapes.get(&table.id) != layouts.get(&table.id).map(|it| &it.shape)

@@ -29,6 +29,7 @@ use super::{referenced, repair, rows};
 use crate::arrival;
 use crate::drift;
 use crate::engine::{Connection, ForeignKey};
+use crate::fingerprint::{shape_statements, stored_shapes, upgrade_shapes};
 use crate::holdings;
 use crate::keyless;
 use crate::layout::{is_keyless, stores_rows};
@@ -115,8 +116,7 @@ impl Writer {
             // A table that was replaced needs other advice than a fence that was damaged.
             ownership::check_tables(self.connection(), &schema).await?;
         }
-        let stored = state::get::<BTreeMap<TableId, u64>>(self.connection(), entry::SHAPES).await?;
-        let stored = stored.unwrap_or_default().1;
+        let stored = stored_shapes(self.connection()).await?;
         let found = shapes(&schema, &self.connection().layouts(&schema).await?)?;
         if let Some(table) = schema
             .tables
@@ -343,7 +343,7 @@ impl Writer {
             shapes.entry(id).and_modify(|it| *it = lost);
         }
         self.tables.use_schema(&Arc::new(schema.clone()));
-        let shapes = state::put_statements(syntax, entry::SHAPES, 0, &shapes)?;
+        let shapes = shape_statements(syntax, &shapes)?;
         Ok(format!(
             "{}; {shapes}",
             state::schema_statements(syntax, database, schema)?
@@ -398,6 +398,7 @@ impl WriteConnection for Writer {
             return Ok(None);
         };
         connection.become_writer(&schema).await?;
+        upgrade_shapes(connection).await?;
         if !self.sequences.has_moved {
             self.sequences = FreeSequences::load(self.connection()).await?;
         }

@@ -13,7 +13,7 @@ use pyql_source::import::catalog_of_roles;
 use pyql_types::id::{ObjectId, TableId, UserId};
 
 use super::roles::RoleIds;
-use super::version;
+use super::{is_carried, version};
 use crate::failure::Result;
 use crate::work::Work;
 
@@ -42,10 +42,11 @@ pub(super) async fn carry(
                 .default_grants
                 .iter()
                 .find(|it| key(it.1) == key(&defaults));
-            let (id, version) = (known.map_or(next_id, |it| it.0.0), version(&defaults));
+            let id = known.map_or(next_id, |it| it.0.0);
+            let version = version(&defaults)?;
             next_id += u32::from(known.is_none());
             carried.privileges.insert(id, version);
-            if earlier.get(&id) != Some(&version) {
+            if !is_carried(earlier.get(&id), version) {
                 changes.push(PrivilegeChange::Defaults(ObjectId(id), Some(defaults)));
             }
         }
@@ -66,13 +67,13 @@ pub(super) async fn carry(
         if unprotected.contains(&oid) {
             (new.grants, new.columns) = (None, BTreeMap::new());
         }
-        let version = version(&(new.owner, &new.grants, &new.columns));
+        let version = version(&(new.owner, &new.grants, &new.columns))?;
         carried.privileges.insert(oid, version);
         if let Some(kind) = schema.privilege_kind(oid) {
             let is_local = |id: UserId| id != owner && !carried.roles.contains_key(&id);
             keep_local_grants(old, &mut new, kind, is_local);
         }
-        if earlier.get(&oid) != Some(&version) && new != *old {
+        if !is_carried(earlier.get(&oid), version) && new != *old {
             changes.push(PrivilegeChange::Put(oid, Box::new(new)));
         }
     }

@@ -1,7 +1,7 @@
 //! Carries what a source has besides its definitions and the rows of its tables.
 //!
 //! Each item is only applied when it has changed in the source; see
-//! [`Carried`](pyql_catalog::source::Carried). All steps can be repeated, because changes of the
+//! [`Carried`]. All steps can be repeated, because changes of the
 //! cluster's catalog do not commit together with the import.
 
 mod grants;
@@ -9,16 +9,18 @@ mod roles;
 mod settings;
 mod views;
 
-use std::fmt::Debug;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result as ErrorResult};
+use pyql_base::msgpack;
+use pyql_catalog::source::Carried;
 use pyql_catalog::{Catalog, Cluster, User, UserKind};
 use pyql_introspection::access::Target;
 use pyql_introspection::definitions::{Definitions, Importance, Report};
 use pyql_manager::admin::CatalogAdmin;
 use pyql_source::import::catalog_of_roles;
 use pyql_types::id::UserId;
+use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use crate::agent::Agent;
@@ -60,6 +62,7 @@ pub(crate) async fn complete(
 ) -> Result<Work> {
     check_size(definitions)?;
     let mut carried = work.source.carried.clone();
+    note_old_versions(&carried, report);
     let importer = Importer::new(site, carried.admin)?;
     let mut roles = roles::RoleIds::new();
     if let Some(access) = &definitions.access {
@@ -187,17 +190,43 @@ fn refusal(changed: ErrorResult<()>) -> Result<Option<String>> {
 }
 
 /// A hash for which a source cannot choose a text that gives a certain value.
-fn hash(text: &str) -> u128 {
-    let digest = Sha256::digest(text.as_bytes());
+fn hash(bytes: impl AsRef<[u8]>) -> u128 {
+    let digest = Sha256::digest(bytes);
     digest
         .iter()
         .take(16)
         .fold(0, |all, it| (all << 8) | u128::from(*it))
 }
 
-/// A number that changes when an item does.
-fn version(item: &dyn Debug) -> u64 {
-    hash(&format!("{item:?}")) as u64
+/// The highest [`version`]. pyql 0.5.0 has hashed another encoding to 64 bits, so nearly all its versions
+/// are higher.
+const VERSION_MAX: u64 = (1 << 48) - 1;
+
+/// A number that changes when an item does. It is stored, so it hashes the item as the log encodes it.
+fn version(item: &impl Serialize) -> ErrorResult<u64> {
+    let encoded = msgpack::encode(item).map_err(|error| Error::internal(error.to_string()))?;
+    Ok(hash(encoded) as u64 & VERSION_MAX)
+}
+
+/// Whether an item was carried as it is now. A version of 0.5.0 cannot tell. Its item counts as
+/// carried, because applying it again could undo a REVOKE that was run in pyql.
+fn is_carried(earlier: Option<&u64>, version: u64) -> bool {
+    earlier.is_some_and(|earlier| *earlier == version || *earlier > VERSION_MAX)
+}
+
+/// Tells the owner if [`is_carried`] has to assume that items are unchanged.
+fn note_old_versions(carried: &Carried, report: &mut Report) {
+    let settings = carried.settings.iter().map(|setting| &setting.2);
+    let mut versions = carried
+        .roles
+        .values()
+        .chain(carried.privileges.values())
+        .chain(settings);
+    if versions.any(|version| *version > VERSION_MAX) {
+        let note = "the roles, grants and settings that pyql 0.5.0 has carried stay as they are: \
+            if you have changed them in the source since its last import, repeat that in pyql";
+        report.notes.push(note.to_owned());
+    }
 }
 
 #[cfg(test)]
@@ -224,5 +253,19 @@ mod tests {
             };
             assert_eq!(check_size(&definitions).is_ok(), fits);
         }
+    }
+
+    #[test]
+    fn stored_version_is_stable() {
+        assert_eq!(
+            version(&("UTC", true, None::<i64>)).unwrap(),
+            0x7373_c5a1_f172
+        );
+    }
+
+    #[test]
+    fn item_is_applied_if_it_is_new_or_known_to_differ() {
+        assert!(is_carried(Some(&7), 7) && is_carried(Some(&0x9e37_79b9_7f4a_7c15), 7));
+        assert!(!is_carried(None, 7) && !is_carried(Some(&0), 7) && !is_carried(Some(&8), 7));
     }
 }

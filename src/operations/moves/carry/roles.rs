@@ -21,7 +21,7 @@ use pyql_raft::command::CatalogCommand;
 use pyql_types::id::UserId;
 use uuid::Uuid;
 
-use super::{Importer, hash, refusal, version};
+use super::{Importer, hash, is_carried, refusal, version};
 use crate::failure::Result;
 
 /// The maximum number of roles that a source creates.
@@ -87,8 +87,15 @@ impl Importer<'_> {
             }
         }
         for (id, (role, member_of)) in &wanted {
-            let version = version(&(role.attributes(), role.on_database, member_of));
-            if carried.roles.get(id) == Some(&version) {
+            let attributes = (
+                role.can_login,
+                role.inherits,
+                role.valid_until,
+                role.connection_limit,
+            );
+            let version = version(&(attributes, role.on_database, member_of))?;
+            if is_carried(carried.roles.get(id), version) {
+                carried.roles.insert(*id, version);
                 continue;
             }
             if let Some(reason) = refusal(self.update_role(*id, role, member_of, carried).await)? {
@@ -119,7 +126,7 @@ impl Importer<'_> {
         let (owner, mut ids) = (&self.owner, RoleIds::new());
         let catalog = self.catalog();
         carried.roles.retain(|id, _| catalog.users.contains_key(id));
-        let origin = hash(&self.cluster.id.0.to_string()) & ORIGIN_BITS;
+        let origin = hash(self.cluster.id.0.to_string()) & ORIGIN_BITS;
         let users = catalog.users.keys().copied();
         let mut created =
             BTreeSet::from_iter(users.filter(|it| it.0.as_u128() & ORIGIN_BITS == origin));
@@ -129,7 +136,7 @@ impl Importer<'_> {
                 ids.insert(name.clone(), owner.id);
                 continue;
             }
-            let own = hash(&format!("{} {source} {name}", self.cluster.id.0));
+            let own = hash(format!("{} {source} {name}", self.cluster.id.0));
             let id = UserId(Uuid::from_u128((own & !ORIGIN_BITS) | origin));
             if !catalog.users.contains_key(&id)
                 && let Some(reason) =

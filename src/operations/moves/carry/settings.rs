@@ -13,7 +13,7 @@ use pyql_raft::command::CatalogCommand;
 use pyql_types::id::UserId;
 
 use super::roles::RoleIds;
-use super::{Importer, refusal, version};
+use super::{Importer, is_carried, refusal, version};
 use crate::failure::Result;
 
 impl Importer<'_> {
@@ -40,8 +40,11 @@ impl Importer<'_> {
             }
         }
         for ((user, name), setting) in wanted {
-            let item = (user, name, version(&setting.value));
-            if !earlier.contains(&item)
+            let item = (user, name, version(&setting.value)?);
+            let known = earlier
+                .iter()
+                .find(|known| known.0 == user && known.1 == item.1);
+            if !is_carried(known.map(|known| &known.2), item.2)
                 && let Some(reason) =
                     refusal(self.set(user, &item.1, Some(&setting.value), carried).await)?
             {

@@ -33,7 +33,7 @@ pub(super) async fn copy(
         let Some((table, view)) = table.and_then(|it| Some((it, schema.views.get(&it.id)?))) else {
             continue;
         };
-        let version = version(&listed.version);
+        let version = version(&listed.version)?;
         carried.views.insert(table.id, version);
         if earlier.get(&table.id) == Some(&version) && !work.source.hides_all() {
             continue;

@@ -11,6 +11,7 @@ use pyql_backup::message;
 use pyql_backup::message::{ExistingDatabase, JobProgress, JobRequest, JobStatus, NO_JOB};
 use pyql_backup::point_in_time::Occurrence;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::msgpack;
 use pyql_base::runtime::Runtime;
 use pyql_store::invalid_argument;
 use pyql_types::id::ClusterId;
@@ -224,9 +225,7 @@ async fn restore(
         // It must not end a restore that waits to be resumed.
         Mode::DryRun => node.runtime.random_uuid(),
         // The same command finds the same job again.
-        Mode::Announced | Mode::Planned => Uuid::from_u128(xxh3_128(
-            format!("{} {restore:?}", header.backup).as_bytes(),
-        )),
+        Mode::Announced | Mode::Planned => job_id(header.backup, restore)?,
     };
     let request = message::Restore {
         source: restore.at.map(|_| head.cluster),
@@ -274,6 +273,13 @@ async fn restore(
     Ok(restore.at.unwrap_or(head.time))
 }
 
+/// The id of the job that restores a backup in a certain way.
+fn job_id(backup: Uuid, restore: &message::Restore) -> Result<Uuid> {
+    let mut bytes = backup.as_bytes().to_vec();
+    msgpack::append(restore, &mut bytes).map_err(|error| Error::internal(error.to_string()))?;
+    Ok(Uuid::from_u128(xxh3_128(&bytes)))
+}
+
 async fn report(node: &BackupClient, job: Uuid, progress: JobProgress) -> Result<()> {
     if progress.state == JobStatus::Ended {
         node.end(job).await;
@@ -294,4 +300,23 @@ fn unless_unknown(error: Error) -> Error {
     let message = "the leader was lost, and may have completed the restore";
     Error::new(SqlState::OUTCOME_UNKNOWN, message)
         .hint("A restore takes effect completely or not at all. It can be run again.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn job_id_is_stable() {
+        let restore = message::Restore {
+            cluster: "shop".to_owned(),
+            replace: true,
+            no_owner: false,
+            at: None,
+            occurrence: None,
+            source: None,
+        };
+        let job = job_id(Uuid::nil(), &restore).unwrap();
+        assert_eq!(job.as_u128(), 0xce4f_18fe_33cb_6160_e64d_6d6e_61c1_e60f);
+    }
 }

@@ -25,7 +25,18 @@ pub(in crate::translate) fn formats(settings: &Settings) -> Vec<String> {
     }
     let (format, order) = (settings.date_style.format, settings.date_style.order);
     if (format, order) != (DateFormat::Iso, DateOrder::Mdy) {
-        all.push(format!("datestyle = '{format:?}, {order:?}'"));
+        let format = match format {
+            DateFormat::Iso => "ISO",
+            DateFormat::Sql => "SQL",
+            DateFormat::Postgres => "Postgres",
+            DateFormat::German => "German",
+        };
+        let order = match order {
+            DateOrder::Mdy => "MDY",
+            DateOrder::Dmy => "DMY",
+            DateOrder::Ymd => "YMD",
+        };
+        all.push(format!("datestyle = '{format}, {order}'"));
     }
     let interval_style = match settings.interval_style {
         IntervalStyle::Postgres => None,
