@@ -139,6 +139,7 @@ pub fn fail_in_simulation(request: &Apply, applied: Index) -> Result<(), Storage
                 index: entry.index,
                 transaction: first.id,
                 message: "a simulated failure".to_owned(),
+                code: None,
             });
         }
     }

@@ -6,6 +6,7 @@ use pyql_types::write::Failure;
 use serde::{Deserialize, Serialize};
 
 use crate::ReplicaPosition;
+use crate::message::OTHER_DATABASE;
 
 /// The reason why a replica could not apply the log. It is never caused by a
 /// client's statement.
@@ -65,6 +66,12 @@ impl Fault {
             self,
             Fault::Unreachable(_) | Fault::PairedElsewhere(_) | Fault::StaleTerm(_)
         )
+    }
+
+    /// Whether the agent serves another database than the call has named. Agents and nodes of 0.5.0
+    /// know no variant for this, so [`OTHER_DATABASE`] is its code in the protocol.
+    pub fn is_other_database(&self) -> bool {
+        matches!(self, Fault::Unreachable(code) if code.contains(OTHER_DATABASE))
     }
 
     /// Whether the call has not reached the replica, or its answer has not come back.

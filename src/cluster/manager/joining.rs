@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::{Agent, ClusterState, EngineKind, Replica, ReplicaLocation, SequenceValues};
-use pyql_endpoint::message::{DatabaseDescription, OTHER_DATABASE};
+use pyql_endpoint::message::DatabaseDescription;
 use pyql_endpoint::{AgentEndpoint, Fault};
 use pyql_raft::command::Command;
 use pyql_remote_endpoint::{CONNECT_MAX, Remote, is_address};
@@ -205,10 +205,7 @@ impl JoinManager {
         let began = self.group.runtime.now();
         let mut described =
             ask_agent(&self.group, cluster.id, agent.clone(), applicant.database).await;
-        if described
-            .as_ref()
-            .is_err_and(|it| it.to_string().contains(OTHER_DATABASE))
-        {
+        if described.as_ref().is_err_and(Fault::is_other_database) {
             described = ask_agent(&self.group, cluster.id, agent.clone(), None).await;
         }
         if described.as_ref().is_err_and(Fault::is_unreachable) && !applicant.by_admin {

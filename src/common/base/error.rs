@@ -316,6 +316,8 @@ pub struct ErrorFields {
     pub is_raised: bool,
     /// A cause on which pyql's own code branches. Clients do not see it.
     pub cause: Option<ErrorCause>,
+    /// The unqualified name of the object that was not found. Clients do not see this field.
+    pub missing: Option<String>,
 }
 
 /// Identifies an error that some code must tell from others with the same SQLSTATE.
@@ -327,6 +329,10 @@ pub enum ErrorCause {
     TrailingBytes,
     /// The result columns of a prepared statement have changed.
     ChangedResult,
+    /// No operator has this name and these argument types.
+    NoOperator,
+    /// A record variable lacks the field in [`ErrorFields::missing`].
+    NoField,
 }
 
 /// A result whose error is an [`Error`] by default.
@@ -350,6 +356,7 @@ impl Error {
             notices: Vec::new(),
             is_raised: false,
             cause: None,
+            missing: None,
         }))
     }
 
@@ -493,6 +500,12 @@ impl Error {
     /// Records a cause for [`Error::is_caused_by`].
     pub fn caused_by(mut self, cause: ErrorCause) -> Error {
         self.0.cause = Some(cause);
+        self
+    }
+
+    /// Records the unqualified name of the relation, column, routine or schema that does not exist.
+    pub fn missing(mut self, name: impl Into<String>) -> Error {
+        self.0.missing = Some(name.into());
         self
     }
 

@@ -38,6 +38,8 @@ pub enum StorageError {
         transaction: TransactionId,
         /// The database's description of the failure.
         message: String,
+        /// As in [`Reason::code`].
+        code: Option<ErrorCode>,
     },
     /// A source refuses a row or a schema change of this transaction, and has kept nothing of it.
     #[error("{message}")]
@@ -147,9 +149,12 @@ impl StorageError {
         StorageError::failed(error.to_string())
     }
 
-    /// The code of the error's [`Reason`], if it has one.
+    /// The code that the database has reported, if any.
     pub fn code(&self) -> Option<ErrorCode> {
-        self.reason()?.code
+        match self {
+            StorageError::Transaction { code, .. } => *code,
+            _ => self.reason()?.code,
+        }
     }
 
     /// Returns the error for the client if the database has refused the values of a row.

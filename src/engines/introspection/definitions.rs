@@ -1,6 +1,7 @@
 //! The statements that recreate a source's objects in a data cluster, and the report on what they
 //! leave out.
 
+use std::fmt;
 use std::sync::Arc;
 
 use pyql_catalog::collation;
@@ -68,6 +69,55 @@ pub struct Definition {
     pub importance: Importance,
     /// Set for a table that has columns which the data cluster's table lacks.
     pub growth: Option<Growth>,
+}
+
+/// The kinds of objects that an import treats specially, each with its name.
+///
+/// Agents send an object as its text, and the log stores that text; see [`Definition::object`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Object<'a> {
+    /// A schema.
+    Schema(&'a str),
+    /// An extension.
+    Extension(&'a str),
+    /// A collation.
+    Collation(&'a str),
+    /// A function, by its signature.
+    Function(&'a str),
+    /// A table, by its [flat name](pyql_catalog::schema::Table::flat_name).
+    Table(&'a str),
+    /// A view that is not materialized.
+    View(&'a str),
+    /// Any other object, by its whole text.
+    Other(&'a str),
+}
+
+impl<'a> Object<'a> {
+    fn decode(text: &'a str) -> Object<'a> {
+        match text.split_once(' ') {
+            Some(("schema", name)) => Object::Schema(name),
+            Some(("extension", name)) => Object::Extension(name),
+            Some(("collation", name)) => Object::Collation(name),
+            Some(("function", name)) => Object::Function(name),
+            Some(("table", name)) => Object::Table(name),
+            Some(("view", name)) => Object::View(name),
+            _ => Object::Other(text),
+        }
+    }
+}
+
+impl fmt::Display for Object<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Object::Schema(name) => write!(f, "schema {name}"),
+            Object::Extension(name) => write!(f, "extension {name}"),
+            Object::Collation(name) => write!(f, "collation {name}"),
+            Object::Function(name) => write!(f, "function {name}"),
+            Object::Table(name) => write!(f, "table {name}"),
+            Object::View(name) => write!(f, "view {name}"),
+            Object::Other(text) => f.write_str(text),
+        }
+    }
 }
 
 /// How an imported table gets new columns and keeps its rows.
@@ -182,7 +232,7 @@ impl Definition {
     /// The extension for texts that ignore case.
     pub fn citext() -> Definition {
         Definition::new(
-            "extension citext".to_owned(),
+            Object::Extension("citext").to_string(),
             "CREATE EXTENSION citext SCHEMA public".to_owned(),
             "DROP EXTENSION citext CASCADE".to_owned(),
         )
@@ -199,6 +249,11 @@ impl Definition {
             is_property: true,
             ..self
         }
+    }
+
+    /// The object that is defined.
+    pub fn identity(&self) -> Object<'_> {
+        Object::decode(&self.object)
     }
 
     /// The definition in the source's own dialect.
@@ -265,6 +320,27 @@ impl Report {
             Importance::Usable => self.notes.push(line),
             Importance::Rule => self.set_aside.push(line),
             Importance::Auxiliary => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn objects_keep_the_texts_that_the_log_stores() {
+        for (text, object) in [
+            ("schema s", Object::Schema("s")),
+            ("extension citext", Object::Extension("citext")),
+            ("collation c", Object::Collation("c")),
+            ("function f(integer)", Object::Function("f(integer)")),
+            ("table order lines", Object::Table("order lines")),
+            ("view v", Object::View("v")),
+            ("index i of table t", Object::Other("index i of table t")),
+        ] {
+            assert_eq!(Object::decode(text), object);
+            assert_eq!(object.to_string(), text);
         }
     }
 }

@@ -32,12 +32,9 @@ pub(crate) fn reason(message: &str, state: SqlState) -> Reason {
     )
 }
 
-/// Whether a message that [`reason`] has made names a SQLSTATE of this class. The error of a schema
-/// change keeps only that message.
-pub(crate) fn has_class(message: &str, class: &str) -> bool {
-    message
-        .rsplit_once("(SQLSTATE ")
-        .is_some_and(|it| it.1.starts_with(class))
+/// Whether the server has reported a SQLSTATE of this class.
+pub(crate) fn has_class(error: &StorageError, class: [u8; 2]) -> bool {
+    matches!(error.code(), Some(ErrorCode::Postgres(state)) if state.class() == class)
 }
 
 /// The server's message and SQLSTATE, for operators and logs.

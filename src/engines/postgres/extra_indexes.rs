@@ -239,9 +239,9 @@ pub(super) async fn drop_refusing(
     error: &StorageError,
 ) -> Result<bool> {
     let message = error.to_string();
-    let is_of_value = error.data_error().is_some() || has_class(&message, "22");
+    let is_of_value = error.data_error().is_some() || has_class(error, *b"22");
     // These indexes enforce no constraint.
-    if !is_of_value || has_class(&message, "23") {
+    if !is_of_value || has_class(error, *b"23") {
         return Ok(false);
     }
     let (mut named, mut computing) = (Vec::new(), Vec::new());

@@ -7,13 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use pyql_base::error::SqlState;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::collation;
 use pyql_catalog::named::ObjectChange;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::source::ImportedObject;
 use pyql_engine::source::message::SourceError;
-use pyql_introspection::definitions::{Definition, Definitions, Importance, Report};
+use pyql_introspection::definitions::{Definition, Definitions, Importance, Object, Report};
 use pyql_source::layout::stores_rows;
 use pyql_types::id::TableId;
 
@@ -71,7 +72,7 @@ async fn grow(work: &mut Work, definition: &Definition) -> Result<()> {
                 let tables = schema
                     .tables
                     .values()
-                    .filter(|it| definition.object == format!("table {}", it.flat_name()));
+                    .filter(|table| definition.identity() == Object::Table(&table.flat_name()));
                 return Err(SourceError::Outdated(
                     tables.map(|it| it.id).collect(),
                     failure.reason(),
@@ -209,9 +210,43 @@ pub(crate) async fn drop_all(work: &mut Work) -> Result<()> {
 async fn drop_object(work: &mut Work, sql: &str) -> Result<()> {
     match work.statements.plan(sql) {
         Ok(statement) => work.statements.run(&statement).await,
-        // It has gone with another one.
-        Err(_) => Ok(()),
+        Err(error) if has_nothing_to_drop(error.state()) => Ok(()),
+        Err(error) => Err(error.into()),
     }
+}
+
+/// Whether the statement that drops an imported object can be planned.
+fn exists(work: &Work, definition: &Definition) -> Result<bool> {
+    match work.statements.plan(&definition.drop) {
+        Ok(_) => Ok(true),
+        Err(error) if has_nothing_to_drop(error.state()) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Whether planning the removal of an object has failed because there is no such object of its own.
+fn has_nothing_to_drop(state: SqlState) -> bool {
+    // It has gone with another object, whose successor may have its name.
+    const GONE: [SqlState; 6] = [
+        SqlState::UNDEFINED_TABLE,
+        SqlState::UNDEFINED_COLUMN,
+        SqlState::UNDEFINED_FUNCTION,
+        SqlState::UNDEFINED_OBJECT,
+        SqlState::INVALID_SCHEMA_NAME,
+        SqlState::WRONG_OBJECT_TYPE,
+    ];
+    // A cutback remembers all definitions of the source, also those that a data cluster refuses.
+    const NEVER_CREATED: [SqlState; 3] = [
+        SqlState::FEATURE_NOT_SUPPORTED,
+        SqlState::SYNTAX_ERROR,
+        SqlState::RESERVED_NAME,
+    ];
+    // It goes with another object, as a partition's index does with the index of the parent.
+    const PART_OF_ANOTHER: [SqlState; 2] = [
+        SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
+        SqlState::INVALID_TABLE_DEFINITION,
+    ];
+    GONE.contains(&state) || NEVER_CREATED.contains(&state) || PART_OF_ANOTHER.contains(&state)
 }
 
 /// Creates the objects that do not exist, and reports those that the data cluster refuses.
@@ -227,7 +262,7 @@ pub(crate) async fn create(
         .filter(|it| !is_in_place || it.importance != Importance::Auxiliary)
     {
         let is_known = work.source.imported.contains_key(&definition.object);
-        if is_known && !definition.is_property && work.statements.plan(&definition.drop).is_ok() {
+        if is_known && !definition.is_property && exists(&work, definition)? {
             grow(&mut work, definition).await?;
             continue;
         }
@@ -292,4 +327,21 @@ async fn create_one(work: &mut Work, definition: &Definition, report: &mut Repor
 pub(crate) fn is_of_definition(failure: &Failure) -> bool {
     failure.is_lasting()
         && !matches!(failure, Failure::Cluster(error) if error.state().class() == *b"53")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failure_to_plan_does_not_count_as_dropped() {
+        assert!(has_nothing_to_drop(SqlState::UNDEFINED_TABLE));
+        for state in [
+            SqlState::OUT_OF_MEMORY,
+            SqlState::QUERY_CANCELED,
+            SqlState::INTERNAL_ERROR,
+        ] {
+            assert!(!has_nothing_to_drop(state), "{state}");
+        }
+    }
 }

@@ -12,7 +12,7 @@ use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::source::{Phase, Verification, VerifiedTable};
 use pyql_catalog::{EngineKind, ReplicaState};
 use pyql_engine::source::message::{SnapshotRequest, SourceError};
-use pyql_introspection::definitions::Definitions;
+use pyql_introspection::definitions::{Definitions, Object};
 use pyql_parser::command::Isolation;
 use pyql_source::compare;
 use pyql_types::Row;
@@ -149,7 +149,10 @@ impl Migration {
         let tables = &row_tables(&adopted) - &left_out;
         let has_translations = agent.0.engine() != EngineKind::Postgres;
         let views = adopted.view_headings().filter(|it| {
-            has_translations && own.imported.contains_key(&format!("view {}", it.name))
+            has_translations
+                && own
+                    .imported
+                    .contains_key(&Object::View(&it.name).to_string())
         });
         Ok(Comparison {
             source,

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, ErrorCause, Result, SqlState};
 use pyql_catalog::routine::{Routine, TRIGGER, stored_name};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::trigger::Trigger;
@@ -202,16 +202,22 @@ impl Bodies<'_> {
             .iter()
             .any(|it| body.contains(it));
         checked.errors.retain(|it| {
-            !is_shared || !it.message().contains("has no field") || lacks_system_column(it)
+            !is_shared || !it.is_caused_by(ErrorCause::NoField) || lacks_system_column(it)
         });
         let has_types = !is_shared && !checked.is_polymorphic;
         let is_ours = |error: &&Error| match error.state() {
             SqlState::FEATURE_NOT_SUPPORTED | SqlState::UNDEFINED_OBJECT => true,
-            SqlState::UNDEFINED_FUNCTION if error.message().starts_with("operator") => has_types,
+            SqlState::UNDEFINED_FUNCTION if error.is_caused_by(ErrorCause::NoOperator) => has_types,
             SqlState::UNDEFINED_FUNCTION if checked.is_polymorphic => false,
-            SqlState::UNDEFINED_COLUMN if lacks_system_column(error) => true,
+            SqlState::UNDEFINED_COLUMN if error.is_caused_by(ErrorCause::NoField) => {
+                lacks_system_column(error)
+            }
             SqlState::CANNOT_COERCE => has_types,
-            _ => missing_name(error.message()).is_some_and(|it| self.names.objects.contains(it)),
+            _ => error
+                .report()
+                .missing
+                .as_ref()
+                .is_some_and(|name| self.names.objects.contains(name)),
         };
         let doubt = checked.errors.first().map(|it| it.message());
         let doubt = doubt.or(checked.is_dynamic.then_some("EXECUTE runs computed SQL"));
@@ -273,14 +279,10 @@ fn check_settings(routine: &Routine) -> Result<()> {
 
 /// Whether the error is about a field such as `OLD.xmin`, which the rows of PostgreSQL have.
 fn lacks_system_column(error: &Error) -> bool {
-    ["ctid", "tableoid", "xmin", "xmax", "cmin", "cmax"]
-        .iter()
-        .any(|it| error.message().ends_with(&format!("has no field \"{it}\"")))
-}
-
-/// The unqualified name in a message such as `function s.f(integer) does not exist`.
-fn missing_name(message: &str) -> Option<&str> {
-    let (_, name) = message.strip_suffix(" does not exist")?.split_once(' ')?;
-    let name = name.trim_start_matches('"').split(['"', '(']).next()?;
-    name.rsplit('.').next()
+    let field = error.report().missing.as_deref();
+    error.is_caused_by(ErrorCause::NoField)
+        && matches!(
+            field,
+            Some("ctid" | "tableoid" | "xmin" | "xmax" | "cmin" | "cmax")
+        )
 }

@@ -105,6 +105,7 @@ fn error_response(severity: &str, error: &Error, request_id: Option<&str>) -> Er
         notices: _,
         is_raised: _,
         cause,
+        missing: _,
     } = error.report();
     let routine = if *cause == Some(ErrorCause::ChangedResult) {
         // Drivers such as asyncpg and pgjdbc recognise the error by this name of

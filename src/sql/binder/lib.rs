@@ -492,6 +492,7 @@ impl<'a> Binder<'a> {
             location,
             format!("relation \"{name}\" does not exist"),
         )
+        .missing(unqualified(path))
     }
 
     fn uses(&mut self, table: &Table) {
@@ -579,6 +580,11 @@ fn too_complex() -> Error {
         SqlState::STATEMENT_TOO_COMPLEX,
         "stack depth limit exceeded",
     )
+}
+
+/// The last name of a path.
+fn unqualified(path: &[Name]) -> &str {
+    path.last().map_or("", |name| &name.text)
 }
 
 /// Formats a path as `a.b.c`, without quotes.

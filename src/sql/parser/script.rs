@@ -4,7 +4,7 @@
 use pyql_catalog::collation::Collation;
 use std::sync::Arc;
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, ErrorCause, Result, SqlState};
 use pyql_types::Type;
 
 use super::call_stack::Position;
@@ -513,4 +513,6 @@ pub fn no_field(record: &str, field: &str) -> Error {
         SqlState::UNDEFINED_COLUMN,
         format!("record \"{record}\" has no field \"{field}\""),
     )
+    .caused_by(ErrorCause::NoField)
+    .missing(field)
 }

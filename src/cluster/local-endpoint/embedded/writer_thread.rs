@@ -454,6 +454,7 @@ impl WriterThread {
                 index,
                 transaction,
                 message,
+                ..
             } => self.failures.failed(index, transaction, message),
         }
     }

@@ -309,6 +309,7 @@ impl ServerEndpoint {
                 index,
                 transaction,
                 message,
+                ..
             } => state.failures.failed(index, transaction, message),
             StorageError::Refused { .. }
             | StorageError::Locked { .. }

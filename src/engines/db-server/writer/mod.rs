@@ -497,10 +497,11 @@ impl Writer {
             applied = applied.map_err(|error| attribute(error, entry));
         }
         let applied = applied.map_err(|error| match error {
-            StorageError::Failed(Reason { message, .. }) => StorageError::Transaction {
+            StorageError::Failed(Reason { message, code, .. }) => StorageError::Transaction {
                 index: entry.index,
                 transaction: id,
                 message,
+                code,
             },
             StorageError::Locked { reason, .. } => StorageError::Locked {
                 reason,

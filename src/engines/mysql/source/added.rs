@@ -5,7 +5,7 @@
 //! has another value, the stream corrects the assumption, and the import starts again.
 
 use pyql_catalog::schema::{Namespace, Schema};
-use pyql_introspection::definitions::Growth;
+use pyql_introspection::definitions::{Growth, Object};
 use pyql_introspection::translate::Dialect;
 use pyql_introspection::{Existing, Table};
 use pyql_source::import::{Examination, table_definition};
@@ -45,9 +45,9 @@ pub(super) fn offer(
             fills.extend(fill.map(|it| (key, it)));
         }
         let growth = growth(table, listed, first, &examined.schema, fills);
-        let object = format!("table {}", table.name);
+        let object = Object::Table(&table.name);
         let mut definitions = examined.definitions.before_rows.iter_mut();
-        if let Some(definition) = definitions.find(|it| it.object == object) {
+        if let Some(definition) = definitions.find(|it| it.identity() == object) {
             definition.growth = Some(growth.unwrap_or_default());
         }
     }

@@ -7,7 +7,7 @@ mod tests;
 
 use pyql_catalog::schema::Action;
 use pyql_expression::function::string::quote_literal;
-use pyql_introspection::definitions::{Cascade, Definition, Importance, ImportedTable};
+use pyql_introspection::definitions::{Cascade, Definition, Importance, ImportedTable, Object};
 use pyql_introspection::translate::{Dialect, Translator};
 use pyql_introspection::{Column, Existing, MAX_NAME_BYTES, Table};
 use pyql_plan::Planner;
@@ -88,7 +88,7 @@ pub fn table_definition(table: &Table, dialect: Dialect) -> Definition {
             joined(cascades(table, dialect).iter().map(cascade_version))
         ),
         ..Definition::new(
-            format!("table {}", table.name),
+            Object::Table(&table.name).to_string(),
             create,
             format!("DROP TABLE {name} CASCADE"),
         )
@@ -96,7 +96,7 @@ pub fn table_definition(table: &Table, dialect: Dialect) -> Definition {
 }
 
 fn add_table(table: &Table, dialect: Dialect, draft: &mut Draft) {
-    let object = format!("table {}", table.name);
+    let object = Object::Table(&table.name).to_string();
     let names = table.columns.iter().map(|it| &it.name).chain([&table.name]);
     if let Some(long) = names.into_iter().find(|it| it.len() > MAX_NAME_BYTES) {
         return draft.report().refusals.push(format!(
@@ -120,7 +120,7 @@ fn add_views_and_triggers(found: &Existing, dialect: Dialect, draft: &mut Draft)
     let mut translator = Translator::new(found, dialect);
     let (views, refused) = translator.views();
     for (it, reason) in refused {
-        let object = format!("view {}", it.name);
+        let object = Object::View(&it.name).to_string();
         draft
             .report()
             .leave_out(&object, Importance::Usable, &reason, &it.query);

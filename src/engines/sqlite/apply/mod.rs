@@ -121,6 +121,7 @@ pub(super) fn transactions(
                     index,
                     transaction: transaction.id,
                     message,
+                    code: None,
                 })
             }
             other => other,

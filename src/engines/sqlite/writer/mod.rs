@@ -469,6 +469,7 @@ impl Writer {
                             index: entry.index,
                             transaction: id,
                             message,
+                            code: None,
                         })
                     }
                     other => ApplyError::Failed(other),

@@ -9,7 +9,7 @@ use pyql_catalog::adoption::{Arrival, SOURCES_MAX, Share};
 use pyql_catalog::source::{Carried, Phase, Source};
 use pyql_catalog::{ClusterState, Replica};
 use pyql_engine::source::message::SourceRequest;
-use pyql_introspection::definitions::Definitions;
+use pyql_introspection::definitions::{Definitions, Object};
 use pyql_manager::joining::{has_table, known_replica, new_tables};
 use pyql_manager::source::Attachment;
 
@@ -218,7 +218,7 @@ fn check_cluster(
     let has_collations = schema.objects.values().any(|it| it.collation().is_some())
         || definitions
             .all()
-            .any(|it| it.object.starts_with("collation "));
+            .any(|definition| matches!(definition.identity(), Object::Collation(_)));
     let reason = if schema.is_closed() {
         "the data cluster's source accepts the writes. CALL pyql.cutover() first, or join without tables (--action join)"
     } else if is_new && attachment.automatic.is_none() {

@@ -9,7 +9,7 @@ use pyql_catalog::collation::{self, Collation};
 use pyql_catalog::named::{NamedObject, ObjectChange, ObjectDefinition};
 use pyql_catalog::schema::{Namespace, Schema};
 use pyql_expression::collated::is_collatable;
-use pyql_introspection::definitions::{Definition, Definitions, Importance};
+use pyql_introspection::definitions::{Definition, Definitions, Importance, Object};
 use pyql_types::id::ObjectId;
 use pyql_types::name::quote;
 use uuid::Uuid;
@@ -114,13 +114,18 @@ fn is_new(statements: &Statements, source: Uuid, definition: &Definition) -> Res
         let created = subjects(&definition.create);
         return Ok(created.is_none_or(|all| all.iter().any(|it| *it >= schema.next_object)));
     };
-    let is = |kinds: [&str; 2]| kinds.iter().any(|it| object.starts_with(it));
     let mut imported = schema.sources().filter_map(|it| it.imported.get(object));
-    if existing
-        .iter()
-        .any(|it| schema.adopter(*it) == Some(source))
-        || is(["schema ", "extension "])
-        || is(["collation ", "function "]) && imported.any(|it| it.hash == definition.hash())
+    let can_share = match definition.identity() {
+        Object::Schema(_) | Object::Extension(_) => true,
+        Object::Collation(_) | Object::Function(_) => {
+            imported.any(|known| known.hash == definition.hash())
+        }
+        _ => false,
+    };
+    if can_share
+        || existing
+            .iter()
+            .any(|oid| schema.adopter(*oid) == Some(source))
     {
         return Ok(false);
     }

@@ -16,7 +16,7 @@ use pyql_catalog::schema::Schema;
 use pyql_catalog::source::{CutoverOptions, ImportedObject};
 use pyql_catalog::{EngineKind, ReplicaState};
 use pyql_engine::source::message::{SnapshotRequest, SourceError, SwitchStep};
-use pyql_introspection::definitions::{Definitions, Report};
+use pyql_introspection::definitions::{Definitions, Object, Report};
 
 pub(crate) use self::definitions::keep_order;
 use crate::cutover::check_report;
@@ -99,7 +99,10 @@ impl Migration {
         carry::keep_new(&work, &mut attempt.definitions, &mut attempt.report);
         let found = &attempt.definitions;
         check_report(&found.forecast(), options(arrival))?;
-        if found.all().any(|it| it.object == "extension citext") {
+        if found
+            .all()
+            .any(|it| it.identity() == Object::Extension("citext"))
+        {
             define::adopt_citext(&mut work, found).await?;
         }
         let earlier = std::mem::take(&mut work.source_mut().imported);

@@ -271,11 +271,13 @@ impl Binder<'_> {
             {
                 Ok(call.registered_name().to_owned())
             }
-            path => Err(self.error(
-                SqlState::UNDEFINED_FUNCTION,
-                location,
-                format!("function {} does not exist", crate::dotted(&path.to_vec())),
-            )),
+            path => Err(self
+                .error(
+                    SqlState::UNDEFINED_FUNCTION,
+                    location,
+                    format!("function {} does not exist", crate::dotted(&path.to_vec())),
+                )
+                .missing(crate::unqualified(path))),
         }
     }
 

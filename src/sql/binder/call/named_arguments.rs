@@ -63,6 +63,7 @@ impl Binder<'_> {
         let missing_function = || {
             let message = format!("function {name} with these arguments does not exist");
             self.error(SqlState::UNDEFINED_FUNCTION, location, message)
+                .missing(name)
         };
         let first = call.arguments.len() - call.names.len();
         let mut given: Vec<Option<Expr>> = vec![None; parameters.len()];

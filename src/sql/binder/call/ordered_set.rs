@@ -150,7 +150,7 @@ impl Binder<'_> {
                 call.within.len()
             );
             let error = self.error(SqlState::UNDEFINED_FUNCTION, location, message);
-            return Err(error.hint(hint));
+            return Err(error.missing(name).hint(hint));
         }
         let direct = self.direct_arguments(call, location)?;
         self.enter_aggregate(location)?;

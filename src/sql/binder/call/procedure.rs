@@ -134,7 +134,9 @@ impl Binder<'_> {
         let assigned = assign(call, &arguments, &parameters);
         let Some((procedure, assigned)) = procedure.zip(assigned) else {
             let message = format!("procedure {} does not exist", signature(call, &arguments));
-            let error = self.error(SqlState::UNDEFINED_FUNCTION, location, message);
+            let error = self
+                .error(SqlState::UNDEFINED_FUNCTION, location, message)
+                .missing(crate::unqualified(&call.name));
             return Err(error.hint(
                 "No procedure matches the given name and argument types. You might need to add explicit type casts.",
             ));

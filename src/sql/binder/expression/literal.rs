@@ -177,6 +177,7 @@ impl Binder<'_> {
                 location,
                 format!("relation \"{}\" does not exist", crate::dotted(&path)),
             )
+            .missing(crate::unqualified(&path))
         })
     }
 }

@@ -90,11 +90,13 @@ impl Binder<'_> {
         if items.any(|item| item.named && !item.covered && item.alias == name.text) {
             return Ok(None);
         }
-        let error = self.error(
-            SqlState::UNDEFINED_COLUMN,
-            name.location,
-            format!("column \"{}\" does not exist", name.text),
-        );
+        let error = self
+            .error(
+                SqlState::UNDEFINED_COLUMN,
+                name.location,
+                format!("column \"{}\" does not exist", name.text),
+            )
+            .missing(&name.text);
         Err(self.hint_column(error, name, None))
     }
 
@@ -243,11 +245,13 @@ impl Binder<'_> {
                 if let Some(column) = self.system_column(item, name)? {
                     return Ok(ResolvedColumn { column, level });
                 }
-                let error = self.error(
-                    SqlState::UNDEFINED_COLUMN,
-                    location,
-                    format!("column {}.{} does not exist", item.alias, name.text),
-                );
+                let error = self
+                    .error(
+                        SqlState::UNDEFINED_COLUMN,
+                        location,
+                        format!("column {}.{} does not exist", item.alias, name.text),
+                    )
+                    .missing(&name.text);
                 Err(self.hint_column(error, name, Some(&item.alias)))
             }
         }

@@ -359,11 +359,13 @@ impl Binder<'_> {
                 if let Node::Column(path) = &item.by.node
                     && let [name] = path.as_slice()
                 {
-                    return Err(self.error(
-                        SqlState::UNDEFINED_COLUMN,
-                        name.location,
-                        format!("column \"{}\" does not exist", name.text),
-                    ));
+                    return Err(self
+                        .error(
+                            SqlState::UNDEFINED_COLUMN,
+                            name.location,
+                            format!("column \"{}\" does not exist", name.text),
+                        )
+                        .missing(&name.text));
                 }
                 return Err(self
                     .error(

@@ -137,7 +137,8 @@ impl Binder<'_> {
             return Err(Error::new(
                 SqlState::UNDEFINED_TABLE,
                 format!("relation \"{}\" does not exist", crate::dotted(path)),
-            ));
+            )
+            .missing(crate::unqualified(path)));
         }
         find(self, path)
     }

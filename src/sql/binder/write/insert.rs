@@ -370,11 +370,13 @@ impl Binder<'_> {
                 Node::Column(path) if path.len() == 1 => {
                     let name = &path[0];
                     let Some((_, column)) = named.column_named(&name.text) else {
-                        return Err(self.error(
-                            SqlState::UNDEFINED_COLUMN,
-                            location,
-                            format!("column \"{}\" does not exist", name.text),
-                        ));
+                        return Err(self
+                            .error(
+                                SqlState::UNDEFINED_COLUMN,
+                                location,
+                                format!("column \"{}\" does not exist", name.text),
+                            )
+                            .missing(&name.text));
                     };
                     ids.push(column.id);
                 }

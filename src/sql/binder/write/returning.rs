@@ -109,14 +109,16 @@ impl Binder<'_> {
     pub(crate) fn written_column(&self, table: &Table, name: &Name) -> Result<usize> {
         match table.column_named(&name.text) {
             Some((position, _)) => Ok(position),
-            None => Err(self.error(
-                SqlState::UNDEFINED_COLUMN,
-                name.location,
-                format!(
-                    "column \"{}\" of relation \"{}\" does not exist",
-                    name.text, table.name
-                ),
-            )),
+            None => Err(self
+                .error(
+                    SqlState::UNDEFINED_COLUMN,
+                    name.location,
+                    format!(
+                        "column \"{}\" of relation \"{}\" does not exist",
+                        name.text, table.name
+                    ),
+                )
+                .missing(&name.text)),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Built-in functions and operators as the catalogs and the reg types show them.
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, ErrorCause, Result, SqlState};
 use pyql_catalog::schema::{Namespace, Schema};
 use pyql_types::Type;
 
@@ -214,7 +214,7 @@ pub(crate) fn operator_oid(text: &str, context: &Context) -> Result<u32> {
     });
     found.map(|it| oids::operator(&it)).ok_or_else(|| {
         let message = format!("operator does not exist: {text}");
-        Error::new(SqlState::UNDEFINED_FUNCTION, message)
+        Error::new(SqlState::UNDEFINED_FUNCTION, message).caused_by(ErrorCause::NoOperator)
     })
 }
 

@@ -256,6 +256,7 @@ pub fn unknown_relation(text: &str) -> Error {
         SqlState::UNDEFINED_TABLE,
         format!("relation \"{}\" does not exist", parts.join(".")),
     )
+    .missing(parts.last().map_or(text, String::as_str))
 }
 
 /// The error `invalid_schema_name` (3F000).
@@ -264,6 +265,7 @@ pub fn unknown_schema(name: &str) -> Error {
         SqlState::INVALID_SCHEMA_NAME,
         format!("schema \"{name}\" does not exist"),
     )
+    .missing(name)
 }
 
 /// Returns the oid of the schema that a regnamespace literal names.
@@ -388,6 +390,12 @@ pub(super) fn unknown_function(text: &str) -> Error {
     Error::new(
         SqlState::UNDEFINED_FUNCTION,
         format!("function \"{text}\" does not exist"),
+    )
+    .missing(
+        text.split('(')
+            .next()
+            .and_then(|name| name.rsplit('.').next())
+            .unwrap_or(text),
     )
 }
 

@@ -3,7 +3,7 @@
 //! casts and has the most preferred types. The types of unknown literals are
 //! guessed.
 
-use pyql_base::error::{Error, Result, SqlState};
+use pyql_base::error::{Error, ErrorCause, Result, SqlState};
 use pyql_types::Type;
 use pyql_types::packed::{Kind, Subtype};
 
@@ -77,6 +77,7 @@ pub fn operator_among(
             symbol,
             &arguments,
         )
+        .caused_by(ErrorCause::NoOperator)
         .hint(
             "No operator matches the given name and argument types. You might need to add explicit type casts.",
         )),
@@ -119,7 +120,7 @@ pub fn function_among(
         Choice::None if unimplemented::is_known(name) => {
             Err(Error::unsupported(format!("the function {}", signature())))
         }
-        Choice::None => Err(no_function(&signature())),
+        Choice::None => Err(no_function(name, &arguments)),
         Choice::Many => Err(many_functions(&signature())),
     }
 }
@@ -184,7 +185,7 @@ pub fn routine(
             parameters,
         }) => {
             let bound = Bound::new(&parameters, &arguments)
-                .ok_or_else(|| no_function(&signature(shown, &arguments)))?;
+                .ok_or_else(|| no_function(shown, &arguments))?;
             let types = parameters
                 .iter()
                 .zip(&arguments)
@@ -195,7 +196,7 @@ pub fn routine(
                 bound,
             }))
         }
-        Choice::None if built_in.is_empty() => Err(no_function(&signature(shown, &arguments))),
+        Choice::None if built_in.is_empty() => Err(no_function(shown, &arguments)),
         Choice::Many => Err(many_functions(&signature(shown, &arguments))),
         _ => Ok(None),
     }
@@ -206,8 +207,11 @@ fn signature(name: &str, arguments: &[Type]) -> String {
     format!("{name}({})", types.join(", "))
 }
 
-fn no_function(signature: &str) -> Error {
-    Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {signature} does not exist"))
+/// `name` may be qualified.
+fn no_function(name: &str, arguments: &[Type]) -> Error {
+    let message = format!("function {} does not exist", signature(name, arguments));
+    Error::new(SqlState::UNDEFINED_FUNCTION, message)
+        .missing(name.rsplit('.').next().unwrap_or(name))
         .hint("No function matches the given name and argument types. You might need to add explicit type casts.")
 }
 
