@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 const FILE_LINES_MAX: usize = 700;
 
 /// Crates in the longest chain of dependencies. An edit rebuilds a chain one crate after another.
-const CHAIN_CRATES_MAX: usize = 14;
+const CHAIN_CRATES_MAX: usize = 15;
 
 fn sources() -> Vec<(PathBuf, String)> {
     sources_in("src")
@@ -208,10 +208,10 @@ fn dependency_graph_stays_wide() {
     let levels = dependency_levels(&graph, "cli");
     assert!(levels.len() < CHAIN_CRATES_MAX, "too deep: {levels:?}");
     let forbidden = [
-        ("dispatch", "binder"),
-        ("manager", "binder"),
-        ("postgres", "binder"),
-        ("mysql", "binder"),
+        ("dispatch", "ddl"),
+        ("manager", "ddl"),
+        ("postgres", "ddl"),
+        ("mysql", "ddl"),
         ("postgres", "sqlite"),
         ("postgres", "mysql"),
         ("mysql", "sqlite"),

@@ -14,10 +14,6 @@ mod reads;
 mod saved_rows;
 mod server;
 
-// Links the binder of stored expressions; see `pyql_expression::binding`.
-#[cfg(test)]
-use pyql_binder as _;
-
 pub use applied::{applied_by_most, applied_in_file};
 pub use open::{OpenReplica, open_embedded};
 pub use pushdown::service::QueryService;

@@ -55,10 +55,6 @@ mod system_link;
 mod ticker;
 mod voters;
 
-// Links the binder of stored expressions; see `pyql_expression::binding`.
-#[cfg(test)]
-use pyql_binder as _;
-
 pub use balancer::{REPLACE_AFTER, ScalingConfig};
 pub use cluster::ClusterManager;
 pub use compact::Compactor;

@@ -14,10 +14,6 @@ mod pushdown;
 mod remote;
 mod transport;
 
-// Links the binder of stored expressions; see `pyql_expression::binding`.
-#[cfg(test)]
-use pyql_binder as _;
-
 pub use fetching::RowFetcher;
 pub use remote::{Expectation, ExpectedCopy, Remote};
 pub use transport::{

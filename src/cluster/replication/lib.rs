@@ -34,10 +34,6 @@ pub mod successor;
 pub mod transaction;
 pub mod two_phase;
 
-// Links the binder of stored expressions; see `pyql_expression::binding`.
-#[cfg(test)]
-use pyql_binder as _;
-
 pub use prepared::PreparedOwners;
 pub use schema_job::{JobGuard, SchemaJob};
 pub use sequencer::Sequencer;

@@ -32,8 +32,4 @@ pub mod storage;
 pub mod temporary;
 pub mod write_set;
 
-// Links the binder of stored expressions; see `pyql_expression::binding`.
-#[cfg(test)]
-use pyql_binder as _;
-
 pub use services::{ClusterServices, ScratchSpace, TRANSACTION_BYTES};

@@ -20,7 +20,3 @@ mod refusal;
 pub mod snapshot;
 pub mod tls;
 pub mod writer;
-
-// Links the binder of stored expressions; see `pyql_expression::binding`.
-#[cfg(test)]
-use pyql_binder as _;

@@ -8,10 +8,11 @@
 use std::sync::Arc;
 
 use pyql_base::error::Result;
+use pyql_binder::constant_context;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::binding::{Binding, canonical_expression};
-use pyql_expression::context::{Context, constant_context};
+use pyql_expression::context::Context;
 use pyql_expression::evaluate::{Scope, evaluate, is_immutable};
 use pyql_expression::expression::Expression;
 use pyql_expression::query::RelationId;

@@ -30,8 +30,4 @@ pub mod source;
 pub mod transfer;
 pub mod unique;
 
-// Links the binder of stored expressions; see `pyql_expression::binding`.
-#[cfg(test)]
-use pyql_binder as _;
-
 pub use error::{ErrorCode, Reason, StorageError, describe};

@@ -8,12 +8,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pyql_binder::constant_context;
 use pyql_catalog::index_method::IndexMethod;
 use pyql_catalog::schema::{Index, IndexKey, PrimaryKey, Schema, Table};
 use pyql_db_server::connection::Result;
 use pyql_engine::StorageError;
 use pyql_expression::binding::{Binding, table_expression};
-use pyql_expression::context::constant_context;
 use pyql_expression::expression::Expression;
 use pyql_expression::function::definitions::parameter_list;
 use pyql_expression::query::RelationId;

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use pyql_base::runtime::Runtime;
+use pyql_binder::constant_context;
 use pyql_catalog::schema::{Index, Schema, Table};
 use pyql_db_server::connection::{Result, SMALL_BYTES};
 use pyql_db_server::index_builder::{IndexBuilder, PROVISIONAL_PREFIX, ProvisionalIndex};
 use pyql_engine::index_build::PlannedChange;
-use pyql_expression::context::constant_context;
 use pyql_expression::function::definitions;
 use pyql_expression::function::string::quote_literal;
 use pyql_macros::boxed_async;

@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use pyql_binder::constant_context;
 use pyql_catalog::SequenceValues;
 use pyql_catalog::collation::Definition;
 use pyql_catalog::named::ObjectKind::{
@@ -19,7 +20,7 @@ use pyql_catalog::stored_sql::ObjectRef;
 use pyql_engine::StorageError;
 use pyql_engine::ownership::Inventory;
 use pyql_executor::layout::has_side_table;
-use pyql_expression::context::{Context, constant_context};
+use pyql_expression::context::Context;
 use pyql_expression::function::string::quote_literal;
 use pyql_expression::function::{definitions, deparse_stored};
 use pyql_types::id::ObjectId;

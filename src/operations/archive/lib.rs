@@ -36,10 +36,6 @@ mod timeline;
 mod turns;
 mod upload;
 
-// Links the binder of stored expressions; see `pyql_expression::binding`.
-#[cfg(test)]
-use pyql_binder as _;
-
 use std::sync::Arc;
 
 use pyql_base::runtime::TaskSet;

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_binder::constant_context;
 use pyql_catalog::change::SchemaStep;
 use pyql_catalog::collation::Definition;
 use pyql_catalog::defaults::DefaultScope;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::{ClusterState, EngineKind, ReplicaState, SequenceValue};
-use pyql_expression::context::constant_context;
 use pyql_manager::budget;
 use pyql_manager::restoring::{drop_unfinished, restoring_name};
 use pyql_parser::command::Isolation;

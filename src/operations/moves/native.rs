@@ -94,7 +94,8 @@ impl Migration {
         });
         for table in native.tables.values() {
             for index in &table.indexes {
-                check_unique_index(index, table, &native).map_err(|it| refused(it.message()))?;
+                check_unique_index(index, table, &native, &pyql_binder::Stored)
+                    .map_err(|it| refused(it.message()))?;
             }
         }
         Ok(profile)

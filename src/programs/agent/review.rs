@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use pyql_base::error::{Error, ErrorCause, Result, SqlState};
+use pyql_binder::constant_context;
 use pyql_catalog::routine::{Routine, TRIGGER, stored_name};
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::trigger::Trigger;
-use pyql_expression::context::{Context, constant_context};
+use pyql_expression::context::Context;
 use pyql_expression::function::type_names;
 use pyql_introspection::definitions::{Definitions, Importance, Report};
 use pyql_source::import::{Examination, SourceNames};

@@ -26,10 +26,6 @@ mod run;
 mod snapshots;
 mod text_sorter;
 
-// Links the binder of stored expressions; see `pyql_expression::binding`.
-#[cfg(test)]
-use pyql_binder as _;
-
 use std::sync::Arc;
 
 use pyql_replication::cluster::DataCluster;

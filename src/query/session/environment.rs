@@ -162,6 +162,7 @@ impl Environment {
             sequences: Some(Arc::new(sequences)),
             variables: self.with_modes().shared(),
             effects: Some(self.effects.shared()),
+            binder: &pyql_binder::Stored,
             calling,
             limits: self.control.limits().clone(),
             folding_units: AtomicUsize::new(FOLDING_UNITS),

@@ -49,7 +49,7 @@ use types::record_type;
 
 use collation::in_use::Collations;
 
-pub use expression::standalone::argument;
+pub use expression::standalone::{Stored, argument, constant_context};
 pub use expression::volatility::{is_declared_immutable, is_same_everywhere};
 pub use names::variable::plan_in_script;
 pub use types::domain::{has_domain, with_domain_checks};

@@ -4,8 +4,9 @@
 
 use std::sync::Arc;
 
+use pyql_binder::constant_context;
 use pyql_catalog::schema::{Column, Namespace, PrimaryKey, Schema, Table};
-use pyql_expression::context::{Context, constant_context};
+use pyql_expression::context::Context;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
 use pyql_expression::query::{Body, Distinct, From, OutputColumn, Query, RelationId, Select};

@@ -1,9 +1,8 @@
 //! What names are resolved against, and how stored expressions are bound.
 //!
 //! The schema and the log store checks, defaults and index keys as SQL text, so even a replica that
-//! only applies the log has to bind expressions. Such code calls the functions of this module, and
-//! need not be compiled after the binder: the crate `pyql-binder` registers a [`StoredBinder`] in
-//! every program that links it. Unit tests link it with `use pyql_binder as _;`.
+//! only applies the log has to bind expressions. The binder depends on this crate, so the functions
+//! of this module reach it through the [`StoredBinder`] of their [`Context`].
 
 use std::sync::Arc;
 
@@ -156,7 +155,7 @@ pub fn source_expression(
     binding: &Binding<'_>,
 ) -> Result<(Expression, RelationId)> {
     if binding.has_ascii_source(table) {
-        binder().ascii_expression(sql, table, binding)
+        binding.context.binder.ascii_expression(sql, table, binding)
     } else {
         table_expression(sql, table, binding)
     }
@@ -169,7 +168,10 @@ pub fn canonical_expression(
     table: &Arc<Table>,
     binding: &Binding<'_>,
 ) -> Result<(Expression, RelationId)> {
-    binder().canonical_expression(text, semantics, table, binding)
+    binding
+        .context
+        .binder
+        .canonical_expression(text, semantics, table, binding)
 }
 
 /// Binds the stored WHEN condition of a trigger, over the rows [`OLD`] and [`NEW`] of `table`.
@@ -179,17 +181,15 @@ pub fn trigger_condition(
     binding: &Binding<'_>,
 ) -> Result<Expression> {
     let text = stored::text(sql, Some(table), binding.schema);
-    binder().trigger_condition(&text, table, binding)
+    binding
+        .context
+        .binder
+        .trigger_condition(&text, table, binding)
 }
 
 /// Resolves a type name such as `varchar(10)[]`. A domain is not replaced by its base type.
 pub fn type_named(text: &str, binding: &Binding<'_>) -> Result<Type> {
-    let binder = inventory::iter::<&'static dyn StoredBinder>
-        .into_iter()
-        .next();
-    binder
-        .ok_or_else(|| Error::unsupported("a type name at this place"))?
-        .type_named(text, binding)
+    binding.context.binder.type_named(text, binding)
 }
 
 /// The part of the binder that binds the expressions stored in a schema.
@@ -221,12 +221,4 @@ pub trait StoredBinder: Sync {
         table: &Arc<Table>,
         binding: &Binding<'_>,
     ) -> Result<Expression>;
-}
-
-inventory::collect!(&'static dyn StoredBinder);
-
-fn binder() -> &'static dyn StoredBinder {
-    let mut linked = inventory::iter::<&'static dyn StoredBinder>.into_iter();
-    // An error would pass for an invalid expression, and a replica would reject a valid entry.
-    *linked.next().expect("the program must link pyql-binder")
 }

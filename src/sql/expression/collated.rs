@@ -11,8 +11,8 @@ use pyql_catalog::schema::{Index, Schema, Table};
 use pyql_types::collation::Collator;
 use pyql_types::{Type, Value};
 
-use super::binding::{Binding, table_expression};
-use super::context::{Context, constant_context};
+use super::binding::{Binding, StoredBinder, table_expression};
+use super::context::Context;
 use super::evaluate::{NoScope, evaluate};
 use super::expression::{Expression, ExpressionKind};
 use super::function::{CollationCall, FunctionRef, Intrinsic, registry};
@@ -197,11 +197,16 @@ pub fn remove_server_keys(expression: &mut Expression) {
 
 /// Fails with 0A000 if the expressions of a unique index need the server's order. Agents compute
 /// its entries while they apply the log, and cannot ask a server then.
-pub fn check_unique_index(index: &Index, table: &Arc<Table>, schema: &Arc<Schema>) -> Result<()> {
+pub fn check_unique_index(
+    index: &Index,
+    table: &Arc<Table>,
+    schema: &Arc<Schema>,
+    binder: &'static dyn StoredBinder,
+) -> Result<()> {
     if !index.unique || !schema.native.is_on() {
         return Ok(());
     }
-    let context = constant_context(schema);
+    let context = Context::constant(schema, binder);
     let binding = Binding {
         schema,
         system: &context.system,

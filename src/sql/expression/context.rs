@@ -17,6 +17,7 @@ use pyql_parser::call_stack::Frame;
 use pyql_types::Value;
 use pyql_types::settings::{Io, Settings};
 
+use super::binding::StoredBinder;
 use super::effects::Effects;
 use super::invocation::Invocation;
 use super::replay::{PendingCall, Replay};
@@ -57,6 +58,8 @@ pub struct Context {
     pub variables: Arc<dyn Variables>,
     /// Access to the session; `None` if there is none.
     pub effects: Option<Arc<dyn Effects>>,
+    /// Binds the expressions that the schema stores as text.
+    pub binder: &'static dyn StoredBinder,
     /// How user-defined routines are called.
     pub calling: Calling,
     /// The limits on the resources of an evaluation.
@@ -103,6 +106,31 @@ pub trait Routines: Send + Sync {
 }
 
 impl Context {
+    /// An evaluation context that is the same on every replica: without a clock,
+    /// random numbers and settings.
+    pub fn constant(schema: &Arc<Schema>, binder: &'static dyn StoredBinder) -> Context {
+        Context {
+            settings: Arc::new(Settings::default()),
+            transaction_time: 0,
+            statement_time: 0,
+            actor: Actor::system(),
+            database: Arc::from(""),
+            database_oid: 0,
+            schema: Arc::clone(schema),
+            system: Arc::new(Schema::default()),
+            catalog: Arc::default(),
+            random: Mutex::new(RandomState(0)),
+            sequences: None,
+            variables: Arc::new(NoVariables),
+            effects: None,
+            binder,
+            calling: Default::default(),
+            limits: Arc::default(),
+            folding_units: AtomicUsize::new(FOLDING_UNITS),
+            clock_read: AtomicBool::new(false),
+        }
+    }
+
     /// The locale of the data cluster with a version of its schema; `None` stands for `C`.
     pub fn locale<'a>(&'a self, schema: &'a Schema) -> Option<&'a Arc<Definition>> {
         if !schema.is_new() {
@@ -181,6 +209,7 @@ impl Context {
             sequences: sequences.map(|sequences| sequences.over(schema)),
             variables: self.variables.clone(),
             effects: self.effects.clone(),
+            binder: self.binder,
             calling: self.calling.clone(),
             limits: self.limits.clone(),
             folding_units: AtomicUsize::new(FOLDING_UNITS),
@@ -271,30 +300,6 @@ pub trait Variables: Send + Sync {
     /// Fails if SET with these values would fail. Changes nothing.
     fn check(&self, _name: &str, _values: &[String]) -> Result<()> {
         Ok(())
-    }
-}
-
-/// An evaluation context that is the same on every replica: without a clock,
-/// random numbers and settings.
-pub fn constant_context(schema: &Arc<Schema>) -> Context {
-    Context {
-        settings: Arc::new(Settings::default()),
-        transaction_time: 0,
-        statement_time: 0,
-        actor: Actor::system(),
-        database: Arc::from(""),
-        database_oid: 0,
-        schema: Arc::clone(schema),
-        system: Arc::new(Schema::default()),
-        catalog: Arc::default(),
-        random: Mutex::new(RandomState(0)),
-        sequences: None,
-        variables: Arc::new(NoVariables),
-        effects: None,
-        calling: Default::default(),
-        limits: Arc::default(),
-        folding_units: AtomicUsize::new(FOLDING_UNITS),
-        clock_read: AtomicBool::new(false),
     }
 }
 

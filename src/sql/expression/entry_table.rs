@@ -25,8 +25,8 @@ use pyql_types::id::{ColumnId, ObjectId, TableId};
 use pyql_types::value::estimated_bytes;
 use pyql_types::{Row, Type, Value};
 
-use crate::binding::{Binding, table_expression};
-use crate::context::{Context, constant_context};
+use crate::binding::{Binding, StoredBinder, table_expression};
+use crate::context::Context;
 use crate::evaluate::cast::prints_names;
 use crate::evaluate::{RowScope, evaluate};
 use crate::expression::{Expression, ExpressionKind};
@@ -67,9 +67,14 @@ pub struct EntryTable {
 
 impl EntryTable {
     /// Compiles those indexes of a table that have entry tables.
-    pub fn all(table: &Arc<Table>, schema: &Arc<Schema>) -> Result<Vec<EntryTable>> {
+    pub fn all(
+        table: &Arc<Table>,
+        schema: &Arc<Schema>,
+        binder: &'static dyn StoredBinder,
+    ) -> Result<Vec<EntryTable>> {
         let indexes = table.indexes.iter();
-        let compiled = indexes.filter_map(|it| EntryTable::of(it, table, schema).transpose());
+        let compiled =
+            indexes.filter_map(|index| EntryTable::of(index, table, schema, binder).transpose());
         compiled.collect()
     }
 
@@ -78,6 +83,7 @@ impl EntryTable {
         index: &Index,
         table: &Arc<Table>,
         schema: &Arc<Schema>,
+        binder: &'static dyn StoredBinder,
     ) -> Result<Option<EntryTable>> {
         let is_inverted = matches!(index.options.method, IndexMethod::Gin | IndexMethod::Gist);
         let is_sorted = index.options.method.is_built() && index.needs_entries();
@@ -90,7 +96,7 @@ impl EntryTable {
         }
         let classes =
             is_inverted.then(|| Vec::from_iter(index.classes(table).map(|it| TokenClass::of(it?))));
-        let (keys, predicate) = bind(index, table, schema)?;
+        let (keys, predicate) = bind(index, table, schema, binder)?;
         let has_entries = match &classes {
             Some(classes) => classes.iter().any(Option::is_some),
             None => keys
@@ -209,8 +215,9 @@ fn bind(
     index: &Index,
     table: &Arc<Table>,
     schema: &Arc<Schema>,
+    binder: &'static dyn StoredBinder,
 ) -> Result<(Vec<Expression>, Option<Expression>)> {
-    let context = constant_context(schema);
+    let context = Context::constant(schema, binder);
     let binding = Binding {
         schema,
         system: &context.system,

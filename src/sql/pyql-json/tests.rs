@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use pyql_binder::constant_context;
 use pyql_catalog::schema::{Action, ForeignKey, Identity, Schema};
 use pyql_expression::binding::Binding;
-use pyql_expression::context::constant_context;
 use pyql_parser::parse;
 use pyql_plan::Plan;
 use pyql_types::id::{ColumnId, ObjectId, TableId};

@@ -34,10 +34,6 @@ mod subjects;
 mod value;
 pub mod work;
 
-// Links the binder of stored expressions; see `pyql_expression::binding`.
-#[cfg(test)]
-use pyql_binder as _;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

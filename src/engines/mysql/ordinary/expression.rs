@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use pyql_binder::constant_context;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::stored_sql::Semantics;
 use pyql_engine::expression::TypeConversion;
 use pyql_expression::binding::{Binding, canonical_expression};
-use pyql_expression::context::{Context, constant_context};
+use pyql_expression::context::Context;
 use pyql_expression::evaluate::{NoScope, evaluate};
 use pyql_expression::expression::{Expression, ExpressionKind as Kind};
 use pyql_expression::function::{FunctionRef, Intrinsic, Volatility};

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use futures::TryStreamExt;
 use pyql_base::runtime::Runtime;
+use pyql_binder::constant_context;
 use pyql_conformance::{ReplicaPair, row};
 use pyql_db_server::connection::{QueryConnection, Server as _};
 use pyql_db_server::query::{PushdownQuery, QueryCall, QueryFailure};
 use pyql_executor::dialect::{Overlaid, render};
 use pyql_executor::execution::Execution;
 use pyql_executor::query::{collect, prepare_connection};
-use pyql_expression::context::constant_context;
 use pyql_expression::function::{Intrinsic, registry};
 use pyql_plan::statement::Statement;
 use pyql_types::write::Write;

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use pyql_binder::constant_context;
 use pyql_catalog::schema::Schema;
 use pyql_db_server::query::{QueryCall, Untranslatable};
 use pyql_expression::binding::Binding;
-use pyql_expression::context::{Context, constant_context};
+use pyql_expression::context::Context;
 use pyql_parser::parse::parse;
 use pyql_plan::statement::Statement;
 use pyql_planner::plan;

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
+use pyql_binder::constant_context;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Catalog, User, UserKind};
 use pyql_expression::binding::Binding;
-use pyql_expression::context::{Context, Variables, constant_context};
+use pyql_expression::context::{Context, Variables};
 use pyql_parser::parse;
 use pyql_plan::statement::{SchemaStatement, Statement};
 use pyql_plan::{Plan, Planner};

@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use pyql_base::error::Error;
 use pyql_base::limits::Limits;
+use pyql_binder::constant_context;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_engine::StorageError;
 use pyql_executor::layout::{all_names, create_index, create_table, index_name};
 use pyql_executor::values::{self, stored_row};
-use pyql_expression::context::{Context, constant_context};
+use pyql_expression::context::Context;
 use pyql_expression::entry_table::EntryTable;
 use pyql_types::compare::compare;
 use pyql_types::encode::{decode_value, encode_value};
@@ -68,7 +69,7 @@ impl StoredEntries {
         table: &Arc<Table>,
         schema: &Arc<Schema>,
     ) -> Result<Vec<StoredEntries>, Error> {
-        let all = EntryTable::all(table, schema)?;
+        let all = EntryTable::all(table, schema, &pyql_binder::Stored)?;
         Ok(all
             .into_iter()
             .map(|it| StoredEntries::new(it, schema))

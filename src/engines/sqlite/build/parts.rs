@@ -143,7 +143,7 @@ impl IndexPart {
             let source = RecordSource::Side(entries, Arc::new(Limits::for_entries(1)));
             add(source, vec![Tree::of_side_table(index)]);
         }
-        if let Some(entries) = EntryTable::of(index, table, schema)? {
+        if let Some(entries) = EntryTable::of(index, table, schema, &pyql_binder::Stored)? {
             let stored = &entries.table;
             let mut trees = Tree::of_table(stored, Layout::Clustered, schema);
             let sorted = stored.indexes.iter();

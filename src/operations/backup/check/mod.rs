@@ -12,6 +12,7 @@ use std::sync::atomic::AtomicBool;
 
 use pyql_base::error::{Error, Kind, Result, SqlState};
 use pyql_base::limits::scope;
+use pyql_binder::constant_context;
 use pyql_binder::is_same_everywhere;
 use pyql_catalog::definitions::SqlKind;
 use pyql_catalog::extension::AVAILABLE;
@@ -19,7 +20,7 @@ use pyql_catalog::privilege::Role;
 use pyql_catalog::schema::{FIRST_USER_OID, Namespace, Schema, Table, View};
 use pyql_executor::layout::check_storable;
 use pyql_expression::binding::{Binding, table_expression};
-use pyql_expression::context::{Context, constant_context};
+use pyql_expression::context::Context;
 use pyql_expression::stored::{self, resolve};
 use pyql_parser::parse::parse;
 use pyql_plan::constraints::Rules;

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use pyql_base::error::Result;
-use pyql_catalog::schema::Table;
+use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::stored_sql::{Semantics, StoredSql};
 use pyql_expression::binding::{Binding, StoredBinder};
 use pyql_expression::coerce::Strength;
+use pyql_expression::context::Context;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{Derivation, RelationId};
 use pyql_expression::stored;
@@ -58,10 +59,13 @@ pub fn argument(text: &str, ty: &Type, binding: &Binding<'_>) -> Result<Expressi
     binder.coerce(value, ty, Strength::Assignment, Location(0))
 }
 
-/// Binds stored expressions for the crates that do not depend on this crate.
-struct Stored;
+/// Returns a [context that is the same on every replica](Context::constant), with this binder.
+pub fn constant_context(schema: &Arc<Schema>) -> Context {
+    Context::constant(schema, &Stored)
+}
 
-inventory::submit!(&Stored as &'static dyn StoredBinder);
+/// The binder of stored expressions, for [`Context::binder`].
+pub struct Stored;
 
 impl StoredBinder for Stored {
     fn canonical_expression(

@@ -203,7 +203,7 @@ impl DdlPlanner<'_> {
                 self.verify_compared_keys(&table)?;
                 self.check_equal_texts(&table)?;
                 for index in &table.indexes {
-                    check_unique_index(index, &table, &self.schema)?;
+                    check_unique_index(index, &table, &self.schema, self.binding.context.binder)?;
                 }
             }
         }

@@ -60,7 +60,7 @@ impl DdlPlanner<'_> {
         }
         let names = key_names(&table, &index, &self.schema);
         index.name = self.index_name(create.name.as_ref(), &table, &names, "idx")?;
-        let entries = EntryTable::of(&index, &table, &self.schema)?;
+        let entries = EntryTable::of(&index, &table, &self.schema, self.binding.context.binder)?;
         self.explain_method(&index, entries.is_some());
         if let Some(entries) = entries.filter(|_| !index.unique) {
             self.check_computable(&table, &entries)?;

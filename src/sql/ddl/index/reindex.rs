@@ -219,7 +219,9 @@ impl DdlPlanner<'_> {
         } else if index.is_exclusion() {
             self.later_checks
                 .push(SchemaCheck::Exclusion(table, index.id));
-        } else if let Some(entries) = EntryTable::of(&index, &of, &self.schema)? {
+        } else if let Some(entries) =
+            EntryTable::of(&index, &of, &self.schema, self.binding.context.binder)?
+        {
             self.check_computable(&of, &entries)?;
         }
         self.change(SchemaChange::DropIndex {

@@ -225,7 +225,7 @@ impl DdlPlanner<'_> {
         self.restate(&self.current(id)?, column.id)?;
         let table = self.current(id)?;
         let position = table.position(column.id);
-        let entry_tables = EntryTable::all(&table, &self.schema)?;
+        let entry_tables = EntryTable::all(&table, &self.schema, self.binding.context.binder)?;
         let mut changed = entry_tables
             .iter()
             .filter(|it| position.is_some_and(|at| it.used.contains(&at)));

@@ -2,10 +2,10 @@
 
 use std::cell::Cell;
 
+use pyql_binder::constant_context;
 use pyql_catalog::actor::Actor;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_expression::binding::Binding;
-use pyql_expression::context::constant_context;
 use pyql_expression::entry_table::EntryTable;
 use pyql_optimizer::statistics::{ColumnSample, TableStatistics};
 use pyql_parser::parse::parse;
@@ -49,7 +49,7 @@ impl Database {
         let schema = &database.context.schema;
         let entry_tables = schema
             .visible_tables()
-            .flat_map(|it| EntryTable::all(it, schema).unwrap());
+            .flat_map(|it| EntryTable::all(it, schema, &pyql_binder::Stored).unwrap());
         for table in &Vec::from_iter(
             schema
                 .visible_tables()
@@ -92,7 +92,7 @@ impl Database {
                 .execute(params_from_iter(row.iter().map(values::encode)))
                 .unwrap();
         };
-        let entry_tables = EntryTable::all(table, schema).unwrap();
+        let entry_tables = EntryTable::all(table, schema, &pyql_binder::Stored).unwrap();
         for row in self.with_query(query, |it| {
             collect(&self.connection, it.written).expect(query)
         }) {

@@ -250,7 +250,7 @@ impl Sampler<'_> {
                 .and_then(|mut it| it.exists([definition]))
                 .unwrap_or(false)
         };
-        let all = EntryTable::all(table, self.schema).unwrap_or_default();
+        let all = EntryTable::all(table, self.schema, &pyql_binder::Stored).unwrap_or_default();
         all.into_iter().filter(is_stored).map(Arc::new).collect()
     }
 

@@ -264,7 +264,7 @@ impl Rules {
             checks,
             parents: Reference::all_from(table, schema)?,
             children: Reference::all_to(table, schema)?,
-            entry_tables: EntryTable::all(table, schema)?,
+            entry_tables: EntryTable::all(table, schema, binding.context.binder)?,
             sizes: EntrySizes::new(table, has_entry_limit.clone()),
             indexed: footprint::indexed_positions(table),
             context: for_keys,
@@ -595,7 +595,7 @@ fn unique_of(
         Some((condition, relation)) => Some(over_lookup(condition, *relation)?),
         None => None,
     };
-    let entry_lookup = EntryTable::of(index, table, binding.schema)?
+    let entry_lookup = EntryTable::of(index, table, binding.schema, binding.context.binder)?
         .filter(|it| it.classes.is_none() && !it.has_plain_tree && !index.nulls_not_distinct)
         .filter(|it| it.keys == sides && it.predicate == condition)
         .and_then(|it| lookup::lookup_in_entries(table, &it).ok());

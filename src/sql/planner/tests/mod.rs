@@ -6,9 +6,10 @@ mod pushdown;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use pyql_binder::constant_context;
 use pyql_catalog::actor::Actor;
 use pyql_catalog::schema::Schema;
-use pyql_expression::context::{Context, RandomState, constant_context};
+use pyql_expression::context::{Context, RandomState};
 
 /// Returns the context of a session in UTC with an empty schema.
 pub(crate) fn context() -> Context {

@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use pyql_base::limits::{Limits, NodeLimits, QuotaUser, scope};
 use pyql_base::msgpack;
+use pyql_binder::constant_context;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_executor::dialect::stored_tables;
-use pyql_expression::context::{Context, Variables, constant_context};
+use pyql_expression::context::{Context, Variables};
 use pyql_expression::evaluate::cast::prints_names;
 use pyql_expression::evaluate::{evaluate, is_evaluable, walk};
 use pyql_expression::expression::{Expression, ExpressionKind};

@@ -8,6 +8,7 @@ mod reads;
 use std::sync::Arc;
 
 use pyql_base::runtime::Runtime;
+use pyql_binder::constant_context;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, Namespace, PrimaryKey, Schema, Table};
 use pyql_endpoint::{
@@ -15,7 +16,6 @@ use pyql_endpoint::{
     HashRequest, HashSubject, LocalEndpoint, Read, ReadLevel, ReplicaPosition, TableHash,
     VerifyEndpoint,
 };
-use pyql_expression::context::constant_context;
 use pyql_expression::expression::Expression;
 use pyql_expression::query::{Body, Distinct, From, OutputColumn, Query, RelationId, Select};
 use pyql_raft::command::{Batch, SchemaEntry};

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use pyql_binder::constant_context;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::Schema;
-use pyql_expression::context::{Context, constant_context};
+use pyql_expression::context::Context;
 use pyql_expression::function::string::quote_literal;
 use pyql_source::engine::{Alteration, Creation, NO_TABLE, SchemaStep, Translation};
 use pyql_types::name::quote;

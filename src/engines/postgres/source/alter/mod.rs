@@ -5,6 +5,7 @@
 pub(super) mod creation;
 mod table;
 
+use pyql_binder::constant_context;
 use pyql_catalog::change::{Remark, SchemaChange};
 use pyql_catalog::named::ObjectChange;
 use pyql_catalog::object_privileges::{ObjectPrivileges, PrivilegeChange};
@@ -12,7 +13,7 @@ use pyql_catalog::schema::CommentTarget;
 use pyql_catalog::schema::{Namespace, Schema, Sequence, View};
 use pyql_catalog::trigger::Trigger;
 use pyql_catalog::user_type::UserType;
-use pyql_expression::context::{Context, constant_context};
+use pyql_expression::context::Context;
 use pyql_expression::function::deparse_stored;
 use pyql_expression::function::string::quote_literal;
 use pyql_source::engine::{Alteration, SchemaStep, Translation};

@@ -1,9 +1,10 @@
 //! Translates the changes of one table.
 
+use pyql_binder::constant_context;
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Column, Identity, Index, PrimaryKey, Schema, Sequence, Table};
 use pyql_expression::collated::is_collatable;
-use pyql_expression::context::{Context, constant_context};
+use pyql_expression::context::Context;
 use pyql_expression::function::partition::key_text;
 use pyql_expression::function::{definitions, deparse_stored};
 use pyql_source::engine::{Alteration, SchemaStep, Translation};

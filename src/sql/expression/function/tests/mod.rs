@@ -12,22 +12,57 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
 use pyql_catalog::actor::Actor;
-use pyql_catalog::schema::Schema;
+use pyql_catalog::schema::{Schema, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_types::{Numeric, Type, Value, hstore, text};
 
 use super::rows::all_rows;
 use super::{ArgumentTypes, Call, FunctionBody, resolve};
+use crate::binding::{Binding, StoredBinder};
 use crate::coerce::{Strength, coerce};
-use crate::context::{Context, constant_context};
+use crate::context::Context;
 use crate::evaluate::{NoScope, cast, evaluate};
 use crate::expression::{Expression, ExpressionKind};
+use crate::query::RelationId;
 
 /// Returns the context of a session in UTC with an empty schema.
 pub(crate) fn context() -> Context {
     Context {
         actor: Arc::new(Actor::nobody(&Actor::system().roles, "ada").unlimited()),
         database: "company".into(),
-        ..constant_context(&Arc::new(Schema::empty()))
+        ..Context::constant(&Arc::new(Schema::empty()), &NoBinder)
+    }
+}
+
+/// The real binder depends on this crate, and an empty schema has nothing to bind.
+struct NoBinder;
+
+impl StoredBinder for NoBinder {
+    fn canonical_expression(
+        &self,
+        _: &str,
+        _: pyql_catalog::stored_sql::Semantics,
+        _: &Arc<Table>,
+        _: &Binding<'_>,
+    ) -> Result<(Expression, RelationId)> {
+        Err(Error::unsupported("a stored expression"))
+    }
+
+    fn ascii_expression(
+        &self,
+        _: &StoredSql,
+        _: &Arc<Table>,
+        _: &Binding<'_>,
+    ) -> Result<(Expression, RelationId)> {
+        Err(Error::unsupported("a stored expression"))
+    }
+
+    fn type_named(&self, _: &str, _: &Binding<'_>) -> Result<Type> {
+        Err(Error::unsupported("a type name"))
+    }
+
+    fn trigger_condition(&self, _: &str, _: &Arc<Table>, _: &Binding<'_>) -> Result<Expression> {
+        Err(Error::unsupported("a stored expression"))
     }
 }
 
