@@ -53,13 +53,13 @@ impl Schema {
     }
 
     /// Returns the schema with the result of `map` in place of each expression and query. Each keeps
-    /// its semantics, on which the stored rows depend.
+    /// its [mark](StoredSql::marked).
     pub fn try_map_sql<E>(
         &self,
         map: &dyn Fn(&StoredSql, SqlKind<'_>) -> Result<StoredSql, E>,
     ) -> Result<Schema, E> {
         let replace = |sql: &mut StoredSql, kind: SqlKind<'_>| -> Result<(), E> {
-            *sql = map(sql, kind)?.with_semantics(sql.semantics());
+            *sql = map(sql, kind)?.with_mark_of(sql);
             Ok(())
         };
         let over = |id| SqlKind::Expression(self.heading(id).map(Arc::as_ref));

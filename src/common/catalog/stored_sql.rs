@@ -3,6 +3,7 @@
 //! It is canonical PostgreSQL text in which ids stand for the objects and columns of users, so a
 //! rename changes no definition. `pyql_expression::stored` converts it from and to text with names.
 
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use pyql_macros::Msgpack;
@@ -17,57 +18,38 @@ const NEXT_VALUE: [&str; 2] = ["nextval('", "'::regclass)"];
 
 /// An expression or a query that refers to objects by their ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, Msgpack)]
-#[serde(from = "EncodedSql")]
+#[serde(transparent)]
 pub struct StoredSql(Arc<SqlBody>);
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct SqlBody {
     fragments: Vec<Fragment>,
     range_table: Vec<RangeEntry>,
-    #[serde(default, skip_serializing_if = "Semantics::is_oldest")]
-    semantics: Semantics,
+    /// See [`StoredSql::marked`]. It changes no meaning here, so comparisons ignore it.
+    #[serde(rename = "semantics")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    mark: Option<Mark>,
 }
 
-/// The release by whose rules an expression over a table is bound.
-///
-/// Index entries, partitions and the outcomes of log entries depend on such expressions. So a release
-/// that corrects the meaning of some SQL must not apply the correction to those that are stored.
-#[derive(
-    Clone,
-    Copy,
-    Debug,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    Msgpack,
-)]
-pub enum Semantics {
-    /// The rules of version 0.4.
-    #[default]
-    V0_4,
-    /// Fields of rows have collations, "C" knows only the letters of ASCII, `char(n)[]` keeps its
-    /// padding, and IN compares a single value or a column as `=` does.
-    V0_5,
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+enum Mark {
+    #[serde(rename = "V0_5")]
+    CurrentRules,
 }
 
-impl Semantics {
-    fn is_oldest(&self) -> bool {
-        *self == Semantics::V0_4
+impl PartialEq for SqlBody {
+    fn eq(&self, other: &SqlBody) -> bool {
+        self.fragments == other.fragments && self.range_table == other.range_table
     }
 }
 
-/// The serialized form of a [`StoredSql`]. Backups of 0.2 have text with names, which a restore
-/// resolves.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum EncodedSql {
-    Names(String),
-    Ids(SqlBody),
+impl Eq for SqlBody {}
+
+impl Hash for SqlBody {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.fragments.hash(state);
+        self.range_table.hash(state);
+    }
 }
 
 /// A part of a [`StoredSql`]. Each `usize` is a position in its range table.
@@ -147,7 +129,7 @@ impl StoredSql {
         StoredSql(Arc::new(SqlBody {
             fragments,
             range_table,
-            semantics: Semantics::default(),
+            mark: None,
         }))
     }
 
@@ -175,15 +157,27 @@ impl StoredSql {
         }
     }
 
-    /// The version of the rules by which the SQL is bound.
-    pub fn semantics(&self) -> Semantics {
-        self.0.semantics
+    /// Marks a new expression over a table as having the meaning that this version gives it.
+    ///
+    /// Version 0.5.0 binds an expression without the mark by older rules. It sets the mark only
+    /// where those rules give another result, so most of its expressions lack the mark.
+    pub fn marked(mut self) -> StoredSql {
+        Arc::make_mut(&mut self.0).mark = Some(Mark::CurrentRules);
+        self
     }
 
-    /// The same SQL, to be bound by the rules of another version.
-    pub fn with_semantics(mut self, semantics: Semantics) -> StoredSql {
-        Arc::make_mut(&mut self.0).semantics = semantics;
-        self
+    /// Whether the SQL is [marked](StoredSql::marked).
+    pub fn is_marked(&self) -> bool {
+        self.0.mark.is_some()
+    }
+
+    /// Keeps the [mark](StoredSql::marked) of the SQL from which this SQL was derived.
+    pub(crate) fn with_mark_of(self, original: &StoredSql) -> StoredSql {
+        if original.is_marked() {
+            self.marked()
+        } else {
+            self
+        }
     }
 
     /// The pieces of text and the references to objects, in order.
@@ -277,7 +271,7 @@ impl StoredSql {
             Fragment::Column(id) => Fragment::Column(new_id(*id)),
             other => other.clone(),
         });
-        StoredSql::new(fragments, self.range_table().to_vec()).with_semantics(self.semantics())
+        StoredSql::new(fragments, self.range_table().to_vec()).with_mark_of(self)
     }
 
     /// Returns the SQL for a schema in which relations and their row types have other oids.
@@ -296,15 +290,6 @@ impl StoredSql {
             *oid = new_oid(*oid);
         }
         StoredSql(Arc::new(body))
-    }
-}
-
-impl From<EncodedSql> for StoredSql {
-    fn from(encoded: EncodedSql) -> StoredSql {
-        match encoded {
-            EncodedSql::Names(text) => StoredSql::verbatim(text),
-            EncodedSql::Ids(body) => StoredSql(Arc::new(body)),
-        }
     }
 }
 
@@ -337,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_and_old_texts_are_decoded() {
+    fn ids_are_decoded() {
         let entry = RangeEntry {
             relation: Some(16384),
             pinned: vec![(ColumnId(1), "a".to_owned())],
@@ -349,6 +334,37 @@ mod tests {
         ];
         let sql = StoredSql::new(fragments, vec![entry]);
         assert_eq!(read_back(&sql), sql);
-        assert_eq!(read_back(&"a > 0"), StoredSql::verbatim("a > 0"));
+    }
+
+    #[test]
+    fn mark_is_encoded_as_in_version_0_5() {
+        #[derive(Serialize)]
+        enum Semantics {
+            V0_5,
+        }
+        #[derive(Serialize)]
+        struct Body {
+            fragments: Vec<Fragment>,
+            range_table: Vec<RangeEntry>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            semantics: Option<Semantics>,
+        }
+        let plain = StoredSql::verbatim("a > 0");
+        for (sql, semantics) in [
+            (plain.clone(), None),
+            (plain.clone().marked(), Some(Semantics::V0_5)),
+        ] {
+            let body = Body {
+                fragments: sql.fragments().to_vec(),
+                range_table: Vec::new(),
+                semantics,
+            };
+            assert_eq!(
+                msgpack::encode(&sql).unwrap(),
+                msgpack::encode(&body).unwrap()
+            );
+            assert_eq!(read_back(&body).is_marked(), sql.is_marked());
+            assert_eq!(sql, plain);
+        }
     }
 }

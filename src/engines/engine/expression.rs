@@ -10,7 +10,6 @@ use std::sync::Arc;
 use pyql_base::error::Result;
 use pyql_binder::constant_context;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::binding::{Binding, canonical_expression};
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::{Scope, evaluate, is_immutable};
@@ -28,19 +27,14 @@ pub struct TableExpression {
 
 impl TableExpression {
     /// Binds canonical SQL text, such as `price > 0`, to the columns of `table`.
-    pub fn parse(
-        text: &str,
-        semantics: Semantics,
-        table: &Arc<Table>,
-        schema: &Arc<Schema>,
-    ) -> Result<TableExpression> {
+    pub fn parse(text: &str, table: &Arc<Table>, schema: &Arc<Schema>) -> Result<TableExpression> {
         let context = constant_context(schema);
         let binding = Binding {
             schema: &context.schema,
             system: &context.system,
             context: &context,
         };
-        let (expression, relation) = canonical_expression(text, semantics, table, &binding)?;
+        let (expression, relation) = canonical_expression(text, table, &binding)?;
         Ok(TableExpression {
             expression,
             relation,
@@ -122,7 +116,7 @@ impl TypeConversion {
         ty: &Type,
     ) -> Result<TypeConversion> {
         Ok(TypeConversion {
-            expression: TableExpression::parse(text, Semantics::V0_4, table, schema)?,
+            expression: TableExpression::parse(text, table, schema)?,
             ty: ty.clone(),
         })
     }

@@ -1,7 +1,10 @@
 //! The replication state that every replica stores beside its rows: the position in the log, the
 //! running checksum, the schema and the latest outcomes.
 
+use std::sync::Arc;
+
 use pyql_base::msgpack;
+use pyql_catalog::schema::Schema;
 use pyql_macros::Msgpack;
 use pyql_types::id::{Index, SchemaVersion, Term};
 
@@ -47,6 +50,13 @@ pub fn check_layout(layout: i64) -> Result<(), StorageError> {
             "the database has layout {layout}, but this version reads only layout {LAYOUT}"
         ))),
     }
+}
+
+/// Fails if a stored schema has SQL of a version before 0.5.0 whose meaning has changed. As with
+/// [`check_layout`], the error starts no repair.
+pub fn check_meaning(schema: &Arc<Schema>) -> Result<(), StorageError> {
+    pyql_binder::old_meaning::check(schema)
+        .map_err(|error| StorageError::failed(error.message().to_owned()))
 }
 
 /// The first index whose outcomes are still needed after a delivery. `None` if

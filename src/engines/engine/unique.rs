@@ -59,14 +59,14 @@ pub fn unique(
             }
             IndexKey::Expression(sql, _) => {
                 let text = stored::text(sql, Some(table), schema);
-                let expression = TableExpression::parse(&text, sql.semantics(), table, schema)?;
+                let expression = TableExpression::parse(&text, table, schema)?;
                 UniquePart::Expression(Box::new(expression), text)
             }
         });
     }
     let predicate = index.predicate.as_ref().map(|sql| {
         let text = stored::text(sql, Some(table), schema);
-        TableExpression::parse(&text, sql.semantics(), table, schema)
+        TableExpression::parse(&text, table, schema)
     });
     Ok(StoredUniqueKey {
         id: index.id,

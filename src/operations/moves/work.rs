@@ -269,11 +269,6 @@ impl Statements {
     }
 
     pub(crate) async fn commit(self) -> Result<()> {
-        self.site
-            .cluster
-            .replicas
-            .names()
-            .check_nodes_can_apply(self.transaction.draft().changes())?;
         let (context, wait_limits) = (Arc::new(self.context()), self.wait_limits());
         pyql_dispatch::commit(self.transaction, &context, &self.schema, &wait_limits).await?;
         Ok(())

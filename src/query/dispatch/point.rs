@@ -9,13 +9,14 @@
 use std::sync::Arc;
 
 use pyql_base::error::Result;
+use pyql_catalog::group::Format;
 use pyql_catalog::schema::{Schema, Table};
 use pyql_catalog::temporary::names_temporary;
 use pyql_expression::apply_cost::{self, COST_MAX};
 use pyql_expression::context::Context;
 use pyql_expression::evaluate::{Total, evaluate, evaluate_all, is_evaluable, is_immutable};
 use pyql_expression::expression::{Expression, ExpressionKind};
-use pyql_expression::{collated, deparse, visit, write_folding};
+use pyql_expression::{collated, deparse, old_rules, visit, write_folding};
 use pyql_parser::command::Isolation;
 use pyql_plan::constraints::Rules;
 use pyql_plan::point::{self, Point};
@@ -277,7 +278,11 @@ impl PointContext<'_> {
                     if cost > COST_MAX {
                         return Ok(None);
                     }
-                    let Some(text) = self.text_for_replicas(&folded.expression, update) else {
+                    let node = &self.cluster.log.node;
+                    let format = node.with_catalog(|catalog| catalog.common_format());
+                    let Some(text) =
+                        text_for_replicas(&folded.expression, update, self.schema, format)
+                    else {
                         return Ok(None);
                     };
                     Assigned::Expression {
@@ -306,20 +311,6 @@ impl PointContext<'_> {
         }))
     }
 
-    /// The text of an assigned value, if replicas would bind it to the same expression.
-    fn text_for_replicas(&self, value: &Expression, update: &Update) -> Option<String> {
-        // An agent may still run version 0.4.
-        let mut is_recent = |part: &Expression| matches!(&part.kind, ExpressionKind::Call { function, .. } if function.is_recent);
-        if collated::may_apply(value, &update.table, self.schema)
-            || visit::any(value, &mut is_recent)
-            || visit::any(value, &mut collated::needs_v0_5)
-        {
-            return None;
-        }
-        let text = deparse::expression(value, self.schema, Some((&update.table, update.relation)));
-        (self.schema.extends.is_none() || !names_temporary(&text)).then_some(text)
-    }
-
     /// Whether the growth of the row can be estimated from the parameters of an assignment. A cast
     /// or a sum may add a little more, which matters when the owner is close to the storage limit.
     fn knows_growth(&self, value: &Expression, position: usize) -> bool {
@@ -346,6 +337,31 @@ impl PointContext<'_> {
         // a special case.
         Ok((!values.iter().any(Value::is_null)).then_some(values))
     }
+}
+
+/// The text of an assigned value, if all replicas would bind it to the same expression. Otherwise
+/// the leader computes the row. `format` is the format that all nodes know.
+fn text_for_replicas(
+    value: &Expression,
+    update: &Update,
+    schema: &Schema,
+    format: Format,
+) -> Option<String> {
+    // Version 0.5.0 binds logged expressions by older rules. The catalog does not have the versions
+    // of agents, so the calls that those rules change are never logged.
+    if format < Format::V0_6 || old_rules::changes_meaning(value) {
+        return None;
+    }
+    // The text has no COLLATE clauses, which may have overridden the collation of a column, a field
+    // or a domain.
+    let mut has_user_type = |part: &Expression| {
+        matches!(part.kind, ExpressionKind::Checked { .. }) || part.ty.element().is_composite()
+    };
+    if collated::may_apply(value, &update.table, schema) || visit::any(value, &mut has_user_type) {
+        return None;
+    }
+    let text = deparse::expression(value, schema, Some((&update.table, update.relation)));
+    (schema.extends.is_none() || !names_temporary(&text)).then_some(text)
 }
 
 /// Whether replicas can check the constraints on the new row of an UPDATE by themselves. They look
@@ -436,4 +452,52 @@ async fn wait_for_locks(
         cluster.check_planned(schema.stored(), *table)?;
     }
     Ok(HeldLocks::Of(waiter.keep_locks()))
+}
+
+#[cfg(test)]
+mod tests {
+    use pyql_binder::constant_context;
+    use pyql_expression::binding::Binding;
+    use pyql_parser::parse::parse;
+
+    use super::*;
+
+    fn plan(sql: &str, schema: &Arc<Schema>) -> Statement {
+        let context = constant_context(schema);
+        let binding = Binding {
+            schema,
+            system: &context.system,
+            context: &context,
+        };
+        let plan = pyql_planner::plan(&parse(sql).unwrap()[0], &binding, &[]);
+        plan.unwrap().statement
+    }
+
+    /// Whether the log gets an assignment as an expression, if all nodes know this format.
+    fn is_logged(assignment: &str, format: Format) -> bool {
+        let empty = Arc::new(Schema::empty());
+        let create = "CREATE TABLE t (id int PRIMARY KEY, n int, b bool, s text, j jsonb)";
+        let Statement::Schema(create) = plan(create, &empty) else {
+            panic!("not a schema change");
+        };
+        let schema = Arc::new(empty.apply(&create.changes).unwrap());
+        let sql = format!("UPDATE t SET {assignment} WHERE id = 1");
+        let Statement::Update(update) = plan(&sql, &schema) else {
+            panic!("not an update");
+        };
+        text_for_replicas(&update.set[0].1, &update, &schema, format).is_some()
+    }
+
+    #[test]
+    fn expressions_are_logged_once_all_nodes_are_upgraded() {
+        assert!(!is_logged("n = n + 1", Format(Format::V0_6.0 - 1)));
+        assert!(is_logged("n = n + 1", Format::V0_6));
+    }
+
+    #[test]
+    fn calls_that_an_old_agent_would_bind_differently_are_not_logged() {
+        assert!(is_logged("b = j @? '$.a'", Format::V0_6));
+        assert!(!is_logged("b = j @? '$.a.datetime()'", Format::V0_6));
+        assert!(!is_logged("s = lower(s COLLATE \"C\")", Format::V0_6));
+    }
 }

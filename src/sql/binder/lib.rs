@@ -10,6 +10,7 @@ pub mod collation;
 pub mod expression;
 mod from;
 pub mod names;
+pub mod old_meaning;
 mod query;
 mod security;
 pub mod types;
@@ -27,7 +28,6 @@ use pyql_base::limits::spend;
 use pyql_catalog::actor::denied;
 use pyql_catalog::extension::STATEMENTS;
 use pyql_catalog::schema::{Namespace, Schema, Table};
-use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::binding::Binding;
 use pyql_expression::coerce::{self, Strength};
 use pyql_expression::expression::{Expression, ExpressionKind};
@@ -162,8 +162,8 @@ pub struct Binder<'a> {
     pub checked: state::PrivilegeChecks,
     /// The collations that the statement has used so far.
     pub collations: Collations,
-    /// The release whose rules apply. Stored text keeps the meaning that it had when it was stored.
-    pub semantics: Semantics,
+    /// Whether an IN list was bound as separate comparisons although its items have a common type.
+    has_split_in_list: bool,
 }
 
 impl<'a> Binder<'a> {
@@ -208,7 +208,7 @@ impl<'a> Binder<'a> {
             is_computed_key: true,
             checked: state::PrivilegeChecks::new(&binding.context.actor),
             collations: Collations::new(binding.context.locale(binding.schema)),
-            semantics: binding.semantics(),
+            has_split_in_list: false,
         }
     }
 

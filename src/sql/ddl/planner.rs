@@ -343,20 +343,7 @@ impl<'a> DdlPlanner<'a> {
             schema: &self.schema,
             ..self.binding
         };
-        let mut binder = Binder::new(&binding, "", &[]);
-        binder.semantics = sql.semantics();
-        binder.table_text(sql, table, TABLE_RELATION)
-    }
-
-    /// Marks an expression over a table with the current semantics, if these change its meaning.
-    /// All other expressions stay equal to those that earlier releases have stored.
-    pub(crate) fn with_current_semantics(&self, sql: StoredSql, table: &Arc<Table>) -> StoredSql {
-        let current = sql.clone().with_semantics(self.binding.semantics());
-        if self.stored(&current, table).ok() == self.stored(&sql, table).ok() {
-            sql
-        } else {
-            current
-        }
+        Binder::new(&binding, "", &[]).table_text(sql, table, TABLE_RELATION)
     }
 
     /// Whether a column of the object that is being created may have this type.

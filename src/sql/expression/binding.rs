@@ -8,9 +8,8 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::collation::Collation;
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::stored_sql::{Semantics, StoredSql};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_types::Type;
 use pyql_types::collation::Collator;
 
@@ -31,14 +30,6 @@ pub struct Binding<'a> {
 }
 
 impl Binding<'_> {
-    /// The semantics of new statements. These reach other nodes, so all nodes must know them.
-    pub fn semantics(&self) -> Semantics {
-        match self.context.catalog.require_format(Format::V0_5) {
-            Ok(()) => Semantics::V0_5,
-            Err(_) => Semantics::V0_4,
-        }
-    }
-
     /// Whether a source in native mode keeps the table in place, and knows only the letters of ASCII.
     pub fn has_ascii_source(&self, table: &Table) -> bool {
         let profile = self.schema.native.profile();
@@ -141,7 +132,6 @@ pub fn table_expression(
 ) -> Result<(Expression, RelationId)> {
     canonical_expression(
         &stored::text(sql, Some(table), binding.schema),
-        sql.semantics(),
         table,
         binding,
     )
@@ -164,14 +154,13 @@ pub fn source_expression(
 /// Like [`table_expression`], for canonical text with names, as in a log entry.
 pub fn canonical_expression(
     text: &str,
-    semantics: Semantics,
     table: &Arc<Table>,
     binding: &Binding<'_>,
 ) -> Result<(Expression, RelationId)> {
     binding
         .context
         .binder
-        .canonical_expression(text, semantics, table, binding)
+        .canonical_expression(text, table, binding)
 }
 
 /// Binds the stored WHEN condition of a trigger, over the rows [`OLD`] and [`NEW`] of `table`.
@@ -198,7 +187,6 @@ pub trait StoredBinder: Sync {
     fn canonical_expression(
         &self,
         text: &str,
-        semantics: Semantics,
         table: &Arc<Table>,
         binding: &Binding<'_>,
     ) -> Result<(Expression, RelationId)>;

@@ -251,21 +251,6 @@ pub fn in_ascii(kind: CollationCall, value: Expression) -> Expression {
     call(function(kind), vec![value], ty)
 }
 
-/// Whether this is a call that only [`Semantics::V0_5`](pyql_catalog::stored_sql::Semantics) makes.
-pub fn needs_v0_5(part: &Expression) -> bool {
-    use CollationCall::{AsciiInitcap, AsciiLower, AsciiPattern, AsciiUpper, RowKey};
-    let is_revised = matches!(&part.kind, ExpressionKind::Call { function, .. }
-        if registry::is_revision(function));
-    is_revised
-        || matches!(
-            as_call(part),
-            Some((
-                RowKey | AsciiLower | AsciiUpper | AsciiInitcap | AsciiPattern,
-                _
-            ))
-        )
-}
-
 /// `value COLLATE collation`, which has no effect on the value.
 pub fn clause(value: Expression, collation: Collation) -> Expression {
     let ty = value.ty.clone();

@@ -21,6 +21,7 @@ pub mod inverted;
 pub mod invocation;
 pub mod measured;
 pub mod monitor;
+pub mod old_rules;
 pub mod prefix;
 pub mod procedure;
 pub mod query;

@@ -32,7 +32,6 @@ mod outcome;
 mod position;
 mod progress;
 mod readers;
-mod recent;
 mod renewal;
 mod repair;
 mod request;

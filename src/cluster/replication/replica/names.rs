@@ -1,20 +1,17 @@
 //! Refuses a schema change before it is logged if an external replica's owner uses one of its names.
 //!
-//! Each replica checks again when it applies the entry. So a replica that does not answer, or whose
-//! agent is too old for the question, need not block the change.
+//! Each replica checks again when it applies the entry. So a replica that does not answer need not
+//! block the change.
 
 use futures::future::try_join_all;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_base::runtime::Scaled;
 use pyql_catalog::Replica;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::Schema;
-use pyql_catalog::stored_sql::Semantics;
 use pyql_engine::ownership::{Footprint, NameClass, ObjectName, ReplicaKind};
 
 use super::Replicas;
-use super::recent::is_recent;
 
 /// The time for which a schema change waits for a replica to look up its names.
 const LOOKUP_MAX: Scaled = Scaled::from_secs(3);
@@ -37,13 +34,8 @@ impl NameCheck<'_> {
         let Some(definition) = self.replicas.definition() else {
             return Ok(());
         };
-        self.check_nodes_can_apply(changes)?;
         let mut checks = Vec::new();
         for replica in definition.in_sync().filter(|it| it.location.is_remote()) {
-            // SQL that 0.4 has accepted does not wait for agents.
-            if changes.iter().any(|it| is_recent(it, Semantics::V0_5)) {
-                self.check_agent_is_upgraded(replica).await?;
-            }
             let source = Some(replica.endpoint).filter(|it| stored.is_source(*it));
             let kind = if source.is_some() {
                 ReplicaKind::Source(replica.location.engine())
@@ -63,44 +55,6 @@ impl NameCheck<'_> {
             }
         }
         try_join_all(checks).await.map(drop)
-    }
-
-    /// Fails with 55000 if a node is too old for the changes. Restores and imports depend on this,
-    /// because they are planned without the list of nodes.
-    pub fn check_nodes_can_apply(self, changes: &[SchemaChange]) -> Result<()> {
-        if changes.iter().any(|it| is_recent(it, Semantics::V0_4)) {
-            self.replicas
-                .log
-                .node
-                .catalog()
-                .require_format(Format::V0_5)?;
-        }
-        Ok(())
-    }
-
-    /// Fails with 55000 if an agent runs version 0.4, which is recognised by not looking up names.
-    async fn check_agent_is_upgraded(self, replica: &Replica) -> Result<()> {
-        let Some(handle) = self.replicas.handle(replica.id) else {
-            return Ok(());
-        };
-        let name = ObjectName::flat("any");
-        let lookup = handle.endpoint.inventory(vec![name]);
-        let Ok(None) = self
-            .replicas
-            .runtime
-            .timeout(LOOKUP_MAX.get(), lookup)
-            .await
-        else {
-            return Ok(());
-        };
-        let message = format!(
-            "the agent of replica {} does not answer, or must be upgraded first",
-            replica.id
-        );
-        Err(Error::new(
-            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-            message,
-        ))
     }
 
     async fn check_names_in(self, replica: &Replica, footprint: Footprint) -> Result<()> {

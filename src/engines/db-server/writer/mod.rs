@@ -21,7 +21,9 @@ use pyql_engine::apply::{
     ApplyBatch, ApplyContent, ApplyEntry, PendingChange, SchemaWork, StepRows, checksum_after,
 };
 use pyql_engine::partial::{NewPartialReplica, PartialReplica, Search};
-use pyql_engine::position::{LogPosition, OUTCOME_WINDOW, oldest_outcomes, pack, unpack};
+use pyql_engine::position::{
+    LogPosition, OUTCOME_WINDOW, check_meaning, oldest_outcomes, pack, unpack,
+};
 use pyql_engine::recent::{ChangeHistory, RecentKeys};
 use pyql_engine::transfer::CopyReader;
 use pyql_engine::{Reason, StorageError};
@@ -102,6 +104,7 @@ impl Writer {
         let found = session.recover().await?;
         let is_damaged = found.is_none();
         let (log_position, schema) = found.unwrap_or_default();
+        check_meaning(&schema)?;
         let last = last_change(&mut *session, log_position.applied).await?;
         let mut writer = Writer {
             recent: Arc::new(ChangeHistory::new(&log_position, last)),

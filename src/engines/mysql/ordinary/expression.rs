@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use pyql_binder::constant_context;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::stored_sql::Semantics;
 use pyql_engine::expression::TypeConversion;
 use pyql_expression::binding::{Binding, canonical_expression};
 use pyql_expression::context::Context;
@@ -41,21 +40,13 @@ impl<'a> Expressions<'a> {
     }
 
     fn bind(&self, text: &str) -> Option<Expression> {
-        self.bind_with(text, Semantics::default())
-    }
-
-    fn bind_with(&self, text: &str, semantics: Semantics) -> Option<Expression> {
         let context = &self.context;
         let binding = Binding {
             schema: &context.schema,
             system: &context.system,
             context,
         };
-        Some(
-            canonical_expression(text, semantics, self.table, &binding)
-                .ok()?
-                .0,
-        )
+        Some(canonical_expression(text, self.table, &binding).ok()?.0)
     }
 
     pub(super) fn default(&self, text: &str, field: &OrdinaryColumn) -> Option<String> {
@@ -124,8 +115,8 @@ impl<'a> Expressions<'a> {
         }
     }
 
-    pub(super) fn condition(&self, text: &str, semantics: Semantics) -> Option<String> {
-        self.truth(&self.bind_with(text, semantics)?)
+    pub(super) fn condition(&self, text: &str) -> Option<String> {
+        self.truth(&self.bind(text)?)
     }
 
     /// Whether a condition only limits a column to the range of one of the server's integer types.

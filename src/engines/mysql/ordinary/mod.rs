@@ -236,7 +236,7 @@ impl Ordinary {
         Some(format!(
             "CHECK ({})",
             self.expressions()
-                .condition(&self.text(&check.expression), check.expression.semantics())?
+                .condition(&self.text(&check.expression))?
         ))
     }
 

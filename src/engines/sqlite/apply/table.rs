@@ -7,7 +7,6 @@ use parking_lot::Mutex;
 use pyql_base::error::Result;
 use pyql_catalog::index_method::IndexMethod;
 use pyql_catalog::schema::{Check, ForeignKey, Index, PrimaryKey, Schema, Table};
-use pyql_catalog::stored_sql::Semantics;
 use pyql_engine::StorageError;
 use pyql_engine::expression::TableExpression;
 use pyql_engine::unique::{StoredUniqueKey, UniquePart, unique};
@@ -157,8 +156,7 @@ impl StoredTable {
             .filter(|check| !check.expression.has_calls())
         {
             let text = stored::text(&check.expression, Some(table), schema);
-            let condition =
-                TableExpression::parse(&text, check.expression.semantics(), table, schema)?;
+            let condition = TableExpression::parse(&text, table, schema)?;
             if condition.is_immutable() {
                 checks.push((check.clone(), condition));
             }
@@ -252,12 +250,7 @@ impl StoredTable {
         if let Some(known) = self.expressions.lock().get(text) {
             return Ok(Arc::clone(known));
         }
-        let parsed = Arc::new(TableExpression::parse(
-            text,
-            Semantics::V0_4,
-            &self.table,
-            schema,
-        )?);
+        let parsed = Arc::new(TableExpression::parse(text, &self.table, schema)?);
         let mut expressions = self.expressions.lock();
         if expressions.len() >= EXPRESSION_LIMIT {
             expressions.clear();

@@ -20,7 +20,7 @@ use pyql_catalog::schema::Schema;
 use pyql_engine::apply::{
     Announce, ApplyBatch, ApplyContent, ApplyEntry, PendingChange, SchemaWork, checksum_after,
 };
-use pyql_engine::position::LogPosition;
+use pyql_engine::position::{LogPosition, check_meaning};
 use pyql_engine::{Reason, StorageError};
 use pyql_types::id::{ClusterId, Index, SchemaVersion, TableId, Term};
 use pyql_types::write::Outcome;
@@ -122,6 +122,7 @@ impl Writer {
         position::prepare(&connection, born, is_users)?;
         let log_position = position::load(&connection)?;
         let schema = stored_schema::load(&connection)?;
+        check_meaning(&schema)?;
         let format = if is_users {
             FileFormat::Portable
         } else {

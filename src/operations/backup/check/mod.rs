@@ -65,6 +65,7 @@ fn check(given: &Schema, system: &Arc<Schema>) -> Result<Arc<Schema>> {
     check_privileges(&schema)?;
     check_view_order(&schema)?;
     let schema = Arc::new(with_resolved_names(schema)?);
+    pyql_binder::old_meaning::check(&schema)?;
     let context = Arc::new(Context {
         system: system.clone(),
         limits: scope::limits().unwrap_or_default(),

@@ -1,8 +1,6 @@
 //! Calls of functions, aggregates and window functions.
 
 use pyql_base::error::{Result, SqlState};
-use pyql_catalog::group::Format;
-use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::coerce::{self, Strength};
 use pyql_expression::expression::{Aggregate, Expression, ExpressionKind};
 use pyql_expression::function::resolve::{self, Resolved};
@@ -10,7 +8,6 @@ use pyql_expression::function::{FunctionRef, Visibility, information_schema, reg
 use pyql_expression::procedure::Procedure;
 use pyql_expression::visit;
 use pyql_parser::syntax::{Call, Location, Node, SortItem, TypeName};
-use pyql_types::packed::{Kind, jsonpath};
 use pyql_types::{Type, Value};
 
 use crate::Binder;
@@ -151,25 +148,11 @@ impl Binder<'_> {
         let ty = self.with_fields(resolved.function, &arguments, resolved.result);
         self.collated(Expression {
             kind: ExpressionKind::Call {
-                function: self.revised(resolved.function, &arguments),
+                function: resolved.function,
                 arguments,
             },
             ty,
         })
-    }
-
-    /// Chooses the [revision](registry::revision) of a function whose path may call `.datetime()`.
-    /// Other calls stay equal to those that 0.4 has stored, so that their indexes are still used.
-    fn revised(&self, function: FunctionRef, arguments: &[Expression]) -> FunctionRef {
-        let may_read_times = |path: &Expression| match &path.kind {
-            _ if path.ty.kind() != Some(Kind::Jsonpath) => false,
-            ExpressionKind::Constant(path) => jsonpath::text(path).contains(".datetime("),
-            _ => true,
-        };
-        if self.semantics < Semantics::V0_5 || !arguments.iter().any(may_read_times) {
-            return function;
-        }
-        registry::revision(&function.sql_id).unwrap_or(function)
     }
 
     /// Pads the arguments of a call whose result is bpchar or an array of it, and so has no length
@@ -184,22 +167,14 @@ impl Binder<'_> {
         if keeps_length {
             return arguments;
         }
-        arguments.into_iter().map(|it| self.padded(it)).collect()
+        arguments.into_iter().map(coerce::padded).collect()
     }
 
     /// Pads one of several alternatives, if their common type has no length.
     pub(crate) fn padded_to(&self, common: &Type, value: Expression) -> Expression {
         match common.element() {
-            Type::Char(None) => self.padded(value),
+            Type::Char(None) => coerce::padded(value),
             _ => value,
-        }
-    }
-
-    /// See [`coerce::padded`].
-    pub(crate) fn padded(&self, value: Expression) -> Expression {
-        match value.ty {
-            Type::Array(_) if self.semantics < Semantics::V0_5 => value,
-            _ => coerce::padded(value),
         }
     }
 
@@ -302,18 +277,7 @@ impl Binder<'_> {
         if resolved.function.visibility == Visibility::Internal {
             return self.unsupported(&format!("a call of {name}"), location);
         }
-        if resolved.function.is_recent {
-            self.require_upgrade()?;
-        }
         Ok(resolved)
-    }
-
-    /// Fails while a node runs 0.4, which could not bind the statement if it were stored or logged.
-    pub fn require_upgrade(&self) -> Result<()> {
-        if self.stored {
-            return Ok(());
-        }
-        self.binding.context.catalog.require_format(Format::V0_5)
     }
 
     /// Fails if a call has DISTINCT, ORDER BY, FILTER or `*`, which only

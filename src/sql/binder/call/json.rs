@@ -26,7 +26,6 @@ impl Binder<'_> {
         location: Location,
     ) -> Result<Expression> {
         use JsonConstruct as K;
-        self.require_upgrade()?;
         let mut form = json.form;
         let returning = self.json_returning(json)?;
         let usual = match form.kind {
@@ -216,7 +215,6 @@ impl Binder<'_> {
         if json.form.kind != JsonConstruct::Table {
             return self.expression(expr);
         }
-        self.require_upgrade()?;
         self.json_defaults(json.form, &[], &Type::Record, expr.location)?;
         let (mut arguments, columns) = self.json_input(call, json)?;
         let mut fields = Vec::new();

@@ -4,7 +4,6 @@
 use pyql_base::error::Result;
 use pyql_catalog::collation::Collation;
 use pyql_catalog::routine::Routine;
-use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::collated::{self, is_collatable};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::Intrinsic;
@@ -27,8 +26,7 @@ impl Binder<'_> {
         if element.is_composite() {
             return Ok(self.type_derivation(element));
         }
-        let has_fields = element.is_record() && self.semantics >= Semantics::V0_5;
-        if !has_fields && !is_collatable(&value.ty) {
+        if !element.is_record() && !is_collatable(&value.ty) {
             return Ok(Derivation::default());
         }
         Ok(match self.derive_from_parts(value)? {
@@ -99,7 +97,7 @@ impl Binder<'_> {
     pub(crate) fn type_derivation(&self, declared: &Type) -> Derivation {
         let schema = self.binding.schema;
         let element = declared.element();
-        if self.semantics < Semantics::V0_5 || !matches!(element, Type::Defined(_)) {
+        if !matches!(element, Type::Defined(_)) {
             return Derivation::default();
         }
         if let Some(table) = schema.table_of_type(element.oid()) {
@@ -205,12 +203,10 @@ impl Binder<'_> {
         let row = all
             .iter()
             .find(|it| it.path == path && it.ty.is_composite());
-        let of_field = row
-            .filter(|_| self.semantics >= Semantics::V0_5)
-            .and_then(|row| {
-                let at = row.ty.fields()?.iter().position(|it| it.0 == *name)?;
-                Some(self.type_derivation(&row.ty).field(at))
-            });
+        let of_field = row.and_then(|row| {
+            let at = row.ty.fields()?.iter().position(|it| it.0 == *name)?;
+            Some(self.type_derivation(&row.ty).field(at))
+        });
         of_field.or(Some(Derivation::implicit(variable.collation)))
     }
 }

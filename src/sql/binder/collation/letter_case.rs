@@ -3,7 +3,6 @@
 
 use pyql_base::error::Result;
 use pyql_catalog::collation::Collation;
-use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::collated::{self, in_ascii};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::{CollationCall, FunctionRef, resolve};
@@ -32,8 +31,7 @@ impl Binder<'_> {
                 || profile.is_some_and(|it| it.knows_only_ascii()) && !self.is_in_definition();
         }
         let definition = self.binding.schema.collation_definition(collation);
-        self.semantics >= Semantics::V0_5
-            && definition.is_some_and(|it| matches!(it.ctype.as_deref(), Some("C" | "POSIX")))
+        definition.is_some_and(|it| matches!(it.ctype.as_deref(), Some("C" | "POSIX")))
     }
 
     /// Rewrites the outermost operation of an expression, if it has such a collation.

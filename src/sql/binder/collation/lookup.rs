@@ -3,7 +3,6 @@
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::collation::Collation;
 use pyql_catalog::routine::Routine;
-use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::coerce::Strength;
 use pyql_expression::collated::{self, Comparer, has_texts, is_collatable};
 use pyql_expression::expression::{Expression, ExpressionKind};
@@ -54,11 +53,6 @@ impl Binder<'_> {
         location: Location,
     ) -> Result<Expression> {
         let bound = self.expression(operand)?;
-        let bound = if self.semantics < Semantics::V0_5 {
-            self.resolve_unknown(bound, operand.location)?
-        } else {
-            bound
-        };
         // An untyped operand gets its type from its use, in `coerce_under_clause`.
         let ty = Some(&bound.ty).filter(|it| **it != Type::Unknown);
         let collation = self.collation_for(path, ty.unwrap_or(&Type::Text));
@@ -264,7 +258,7 @@ impl Binder<'_> {
 
     /// How the strings in a value are sorted if it is jsonb: always by the default collation.
     pub(crate) fn json_collator(&self, ty: &Type) -> Result<Option<Comparer>> {
-        if *ty != Type::Jsonb || self.semantics < Semantics::V0_5 || self.is_in_definition() {
+        if *ty != Type::Jsonb || self.is_in_definition() {
             return Ok(None);
         }
         self.collator(&Derivation::default(), &Type::Text)

@@ -402,7 +402,7 @@ impl Binder<'_> {
             // A missing ELSE is a NULL without a type modifier, which removes that
             // of the other branches.
             ty = ty.without_modifier();
-            results = results.into_iter().map(|it| self.padded(it)).collect();
+            results = results.into_iter().map(coerce::padded).collect();
         }
         let otherwise = has_else.then(|| Box::new(results.remove(0)));
         let branches = conditions.into_iter().zip(results).collect();

@@ -1,7 +1,6 @@
 //! Operators, comparisons of rows, BETWEEN, IN and LIKE.
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::coerce::{self, Strength};
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::resolve;
@@ -352,7 +351,7 @@ impl Binder<'_> {
             compares_alike(&value.ty, &item.ty)
                 && self.derivation(item).is_ok_and(|it| it.is_default())
         };
-        if self.semantics < Semantics::V0_5 || items.iter().all(|it| is_alike(&it.0)) {
+        if items.iter().all(|it| is_alike(&it.0)) {
             return self.in_values(value, items, negated, location);
         }
         // PostgreSQL finds a common type only for two or more items without columns of this query.
@@ -361,7 +360,10 @@ impl Binder<'_> {
         let has_column = |item: &Expression| {
             level.is_some() && self.innermost_level(std::iter::once(item)) == level
         };
-        if items.iter().filter(|it| !has_column(&it.0)).count() < 2 {
+        let constants = items.iter().filter(|(item, _)| !has_column(item)).count();
+        let is_split = constants < items.len().max(2) && list_type(&value, &items).is_some();
+        if constants < 2 {
+            self.has_split_in_list |= is_split;
             return self.in_each(&value, items, negated, location);
         }
         let (columns, values): (Vec<_>, Vec<_>) =
@@ -369,6 +371,7 @@ impl Binder<'_> {
         if columns.is_empty() {
             return self.in_values(value, values, negated, location);
         }
+        self.has_split_in_list |= is_split;
         let copy = self.copy_of(&value)?;
         let listed = self.in_values(copy, values, negated, location)?;
         let others = self.in_each(&value, columns, negated, location)?;
@@ -383,10 +386,7 @@ impl Binder<'_> {
         negated: bool,
         location: Location,
     ) -> Result<Expression> {
-        let mut types = vec![value.ty.clone()];
-        types.extend(items.iter().map(|item| item.0.ty.clone()));
-        let common = coerce::common_type(&types, "IN").ok();
-        let Some(common) = common.filter(|ty| !ty.is_record()) else {
+        let Some(common) = list_type(&value, &items) else {
             return self.in_each(&value, items, negated, location);
         };
         // The operator compares oids, but the literals are names. As in PostgreSQL, a single item
@@ -597,4 +597,12 @@ fn all_or_any(all: bool, conditions: Vec<Expression>) -> Expression {
 /// Whether `=` gives the same result for an operand and an item of IN as in their common type.
 fn compares_alike(operand: &Type, item: &Type) -> bool {
     *item == Type::Unknown || operand.same_base(item) || operand.is_integer() && item.is_integer()
+}
+
+/// The common type of the operand and the items of IN, unless they have none or are rows.
+fn list_type(value: &Expression, items: &[(Expression, Location)]) -> Option<Type> {
+    let mut types = vec![value.ty.clone()];
+    types.extend(items.iter().map(|item| item.0.ty.clone()));
+    let common = coerce::common_type(&types, "IN").ok();
+    common.filter(|ty| !ty.is_record())
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use pyql_base::error::Result;
 use pyql_catalog::schema::{Schema, Table};
-use pyql_catalog::stored_sql::{Semantics, StoredSql};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::binding::{Binding, StoredBinder};
 use pyql_expression::coerce::Strength;
 use pyql_expression::context::Context;
@@ -26,19 +26,17 @@ pub fn table_collation(
 ) -> Result<Derivation> {
     let text = stored::text(sql, Some(table), binding.schema);
     let mut binder = Binder::new(binding, &text, &[]);
-    let (bound, _) = bind(&mut binder, &text, sql.semantics(), table)?;
+    let (bound, _) = bind(&mut binder, &text, table)?;
     binder.derivation(&bound)
 }
 
-fn bind(
+pub(crate) fn bind(
     binder: &mut Binder<'_>,
     text: &str,
-    semantics: Semantics,
     table: &Arc<Table>,
 ) -> Result<(Expression, RelationId)> {
     let syntax = parse::parse_expression(text)?;
     binder.stored = true;
-    binder.semantics = semantics;
     let relation = binder.relation();
     binder
         .scopes
@@ -71,12 +69,11 @@ impl StoredBinder for Stored {
     fn canonical_expression(
         &self,
         text: &str,
-        semantics: Semantics,
         table: &Arc<Table>,
         binding: &Binding<'_>,
     ) -> Result<(Expression, RelationId)> {
         let mut binder = Binder::new(binding, text, &[]);
-        let (mut bound, relation) = bind(&mut binder, text, semantics, table)?;
+        let (mut bound, relation) = bind(&mut binder, text, table)?;
         binder.collations.settle(&mut bound);
         Ok((bound, relation))
     }
@@ -90,7 +87,7 @@ impl StoredBinder for Stored {
         let text = stored::text(sql, Some(table), binding.schema);
         let mut binder = Binder::new(binding, &text, &[]);
         binder.collations.has_ascii_default = true;
-        let (mut bound, relation) = bind(&mut binder, &text, sql.semantics(), table)?;
+        let (mut bound, relation) = bind(&mut binder, &text, table)?;
         binder.collations.settle(&mut bound);
         Ok((bound, relation))
     }

@@ -461,7 +461,6 @@ impl Binder<'_> {
         let syntax = pyql_parser::parse::parse_expression(text)?;
         let mut inner = Binder::new(&self.binding, text, &[]);
         inner.stored = true;
-        inner.semantics = self.semantics;
         inner.scopes.push(Scope {
             items: vec![Item::table(table, relation, None)],
             relations: vec![relation],

@@ -106,7 +106,6 @@ impl Binder<'_> {
         with: &[CommonTable],
         planned: &mut Planned,
     ) -> Result<Vec<Expression>> {
-        self.require_upgrade()?;
         let (relation, width) = (planned.relation, planned.table.columns.len());
         let action = Expression::column(relation, width, Type::Text);
         self.show_merged(MergeMatch::Both);
@@ -202,7 +201,6 @@ impl Binder<'_> {
             (true, true) => JoinKind::Full,
         };
         if has(MergeMatch::TargetOnly) {
-            self.require_upgrade()?;
             let mark = vec![Expression::constant(Value::Bool(true), Type::Bool)];
             let mark = of_select(plain(mark, Vec::new(), None));
             if let Some(scope) = self.scopes.last_mut() {

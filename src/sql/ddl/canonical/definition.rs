@@ -66,7 +66,7 @@ impl DdlPlanner<'_> {
             .unwrap_or_else(|| self.deparse(value, over));
         let sql = self.resolved(&text, over)?;
         Ok(match table {
-            Some(table) => self.with_current_semantics(sql, table),
+            Some(_) => sql.marked(),
             None => sql,
         })
     }

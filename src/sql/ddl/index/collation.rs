@@ -83,7 +83,7 @@ impl DdlPlanner<'_> {
         })?;
         for mut index in rebuilt {
             for sql in index.expressions_mut() {
-                *sql = self.with_current_semantics(sql.clone(), &changed);
+                *sql = sql.clone().marked();
             }
             if index.unique && index.expressions().next().is_some() {
                 self.check_unique(&changed, &index)?;

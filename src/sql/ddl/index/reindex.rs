@@ -13,7 +13,7 @@ use pyql_catalog::inlined::InlinedCalls;
 use pyql_catalog::partition::KeyPart;
 use pyql_catalog::routine::Routine;
 use pyql_catalog::schema::{Index, IndexKey, Schema, Table};
-use pyql_catalog::stored_sql::{Semantics, StoredSql};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::entry_table::EntryTable;
 use pyql_expression::evaluate::walk;
 use pyql_expression::expression::{Expression, ExpressionKind};
@@ -34,7 +34,7 @@ impl DdlPlanner<'_> {
         create: &CreateIndex,
         table: &Arc<Table>,
     ) -> Result<Option<Box<InlinedCalls>>> {
-        if self.schema.routines.is_empty() || self.binding.semantics() < Semantics::V0_5 {
+        if self.schema.routines.is_empty() {
             return Ok(None);
         }
         let mut calls = InlinedCalls::default();
@@ -62,7 +62,7 @@ impl DdlPlanner<'_> {
     /// The text to store for an expression in which bodies have replaced the calls.
     pub(crate) fn inlined_text(&self, bound: &Expression, table: &Arc<Table>) -> Result<StoredSql> {
         let sql = self.resolved(&self.deparse(bound, Some(table)), Some(table))?;
-        Ok(self.with_current_semantics(sql, table))
+        Ok(sql.marked())
     }
 
     /// Rebuilds the indexes that have the body of a routine which the statement has changed.
@@ -111,40 +111,28 @@ impl DdlPlanner<'_> {
         Ok(())
     }
 
-    /// Partition keys and the unique indexes of version 0.4 have the body of a routine without a record
-    /// of the call. Warns of those that contain the body of a replaced routine.
+    /// A partition key has the body of a routine without a record of the call. Warns of the keys
+    /// that contain the body of a replaced routine.
     fn warn_of_copied_body(&mut self, old: &Routine) {
         let Some(body) = self.body_pattern(old) else {
             return;
         };
         let schema = Arc::clone(&self.schema);
         for table in schema.tables.values() {
-            let mut keys = Vec::new();
-            for part in schema
-                .partition_key(table.id)
-                .into_iter()
-                .flat_map(|it| &it.parts)
-            {
-                if let KeyPart::Expression(sql, _) = part {
-                    keys.push(("the partition key of table", &table.name, sql));
-                }
-            }
-            for index in &table.indexes {
-                if (index.unique || index.is_exclusion()) && index.options.inlined.is_none() {
-                    keys.extend(
-                        index
-                            .computed_expressions()
-                            .map(|sql| ("index", &index.name, sql)),
-                    );
-                }
-            }
-            for (kind, name, sql) in keys {
+            let Some(key) = schema.partition_key(table.id) else {
+                continue;
+            };
+            for part in &key.parts {
+                let KeyPart::Expression(sql, _) = part else {
+                    continue;
+                };
                 if self
                     .stored(sql, table)
                     .is_ok_and(|key| visit::any(&key, &mut |it| fits(it, &body)))
                 {
                     let message = format!(
-                        "{kind} \"{name}\" keeps an expression that looks like the old body of the function; create it again if it should follow the function"
+                        "the partition key of table \"{}\" keeps an expression that looks like the old body of the function; create it again if it should follow the function",
+                        table.name
                     );
                     self.notices
                         .push(StatementNotice::Warning(SqlState::WARNING, message));
@@ -231,7 +219,7 @@ impl DdlPlanner<'_> {
         self.change(SchemaChange::AddIndex { table, index })
     }
 
-    /// The index with the current bodies of its routines, and with the current semantics.
+    /// The index with the current bodies of its routines.
     fn renewed(&self, old: &Index, table: &Arc<Table>) -> Result<Index> {
         let mut index = old.clone();
         // The names in a body depend on the search path, so an unchanged body is not bound again.
@@ -258,9 +246,6 @@ impl DdlPlanner<'_> {
                 index.predicate = Some(self.inlined_text(&bound, table)?);
             }
             self.expect_unreferenced(table, old)?;
-        }
-        for sql in index.expressions_mut() {
-            *sql = self.with_current_semantics(sql.clone(), table);
         }
         Ok(index)
     }

@@ -169,20 +169,6 @@ impl DdlPlanner<'_> {
         self.inherit(parent.id, table.id, true)
     }
 
-    /// Resolves the condition of a partition, with the semantics of the keys that route rows to it.
-    fn bound_condition(&self, text: &str, partition: TableId, over: &Table) -> Result<StoredSql> {
-        let parents = self.schema.lineage(partition).skip(1);
-        let keys = parents.filter_map(|id| self.schema.partition_key(id));
-        let semantics = keys
-            .flat_map(|key| &key.parts)
-            .filter_map(|part| match part {
-                KeyPart::Expression(sql, _) => Some(sql.semantics()),
-                KeyPart::Column(_) => None,
-            });
-        let sql = self.resolved(text, Some(over))?;
-        Ok(sql.with_semantics(semantics.max().unwrap_or_default()))
-    }
-
     /// Requires that the rows of a partition are within its bounds.
     fn check_rows_within(&mut self, partition: TableId, is_default: bool) -> Result<()> {
         let mut tables = self.schema.partition_tree(partition);
@@ -192,7 +178,7 @@ impl DdlPlanner<'_> {
         };
         for table in tables {
             let own = self.current(table)?;
-            let condition = self.stored(&self.bound_condition(&text, partition, &own)?, &own)?;
+            let condition = self.stored(&self.resolved(&text, Some(&own))?, &own)?;
             self.checks.push(SchemaCheck::Partition {
                 table,
                 relation: TABLE_RELATION,
@@ -252,7 +238,7 @@ impl DdlPlanner<'_> {
         let Some(text) = text.filter(|it| !it.contains("satisfies_hash_partition(")) else {
             return Ok(());
         };
-        let expression = self.bound_condition(&text, table.id, table)?;
+        let expression = self.resolved(&text, Some(table))?.marked();
         let mut used = table
             .columns
             .iter()

@@ -11,7 +11,7 @@ use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::entry_table::EntryTable;
 use pyql_expression::expression::{Expression, ExpressionKind};
 use pyql_expression::function::Volatility;
-use pyql_expression::{coerce, collated, evaluate, visit};
+use pyql_expression::{coerce, evaluate, old_rules, visit};
 use pyql_plan::statement::{CONVERTED_COLUMN, ColumnFill, SchemaCheck};
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::settings::Settings;
@@ -114,8 +114,8 @@ impl DdlPlanner<'_> {
     }
 
     fn is_same_everywhere(&self, value: &Expression) -> bool {
-        // Replicas would bind its text with the oldest semantics.
-        if visit::any(value, &mut collated::needs_v0_5) {
+        // A replica of version 0.5.0 would give its text another meaning.
+        if old_rules::changes_meaning(value) {
             return false;
         }
         let own = &*self.binding.context.settings;
@@ -148,12 +148,14 @@ impl DdlPlanner<'_> {
                 Ok(sql.clone())
             }
         };
+        // With the new type, version 0.5.0 may need the mark to find the same meaning.
+        let lacks_mark = |sql: &StoredSql| sql.uses_column(column) && !sql.is_marked();
         for old in &of.checks {
             let check = Check {
                 expression: restated(&old.expression)?,
                 ..old.clone()
             };
-            if check != *old {
+            if check != *old || lacks_mark(&old.expression) {
                 drops.push(SchemaChange::DropConstraint {
                     table,
                     constraint: check.id,
@@ -172,7 +174,7 @@ impl DdlPlanner<'_> {
                 *sql = restated(sql)?;
             }
             index.options.collators = self.collators(of, &index)?;
-            if index != *old {
+            if index != *old || old.expressions().any(lacks_mark) {
                 drops.push(SchemaChange::DropIndex {
                     table,
                     index: index.id,
@@ -191,9 +193,7 @@ impl DdlPlanner<'_> {
         let table = self.current(id)?;
         for check in table.checks.iter().filter(|it| !it.not_valid) {
             if check.expression.uses_column(column.id) {
-                // The check is about to be restated, and gets these semantics then.
-                let sql = self.with_current_semantics(check.expression.clone(), &table);
-                let condition = self.stored(&sql, &table)?;
+                let condition = self.stored(&check.expression, &table)?;
                 self.check_holds(&table, &condition, &check.name)?;
             }
         }

@@ -176,7 +176,7 @@ pub struct Function {
     pub body: FunctionBody,
     /// The extension that must be created before a statement can call it.
     pub extension: Option<&'static str>,
-    /// Whether nodes of 0.4 lack it. It is never sent to PostgreSQL, which may lack it too.
+    /// Whether a supported version of PostgreSQL may lack it, so that it is never sent there.
     pub is_recent: bool,
 }
 

@@ -5,20 +5,19 @@ use std::sync::LazyLock;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Function, FunctionRef, topics};
+use super::{Function, FunctionRef, Volatility, topics};
 
 static REGISTRY: LazyLock<Registry> = LazyLock::new(Registry::new);
 
-/// What a [`revision`] adds to the `sql_id` of its original.
-const REVISION_SUFFIX: &str = "_v0_5";
+/// Follows the `sql_id` of a function that [applies a jsonpath](applies_jsonpath) in a plan that is
+/// sent to another process. Without it, version 0.5.0 does not read the zone `Z` in `.datetime()`.
+const JSONPATH_SUFFIX: &str = "_v0_5";
 
 struct Registry {
     functions: Vec<Function>,
     by_name: HashMap<&'static str, Vec<usize>>,
     by_operator: HashMap<&'static str, Vec<usize>>,
     by_sql_id: HashMap<String, usize>,
-    /// By the `sql_id` of their originals.
-    revisions: HashMap<String, Function>,
 }
 
 /// Returns all functions, operators and aggregates.
@@ -46,33 +45,28 @@ pub fn spreads_operator(function: &Function) -> bool {
 
 /// Finds an overload by its unique name, such as `int4pl_int4_int4`.
 pub fn by_sql_id(sql_id: &str) -> Option<FunctionRef> {
-    match sql_id.strip_suffix(REVISION_SUFFIX) {
-        Some(original) => revision(original),
-        None => pick(REGISTRY.by_sql_id.get(sql_id).map(std::slice::from_ref)).next(),
-    }
+    pick(REGISTRY.by_sql_id.get(sql_id).map(std::slice::from_ref)).next()
 }
 
-/// Finds the form of an immutable function whose results have changed since 0.4. It has the same
-/// name and signature. The original remains for the expressions that 0.4 has stored.
-pub fn revision(sql_id: &str) -> Option<FunctionRef> {
-    let registry: &'static Registry = &REGISTRY;
-    registry.revisions.get(sql_id).map(FunctionRef)
-}
-
-/// Whether a function is a [`revision`].
-pub(crate) fn is_revision(function: &Function) -> bool {
-    function.sql_id.ends_with(REVISION_SUFFIX)
+/// Whether this is an immutable function or operator that applies a jsonpath.
+pub(crate) fn applies_jsonpath(function: &Function) -> bool {
+    function.name.starts_with("jsonb_path_") && function.volatility == Volatility::Immutable
 }
 
 impl Serialize for FunctionRef {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        self.sql_id.serialize(to)
+        if applies_jsonpath(self) {
+            format!("{}{JSONPATH_SUFFIX}", self.sql_id).serialize(to)
+        } else {
+            self.sql_id.serialize(to)
+        }
     }
 }
 
 impl<'a> Deserialize<'a> for FunctionRef {
     fn deserialize<D: Deserializer<'a>>(from: D) -> Result<FunctionRef, D::Error> {
-        let found = by_sql_id(&String::deserialize(from)?);
+        let sql_id = String::deserialize(from)?;
+        let found = by_sql_id(sql_id.strip_suffix(JSONPATH_SUFFIX).unwrap_or(&sql_id));
         found.ok_or_else(|| serde::de::Error::custom("an unknown function"))
     }
 }
@@ -95,13 +89,7 @@ impl Registry {
             by_name: HashMap::new(),
             by_operator: HashMap::new(),
             by_sql_id: HashMap::new(),
-            revisions: HashMap::new(),
         };
-        for mut function in topics::revisions() {
-            let original = function.sql_id.clone();
-            function.sql_id.push_str(REVISION_SUFFIX);
-            registry.revisions.insert(original, function);
-        }
         for (index, function) in registry.functions.iter().enumerate() {
             registry
                 .by_name

@@ -135,9 +135,3 @@ pub(super) fn functions() -> Vec<Function> {
     );
     all
 }
-
-/// Returns the [revisions](super::registry::revision), each with the `sql_id` of its original.
-pub(super) fn revisions() -> impl Iterator<Item = Function> {
-    let definitions = super::jsonpath::REVISIONS.iter().copied();
-    definitions.flat_map(Definition::functions)
-}

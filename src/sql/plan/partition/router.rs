@@ -4,9 +4,8 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::partition::{Bound, KeyPart, RangeDatum, Strategy, as_key};
+use pyql_catalog::partition::{Bound, RangeDatum, Strategy, as_key};
 use pyql_catalog::schema::Table;
-use pyql_catalog::stored_sql::Semantics;
 use pyql_expression::binding::{self, Binding};
 use pyql_expression::collated;
 use pyql_expression::context::Context;
@@ -57,13 +56,9 @@ impl Router {
             .iter()
             .map(|part| part_text(table, part, binding.schema))
             .collect();
-        let parts = labels.iter().zip(&key.parts).map(|(text, part)| {
-            let semantics = match part {
-                KeyPart::Expression(sql, _) => sql.semantics(),
-                KeyPart::Column(_) => Semantics::default(),
-            };
-            Ok(binding::canonical_expression(text, semantics, over, binding)?.0)
-        });
+        let parts = labels
+            .iter()
+            .map(|text| Ok(binding::canonical_expression(text, over, binding)?.0));
         let mut listed = Vec::new();
         for (at, (_, bound)) in partitions.iter().enumerate() {
             if let Bound::List(values) = bound {

@@ -8,7 +8,9 @@
 use std::sync::Arc;
 
 use pyql_base::error::{Error, Result};
-use pyql_catalog::schema::Schema;
+use pyql_binder::old_meaning;
+use pyql_catalog::schema::{Index, Schema, Table};
+use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::binding::Binding;
 use pyql_expression::context::Context;
 use pyql_expression::deparse;
@@ -95,6 +97,44 @@ impl Setup {
             columns.map(|c| (c.name.clone(), c.ty.clone())).collect()
         };
         assert_eq!(kinds(first), kinds(&again), "of {sql}\n{text}");
+    }
+}
+
+#[test]
+fn unmarked_definitions_with_another_meaning_are_refused() {
+    const TABLE: &str = "CREATE TABLE t (s text, r real, n int, j jsonb)";
+    for (definition, is_refused) in [
+        ("CREATE INDEX named ON t (lower(s))", false),
+        (
+            "CREATE INDEX named ON t (n) WHERE n IN (1) AND r IN (0.1, 0.2)",
+            false,
+        ),
+        ("CREATE INDEX named ON t (n) WHERE j @? '$.a'", false),
+        ("CREATE INDEX named ON t (lower(s COLLATE \"C\"))", true),
+        (
+            "CREATE INDEX named ON t (n) WHERE j @? '$.a.datetime()'",
+            true,
+        ),
+        (
+            "ALTER TABLE t ADD CONSTRAINT named CHECK (r IN (0.1))",
+            true,
+        ),
+    ] {
+        let schema = Setup::new(&format!("{TABLE}; {definition}")).schema;
+        old_meaning::check(&schema).unwrap();
+        let mut table = Table::clone(schema.tables.values().next().unwrap());
+        let checks = table.checks.iter_mut().map(|check| &mut check.expression);
+        for sql in checks.chain(table.indexes.iter_mut().flat_map(Index::expressions_mut)) {
+            assert!(sql.is_marked(), "{definition}");
+            *sql = StoredSql::new(sql.fragments().to_vec(), Vec::new());
+        }
+        let mut unmarked = Schema::clone(&schema);
+        unmarked.tables.insert(table.id, Arc::new(table));
+        let refusal = old_meaning::check(&Arc::new(unmarked)).err();
+        assert_eq!(refusal.is_some(), is_refused, "{definition}");
+        assert!(
+            refusal.is_none_or(|error| error.message().contains("\"named\" was created before"))
+        );
     }
 }
 

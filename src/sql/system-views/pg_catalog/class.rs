@@ -5,7 +5,6 @@ use pyql_catalog::index_method::{IndexMethod, OperatorClass};
 use pyql_catalog::schema::{
     Column, CommentTarget, FIRST_USER_OID, IndexKey, Namespace, Sequence, Table,
 };
-use pyql_catalog::stored_sql::Semantics;
 use pyql_catalog::user_type::UserType;
 use pyql_expression::function::deparse_stored::CONVERTED;
 use pyql_expression::function::oids;
@@ -411,9 +410,7 @@ fn conversions(view: &CatalogView, table: &Table, column: &Column, text: &str) -
         .schema
         .heading(table.id)
         .filter(|_| text.starts_with('('));
-    let bound = table.and_then(|it| {
-        binding::canonical_expression(text, Semantics::default(), it, &binding).ok()
-    });
+    let bound = table.and_then(|it| binding::canonical_expression(text, it, &binding).ok());
     let to = column.declared();
     match bound.map(|it| it.0.ty) {
         Some(ty) if to.is_string() && to.modifier() >= 0 && !ty.same_base(to) => 2,

@@ -45,9 +45,8 @@ impl DateTime {
         })
     }
 
-    /// With `accepts_z`, a final `Z` means UTC, as since PostgreSQL 17. Expressions that 0.4 has
-    /// stored must not accept it, because indexes may hold their results.
-    pub(super) fn read(item: &Json, template: Option<&str>, accepts_z: bool) -> Result<DateTime> {
+    /// Without a template, a final `Z` means UTC, as since PostgreSQL 17.
+    pub(super) fn read(item: &Json, template: Option<&str>) -> Result<DateTime> {
         let state = SqlState::INVALID_ARGUMENT_FOR_SQL_JSON_DATETIME_FUNCTION;
         let Json::String(text) = item else {
             return Err(misapplied(state, "item method .datetime()", "a string"));
@@ -62,7 +61,7 @@ impl DateTime {
         let (value, offset) = match template {
             Some(template) => read_standard(text, template)?,
             None => {
-                let local = text.strip_suffix('Z').filter(|_| accepts_z);
+                let local = text.strip_suffix('Z');
                 let in_utc = local.map(|it| format!("{it}+00"));
                 let text = in_utc.as_ref().unwrap_or(text);
                 let mut tried = TEMPLATES.iter().map(|it| read_standard(text, it));

@@ -58,31 +58,6 @@ pub(super) const TABLES: &[&[Definition]] = &[
     ],
 ];
 
-/// Defines the immutable function of [`with_options`] so that it reads the zone `Z`.
-macro_rules! with_z {
-    ($kind:ident, $name:literal, $result:ident, $body:expr) => {
-        $kind!(
-            $name,
-            fn(jsonb, jsonpath, optional<jsonb>, optional<bool>) -> $result,
-            |_, a| $body(PathCall::of(a, None).with_z())
-        )
-    };
-}
-
-/// The [revisions](super::registry::revision) in which `.datetime()` reads the zone `Z`.
-#[rustfmt::skip]
-pub(super) const REVISIONS: &[Definition] = &[
-    with_z!(untyped, "jsonb_path_exists", bool, PathCall::exists),
-    with_z!(untyped, "jsonb_path_match", bool, PathCall::holds),
-    with_z!(untyped_rows, "jsonb_path_query", jsonb, PathCall::rows),
-    with_z!(untyped, "jsonb_path_query_array", jsonb, PathCall::array),
-    with_z!(untyped, "jsonb_path_query_first", jsonb, PathCall::first),
-    untyped!("jsonb_path_exists_opr", fn(jsonb, jsonpath) -> bool, |_, a| PathCall::silent(a).with_z().exists())
-        .operator("@?"),
-    untyped!("jsonb_path_match_opr", fn(jsonb, jsonpath) -> bool, |_, a| PathCall::silent(a).with_z().holds())
-        .operator("@@"),
-];
-
 thread_local! {
     static PATHS: Memo<String, Path> = Memo::new();
 }
@@ -97,8 +72,6 @@ pub(super) struct PathCall<'a> {
     is_silent: bool,
     /// Set if comparisons may use the session's time zone.
     session: Option<Io<'a>>,
-    /// Whether `.datetime()` reads the zone `Z`.
-    accepts_z: bool,
 }
 
 impl<'a> PathCall<'a> {
@@ -108,14 +81,6 @@ impl<'a> PathCall<'a> {
             passed: &[],
             is_silent: arguments.get(3) == Some(&Value::Bool(true)),
             session,
-            accepts_z: session.is_some(),
-        }
-    }
-
-    fn with_z(self) -> PathCall<'a> {
-        PathCall {
-            accepts_z: true,
-            ..self
         }
     }
 
@@ -207,7 +172,6 @@ impl<'a> PathCall<'a> {
             path.is_strict,
             &objects,
             self.session,
-            self.accepts_z,
         );
         act(walk, &path)
     }

@@ -34,8 +34,6 @@ pub(super) struct Walk<'a> {
     current: Option<&'a Item<'a>>,
     /// Set if comparisons may use the session's time zone.
     session: Option<Io<'a>>,
-    /// Whether `.datetime()` reads the zone `Z`.
-    accepts_z: bool,
     last: i64,
     is_strict: bool,
     /// Whether a step is an error for an item that lacks what it asks for.
@@ -63,7 +61,6 @@ impl<'a> Walk<'a> {
         is_strict: bool,
         objects: &'a Cell<i64>,
         session: Option<Io<'a>>,
-        accepts_z: bool,
     ) -> Walk<'a> {
         Walk {
             root,
@@ -71,7 +68,6 @@ impl<'a> Walk<'a> {
             passed,
             current: None,
             session,
-            accepts_z,
             last: 0,
             is_strict,
             checks_structure: is_strict,
@@ -205,7 +201,6 @@ impl<'a> Walk<'a> {
             Step::DateTime(template) => take(&Item::DateTime(DateTime::read(
                 item.json(),
                 template.as_deref(),
-                self.accepts_z,
             )?)),
             // In lax mode, an accessor of arrays passes a scalar on.
             _ => self.json_step(step, item.json(), &mut |found| {

@@ -41,7 +41,7 @@ impl StoredBinder for NoBinder {
     fn canonical_expression(
         &self,
         _: &str,
-        _: pyql_catalog::stored_sql::Semantics,
+
         _: &Arc<Table>,
         _: &Binding<'_>,
     ) -> Result<(Expression, RelationId)> {
@@ -335,3 +335,23 @@ macro_rules! case_files {
 }
 
 case_files!(math compare strings regex arrays json aggregates datetime formatting);
+
+#[test]
+fn jsonpath_functions_are_sent_with_the_suffix_of_version_0_5() {
+    use pyql_base::msgpack::{decode, encode};
+    for (name, has_suffix) in [
+        ("jsonb_path_match_opr", true),
+        ("jsonb_path_match_tz", false),
+    ] {
+        let function = super::registry::named(name).next().unwrap();
+        let sent = encode(&function).unwrap();
+        assert_eq!(
+            decode::<String>(&sent).unwrap().ends_with("_v0_5"),
+            has_suffix
+        );
+        assert_eq!(
+            decode::<super::FunctionRef>(&sent).unwrap().sql_id,
+            function.sql_id
+        );
+    }
+}
