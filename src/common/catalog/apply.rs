@@ -418,7 +418,7 @@ impl Table {
 
     /// Records that a new column has this id.
     pub fn use_column_id(&mut self, id: ColumnId) {
-        // Version 0.4.0 gave every column the next id, however high that was.
+        // A table that has used up its ordinary ids goes on into the internal ones.
         if id.0 < Table::FIRST_INTERNAL_COLUMN || id.0 == self.next_column {
             self.next_column = self.next_column.max(id.0 + 1);
         }

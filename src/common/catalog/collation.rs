@@ -72,7 +72,7 @@ pub struct Definition {
     /// The [`KEY_VERSION`] at the time of creation, if there is a collator.
     pub version: Option<String>,
     /// Whether `CREATE EXTENSION citext` makes a type in which only the letters of ASCII have a case.
-    /// An import sets this in the locale of a data cluster. Needs the format of release 0.5.
+    /// An import sets this in the locale of a data cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_ascii_citext: bool,
 }
@@ -294,13 +294,10 @@ impl Schema {
 
     /// The collation that a column or its domain was declared with.
     pub fn column_collation(&self, table: &Table, column: ColumnId) -> Option<Collation> {
-        let recorded = || {
-            self.properties_of(CommentTarget::Column(table.id, column))
-                .collation
-        };
         let column = table.column(column)?;
-        let own = column.collation.or_else(recorded);
-        own.or_else(|| self.type_collation(column.declared()))
+        column
+            .collation
+            .or_else(|| self.type_collation(column.declared()))
     }
 
     /// The collation that a domain declares, given the domain or an array of it.

@@ -37,7 +37,7 @@ pub enum ObjectDefinition {
     SearchConfiguration(Mapping),
     /// `CREATE TEXT SEARCH DICTIONARY`.
     SearchDictionary(DictionaryDefinition),
-    /// Format 14 has only collations, and so no tag.
+    /// `CREATE COLLATION`, which is stored without a tag.
     #[serde(untagged)]
     Collation(Definition),
 }
@@ -106,7 +106,7 @@ pub enum ObjectChange {
     Drop(ObjectId),
     /// Defines the collation `default` of a data cluster that has no tables; `None` stands for `C`.
     Locale(Option<Arc<Definition>>),
-    /// Begins or ends native mode. Needs the format of release 0.5.
+    /// Begins or ends native mode.
     Native(NativeMode),
 }
 

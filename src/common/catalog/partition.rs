@@ -29,7 +29,7 @@ pub struct Partitioning {
     /// Maps the table's inherited indexes, foreign keys and triggers to those of the parent.
     /// Columns and checks correspond by name.
     pub inherited: BTreeMap<ObjectId, ObjectId>,
-    /// `INHERITS`, which excludes the other fields. Needs the format of release 0.5.
+    /// `INHERITS`, which excludes the other fields.
     #[serde(default, skip_serializing_if = "Inheritance::is_unused")]
     pub inheritance: Inheritance,
 }

@@ -30,8 +30,8 @@ pub const PRIVILEGES: [(char, &str); 15] = [
 #[serde(from = "StoredPrivileges", into = "StoredPrivileges")]
 pub struct Privileges(u16);
 
-/// In a set with all other privileges on a table, the bit of MAINTAIN is inverted. So `ALL` is
-/// stored as in 0.4, which had no MAINTAIN.
+/// In a set with all other privileges on a table, the bit of MAINTAIN is inverted. This is part of
+/// the stored format.
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]
 struct StoredPrivileges(u16);

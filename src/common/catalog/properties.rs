@@ -22,7 +22,7 @@ pub struct Properties {
     pub clustered_on: Option<ObjectId>,
     /// CACHE of a sequence.
     pub cache: Option<i64>,
-    /// The collation of a domain. Version 0.3.0 has also recorded those of columns here.
+    /// The collation of a domain.
     pub collation: Option<Collation>,
     /// The value of `ALTER COLUMN … SET STATISTICS`.
     pub statistics_target: Option<i64>,
@@ -30,9 +30,7 @@ pub struct Properties {
     pub storage: Option<char>,
     /// `pg_attribute.attcompression`.
     pub compression: Option<char>,
-    /// The mask of the fields of `interval`, which version 0.3.0 has recorded here and not in the type.
-    pub interval_fields: Option<i32>,
-    /// `NO INHERIT` of a check. Needs the format of release 0.5.
+    /// `NO INHERIT` of a check.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_no_inherit: bool,
 }

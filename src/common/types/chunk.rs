@@ -107,7 +107,7 @@ pub fn pack(writes: &[Write]) -> Result<Vec<u8>> {
     Ok(out)
 }
 
-/// Compresses a packed chunk if that saves a quarter of its bytes. Version 0.4 cannot read the result.
+/// Compresses a packed chunk if that saves a quarter of its bytes.
 pub fn compress(packed: Vec<u8>) -> Vec<u8> {
     if packed.len() > COMPRESSED_BYTES_MAX {
         return packed;

@@ -141,7 +141,6 @@ pub enum Shape {
     /// expressions have a [`Type::Packed`].
     Packed(Kind),
     /// The `citext` of a source with `LC_CTYPE` C, in which only the letters of ASCII have a case.
-    /// Needs the format of release 0.5.
     AsciiCitext,
 }
 

@@ -115,7 +115,7 @@ pub fn unreadable(error: impl Display) -> Error {
 /// Reads the uuid that a database has stored in a table.
 pub fn stored_uuid(found: &str, table: &str) -> Result<Uuid> {
     let damaged = |_| Error::new(SqlState::DATA_CORRUPTED, format!("{table} holds no uuid"));
-    // The prefix keeps agents of version 0.4.0 out of a database that data clusters share.
+    // A database that data clusters share has this prefix before its uuid.
     Uuid::parse_str(found.trim_start_matches("pyql")).map_err(damaged)
 }
 

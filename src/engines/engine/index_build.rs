@@ -22,7 +22,7 @@ pub enum BuildRequest {
     Continue(BuildId, Arc<PlannedChange>),
     /// Abandons the build.
     End(BuildId),
-    /// Like `Continue`, for a load. Only embedded replicas get this, once all nodes are upgraded.
+    /// Like `Continue`, for a load. Only embedded replicas get this.
     Load(BuildId, Arc<PlannedLoad>),
 }
 

@@ -18,7 +18,7 @@ pub const OUTCOME_WINDOW: u64 = 4096;
 const FORGET_EVERY: u64 = 128;
 
 /// The version of the tables and of the encoded schema in which a replica of any engine keeps its
-/// state. Versions 0.1 and 0.2 wrote 1 or 2.
+/// state.
 pub const LAYOUT: i64 = 3;
 
 /// The position of a replica in the log.
@@ -40,16 +40,13 @@ pub struct LogPosition {
 /// Fails unless a database has [`LAYOUT`]. The error is not [`StorageError::Unreadable`], which
 /// would start a repair, because the version that has written the database can read it.
 pub fn check_layout(layout: i64) -> Result<(), StorageError> {
-    match layout {
-        LAYOUT => Ok(()),
-        ..LAYOUT => Err(StorageError::failed(
-            "the database is a replica of pyql 0.1 or 0.2, which this version cannot read: back its \
-             data cluster up with that version, and free its tables with that version's pyql rest --release",
-        )),
-        _ => Err(StorageError::failed(format!(
-            "the database has layout {layout}, but this version reads only layout {LAYOUT}"
-        ))),
+    if layout == LAYOUT {
+        return Ok(());
     }
+    Err(StorageError::failed(format!(
+        "the database has layout {layout}, but this version reads only layout {LAYOUT}: use the \
+         version of pyql that has written it"
+    )))
 }
 
 /// Fails if a stored schema has SQL of a version before 0.5.0 whose meaning has changed. As with

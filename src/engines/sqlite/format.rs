@@ -12,7 +12,7 @@ pub(crate) const PAGE_BYTES: u32 = 4096;
 /// What a file may contain. The checksums in a file tell which format it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileFormat {
-    /// Only clustered tables, and no checksums. Version 0.4 and other programs can write to it.
+    /// Only clustered tables, and no checksums. Other programs can write to it.
     Portable,
     /// Wide tables are heaps, and each page has a checksum.
     Current,

@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use pyql_base::error::Result;
 use pyql_base::metrics::{ReadOrigin, RunningRead};
-use pyql_catalog::group::Format;
 use pyql_catalog::{ClusterState, Replica, ReplicaLocation};
 use pyql_endpoint::{QueryMode, QueryRows, ReadError, RowStream};
 use pyql_executor::dialect::tables;
@@ -232,7 +231,6 @@ impl Routing<'_> {
                     && replica.weight > 0
                     && !node.neighbours.is_quiet(host)
                     && is_current()
-                    && node.with_catalog(|it| it.common_format() >= Format::V0_5)
             }
             ReplicaLocation::Remote(_) => {
                 let is_spare = |it: &Replica| it.weight == 0 && it.location.is_remote();

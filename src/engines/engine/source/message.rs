@@ -56,8 +56,7 @@ pub enum SourceRequest {
     AllowRepair,
     /// A step that is refused if the source has seen a higher number.
     Switch(u64, SwitchStep),
-    /// Answered by [`SourceAnswer::Inventory`], also for a mirror. An agent of version 0.4.0 cannot
-    /// read this request and the following ones, which gives [`SourceError::Failed`].
+    /// Answered by [`SourceAnswer::Inventory`], also for a mirror.
     Inventory(Vec<ObjectName>),
     /// Opens a snapshot for the rows of materialized views, and leaves the other snapshot open.
     OpenViewSnapshot(Arc<Schema>),
@@ -171,7 +170,7 @@ pub enum SnapshotStep {
     /// Ends the snapshot.
     Close,
     /// Answered by [`SourceAnswer::View`] or [`SourceAnswer::ViewFailed`]. It changes the session's
-    /// settings, so tables come first. An agent of version 0.4.0 cannot read this request.
+    /// settings, so tables come first.
     View(ComparedView),
 }
 
@@ -286,9 +285,8 @@ pub struct Poll {
     pub retained_bytes: Option<u64>,
     /// Whether a table needs [`SwitchStep::StartCapture`] again.
     pub is_capture_impaired: bool,
-    /// The number of the heartbeat that this poll has written; `None` if no changes are captured, or
-    /// if the agent runs version 0.4.0. It is 0 while the server accepts no writes.
-    #[serde(default)]
+    /// The number of the heartbeat that this poll has written; `None` if no changes are captured.
+    /// It is 0 while the server accepts no writes.
     pub heartbeat: Option<u64>,
 }
 

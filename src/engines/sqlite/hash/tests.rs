@@ -75,7 +75,7 @@ fn table() -> Table {
 /// Creates a file with rows, some of them with NULLs. All data are in the main
 /// file, not in the log.
 fn make(path: &std::path::Path) {
-    // Like a file of 0.4, it has no checksums that would find the damage first.
+    // A portable file has no checksums that would find the damage first.
     let old = "PRAGMA page_size = 1024; PRAGMA journal_mode = WAL";
     rusqlite::Connection::open(path)
         .unwrap()

@@ -28,7 +28,7 @@ const STEPS_PER_CALL: i32 = 20_000;
 const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 
 impl Writer {
-    /// Whether the file has the old format, or a table whose rows have outgrown its layout. A
+    /// Whether the file has the portable format, or a table whose rows have outgrown its layout. A
     /// user's file is never converted.
     pub fn needs_conversion(&self) -> Result<bool, StorageError> {
         let database = &self.database;

@@ -100,14 +100,14 @@ impl Binder<'_> {
     }
 
     /// Fails if one of the operands has a set-returning function. `subject` names them in the
-    /// message. Stored definitions are spared, since earlier versions accepted them.
+    /// message.
     pub(crate) fn refuse_sets<'e>(
         &self,
         operands: impl IntoIterator<Item = &'e Expression>,
         subject: impl Display,
         location: Location,
     ) -> Result<()> {
-        if self.stored || self.scopes.last().is_none_or(|it| it.set_call.is_none()) {
+        if self.scopes.last().is_none_or(|it| it.set_call.is_none()) {
             return Ok(());
         }
         let mut operands = operands.into_iter();

@@ -35,8 +35,7 @@ impl Binder<'_> {
     /// Finds the collation that COLLATE names for a value of this type.
     pub fn collation_for(&self, path: &[Name], ty: &Type) -> Result<Collation> {
         let found = self.collation_named(path)?;
-        // Version 0.3.0 has accepted it for "char".
-        if !(is_collatable(ty) || self.stored && ty.is_string()) {
+        if !is_collatable(ty) {
             let message = format!(
                 "collations are not supported by type {}",
                 ty.without_modifier()
@@ -141,19 +140,14 @@ impl Binder<'_> {
             (None, Some(_)) => return Ok(other),
             (None, None) => {}
         }
-        // Version 0.3.0 has stored such conflicts, all of which order by bytes.
-        let is_tolerated = self.stored
-            && self.collations.has_plain_default()
-            && one.collation.is_basic()
-            && other.collation.is_basic();
         Ok(match (one.is_explicit, other.is_explicit) {
-            (true, true) if one.collation != other.collation && !is_tolerated => {
+            (true, true) if one.collation != other.collation => {
                 return Err(self.mismatch("explicit", &one, &other));
             }
             (true, _) => one,
             (_, true) => other,
             _ if one.collation == Collation::Default => other,
-            _ if other.collation == Collation::Default || one == other || is_tolerated => one,
+            _ if other.collation == Collation::Default || one == other => one,
             _ => self
                 .preferred_of_mysql(one, other)
                 .unwrap_or(Derivation::CONFLICT),

@@ -146,10 +146,6 @@ impl Binder<'_> {
             return Ok(Cow::Borrowed(rows));
         };
         if self.notes.is_some() {
-            // Earlier versions have stored such definitions.
-            if self.stored {
-                return Ok(Cow::Borrowed(rows));
-            }
             return self.unsupported("* in VALUES in a definition", star.location);
         }
         let mut expanded = Vec::with_capacity(rows.len());

@@ -243,8 +243,7 @@ impl Binder<'_> {
             }
             let types = [first.ty.clone(), next.ty.clone()];
             let overall = coerce::common_type(&types, "UNION")?;
-            // Earlier versions have stored such views.
-            let loses_modifier = !self.stored && first.ty.modifier() != -1 && first.ty != next.ty;
+            let loses_modifier = first.ty.modifier() != -1 && first.ty != next.ty;
             if !overall.same_base(&first.ty) || loses_modifier {
                 return Err(self
                     .error(

@@ -58,7 +58,7 @@ impl DdlPlanner<'_> {
                 self.schema.properties_of(on)
             };
             if new != old {
-                // Those that an earlier version has stored may be anything.
+                // The stored parameters were checked when they were set.
                 let kept = self.binding.schema.properties_of(on).parameters;
                 for parameter in new.parameters.iter().filter(|own| !kept.contains(own)) {
                     storage_parameter::check(parameter, self.parameter_owner(on))?;
@@ -148,21 +148,9 @@ impl DdlPlanner<'_> {
             table.id,
             self.column(table, column)?.id,
         ));
-        (properties.collation, properties.interval_fields) = (None, None);
         (properties.storage, properties.compression) = (None, None);
         let collation = self.declared_collation(&self.declared_type(name)?, collate)?;
         self.set_collation(table, column, collation)
-    }
-
-    /// Gives a column the type's properties of the column from which it comes, if any.
-    pub(crate) fn inherit_properties(&mut self, column: CommentTarget, origin: Option<(u32, u16)>) {
-        let origin =
-            origin.map(|(table, column)| CommentTarget::Column(TableId(table), ColumnId(column)));
-        let model = origin
-            .map(|it| self.schema.properties_of(it))
-            .unwrap_or_default();
-        let own = self.properties(column);
-        (own.collation, own.interval_fields) = (model.collation, model.interval_fields);
     }
 
     /// Copies the properties and the comment of a part of a table, as far as LIKE includes them.

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::{Column, CommentTarget, Table};
 use pyql_parser::syntax::{
     AlterAction, ColumnDefinition, CreateTable, LikeOption, Name, Path, TableConstraint,
@@ -28,7 +27,6 @@ impl DdlPlanner<'_> {
         create: &CreateTable,
         path: &Path,
     ) -> Result<()> {
-        self.binding.context.catalog.require_format(Format::V0_5)?;
         let parent = self
             .heading(path)?
             .ok_or_else(|| self.unknown_relation(path))?;
@@ -132,14 +130,7 @@ impl DdlPlanner<'_> {
 
     /// Records NO INHERIT of a new check.
     pub(crate) fn note_no_inherit(&mut self, check: ObjectId, constraint: &TableConstraint) {
-        if constraint.no_inherit
-            && self
-                .binding
-                .context
-                .catalog
-                .require_format(Format::V0_5)
-                .is_ok()
-        {
+        if constraint.no_inherit {
             self.properties(CommentTarget::Constraint(check))
                 .is_no_inherit = true;
         }

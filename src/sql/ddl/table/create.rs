@@ -603,10 +603,6 @@ impl DdlPlanner<'_> {
                 collation: stored_collation(output, &column)?,
                 ..Column::new(ColumnId(table.next_column), column, output.ty.clone())
             });
-            self.inherit_properties(
-                CommentTarget::Column(table.id, ColumnId(table.next_column)),
-                output.origin,
-            );
             table.next_column += 1;
         }
         self.finish_table(draft)?;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState, StatementNotice};
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::{Column, Namespace, Schema, Sequence, Table};
 use pyql_catalog::stored_sql::ObjectRef;
 use pyql_parser::syntax::{Name, Path, SequenceOption};
@@ -244,21 +243,13 @@ impl DdlPlanner<'_> {
         self.internal_column(table, INTERNAL_IDS + u32::from(old.0) % INTERNAL_IDS)
     }
 
-    /// An id that leaves no gap in `attnum`. Until all nodes know such ids, it is the next ordinary one.
+    /// An id that leaves no gap in `attnum`. If the table has used up its ordinary ids, it is the next one.
     fn internal_column(&self, table: &Table, offset: u32) -> ColumnId {
-        let is_known = self
-            .binding
-            .context
-            .catalog
-            .require_format(Format::V0_5)
-            .is_ok();
-        ColumnId(
-            if is_known && table.next_column < Table::FIRST_INTERNAL_COLUMN {
-                Table::FIRST_INTERNAL_COLUMN + offset as u16
-            } else {
-                table.next_column
-            },
-        )
+        ColumnId(if table.next_column < Table::FIRST_INTERNAL_COLUMN {
+            Table::FIRST_INTERNAL_COLUMN + offset as u16
+        } else {
+            table.next_column
+        })
     }
 
     /// Returns the hidden key column of a table and the sequence that generates

@@ -6,7 +6,6 @@ use pyql_base::error::{Error, Result, SqlState};
 use pyql_binder::dotted;
 use pyql_binder::names::scope::Clause;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::group::Format;
 use pyql_catalog::schema::{CommentTarget, Namespace};
 use pyql_catalog::user_type::UserType;
 use pyql_expression::function::{names, type_names};
@@ -163,7 +162,6 @@ impl DdlPlanner<'_> {
         let mut types = Vec::new();
         if extension == CITEXT {
             let shape = if self.schema.has_ascii_citext() {
-                self.binding.context.catalog.require_format(Format::V0_5)?;
                 Shape::AsciiCitext
             } else {
                 Shape::Citext
@@ -171,9 +169,6 @@ impl DdlPlanner<'_> {
             types.push(self.type_in(namespace, CITEXT, shape)?);
         }
         for defined in Defined::fixed().filter(|it| it.ty().extension() == Some(extension)) {
-            if matches!(defined.shape, Shape::Packed(_)) {
-                self.binding.context.catalog.require_format(Format::V0_5)?;
-            }
             // Stored expressions could not tell the two types apart.
             if self
                 .schema

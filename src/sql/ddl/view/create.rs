@@ -133,7 +133,6 @@ impl DdlPlanner<'_> {
                 column.ty = output.ty.clone();
                 column.domain = output.domain.clone();
                 column.collation = stored_collation(output, &column.name)?;
-                self.inherit_properties(CommentTarget::Column(id, column.id), output.origin);
             }
         }
         let old = self

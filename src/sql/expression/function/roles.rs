@@ -2,7 +2,6 @@
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::actor::Roles;
-use pyql_catalog::group::Format;
 use pyql_catalog::privilege::Role;
 use pyql_catalog::role::{PREDEFINED, predefined_named};
 use pyql_types::id::UserId;
@@ -35,7 +34,7 @@ pub fn specified(name: &str, context: &Context) -> Result<Role> {
             .ok_or_else(|| unknown(&context.actor.name)),
         "session_user" => named(&session_user(context), context),
         USUAL_OWNER => {
-            // Version 0.4 let any user with CREATEROLE take this name.
+            // A stranger who has this name must not get the objects of a dump.
             let user = context.catalog.user_named(name).map(|it| it.id);
             let user = user.filter(|it| is_trusted(*it, context));
             Ok(Role::User(user.unwrap_or(context.actor.roles.owner)))
@@ -48,10 +47,8 @@ pub fn specified(name: &str, context: &Context) -> Result<Role> {
 /// stranger has chosen the name, since the statement may come from a dump that means another role.
 pub fn recipient(name: &str, context: &Context) -> Result<Role> {
     match specified(name, context)? {
-        // A node of 0.4 knows a predefined role only if it is in the catalog.
-        role @ Role::User(id) if !context.catalog.users.contains_key(&id) => {
-            context.catalog.require_format(Format::V0_5).map(|()| role)
-        }
+        // A predefined role.
+        role @ Role::User(id) if !context.catalog.users.contains_key(&id) => Ok(role),
         Role::User(id) if !is_trusted(id, context) => {
             let creator = context.catalog.describe_creator(id);
             let message =

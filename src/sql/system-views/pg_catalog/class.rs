@@ -331,9 +331,6 @@ fn add_column_properties(view: &CatalogView, table: &Table, column: &Column, row
     let properties = view
         .schema
         .properties_of(CommentTarget::Column(table.id, column.id));
-    if let Some(mask) = properties.interval_fields {
-        row[5] = Value::Int(((mask << 16) | (column.ty.modifier() & 0xffff)).into());
-    }
     if let Some(storage) = properties.storage {
         row[8] = letter(storage);
     }
