@@ -21,24 +21,10 @@ impl ClusterManager {
         let (Ok(entry), Ok(definition)) = (self.cluster.entry(), self.cluster.definition()) else {
             return Vec::new();
         };
-        let is_replica = |database: &uuid::Uuid| known_replica(&definition, *database).is_some();
-        let interrupted = definition
-            .schema
-            .imports
-            .keys()
-            .filter(|it| !is_replica(it));
-        let interrupted = interrupted.map(|endpoint| ReplicaView {
-            cluster: entry.name.clone(),
-            endpoint: *endpoint,
-            state: "interrupted".into(),
-            reason: Some(
-                "version 0.3.0 has left its import unfinished; pyql.remove drops it".to_owned(),
-            ),
-            ..ReplicaView::default()
-        });
         let replicas = definition.replicas.values();
-        let replicas = replicas.map(|replica| self.replica_view(&entry.name, &definition, replica));
-        replicas.chain(interrupted).collect()
+        replicas
+            .map(|replica| self.replica_view(&entry.name, &definition, replica))
+            .collect()
     }
 
     /// Returns the state of the first source, if there is one.

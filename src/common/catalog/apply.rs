@@ -105,10 +105,6 @@ impl Schema {
                 self.source.clone_from(source);
                 Ok(())
             }
-            SchemaChange::Import { database, state } => {
-                self.put_import(*database, state.as_ref());
-                Ok(())
-            }
             other => self.namespace_step(other),
         }
     }

@@ -15,8 +15,8 @@ use super::partition::Partitioning;
 use super::properties::Properties;
 use super::routine::Routine;
 use super::schema::{
-    Check, Column, CommentTarget, ForeignKey, Identity, ImportState, Index, Namespace, Schema,
-    Sequence, Table, View,
+    Check, Column, CommentTarget, ForeignKey, Identity, Index, Namespace, Schema, Sequence, Table,
+    View,
 };
 use super::stored_sql::StoredSql;
 use super::trigger::Trigger;
@@ -300,14 +300,6 @@ pub enum SchemaChange {
     Privileges(PrivilegeChange),
     /// Replaces the state of the source; `None` detaches it.
     Source(Option<std::sync::Arc<super::source::Source>>),
-    /// Records the progress of an import of version 0.3.0; `None` ends it.
-    #[serde(rename = "Arrival")]
-    Import {
-        /// The uuid of the imported database.
-        database: uuid::Uuid,
-        /// How far the import has come.
-        state: Option<ImportState>,
-    },
 }
 
 /// What [`SchemaChange::Comment`] sets.
@@ -428,7 +420,6 @@ impl SchemaChange {
             | SchemaChange::CreateNamespace(_)
             | SchemaChange::DropNamespace(_)
             | SchemaChange::Source(_)
-            | SchemaChange::Import { .. }
             | SchemaChange::Privileges(_)
             | SchemaChange::Objects(_)
             | SchemaChange::Extension { .. }

@@ -1,13 +1,15 @@
 //! What a source means for a schema: the objects that clients do not see, and whether they may write.
 
-use super::source::Phase;
+use std::collections::BTreeMap;
+
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_types::id::ObjectId;
 use pyql_types::id::TableId;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use uuid::Uuid;
 
-use super::change::SchemaChange;
-use super::schema::{ImportState, Schema};
+use super::schema::Schema;
+use super::source::Phase;
 
 impl Schema {
     /// Whether the replica at this endpoint is a source.
@@ -55,11 +57,7 @@ impl Schema {
 
     /// Whether an import has created a relation for its own use.
     pub fn is_internal(&self, oid: u32) -> bool {
-        self.is_progress_table(oid) ||
-        self.sources().any(|it| it.share.is_arriving(oid)) ||
-        self.imports.values().any(|import| {
-            matches!(import, ImportState::Hidden { relations, .. } if relations.contains(&ObjectId(oid)))
-        })
+        self.is_progress_table(oid) || self.sources().any(|it| it.share.is_arriving(oid))
     }
 
     /// The schema as clients see it, and as a backup has it: without a source.
@@ -82,35 +80,33 @@ impl Schema {
             visible.created_namespaces.retain(|it| stays(it.oid()));
             visible.remove_orphans(None);
         }
-        visible.imports.clear();
         visible.source = None;
         visible
     }
+}
 
-    pub(crate) fn put_import(&mut self, database: Uuid, state: Option<&ImportState>) {
-        match state {
-            Some(state) => self.imports.insert(database, state.clone()),
-            None => self.imports.remove(&database),
-        };
+/// The value of [`Schema::arrivals`]. Only an unfinished import of a version before 0.5.0 has left
+/// entries there, and its partly filled tables must not become visible.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct NoArrivals;
+
+impl Serialize for NoArrivals {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        BTreeMap::<Uuid, ()>::new().serialize(to)
     }
+}
 
-    /// The changes that drop what an import of version 0.3.0 has left.
-    pub fn end_import(&self, database: Uuid) -> Vec<SchemaChange> {
-        let mut changes = Vec::new();
-        if let Some(ImportState::Hidden { relations, .. }) = self.imports.get(&database) {
-            let tables = relations.iter().filter_map(|id| self.table(TableId(id.0)));
-            changes.extend(tables.map(|table| SchemaChange::DropTable(table.id)));
-            let sequences = relations.iter().filter_map(|id| self.sequences.get(id));
-            let left = sequences.filter(|it| {
-                it.owner
-                    .is_none_or(|(table, _)| !self.is_importing(table.0))
-            });
-            changes.extend(left.map(|sequence| SchemaChange::DropSequence(sequence.id)));
+impl<'de> Deserialize<'de> for NoArrivals {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<NoArrivals, D::Error> {
+        match BTreeMap::<Uuid, IgnoredAny>::deserialize(from)?
+            .keys()
+            .next()
+        {
+            None => Ok(NoArrivals),
+            Some(database) => Err(serde::de::Error::custom(format!(
+                "the import of database {database} was begun before pyql 0.5.0 and is unfinished: \
+                 start pyql 0.5.0, and end the import with pyql.remove"
+            ))),
         }
-        changes.push(SchemaChange::Import {
-            database,
-            state: None,
-        });
-        changes
     }
 }

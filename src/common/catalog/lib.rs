@@ -22,7 +22,6 @@ pub mod extension;
 pub mod footprint;
 pub mod group;
 mod import;
-mod import_state;
 mod index;
 pub mod index_method;
 mod indexed;

@@ -27,7 +27,6 @@ use super::stored_sql::StoredSql;
 use super::trigger::Trigger;
 use super::user_type::UserType;
 
-pub use super::import_state::ImportState;
 pub use super::index::{Index, IndexColumn, IndexKey, IndexOptions};
 pub use super::namespace::Namespace;
 
@@ -66,9 +65,9 @@ pub struct Schema {
     pub comments: SharedMap<CommentTarget, Arc<str>>,
     /// The properties of the objects that have other than the default ones.
     pub properties: SharedMap<CommentTarget, Properties>,
-    /// The imports that version 0.3.0 has left unfinished, by the uuid of their database.
-    #[serde(rename = "arrivals")]
-    pub imports: BTreeMap<uuid::Uuid, ImportState>,
+    /// An empty map, without which version 0.5.0 cannot decode a schema.
+    #[serde(default)]
+    pub arrivals: super::import::NoArrivals,
     /// The database from which the tables were imported, as long as it is attached.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<Arc<super::source::Source>>,

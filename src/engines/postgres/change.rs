@@ -265,7 +265,6 @@ impl ServerSchemaChange<'_> {
             | SchemaChange::AlterSequence(_)
             | SchemaChange::DropSequence(_)
             | SchemaChange::Source(_)
-            | SchemaChange::Import { .. }
             | SchemaChange::Comment { .. } => Ok(()),
         }
     }

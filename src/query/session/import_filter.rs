@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pyql_base::error::{Error, Result, SqlState};
-use pyql_catalog::change::SchemaChange;
+use pyql_catalog::change::SchemaChange as Change;
 use pyql_catalog::schema::Schema;
 use pyql_plan::statement::Statement;
 

@@ -51,17 +51,17 @@ fn definitions<'a>(
         all.extend(expressions.map(|sql| ("index", index.name.as_str(), sql)));
     }
     for check in &table.checks {
-        all.push(("check constraint", &check.name, &check.expression));
+        all.push(("check constraint", check.name.as_str(), &check.expression));
     }
     for column in &table.columns {
         if let Some(sql) = &column.generated {
-            all.push(("generated column", &column.name, sql));
+            all.push(("generated column", column.name.as_str(), sql));
         }
     }
     if let Some(key) = schema.partition_key(table.id) {
         for part in &key.parts {
             if let KeyPart::Expression(sql, _) = part {
-                all.push(("the partition key of table", &table.name, sql));
+                all.push(("the partition key of table", table.name.as_str(), sql));
             }
         }
     }

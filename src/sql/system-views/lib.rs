@@ -378,7 +378,6 @@ pub struct ReplicaView {
     /// The number of reads that were pushed down to its database.
     pub whole_reads: u64,
     /// Set for the database that is the data cluster's source.
-    #[serde(default)]
     pub source: Option<Box<source::SourceView>>,
 }
 

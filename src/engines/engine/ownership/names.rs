@@ -285,8 +285,7 @@ impl Subject {
             | Change::Privileges(_)
             | Change::Comment { .. }
             | Change::Extension { .. }
-            | Change::Source(_)
-            | Change::Import { .. } => return None,
+            | Change::Source(_) => return None,
         })
     }
 }

@@ -268,11 +268,9 @@ pub struct Scope {
     /// The tables whose types were right so far, so that their rows need not be looked at again.
     pub known: Arc<Schema>,
     /// Whether the data cluster is to have no embedded replica, and so no index over sort keys.
-    #[serde(default)]
     pub lacks_embedded: bool,
     /// The names of the data cluster's relations that come from elsewhere. MySQL's indexes, whose
     /// names are only unique in their tables, avoid them.
-    #[serde(default)]
     pub taken: Vec<String>,
 }
 
@@ -343,7 +341,6 @@ pub struct Following {
     /// The position after which the stream starts.
     pub from: Position,
     /// The last transaction before `from`; `None` just after a snapshot or a cutback.
-    #[serde(default)]
     pub landmark: Option<Landmark>,
 }
 
@@ -368,7 +365,6 @@ pub struct Page {
     /// The offset after the last transaction; `None` if the page ends within one.
     pub end: Option<u64>,
     /// The last transaction before `end`, if it is known.
-    #[serde(default)]
     pub landmark: Option<Landmark>,
     /// Whether a statement was seen that may have changed definitions.
     pub saw_definitions: bool,

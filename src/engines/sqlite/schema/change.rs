@@ -170,7 +170,6 @@ impl FileSchemaChange<'_> {
             | SchemaChange::CreateNamespace(_)
             | SchemaChange::DropNamespace(_)
             | SchemaChange::Source(_)
-            | SchemaChange::Import { .. }
             | SchemaChange::Extension { .. }
             | SchemaChange::Comment { .. } => Ok(()),
         }

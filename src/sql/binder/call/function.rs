@@ -4,7 +4,7 @@ use pyql_base::error::{Result, SqlState};
 use pyql_expression::coerce::{self, Strength};
 use pyql_expression::expression::{Aggregate, Expression, ExpressionKind};
 use pyql_expression::function::resolve::{self, Resolved};
-use pyql_expression::function::{FunctionRef, Visibility, information_schema, registry};
+use pyql_expression::function::{Visibility, information_schema, registry};
 use pyql_expression::procedure::Procedure;
 use pyql_expression::visit;
 use pyql_parser::syntax::{Call, Location, Node, SortItem, TypeName};

@@ -99,8 +99,7 @@ impl Binder<'_> {
         }
     }
 
-    /// Fails if one of the operands has a set-returning function. `subject` names them in the
-    /// message.
+    /// Fails if one of the operands has a set-returning function. `subject` names them in the message.
     pub(crate) fn refuse_sets<'e>(
         &self,
         operands: impl IntoIterator<Item = &'e Expression>,

@@ -75,11 +75,6 @@ impl Collations {
             .unwrap_or_default()
     }
 
-    /// Whether the default orders by bytes.
-    pub(crate) fn has_plain_default(&self) -> bool {
-        self.default.is_none()
-    }
-
     /// Removes the clauses of an expression whose collation is no longer needed.
     pub(crate) fn settle(&self, expression: &mut Expression) {
         if self.has_clauses && !self.keeps_clauses {

@@ -42,7 +42,6 @@ impl AssignedNames {
             | SchemaChange::SetIdentity { .. }
             | SchemaChange::Extension { .. }
             | SchemaChange::Source(_)
-            | SchemaChange::Import { .. }
             | SchemaChange::Comment { .. } => {}
             _ => *self = AssignedNames::default(),
         }

@@ -11,7 +11,7 @@ use pyql_parser::syntax::{
     TableOptions, TypeName,
 };
 use pyql_types::Type;
-use pyql_types::id::{ColumnId, ObjectId, TableId};
+use pyql_types::id::{ObjectId, TableId};
 
 use crate::planner::DdlPlanner;
 use crate::table::storage_parameter::{self, ParameterOwner};

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::partition::{Bound, KeyPart};
+use pyql_catalog::partition::Bound;
 use pyql_catalog::schema::{Check, Table};
-use pyql_catalog::stored_sql::StoredSql;
 use pyql_expression::function::partition_text::condition_text;
 use pyql_parser::syntax::{
     ColumnConstraintKind, ColumnDefinition, CreateTable, LikeOption, PartitionAction,

@@ -8,7 +8,7 @@ use pyql_binder::call::set_returning::yields_rows;
 use pyql_binder::collation::ordering::stored_collation;
 use pyql_binder::write::compound;
 use pyql_catalog::change::SchemaChange;
-use pyql_catalog::schema::{CommentTarget, Namespace, Table, View, ViewBase, ViewKind};
+use pyql_catalog::schema::{Namespace, Table, View, ViewBase, ViewKind};
 use pyql_expression::expression::ExpressionKind;
 use pyql_expression::query::{Body, From};
 use pyql_expression::visit;
