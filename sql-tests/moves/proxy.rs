@@ -2,6 +2,7 @@
 
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use pyql_base::platform::testing::process_usage;
 use pyql_fixtures::{Mysql, Postgres};
@@ -15,6 +16,7 @@ use crate::harness::proxied::{Proxied, proxy_command};
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::sandbox::Sandbox;
 use crate::harness::tests;
+use crate::harness::wait::eventually;
 
 /// The password of the application, which the URL has to encode.
 const SECRET: &str = "s3cr@t";
@@ -424,6 +426,37 @@ async fn large_database() {
     assert!(peak < 100 && memory < 256);
 }
 
+/// A lock in the source holds a query up for longer than an unused database keeps its leases. Another
+/// session takes the lock right after the query, so a second run would never end.
+async fn long_query() {
+    const LOCK: &str = "BEGIN; LOCK TABLE items";
+    let server = Server::start(Kind::Postgres).await;
+    let source = server.shop().await;
+    let proxy = Proxied::start(&source, &[]).await;
+    let client = proxy.client().await;
+    let mut first = Direct::open(&source).await.expect("it connects");
+    let mut second = Direct::open(&source).await.expect("it connects");
+    let waits = async |text: &str| {
+        let sql = format!(
+            "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE '%{text}%'"
+        );
+        eventually(text, async || directly(&source, &sql).await == "t").await;
+    };
+
+    first.run(LOCK).await;
+    let query = tokio::spawn(async move { answer(&client, "SELECT count(*) FROM items").await });
+    waits("count").await;
+    let release = async {
+        waits("LOCK TABLE").await;
+        tokio::time::sleep(Duration::from_secs(8)).await;
+        first.run("COMMIT").await;
+    };
+    tokio::join!(second.run(LOCK), release);
+    let answered = tokio::time::timeout(Duration::from_secs(20), query).await;
+    let count = answered.expect("the query runs only once");
+    assert_eq!(count.expect("it does not panic"), "1");
+}
+
 tests! {
     #![ignore = "run by ./test all"]
     proxy_needs_less_memory_and_disk_than_its_database_nightly: large_database().await,
@@ -435,5 +468,6 @@ tests! {
     proxy_serves_and_releases_mysql: round_trip(Kind::Mysql).await,
     proxy_serves_and_releases_sqlite: round_trip(Kind::File).await,
     release_raises_sequences_also_in_a_restored_dump: empty_database_and_its_dump().await,
+    long_query_on_an_idle_database_runs_once: long_query().await,
     proxy_grows_to_three_nodes_without_a_copy: growth().await,
 }

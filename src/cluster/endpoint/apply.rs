@@ -164,7 +164,7 @@ pub struct ApplyResult {
     pub outcomes: Vec<Outcome>,
     /// The request for the next lease.
     pub asks: Stamp,
-    /// Whether no strong read has needed the replica's lease since the last delivery.
+    /// Whether no read is running, and none has needed the replica's lease since the last delivery.
     pub is_unread: bool,
     /// [`crate::ReadEndpoint::retained_bytes`], if a node answers the leader.
     pub retained_bytes: u64,

@@ -32,6 +32,7 @@ mod read;
 pub mod replica_files;
 mod running;
 mod shared_index;
+mod statement_count;
 mod verify;
 
 use pyql_catalog::EngineKind;
@@ -56,6 +57,7 @@ pub use read::{
 };
 pub use running::RunningCalls;
 pub use shared_index::SharedIndex;
+pub use statement_count::{RunningCount, RunningGuard};
 pub use verify::{HashRequest, HashSubject, TableHash, VerifyEndpoint};
 
 /// One replica of a data cluster as a node uses it, wherever the replica is.

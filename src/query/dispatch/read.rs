@@ -20,7 +20,8 @@ use pyql_base::runtime::{Instant, Scaled};
 use pyql_catalog::ClusterState;
 use pyql_catalog::schema::Schema;
 use pyql_endpoint::{
-    Delegation, Overlay, QueryRows, Read, ReadError, ReadLevel, ReadNow, RowStream, sees_overlay,
+    Delegation, Overlay, QueryRows, Read, ReadError, ReadLevel, ReadNow, RowStream, RunningGuard,
+    sees_overlay,
 };
 use pyql_executor::dialect::tables;
 use pyql_executor::query::damaged_page;
@@ -291,11 +292,12 @@ pub(crate) struct ReplicaSearch<'a> {
     has_logged: bool,
     /// Whether a replica has failed at a damaged page.
     has_met_damage: bool,
+    /// Keeps the leases going, also for a read outside a statement, such as at COMMIT.
+    _running: RunningGuard,
 }
 
 impl<'a> ReplicaSearch<'a> {
     pub(crate) fn of(cluster: &'a DataCluster, schema: SchemaVersion) -> ReplicaSearch<'a> {
-        cluster.replicas.idle.note_use();
         ReplicaSearch {
             cluster,
             schema,
@@ -305,6 +307,7 @@ impl<'a> ReplicaSearch<'a> {
             reason: None,
             has_logged: false,
             has_met_damage: false,
+            _running: cluster.replicas.idle.keep_awake(),
         }
     }
 

@@ -8,6 +8,7 @@ use pyql_base::error::Result;
 use pyql_base::limits::Limits;
 use pyql_catalog::schema::Schema;
 use pyql_catalog::{Cluster, ClusterState};
+use pyql_endpoint::RunningGuard;
 use pyql_replication::cluster::DataCluster;
 use pyql_transaction::sequence::{LastValues, OwnSequences, SessionSequences};
 use pyql_transaction::temporary::Temporary;
@@ -135,13 +136,14 @@ impl SessionDatabase {
         }
     }
 
-    pub(crate) fn begin_statement(&mut self) {
-        self.cluster.replicas.idle.note_use();
+    /// The data cluster stays awake until the result is dropped.
+    pub(crate) fn begin_statement(&mut self) -> RunningGuard {
         // Rows of the previous statement may still be computed and change sequences.
         match Arc::get_mut(&mut self.used_sequence) {
             Some(unshared) => *unshared.get_mut() = false,
             None => self.used_sequence = Arc::default(),
         }
+        self.cluster.replicas.idle.keep_awake()
     }
 
     /// Returns the flag that the running statement sets when it changes a sequence.

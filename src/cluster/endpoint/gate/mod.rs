@@ -26,7 +26,10 @@ use pyql_types::id::{Incarnation, Index, SchemaVersion, TableId, Term};
 
 use self::keys::UnstableEntries;
 use crate::shared_index::SharedIndex;
-use crate::{Apply, DeliveryAttempt, Fault, LeaseGrant, LeasedPosition, ReadLevel, ReadNow, Stamp};
+use crate::{
+    Apply, DeliveryAttempt, Fault, LeaseGrant, LeasedPosition, ReadLevel, ReadNow, RunningCount,
+    RunningGuard, Stamp,
+};
 
 /// The maximum time that a read waits for the applied index. After that, another
 /// replica is asked.
@@ -51,6 +54,8 @@ pub struct Gate {
     lease_until: AtomicU64,
     /// Whether a read has needed the lease since [`Gate::take_unread`].
     is_read: AtomicBool,
+    /// The reads that may still need the lease.
+    running: RunningCount,
     /// The leader's applied index when it granted the last lease.
     log_at_grant: AtomicU64,
     /// Grants that were requested up to this time are no longer valid.
@@ -88,6 +93,7 @@ impl Gate {
             incarnation,
             lease_until: AtomicU64::new(0),
             is_read: AtomicBool::new(false),
+            running: RunningCount::default(),
             log_at_grant: AtomicU64::new(0),
             revoked: Mutex::new(Stamp(0)),
             applied: SharedIndex::new(born),
@@ -320,9 +326,15 @@ impl Gate {
         Ok(())
     }
 
-    /// Whether no read has needed the lease since the last call.
+    /// Reports the replica as being read until the guard is dropped. A read may check the lease long
+    /// after it began, and the leader learns of the reads of followers only in this way.
+    pub fn begin_read(&self) -> RunningGuard {
+        self.running.begin()
+    }
+
+    /// Whether no read is running, and none has needed the lease since the last call.
     pub fn take_unread(&self) -> bool {
-        !self.is_read.swap(false, Ordering::Relaxed)
+        !self.is_read.swap(false, Ordering::Relaxed) && self.running.is_zero()
     }
 
     fn check_lease(&self) -> Result<(), ReadFailure> {

@@ -83,3 +83,13 @@ async fn rows_that_others_lack_wait_for_the_stable_index() {
     let stale = gate.enter(ReadLevel::Session(Index(11)), incarnation).await;
     assert!(matches!(stale, Err(ReadFailure::CannotServe(_))));
 }
+
+#[tokio::test]
+async fn running_read_is_reported_with_every_delivery() {
+    let (gate, _) = gate();
+    let running = gate.begin_read();
+    assert!(!gate.take_unread());
+    assert!(!gate.take_unread());
+    drop(running);
+    assert!(gate.take_unread());
+}

@@ -45,6 +45,7 @@ impl ReadEndpoint for Embedded {
         let incarnation = request.incarnation;
         let held = request.snapshot.is_some();
         let losses = wal_index::losses();
+        let _running = self.gate.begin_read();
         if !held {
             self.gate.enter(level, incarnation).await?;
         }

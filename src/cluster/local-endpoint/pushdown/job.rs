@@ -112,6 +112,7 @@ impl QueryRunner {
         answers: &mpsc::Sender<QueryAnswer>,
         cancel: &CancellationToken,
     ) {
+        let _running = self.gate.begin_read();
         let mut job = QueryJob {
             request,
             cancel,

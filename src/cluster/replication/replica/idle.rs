@@ -2,6 +2,8 @@
 //!
 //! The replicas of an idle data cluster get no leases, and are checked less and less often. The
 //! next statement wakes it, and a strong read waits for the two deliveries that a new lease takes.
+//! A data cluster is never idle while a statement runs, because a pushed-down query needs the lease
+//! at its end.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,6 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use pyql_base::runtime::{Instant, Runtime, idle_pause};
 use pyql_catalog::ClusterState;
+use pyql_endpoint::{RunningCount, RunningGuard};
 use tokio::sync::watch;
 
 /// The time without use after which a data cluster is idle.
@@ -20,6 +23,7 @@ const UNUSED_MAX: Duration = Duration::from_secs(5);
 pub struct IdleState {
     /// Whether the data cluster was used since the last [`IdleState::consider`].
     is_used: AtomicBool,
+    running: RunningCount,
     /// When the data cluster was last found in use, and its definition then.
     last_use: Mutex<Option<(Instant, Arc<ClusterState>)>>,
     phase: watch::Sender<UsePhase>,
@@ -44,12 +48,19 @@ impl IdleState {
         }
     }
 
+    /// Wakes the data cluster, and keeps it awake until the guard is dropped.
+    pub fn keep_awake(&self) -> RunningGuard {
+        let running = self.running.begin();
+        self.note_use();
+        running
+    }
+
     /// Decides whether the data cluster is idle. Any change in the log counts as a use. `state` is
     /// `None` while there is other work, such as a repair.
     pub fn consider(&self, state: Option<Arc<ClusterState>>, now: Instant) {
         // The phase is locked meanwhile, so that a concurrent use is not overwritten.
         self.change(|phase| {
-            let is_used = self.is_used.swap(false, Ordering::Relaxed);
+            let is_used = self.is_used.swap(false, Ordering::Relaxed) || !self.running.is_zero();
             let mut last_use = self.last_use.lock();
             match (state, &*last_use) {
                 (Some(it), Some((at, before))) if !is_used && Arc::ptr_eq(&it, before) => {

@@ -44,7 +44,7 @@ impl Session {
                 .and_then(|()| self.env.check_access())
                 .inspect_err(|_| self.env.fail())?;
         }
-        self.env.database.begin_statement();
+        let _running = self.env.database.begin_statement();
         self.env.calls.begin_client_statement();
         let began = self.activity.begin_statement(&self.env);
         let parameters: Arc<[Value]> = parameters.into();
