@@ -11,6 +11,7 @@ mod outages;
 mod pinned;
 mod point_in_time;
 mod stores;
+mod unlogged;
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -1,9 +1,11 @@
 //! Archives a data cluster while this node leads it: its log as it grows, and backups at intervals.
 //!
 //! A generation is begun before its snapshot is taken, so it and the later ones have all entries
-//! after that. If the log no longer continues the archive, a new generation begins at once.
+//! after that. If the log no longer continues the archive, or [lacks rows](history::has_unlogged_rows)
+//! that a replica has, a new generation begins at once.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join};
@@ -21,12 +23,14 @@ use pyql_raft::clock::{JUMP_MICROS, micros};
 use pyql_raft::command::Command;
 use pyql_replication::cluster::DataCluster;
 use pyql_types::id::{ClusterId, Index};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::archiver::Archiver;
 use crate::generations::{self, Listing};
 use crate::layout::{File, Generation, cluster_folder, pieces_of};
 use crate::records::{Backup, Entry, Segment};
+use crate::segment_chain::SegmentChain;
+use crate::unlogged;
 use crate::upload::{STALL_MAX, Upload};
 
 /// The interval at which it is checked whether a backup is due.
@@ -54,9 +58,10 @@ struct ClusterArchiver {
     stable: watch::Receiver<Index>,
     /// `None` while the log does not continue any generation.
     position: Mutex<Option<Position>>,
-    /// The last archived entry that has accepted direct changes of a source. No earlier backup can be
-    /// rolled forward past it.
-    reimported: Mutex<Index>,
+    /// An archived entry with unlogged rows. No earlier backup can be rolled forward past it.
+    unlogged: AtomicU64,
+    /// Ends the pause between two segments.
+    flush: Notify,
 }
 
 /// Archives the data cluster of a term, and the last entries after that has ended.
@@ -75,7 +80,8 @@ pub(crate) fn run(
             log: services.group.log.clone(),
             stable: cluster.replicas.stable_watch(),
             position: Mutex::default(),
-            reimported: Mutex::default(),
+            unlogged: AtomicU64::new(0),
+            flush: Notify::new(),
         };
         // Until the store has answered, any write may be missing there.
         own.progress.state.lock().behind_since = Some(own.archiver.now());
@@ -146,7 +152,10 @@ impl ClusterArchiver {
         let mut state = self.progress.state.lock();
         state.needs_after = position.map(|it| it.archived);
         // Until a generation has its backup, it continues that of the one before it, if any.
-        state.lacks_backup = position.is_none_or(|it| it.backup.is_none() && state.lacks_backup);
+        state.lacks_backup = position.is_none_or(|position| match position.backup {
+            Some((index, _)) => self.precedes_unlogged(index),
+            None => state.lacks_backup,
+        });
     }
 
     /// Unlike [`Log::with_cluster`], this also answers after the data cluster was dropped.
@@ -179,6 +188,9 @@ impl ClusterArchiver {
         };
         let listing = Listing::of(archive, generation).await?;
         let backup = self.backup_in(&listing).await?;
+        if let Some((_, time)) = backup {
+            self.recall_unlogged(&listing, time).await?;
+        }
         let ends = listing.segments().map(|(_, upto)| upto);
         let archived = ends.fold(generation.after, Index::max);
         self.update(|it| {
@@ -189,6 +201,30 @@ impl ClusterArchiver {
             })
         });
         Ok(())
+    }
+
+    /// Finds unlogged rows after the backup of this time, for which an earlier leader has taken no
+    /// backup.
+    async fn recall_unlogged(&self, listing: &Listing, time: i64) -> Result<()> {
+        let archive = &self.archiver.archive;
+        let folder = listing.generation.folder();
+        let backup: Backup = archive.get(&folder, File::Backup { time }).await?;
+        let chain = SegmentChain::new(std::slice::from_ref(listing), backup.head.index);
+        let found = unlogged::first_entry(archive, &chain, &backup, Index(u64::MAX)).await?;
+        if let Some((index, _)) = found {
+            self.note_unlogged(index);
+        }
+        Ok(())
+    }
+
+    fn note_unlogged(&self, index: Index) {
+        self.unlogged.fetch_max(index.0, Ordering::Relaxed);
+        self.progress.state.lock().lacks_backup = true;
+    }
+
+    /// Whether the backup at this index cannot be rolled forward to the end of the log.
+    fn precedes_unlogged(&self, backup: Index) -> bool {
+        backup.0 < self.unlogged.load(Ordering::Relaxed)
     }
 
     /// The index and the time of the last backup of a generation.
@@ -241,6 +277,7 @@ impl ClusterArchiver {
         loop {
             let listing = Listing::of(archive, generation).await?;
             if let Some(backup) = self.backup_in(&listing).await? {
+                self.recall_unlogged(&listing, backup.1).await?;
                 self.note_backup(generation, Some(backup));
                 return Ok(());
             }
@@ -279,9 +316,9 @@ impl ClusterArchiver {
             self.progress.state.lock().behind_since = self.unarchived().map(|_| complete_at);
             job.end(Ok(complete_at), runtime.now());
             let spent = runtime.now().since(began);
-            runtime
-                .sleep(archiver.config.log_every.saturating_sub(spent))
-                .await;
+            let pause = archiver.config.log_every.saturating_sub(spent);
+            // Either way, the next segment is due.
+            let _ = runtime.timeout(pause, self.flush.notified()).await;
         }
     }
 
@@ -331,10 +368,10 @@ impl ClusterArchiver {
         let (archive, folder) = (&self.archiver.archive, generation.folder());
         let page = history::page(&self.log, after, end).await?;
         let upto = segment_end(after, page.iter().map(|it| it.index))?;
-        if let Some(entry) = page.iter().rfind(|it| history::is_reimport(it)) {
-            *self.reimported.lock() = entry.index;
-        }
         let entries = Vec::from_iter(page.into_iter().filter_map(Entry::of));
+        if let Some(entry) = entries.iter().rfind(|entry| entry.has_unlogged_rows()) {
+            self.note_unlogged(entry.index);
+        }
         let chunks = entries
             .iter()
             .filter_map(Entry::chunks)
@@ -372,7 +409,17 @@ impl ClusterArchiver {
         let name = || self.log.database();
         archiver.retry(job, name, || self.await_upload()).await;
         let mut checked = services.runtime().now();
+        let mut flushed_version = None;
         loop {
+            // A schema change under a source may have unlogged rows, which are noticed when the entry
+            // is archived. Their backup must not wait for the interval of the log.
+            if let Ok(state) = cluster.definition()
+                && state.schema.source.is_some()
+                && state.defined_at.min(state.last_write) <= self.last_stable_write()
+                && flushed_version.replace(state.schema.version) != Some(state.schema.version)
+            {
+                self.flush.notify_one();
+            }
             if services.runtime().now().since(checked) >= archiver.check_every() {
                 archiver.retry(job, name, || self.check_backup()).await;
                 checked = services.runtime().now();
@@ -413,7 +460,7 @@ impl ClusterArchiver {
         let is_old = outdated.is_some_and(|it| !recent.contains(&(now - it)));
         let is_filling = cluster.entry().is_ok_and(|it| is_restoring(&it.name))
             || cluster.definition().is_ok_and(|it| it.schema.is_hidden());
-        let is_unusable = backup.is_none_or(|it| it.0 < *self.reimported.lock());
+        let is_unusable = backup.is_none_or(|(index, _)| self.precedes_unlogged(index));
         let is_due = (is_unusable || is_old) && !is_filling;
         let mut state = self.progress.state.lock();
         state.outdated_backup = outdated;

@@ -18,6 +18,7 @@ use crate::key::damaged;
 use crate::layout::{CATALOGS, File, NODES, cluster_folder};
 use crate::records::{Backup, CatalogRecord, Entry, Segment};
 use crate::segment_chain::SegmentChain;
+use crate::unlogged::{self, UnloggedPeriod};
 
 /// The time that a group which has just begun its archive gets for its first catalog.
 const FIRST_CATALOG_MAX: Duration = Duration::from_secs(3);
@@ -139,6 +140,15 @@ pub async fn extent(archive: &Archive, cluster: ClusterId) -> Result<Extent> {
     extent_of(archive, &listings(archive, cluster).await?).await
 }
 
+/// Lists the periods within the [`Extent`] of a data cluster that cannot be restored, because the
+/// log lacks rows of a source.
+pub async fn unlogged_periods(
+    archive: &Archive,
+    cluster: ClusterId,
+) -> Result<Vec<UnloggedPeriod>> {
+    unlogged::periods(archive, &listings(archive, cluster).await?).await
+}
+
 async fn extent_of(archive: &Archive, listings: &[Listing]) -> Result<Extent> {
     let mut extent = Extent::default();
     for (position, listing) in listings.iter().enumerate() {
@@ -176,7 +186,8 @@ async fn extent_of(archive: &Archive, listings: &[Listing]) -> Result<Extent> {
 
 /// Reads all files, and returns their number. `report` gets an error for each that is damaged, or
 /// that is missing although another one refers to it, and for each data cluster of which some
-/// points in time cannot be restored. A gap that `pyql recover` has left is only added to `notes`.
+/// points in time cannot be restored. A gap that `pyql recover` has left, and an [`UnloggedPeriod`]
+/// that a backup has ended, are only added to `notes`.
 pub async fn verify(
     archive: &Archive,
     report: &mut dyn FnMut(Error),
@@ -253,6 +264,13 @@ async fn verify_cluster(
     };
     let is_named = name.is_some();
     let name = name.unwrap_or_else(|| format!("the dropped data cluster {cluster}"));
+    for period in unlogged::periods(archive, &listings).await? {
+        let message = period.describe(&name);
+        match period.until {
+            Some(_) => notes.push(message),
+            None => report(Error::new(SqlState::DATA_CORRUPTED, message)),
+        }
+    }
     let fault = match extent.backups.last() {
         // It may have been dropped meanwhile.
         None if is_named && exists(archive, cluster).await? => "has no backup".to_owned(),

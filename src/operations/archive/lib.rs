@@ -34,6 +34,7 @@ mod segment_chain;
 mod system;
 mod timeline;
 mod turns;
+mod unlogged;
 mod upload;
 
 use std::sync::Arc;
@@ -48,6 +49,7 @@ pub use coverage::Coverage;
 pub use key::ArchiveKey;
 pub use plan::RestorePlan;
 pub use restore::{Progress, build_snapshot};
+pub use unlogged::UnloggedPeriod;
 
 /// Starts to archive each group in each term in which this node leads it.
 pub fn start(store: ArchiveStore, config: &ArchiveConfig, leaders: &Arc<Leaders>, tasks: &TaskSet) {

@@ -13,6 +13,7 @@ use crate::generations::{self, Listing};
 use crate::layout::{File, Generation};
 use crate::records::{Backup, Segment, check_format};
 use crate::segment_chain::SegmentChain;
+use crate::unlogged::{self, UnloggedPeriod};
 
 /// The number of segments that are read at once.
 const READS_MAX: usize = 8;
@@ -32,7 +33,8 @@ pub struct RestorePlan {
 }
 
 impl RestorePlan {
-    /// Fails with 55000 if the time is ambiguous, before the first backup, or in a gap of the log.
+    /// Fails with 55000 if the time is ambiguous, before the first backup, in a gap of the log, or in
+    /// an [`UnloggedPeriod`].
     pub async fn new(
         archive: &Archive,
         coverage: &Coverage,
@@ -53,6 +55,12 @@ impl RestorePlan {
         let search = search_log(archive, (&chain, listings), start, at).await?;
         let has_passed = search.has_passed();
         let (end, time) = search.finish()?.unwrap_or(start);
+        if let Some((_, from)) = unlogged::first_entry(archive, &chain, &backup, end).await? {
+            let mut backups = listings.iter().flat_map(Listing::backups);
+            let until = backups.find(|time| *time > backup.head.time);
+            let period = UnloggedPeriod { from, until };
+            return Err(unreachable(period.cause()).hint(period.advice()));
+        }
         let archived = chain.segments.last().map_or(start.0, |it| it.2);
         let complete_until = if has_passed && end < archived {
             at.time

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use pyql_backup::format::Head;
+use pyql_backup::history;
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::group::{Format, RESTORE_HINT};
 use pyql_catalog::{Catalog, SequenceValue, SequenceValues};
 use pyql_raft::LogEntry;
 use pyql_raft::command::{Batch, ChunkList, Command, SchemaEntry};
-use pyql_types::id::{ClusterId, Index, ObjectId, TransactionId};
+use pyql_types::id::{ClusterId, Index, ObjectId, SchemaVersion, TransactionId};
 use serde::{Deserialize, Serialize};
 
 use crate::timeline::Timeline;
@@ -108,6 +109,22 @@ impl Entry {
             .transactions
             .iter()
             .all(|it| self.skip.contains(&it.id))
+    }
+
+    /// See [`history::has_unlogged_rows`].
+    pub(crate) fn has_unlogged_rows(&self) -> bool {
+        matches!(&self.content, Content::Schema(change) if history::has_unlogged_rows(change))
+    }
+
+    /// The version of the schema before the entry; `None` if it may have been made for another.
+    pub(crate) fn schema_before(&self) -> Option<SchemaVersion> {
+        if self.reverted || self.is_void() {
+            return None;
+        }
+        match &self.content {
+            Content::Batch(batch) => Some(batch.schema),
+            Content::Schema(change) => self.skip.is_empty().then_some(change.before),
+        }
     }
 
     /// The chunks that apply with the entry.

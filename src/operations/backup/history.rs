@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::SequenceValue;
+use pyql_catalog::change::SchemaChange;
 use pyql_endpoint::Delivery;
 use pyql_endpoint::delivery::{DELIVERY_BYTES_MAX, delivery};
-use pyql_raft::command::Command;
+use pyql_engine::source::message::is_reimport;
+use pyql_raft::command::{Command, SchemaEntry};
 use pyql_raft::{Log, LogEntry, Logs};
 use pyql_types::id::{ClusterId, Index, ObjectId, TransactionId};
 
@@ -157,9 +159,22 @@ pub async fn page(log: &Log, after: Index, end: Index) -> Result<Vec<LogEntry>> 
     }
 }
 
-/// Whether an entry accepts direct changes of a source, whose rows are not in the log.
-pub fn is_reimport(entry: &LogEntry) -> bool {
-    matches!(entry.command.as_deref(), Some(Command::Schema(it)) if pyql_engine::source::message::is_reimport(&it.changes))
+/// Whether a replica has rows after this entry that the log lacks. No backup can be rolled forward
+/// across such an entry, so only a later backup restores the time after it.
+///
+/// There are two kinds: an entry that accepts direct changes of a source, and an entry of an import
+/// that leaves the rows in the source, as under `pyql proxy`. That import hides the tables from its
+/// first entry until it is complete, and no backup is taken meanwhile. All other imports write
+/// their rows to the log, including those that add tables or sources later.
+pub fn has_unlogged_rows(entry: &SchemaEntry) -> bool {
+    let imports_in_place = |change: &SchemaChange| match change {
+        SchemaChange::Source(Some(source)) => source
+            .automatic
+            .is_some_and(|options| options.copies_nothing),
+        _ => false,
+    };
+    let later = entry.then.iter().flat_map(|step| &step.changes);
+    is_reimport(&entry.changes) || entry.changes.iter().chain(later).any(imports_in_place)
 }
 
 /// Visits the entries after an index, up to `end`.

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use pyql_base::error::{Error, Result, SqlState};
 use pyql_catalog::schema::Schema;
-use pyql_endpoint::{Delivery, apply_batch};
+use pyql_endpoint::{Delivery, DeliveryContent, apply_batch};
 use pyql_engine::apply::ApplyBatch;
 use pyql_sqlite::transfer::TransferSource;
 use pyql_sqlite::writer::Writer;
 use pyql_types::id::Index;
 
+use super::history::has_unlogged_rows;
 use super::rows::failed;
 
 /// A copy of a replica's file that is rolled forward for point-in-time recovery.
@@ -25,16 +26,16 @@ impl Replay {
     /// Applies the next entries of the data cluster, which are all up to an index.
     pub fn apply(&mut self, entries: &[Delivery], upto: Index) -> Result<()> {
         let position = self.0.log_position();
-        if entries
-            .iter()
-            .any(|it| it.index > position.applied && it.is_reimport())
-        {
-            let message =
-                "the log lacks changes that were made directly in the source after the backup";
+        let lacks_rows = |entry: &Delivery| match &entry.content {
+            DeliveryContent::Schema(change) | DeliveryContent::ChunkedSchema(change, _) => {
+                entry.index > position.applied && has_unlogged_rows(change)
+            }
+            DeliveryContent::Batch(_) | DeliveryContent::Chunked(..) => false,
+        };
+        if entries.iter().any(lacks_rows) {
+            let message = "the log lacks rows, because a source was imported or changed directly after the backup";
             let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
-            return Err(
-                error.hint("Restore to a time before these changes, or from a later backup.")
-            );
+            return Err(error.hint("Restore to a time before that, or from a later backup."));
         }
         let batch = ApplyBatch {
             term: position.term,

@@ -78,9 +78,19 @@ async fn list(archives: &[Archive], at: Option<i64>) -> Result<()> {
                 .until(archive, cluster.id, extent.end)
                 .await?
                 .filter(|it| *it <= coverage.last_seen);
+            let name = found.catalog.qualified_name(cluster);
+            let mut last = extent.last.map(|last| last.max(until.unwrap_or(last)));
+            let periods = inspect::unlogged_periods(archive, cluster.id).await?;
+            for period in &periods {
+                say(&period.describe(&name));
+                if period.until.is_none() {
+                    last = Some(period.from - 1);
+                }
+            }
+            let has_gap = extent.has_gap || !periods.is_empty();
             lines.push([
                 archive.group.to_string(),
-                found.catalog.qualified_name(cluster),
+                name,
                 extent.backups.len().to_string(),
                 extent
                     .backups
@@ -88,11 +98,8 @@ async fn list(archives: &[Archive], at: Option<i64>) -> Result<()> {
                     .copied()
                     .map(shown_time)
                     .unwrap_or_default(),
-                extent
-                    .last
-                    .map(|it| shown_time(it.max(until.unwrap_or(it))))
-                    .unwrap_or_default(),
-                if extent.has_gap { "some" } else { "none" }.to_owned(),
+                last.map(shown_time).unwrap_or_default(),
+                if has_gap { "some" } else { "none" }.to_owned(),
             ]);
         }
     }
