@@ -28,8 +28,6 @@ pub struct Format(pub u32);
 impl Format {
     /// The oldest format of the nodes, agents and data that this version works with: release 0.5.0.
     pub const OLDEST: Format = Format(16);
-    /// The format of release 0.5. Every entry, message or field that 0.4.0 lacks needs it.
-    pub const V0_5: Format = Format(16);
     /// The format of release 0.6. Every entry, message or field that 0.5.0 lacks needs it.
     pub const V0_6: Format = Format(17);
     /// The format of this version.
