@@ -25,7 +25,7 @@ use crate::switch::{Switch, run_each};
 use crate::{holdings, ownership};
 
 /// The file in which the agent keeps what an emptied source no longer knows.
-pub struct Memory {
+pub struct SavedSchema {
     path: PathBuf,
     database: Uuid,
     content: Mutex<Option<Remembered>>,
@@ -41,12 +41,12 @@ struct Remembered {
     creation: Creation,
 }
 
-impl Memory {
+impl SavedSchema {
     /// Reads the file, unless it is missing or describes another database.
-    pub fn load(path: PathBuf, database: Uuid, runtime: &Runtime) -> Memory {
+    pub fn load(path: PathBuf, database: Uuid, runtime: &Runtime) -> SavedSchema {
         let stored = runtime.disk().read(&path).ok();
         let stored = stored.and_then(|it| unpack::<Remembered>(&it).ok());
-        Memory {
+        SavedSchema {
             path,
             database,
             content: Mutex::new(stored.filter(|it| it.database == database)),
@@ -113,7 +113,7 @@ impl Memory {
 #[pyql_macros::boxed_async]
 pub async fn prepare(
     engine: &dyn Engine,
-    memory: &Memory,
+    memory: &SavedSchema,
     cluster: ClusterId,
     refill: &Refill,
     runtime: &Runtime,

@@ -24,7 +24,7 @@ use crate::holdings;
 use crate::import::Examination;
 use crate::in_place::{self, InPlace};
 use crate::ownership;
-use crate::refill::Memory;
+use crate::refill::SavedSchema;
 use crate::snapshot::Snapshot;
 use crate::state::{self, Claim, claim_of};
 use crate::stream::Stream;
@@ -366,7 +366,7 @@ impl SourceService {
     }
 
     /// Brings the agent's memory up to date, if the database is a source.
-    pub async fn remember(&self, memory: &Memory) -> Result<(), StorageError> {
+    pub async fn remember(&self, memory: &SavedSchema) -> Result<(), StorageError> {
         if self.is_claimed.load(Ordering::Relaxed) {
             let mut connection = self.connection().await?;
             memory.update(&mut *connection, &self.runtime).await?;

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use pyql_introspection::definitions::Definitions;
 
 use crate::failure::{Result, refuse_any};
-use crate::work::Work;
+use crate::work::ImportTransaction;
 
 /// Removes the refused tables from the definitions. Fails if the others cannot be followed.
-pub(crate) fn admit(work: &Work, definitions: &mut Definitions) -> Result<()> {
+pub(crate) fn admit(work: &ImportTransaction, definitions: &mut Definitions) -> Result<()> {
     let (report, title) = (
         &definitions.report,
         "the source cannot be followed any more",

@@ -16,7 +16,7 @@ use pyql_types::{Row, Type, Value};
 
 use crate::agent::check_row;
 use crate::failure::{Failure, Result};
-use crate::work::{Scan, Work};
+use crate::work::{ImportTransaction, Scan};
 
 /// The maximum depth of nested actions. InnoDB allows 15.
 const CASCADE_DEPTH_MAX: usize = 32;
@@ -76,7 +76,7 @@ impl Link {
 pub(crate) type KeylessLog = Option<Vec<KeylessChange>>;
 
 pub(crate) async fn apply(
-    work: &mut Work,
+    work: &mut ImportTransaction,
     changes: Vec<Change>,
     links: &[Link],
     keyless: &mut KeylessLog,

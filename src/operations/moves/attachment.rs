@@ -20,7 +20,7 @@ use crate::agent::Agent;
 use crate::cutover::check_report;
 use crate::failure::{Failure, Result, refuse_any};
 use crate::migration::Migration;
-use crate::work::{Statements, Work};
+use crate::work::{ImportTransaction, Statements};
 use crate::{arrival, counters, define, losses};
 
 /// The timeout for taking the last changes of a source that is removed.
@@ -222,7 +222,7 @@ impl Migration {
 
     /// Ends the state of a source that has no replica. Tables whose import is complete stay.
     pub(crate) async fn forget_source(&mut self, has_counters: bool) -> Result<()> {
-        let mut work = Work::begin(&self.site).await?;
+        let mut work = ImportTransaction::begin(&self.site).await?;
         if work.source.hides_all() {
             define::drop_all(&mut work).await?;
         } else if !has_counters

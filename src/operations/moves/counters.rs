@@ -11,16 +11,20 @@ use pyql_types::id::ObjectId;
 
 use crate::agent::Agent;
 use crate::failure::Result;
-use crate::work::Work;
+use crate::work::ImportTransaction;
 
 /// Gives the data cluster's sequences the positions that the source has now.
-pub(crate) async fn take_from_source(work: &mut Work, agent: &Agent) -> Result<()> {
+pub(crate) async fn take_from_source(work: &mut ImportTransaction, agent: &Agent) -> Result<()> {
     let schema = work.schema();
     take_for(work, agent, &schema).await
 }
 
 /// Like [`take_from_source`], for the sequences in a part of the schema.
-pub(crate) async fn take_for(work: &mut Work, agent: &Agent, schema: &Schema) -> Result<()> {
+pub(crate) async fn take_for(
+    work: &mut ImportTransaction,
+    agent: &Agent,
+    schema: &Schema,
+) -> Result<()> {
     let (ids, counters): (Vec<_>, Vec<_>) = Counter::of(schema).unzip();
     for (id, value) in ids.into_iter().zip(agent.counters(counters).await?) {
         if let Some((value, sequence)) = value.zip(schema.sequences.get(&id)) {
@@ -69,7 +73,7 @@ pub(crate) async fn pass_direct_writes(
 
 /// Advances the sequences that are behind the source's, or behind their namesakes in `before`.
 pub(crate) async fn advance_to_source(
-    work: &mut Work,
+    work: &mut ImportTransaction,
     agent: &Agent,
     before: &Schema,
 ) -> Result<()> {
@@ -105,11 +109,11 @@ pub(crate) async fn advance_to_source(
 }
 
 /// Makes the hidden keys of new rows follow those that the imported ones have got.
-pub(crate) fn continue_hidden_keys(work: &mut Work) {
+pub(crate) fn continue_hidden_keys(work: &mut ImportTransaction) {
     continue_hidden_keys_of(work, &work.schema());
 }
 
-fn continue_hidden_keys_of(work: &Work, schema: &Schema) {
+fn continue_hidden_keys_of(work: &ImportTransaction, schema: &Schema) {
     for sequence in schema.sequences.values().filter(|it| it.hidden) {
         let last_value = work
             .progress
@@ -129,7 +133,7 @@ fn continue_hidden_keys_of(work: &Work, schema: &Schema) {
 
 /// Makes each rising sequence that a column owns continue after the column's values, for a source
 /// that cannot be asked any more.
-pub(crate) async fn raise_past_rows(work: &mut Work) -> Result<()> {
+pub(crate) async fn raise_past_rows(work: &mut ImportTransaction) -> Result<()> {
     let schema = work.schema();
     for sequence in schema
         .sequences
@@ -205,7 +209,7 @@ fn position(cluster: &DataCluster, sequence: ObjectId) -> i64 {
         .map_or(0, |it| it.last_value)
 }
 
-fn set(work: &Work, sequence: ObjectId, value: SequenceValue) {
+fn set(work: &ImportTransaction, sequence: ObjectId, value: SequenceValue) {
     let transaction = &work.statements.transaction;
     if transaction.cluster.allocator.get(sequence) != Some(value) {
         transaction.sequences().own(sequence, value);

@@ -11,7 +11,7 @@ use pyql_engine::source::message::{Position, SourceError, SourceRequest, SwitchS
 
 use crate::failure::{Failure, Result};
 use crate::migration::Migration;
-use crate::work::Work;
+use crate::work::ImportTransaction;
 use crate::{counters, define};
 
 impl Migration {
@@ -37,7 +37,7 @@ impl Migration {
                 .await?;
         }
         let began = self.now();
-        let mut work = Work::begin(&self.site).await?;
+        let mut work = ImportTransaction::begin(&self.site).await?;
         if work.schema().version.0 != schema.version.0 + 1 {
             return Err(
                 SourceError::Busy("the schema has changed during the cutback".to_owned()).into(),
@@ -189,7 +189,7 @@ impl Migration {
                 drained => Some(drained?),
             },
         };
-        let mut work = Work::begin(&self.site).await?;
+        let mut work = ImportTransaction::begin(&self.site).await?;
         work.create_progress_table().await?;
         work.progress.last_key = counters::last_hidden_key(&self.site.cluster, &schema);
         work.progress.position = position.filter(|_| source.has_stream);

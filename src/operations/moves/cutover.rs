@@ -20,7 +20,7 @@ use crate::define::row_tables;
 use crate::failure::{Failure, Result, refuse_any};
 use crate::migration::Migration;
 use crate::verify::{Compared, unstreamed};
-use crate::work::Work;
+use crate::work::ImportTransaction;
 use crate::{counters, load};
 
 /// The write fence is only closed once catching up takes less than this. Each failed attempt allows
@@ -52,7 +52,7 @@ pub(crate) fn check_report(report: &Report, options: CutoverOptions) -> Result<(
 }
 
 /// Fails if an automatic cutover would take the source away from programs that write to it.
-fn check_unattended(work: &Work) -> Result<()> {
+fn check_unattended(work: &ImportTransaction) -> Result<()> {
     if work.source.automatic.is_some() && work.progress.has_followed {
         return Err(Failure::refused(
             "other programs write to the source, so it is only followed. Stop them or let them retry, and CALL pyql.cutover()",
@@ -76,7 +76,7 @@ impl Migration {
         self.import().await?;
         check_report(&self.report, options)?;
         let source = self.site.source()?;
-        check_unattended(&Work::begin(&self.site).await?)?;
+        check_unattended(&ImportTransaction::begin(&self.site).await?)?;
         let compared = Box::pin(self.verify_while_following()).await?;
         let mut notices = compared.verdict(options.sets_aside)?;
         check_report(&self.report, options)?;
@@ -192,7 +192,7 @@ impl Migration {
                 "the source's definitions have changed during the cutover".to_owned(),
             )
         })?;
-        let mut work = Work::begin(&self.site).await?;
+        let mut work = ImportTransaction::begin(&self.site).await?;
         check_unattended(&work)?;
         let schema = work.schema();
         let again = unstreamed(&schema, &known);
@@ -241,7 +241,7 @@ impl Migration {
             .into());
         }
         // After an interruption from here on, the triggers must be back before definitions are read.
-        let mut work = Work::begin(&self.site).await?;
+        let mut work = ImportTransaction::begin(&self.site).await?;
         work.progress.position = None;
         work.commit().await?;
         self.adopt(&agent, options.copies_nothing).await?;
@@ -306,7 +306,7 @@ impl Migration {
         }
         self.follower = None;
         self.reset_lag();
-        let mut work = Work::begin(&self.site).await?;
+        let mut work = ImportTransaction::begin(&self.site).await?;
         work.drop_progress_table().await?;
         Box::pin(self.adjust_native_mode(&mut work.statements)).await?;
         let source = work.source_mut();

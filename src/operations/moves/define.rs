@@ -20,7 +20,7 @@ use pyql_types::id::TableId;
 
 use crate::apply::Link;
 use crate::failure::{Failure, Result};
-use crate::work::{Site, Work};
+use crate::work::{ImportTransaction, MoveContext};
 
 /// The number of objects after which an import that clients do not see commits.
 const CHECKPOINT_OBJECTS: usize = 256;
@@ -51,7 +51,7 @@ fn imported(definition: &Definition) -> ImportedObject {
 }
 
 /// Whether an imported object fits its definition, or will after [`grow`].
-fn is_kept(work: &Work, old: &ImportedObject, definition: &Definition) -> bool {
+fn is_kept(work: &ImportTransaction, old: &ImportedObject, definition: &Definition) -> bool {
     match &definition.growth {
         // The stream confirms the values of the new columns, so nothing may commit before it has.
         Some(growth) => growth.from == Some(old.hash) && !work.is_hidden(),
@@ -61,7 +61,7 @@ fn is_kept(work: &Work, old: &ImportedObject, definition: &Definition) -> bool {
 
 /// Adds the new columns to a table that was kept. If the data cluster refuses that, the next attempt
 /// copies the table.
-async fn grow(work: &mut Work, definition: &Definition) -> Result<()> {
+async fn grow(work: &mut ImportTransaction, definition: &Definition) -> Result<()> {
     let Some(growth) = &definition.growth else {
         return Ok(());
     };
@@ -92,7 +92,7 @@ async fn grow(work: &mut Work, definition: &Definition) -> Result<()> {
 /// Drops the objects that have changed or are gone, and the `stale` tables. So go the tables that have
 /// lost a column by that, and those whose rows the dropped ones would change by their cascades.
 pub(crate) async fn drop_outdated(
-    work: &mut Work,
+    work: &mut ImportTransaction,
     definitions: &Definitions,
     mut stale: BTreeSet<TableId>,
 ) -> Result<()> {
@@ -143,8 +143,8 @@ pub(crate) async fn drop_outdated(
 /// Gives the data cluster the locale of the source, or else the one with which it was created. All
 /// objects depend on it, so they are dropped if it orders texts in another way than before.
 pub(crate) async fn adopt_locale(
-    work: &mut Work,
-    site: &Site,
+    work: &mut ImportTransaction,
+    site: &MoveContext,
     definitions: &Definitions,
 ) -> Result<()> {
     let wanted = definitions.locale.clone().or(site.declared_locale()?);
@@ -159,7 +159,10 @@ pub(crate) async fn adopt_locale(
 
 /// Makes a future `citext` know the same letters as in the source. An existing type stays as it is,
 /// since keys and indexes depend on it.
-pub(crate) async fn adopt_citext(work: &mut Work, definitions: &Definitions) -> Result<()> {
+pub(crate) async fn adopt_citext(
+    work: &mut ImportTransaction,
+    definitions: &Definitions,
+) -> Result<()> {
     let schema = work.schema();
     if schema.has_ascii_citext() == definitions.has_ascii_citext
         || schema.extensions.contains_key("citext")
@@ -203,11 +206,11 @@ pub(crate) fn altered_citext(
 }
 
 /// Drops all imported objects.
-pub(crate) async fn drop_all(work: &mut Work) -> Result<()> {
+pub(crate) async fn drop_all(work: &mut ImportTransaction) -> Result<()> {
     drop_outdated(work, &Definitions::default(), row_tables(&work.schema())).await
 }
 
-async fn drop_object(work: &mut Work, sql: &str) -> Result<()> {
+async fn drop_object(work: &mut ImportTransaction, sql: &str) -> Result<()> {
     match work.statements.plan(sql) {
         Ok(statement) => work.statements.run(&statement).await,
         Err(error) if has_nothing_to_drop(error.state()) => Ok(()),
@@ -216,7 +219,7 @@ async fn drop_object(work: &mut Work, sql: &str) -> Result<()> {
 }
 
 /// Whether the statement that drops an imported object can be planned.
-fn exists(work: &Work, definition: &Definition) -> Result<bool> {
+fn exists(work: &ImportTransaction, definition: &Definition) -> Result<bool> {
     match work.statements.plan(&definition.drop) {
         Ok(_) => Ok(true),
         Err(error) if has_nothing_to_drop(error.state()) => Ok(false),
@@ -251,10 +254,10 @@ fn has_nothing_to_drop(state: SqlState) -> bool {
 
 /// Creates the objects that do not exist, and reports those that the data cluster refuses.
 pub(crate) async fn create(
-    mut work: Work,
+    mut work: ImportTransaction,
     definitions: &[Definition],
     report: &mut Report,
-) -> Result<Work> {
+) -> Result<ImportTransaction> {
     let is_in_place = work.source.automatic.is_some_and(|it| it.copies_nothing);
     let mut created = 0;
     for definition in definitions
@@ -292,7 +295,11 @@ pub(crate) async fn create(
 }
 
 /// Fails if the data cluster has refused one of the tables.
-pub(crate) fn expect_tables(work: &Work, definitions: &Definitions, report: &Report) -> Result<()> {
+pub(crate) fn expect_tables(
+    work: &ImportTransaction,
+    definitions: &Definitions,
+    report: &Report,
+) -> Result<()> {
     let mut tables = definitions.tables.iter();
     let Some(lost) = tables.find(|it| !work.source.imported.contains_key(&it.object)) else {
         return Ok(());
@@ -305,7 +312,11 @@ pub(crate) fn expect_tables(work: &Work, definitions: &Definitions, report: &Rep
     ))
 }
 
-async fn create_one(work: &mut Work, definition: &Definition, report: &mut Report) -> Result<()> {
+async fn create_one(
+    work: &mut ImportTransaction,
+    definition: &Definition,
+    report: &mut Report,
+) -> Result<()> {
     match (
         work.statements.define(&definition.create).await,
         &definition.fallback,

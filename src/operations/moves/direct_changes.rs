@@ -27,7 +27,7 @@ use pyql_types::id::{Index, TableId};
 use crate::arrival::keep_order;
 use crate::failure::{Failure, Result};
 use crate::migration::Migration;
-use crate::work::Work;
+use crate::work::ImportTransaction;
 use crate::{carry, counters, define};
 
 /// How often, and at which interval, the entry is tried while the resumed replica opens.
@@ -173,7 +173,7 @@ impl Migration {
     }
 
     async fn log_reimport(&mut self, reimport: &Reimport<'_>) -> Result<()> {
-        let (agent, mut work) = (self.agent()?, Work::begin(&self.site).await?);
+        let (agent, mut work) = (self.agent()?, ImportTransaction::begin(&self.site).await?);
         let before = work.schema();
         // The first source has the mark, whichever source was changed.
         let serving = before.source.clone().ok_or_else(schema_has_changed)?;
@@ -229,10 +229,10 @@ impl Migration {
     /// Drops the stale tables with all that depends on them, and creates what is then missing.
     async fn define_again(
         &mut self,
-        mut work: Work,
+        mut work: ImportTransaction,
         reimport: &Reimport<'_>,
         mut definitions: Definitions,
-    ) -> Result<Work> {
+    ) -> Result<ImportTransaction> {
         for list in [&mut definitions.before_rows, &mut definitions.after_rows] {
             list.retain(|it| it.importance != Importance::Auxiliary);
             list.iter_mut().for_each(|it| it.growth = None);
@@ -312,7 +312,7 @@ fn check_adopted(schema: &Schema, adopted: &Schema, names: &[String]) -> Result<
 }
 
 /// Fails if dropping a table would take something with it that the source cannot bring back.
-fn check_dependents(work: &Work, engine: EngineKind, drop: &str) -> Result<()> {
+fn check_dependents(work: &ImportTransaction, engine: EngineKind, drop: &str) -> Result<()> {
     let (schema, changes) = (work.schema(), work.statements.plan(drop)?.changes);
     let lost = changes.iter().find_map(|change| {
         let is_own_view = engine != EngineKind::Postgres

@@ -9,7 +9,7 @@ use pyql_source::layout::stores_rows;
 use crate::agent::Agent;
 use crate::apply::{KeylessLog, Link, apply};
 use crate::failure::{Failure, Result};
-use crate::work::Work;
+use crate::work::ImportTransaction;
 
 /// An open change stream. After a failure it must be dropped.
 pub(crate) struct Follower {
@@ -21,7 +21,7 @@ pub(crate) struct Follower {
     pub(crate) reached: Position,
     /// The last transaction before that position.
     pub(crate) landmark: Option<Landmark>,
-    /// See [`Work::logged_offset`].
+    /// See [`ImportTransaction::logged_offset`].
     pub(crate) logged: u64,
     /// Whether definitions may have changed.
     pub(crate) saw_definitions: bool,
@@ -33,7 +33,7 @@ impl Follower {
     /// history than they have.
     pub(crate) async fn open(
         agent: &Agent,
-        work: &Work,
+        work: &ImportTransaction,
         definitions: &Definitions,
     ) -> Result<Follower> {
         let from = work.progress.position.clone();
@@ -109,7 +109,7 @@ impl Follower {
     /// Writes a page, and the remaining pages of its last transaction.
     pub(crate) async fn write(
         &mut self,
-        work: &mut Work,
+        work: &mut ImportTransaction,
         mut page: Page,
         until: Option<&Position>,
     ) -> Result<()> {
@@ -125,7 +125,11 @@ impl Follower {
     }
 
     /// Writes all changes before a position, and no others.
-    pub(crate) async fn catch_up(&mut self, mut work: Work, until: &Position) -> Result<Work> {
+    pub(crate) async fn catch_up(
+        &mut self,
+        mut work: ImportTransaction,
+        until: &Position,
+    ) -> Result<ImportTransaction> {
         while !self.has_reached(until)? {
             if let Some(page) = self.next(Some(until)).await? {
                 self.write(&mut work, page, Some(until)).await?;

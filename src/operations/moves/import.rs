@@ -19,7 +19,7 @@ use crate::define::{self, row_tables};
 use crate::failure::{Failure, Result};
 use crate::follow::Follower;
 use crate::migration::Migration;
-use crate::work::Work;
+use crate::work::ImportTransaction;
 use crate::{carry, counters, load};
 
 /// Whether a source's write fence is closed during its import, so that no stream is needed.
@@ -60,7 +60,7 @@ impl Migration {
             .examine(self.site.scope(&source.chosen, known)?)
             .await?;
         let mut report = definitions.report.clone();
-        let work = Work::begin(&self.site).await?;
+        let work = ImportTransaction::begin(&self.site).await?;
         if !is_fenced(&source) {
             admit(&work, &mut definitions)?;
         }
@@ -101,10 +101,10 @@ impl Migration {
     /// Drops what is outdated, and creates the tables that need rows.
     async fn define_tables(
         &mut self,
-        mut work: Work,
+        mut work: ImportTransaction,
         definitions: &Definitions,
         report: &mut Report,
-    ) -> Result<Work> {
+    ) -> Result<ImportTransaction> {
         work.create_progress_table().await?;
         define::adopt_locale(&mut work, &self.site, definitions).await?;
         define::adopt_citext(&mut work, definitions).await?;
@@ -140,11 +140,11 @@ impl Migration {
 
     async fn copy_streamed(
         &mut self,
-        mut work: Work,
+        mut work: ImportTransaction,
         agent: &Agent,
         definitions: &Definitions,
         follower: &mut Option<Follower>,
-    ) -> Result<Work> {
+    ) -> Result<ImportTransaction> {
         let mut snapshot = None;
         if !work.progress.unloaded.is_empty() || work.progress.position.is_none() {
             self.show_activity(Some("waiting for open transactions, to take a snapshot"));
@@ -187,10 +187,10 @@ impl Migration {
     /// replica.
     async fn copy_fenced(
         &mut self,
-        mut work: Work,
+        mut work: ImportTransaction,
         agent: &Agent,
         definitions: &Definitions,
-    ) -> Result<Work> {
+    ) -> Result<ImportTransaction> {
         let number = work.source.number;
         self.show_activity(Some("closing the guard"));
         agent

@@ -15,18 +15,18 @@ use pyql_types::{Row, Value};
 use crate::agent::{Agent, Snapshot};
 use crate::failure::Result;
 use crate::pipeline::Pipeline;
-use crate::work::{Site, Statements, Work};
+use crate::work::{ImportTransaction, MoveContext, Statements};
 
 /// The maximum number of changes in one request.
 const KEYLESS_CHANGES_MAX: usize = 4096;
 
 /// Fills the unloaded tables, and shows the progress.
 pub(crate) async fn load(
-    mut work: Work,
+    mut work: ImportTransaction,
     snapshot: &Snapshot,
     definitions: &Definitions,
     link: &SourceLink,
-) -> Result<Work> {
+) -> Result<ImportTransaction> {
     let schema = work.schema();
     let tables = Vec::from_iter(
         work.progress
@@ -77,7 +77,7 @@ pub(crate) async fn load(
 }
 
 async fn write(
-    work: &mut Work,
+    work: &mut ImportTransaction,
     pipeline: Option<&mut Pipeline>,
     table: &Arc<Table>,
     mut rows: Vec<Row>,
@@ -106,7 +106,11 @@ pub(crate) fn keyless_tables(schema: &Schema) -> impl Iterator<Item = TableId> {
 }
 
 /// Replaces the source's copies of the rows of tables without a key.
-pub(crate) async fn send_keyless(site: &Site, agent: &Agent, tables: Vec<TableId>) -> Result<()> {
+pub(crate) async fn send_keyless(
+    site: &MoveContext,
+    agent: &Agent,
+    tables: Vec<TableId>,
+) -> Result<()> {
     let number = site.source()?.number;
     let mut statements = Statements::begin(site)?;
     let schema = statements.schema.clone();

@@ -22,7 +22,7 @@ use crate::counters;
 use crate::failure::{Failure, Result};
 use crate::follow::Follower;
 use crate::lag::{Heartbeat, Lag};
-use crate::work::{Site, Work};
+use crate::work::{ImportTransaction, MoveContext};
 
 /// The shortest interval at which the source's definitions and its lag are looked at.
 const POLL_PAUSE: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ const SYNC_POLL: Duration = Duration::from_millis(20);
 const NOTES_MAX: usize = 1000;
 
 pub(crate) struct Migration {
-    pub(crate) site: Site,
+    pub(crate) site: MoveContext,
     pub(crate) manager: Arc<ClusterManager>,
     /// The definitions that the schema is in line with; `None` if they have to be read again.
     pub(crate) known: Option<Arc<Definitions>>,
@@ -66,7 +66,7 @@ pub(crate) struct Doubts {
 }
 
 impl Migration {
-    pub(crate) fn new(site: Site, manager: Arc<ClusterManager>) -> Migration {
+    pub(crate) fn new(site: MoveContext, manager: Arc<ClusterManager>) -> Migration {
         Migration {
             site,
             manager,
@@ -223,7 +223,7 @@ impl Migration {
     }
 
     pub(crate) async fn take_counters(&self) -> Result<()> {
-        let mut work = Work::begin(&self.site).await?;
+        let mut work = ImportTransaction::begin(&self.site).await?;
         counters::take_from_source(&mut work, &self.agent()?).await?;
         work.commit().await
     }
@@ -234,7 +234,7 @@ impl Migration {
         let mut follower = match (self.follower.take(), &self.known) {
             (Some(follower), _) => follower,
             (None, Some(known)) => {
-                Follower::open(&agent, &Work::begin(&self.site).await?, known).await?
+                Follower::open(&agent, &ImportTransaction::begin(&self.site).await?, known).await?
             }
             (None, None) => {
                 return Err(SourceError::Outdated(
@@ -247,7 +247,7 @@ impl Migration {
         let page = follower.next(until).await?;
         let is_due = until.is_none() && self.next_log.is_none_or(|it| it <= self.now());
         if page.is_some() || is_due {
-            let mut work = Work::begin(&self.site).await?;
+            let mut work = ImportTransaction::begin(&self.site).await?;
             if work.logged_offset() != follower.logged {
                 return Err(SourceError::Failed(
                     "the log has another position than the stream".to_owned(),
@@ -299,7 +299,7 @@ impl Migration {
             return failure;
         };
         let dropped = async {
-            let mut work = Work::begin(&self.site).await?;
+            let mut work = ImportTransaction::begin(&self.site).await?;
             let schema = work.schema();
             let has_it = |it: &Table| {
                 it.foreign_keys.iter().any(|key| key.name == *name)

@@ -33,7 +33,7 @@ const PROGRESS_TABLE: &str = "CREATE TABLE public.pyql_source_progress (id integ
 
 /// Where transactions run.
 #[derive(Clone)]
-pub(crate) struct Site {
+pub(crate) struct MoveContext {
     pub(crate) cluster: Arc<DataCluster>,
     pub(crate) group: Arc<GroupHandle>,
     /// The source that the steps concern; `None` for the first.
@@ -43,10 +43,10 @@ pub(crate) struct Site {
     system: Arc<Schema>,
 }
 
-impl Site {
-    pub(crate) fn of(services: &GroupServices) -> ErrorResult<Site> {
+impl MoveContext {
+    pub(crate) fn of(services: &GroupServices) -> ErrorResult<MoveContext> {
         let cluster = services.manager()?.cluster.clone();
-        Ok(Site {
+        Ok(MoveContext {
             inherited: cluster
                 .definition()
                 .map(|it| it.last_write)
@@ -133,7 +133,7 @@ impl Site {
 
 /// An open transaction.
 pub(crate) struct Statements {
-    site: Site,
+    site: MoveContext,
     pub(crate) transaction: OpenTransaction,
     /// The schema with the transaction's changes.
     pub(crate) schema: Arc<Schema>,
@@ -146,11 +146,11 @@ pub(crate) struct Statements {
 }
 
 impl Statements {
-    pub(crate) fn begin(site: &Site) -> Result<Statements> {
+    pub(crate) fn begin(site: &MoveContext) -> Result<Statements> {
         Statements::with(site, Isolation::ReadCommitted)
     }
 
-    pub(crate) fn with(site: &Site, isolation: Isolation) -> Result<Statements> {
+    pub(crate) fn with(site: &MoveContext, isolation: Isolation) -> Result<Statements> {
         let stop = site.cluster.tasks.token().clone();
         Ok(Statements {
             transaction: OpenTransaction::new(site.cluster.clone(), isolation, false),
@@ -360,7 +360,7 @@ fn parse_landmark(word: &str) -> Option<Landmark> {
 }
 
 /// A transaction with the state of the source, whose changes it stores when it commits.
-pub(crate) struct Work {
+pub(crate) struct ImportTransaction {
     pub(crate) statements: Statements,
     logged: Arc<Source>,
     pub(crate) source: Arc<Source>,
@@ -369,9 +369,9 @@ pub(crate) struct Work {
     pub(crate) progress: Progress,
 }
 
-impl Work {
+impl ImportTransaction {
     /// Waits for an earlier one whose commit is still under way.
-    pub(crate) async fn begin(site: &Site) -> Result<Work> {
+    pub(crate) async fn begin(site: &MoveContext) -> Result<ImportTransaction> {
         let mut statements = Statements::begin(site)?;
         let logged = site.source_of(&statements.schema)?;
         let mut stored = None;
@@ -388,7 +388,7 @@ impl Work {
             .map(Progress::of)
             .transpose()?
             .unwrap_or_default();
-        Ok(Work {
+        Ok(ImportTransaction {
             statements,
             source: logged.clone(),
             logged,
@@ -486,7 +486,7 @@ impl Work {
     }
 
     /// Commits and begins anew if clients see no tables. Otherwise they must see all of it at once.
-    pub(crate) async fn checkpoint(self) -> Result<Work> {
+    pub(crate) async fn checkpoint(self) -> Result<ImportTransaction> {
         if !self.is_hidden() || self.statements.skips_checks {
             return Ok(self);
         }
@@ -494,7 +494,7 @@ impl Work {
         let roles = self.statements.roles.clone();
         let progress = self.progress.clone();
         self.commit().await?;
-        let mut work = Work::begin(&site).await?;
+        let mut work = ImportTransaction::begin(&site).await?;
         if work.source.progress_table.is_none() {
             work.progress = progress;
         }
@@ -507,15 +507,15 @@ fn progress_table(schema: &Schema, source: &Source) -> Option<Arc<Table>> {
     schema.table(source.progress_table?).cloned()
 }
 
-impl Site {
+impl MoveContext {
     /// The progress that the log has.
     pub(crate) async fn progress(&self) -> Result<Progress> {
-        Ok(Work::begin(self).await?.progress)
+        Ok(ImportTransaction::begin(self).await?.progress)
     }
 
     /// Logs a change of the source's state.
     pub(crate) async fn update(&self, change: impl FnOnce(&mut Source)) -> Result<()> {
-        let mut work = Work::begin(self).await?;
+        let mut work = ImportTransaction::begin(self).await?;
         change(work.source_mut());
         work.commit().await
     }

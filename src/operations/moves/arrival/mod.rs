@@ -23,7 +23,7 @@ use crate::cutover::check_report;
 use crate::define::{self, row_tables};
 use crate::failure::{Failure, Result};
 use crate::migration::Migration;
-use crate::work::Work;
+use crate::work::ImportTransaction;
 use crate::{carry, counters, load};
 
 /// The number of failed attempts to fill the database after which its import is given up.
@@ -83,7 +83,7 @@ impl Migration {
     }
 
     async fn define_hidden(&self, attempt: &mut Attempt) -> Result<()> {
-        let mut work = Work::begin(&self.site).await?;
+        let mut work = ImportTransaction::begin(&self.site).await?;
         let (before, arrival) = (work.schema(), &mut attempt.arrival);
         arrival.oids = (before.next_object, u32::MAX);
         let source = work.source_mut();
@@ -132,7 +132,7 @@ impl Migration {
 
     /// Returns the last hidden key that a row has got.
     async fn copy_arriving(&self, definitions: &Definitions) -> Result<i64> {
-        let (agent, mut work) = (self.agent()?, Work::begin(&self.site).await?);
+        let (agent, mut work) = (self.agent()?, ImportTransaction::begin(&self.site).await?);
         self.show_activity(Some("closing the guard"));
         agent
             .switch(work.source.number, SwitchStep::FenceArriving(work.schema()))
@@ -154,7 +154,7 @@ impl Migration {
     async fn adopt_arriving(&self, attempt: &mut Attempt) -> Result<()> {
         let (agent, found) = (self.agent()?, &attempt.definitions);
         self.expect_unchanged(attempt).await?;
-        let mut work = Work::begin(&self.site).await?;
+        let mut work = ImportTransaction::begin(&self.site).await?;
         let before = work.schema();
         if self.replica_state(&work.source)? != Some(ReplicaState::InSync) {
             return Err(SourceError::Failed("it is not in sync".to_owned()).into());
@@ -220,7 +220,7 @@ impl Migration {
     }
 
     /// Commits unless the owner of another external replica uses one of the new names.
-    async fn commit_new_names(&self, work: Work, before: &Schema) -> Result<()> {
+    async fn commit_new_names(&self, work: ImportTransaction, before: &Schema) -> Result<()> {
         let changes = work.statements.transaction.draft().changes().to_vec();
         self.site
             .cluster
@@ -249,7 +249,7 @@ impl Migration {
                 .switch(self.site.source()?.number, step)
                 .await?;
         }
-        let mut work = Work::begin(&self.site).await?;
+        let mut work = ImportTransaction::begin(&self.site).await?;
         drop_hidden(&mut work).await?;
         let arrival = work.source.share.arrival.clone();
         work.source_mut().share.arrival.take_if(|_| !goes_on);
@@ -275,7 +275,7 @@ impl Migration {
 }
 
 /// Drops the objects of an unfinished import, and no others.
-pub(crate) async fn drop_hidden(work: &mut Work) -> Result<()> {
+pub(crate) async fn drop_hidden(work: &mut ImportTransaction) -> Result<()> {
     let share = work.source.share.clone();
     let Some(arrival) = &share.arrival else {
         return Ok(());

@@ -15,11 +15,11 @@ use pyql_types::id::{ObjectId, TableId, UserId};
 use super::roles::RoleIds;
 use super::{is_carried, version};
 use crate::failure::Result;
-use crate::work::Work;
+use crate::work::ImportTransaction;
 
 /// `owner` owns the data cluster, and gets the objects of the roles that are not carried.
 pub(super) async fn carry(
-    work: &mut Work,
+    work: &mut ImportTransaction,
     (definitions, access): (&Definitions, &Access),
     (roles, owner): (&RoleIds, UserId),
     carried: &mut Carried,
@@ -90,7 +90,7 @@ pub(super) async fn carry(
 }
 
 /// The tables that lack a restrictive policy. They get no grants, or roles would see too many rows.
-fn unprotected_tables(definitions: &Definitions, work: &Work) -> Vec<u32> {
+fn unprotected_tables(definitions: &Definitions, work: &ImportTransaction) -> Vec<u32> {
     let (schema, mut found) = (work.schema(), Vec::new());
     for policy in definitions
         .after_rows
@@ -112,7 +112,7 @@ fn unprotected_tables(definitions: &Definitions, work: &Work) -> Vec<u32> {
 }
 
 /// The oid of an object; `None` if it was not imported, which the report says already.
-pub(super) fn find(work: &Work, target: &Target) -> Option<u32> {
+pub(super) fn find(work: &ImportTransaction, target: &Target) -> Option<u32> {
     let schema = work.schema();
     let oid = match target {
         Target::Future(..) => return None,

@@ -26,7 +26,7 @@ use sha2::{Digest, Sha256};
 use crate::agent::Agent;
 use crate::define;
 use crate::failure::{Failure, Result};
-use crate::work::{Site, Work};
+use crate::work::{ImportTransaction, MoveContext};
 
 use self::views::recompute_views;
 
@@ -55,11 +55,11 @@ fn check_size(definitions: &Definitions) -> Result<()> {
 
 /// Completes an import whose tables have their rows.
 pub(crate) async fn complete(
-    mut work: Work,
-    (site, agent): (&Site, &Agent),
+    mut work: ImportTransaction,
+    (site, agent): (&MoveContext, &Agent),
     definitions: &Definitions,
     report: &mut Report,
-) -> Result<Work> {
+) -> Result<ImportTransaction> {
     check_size(definitions)?;
     let mut carried = work.source.carried.clone();
     note_old_versions(&carried, report);
@@ -104,7 +104,11 @@ pub(crate) async fn complete(
 }
 
 /// Leaves out what would change the objects and settings of a data cluster that serves other tables.
-pub(crate) fn keep_new(work: &Work, definitions: &mut Definitions, report: &mut Report) {
+pub(crate) fn keep_new(
+    work: &ImportTransaction,
+    definitions: &mut Definitions,
+    report: &mut Report,
+) {
     if let Some(access) = &mut definitions.access {
         access.objects.retain(|it| {
             !matches!(it.target, Target::Future(..)) && grants::find(work, &it.target).is_none()
@@ -124,11 +128,11 @@ pub(crate) fn keep_new(work: &Work, definitions: &mut Definitions, report: &mut 
 
 /// Like [`complete`], after [`keep_new`]. What earlier imports have carried stays.
 pub(crate) async fn complete_more(
-    mut work: Work,
-    both: (&Site, &Agent),
+    mut work: ImportTransaction,
+    both: (&MoveContext, &Agent),
     definitions: &Definitions,
     report: &mut Report,
-) -> Result<Work> {
+) -> Result<ImportTransaction> {
     let carried = &mut work.source_mut().carried;
     let earlier = carried.clone();
     (carried.privileges, carried.settings) = Default::default();
@@ -142,7 +146,7 @@ pub(crate) async fn complete_more(
 
 /// Changes the cluster's catalog with no more privileges than the user who has joined the source.
 struct Importer<'a> {
-    site: &'a Site,
+    site: &'a MoveContext,
     admin: CatalogAdmin,
     user: Arc<User>,
     owner: Arc<User>,
@@ -150,7 +154,7 @@ struct Importer<'a> {
 }
 
 impl Importer<'_> {
-    fn new(site: &Site, admin: Option<UserId>) -> ErrorResult<Importer<'_>> {
+    fn new(site: &MoveContext, admin: Option<UserId>) -> ErrorResult<Importer<'_>> {
         let (id, catalog) = (
             site.cluster.definition()?.id,
             site.cluster.log.node.catalog(),

@@ -15,12 +15,12 @@ use pyql_types::Value;
 use super::version;
 use crate::agent::Agent;
 use crate::failure::Result;
-use crate::work::Work;
+use crate::work::ImportTransaction;
 use crate::{define, load};
 
 /// Copies the views that are new or were refreshed. Returns whether there were any.
 pub(super) async fn copy(
-    work: &mut Work,
+    work: &mut ImportTransaction,
     agent: &Agent,
     definitions: &Definitions,
     carried: &mut Carried,
@@ -58,7 +58,7 @@ pub(super) async fn copy(
     Ok(has_changed)
 }
 
-async fn copy_rows(work: &mut Work, agent: &Agent, table: &Arc<Table>) -> Result<()> {
+async fn copy_rows(work: &mut ImportTransaction, agent: &Agent, table: &Arc<Table>) -> Result<()> {
     // A source that becomes the only replica keeps the rows itself, with their hidden keys.
     let is_in_place = work.source.automatic.is_some_and(|it| it.copies_nothing);
     let (number, mut key) = (work.source.number, 0);
@@ -93,7 +93,7 @@ async fn copy_rows(work: &mut Work, agent: &Agent, table: &Arc<Table>) -> Result
 
 /// Computes the views whose rows the agent cannot read.
 pub(super) async fn recompute_views(
-    work: &mut Work,
+    work: &mut ImportTransaction,
     definitions: &Definitions,
     report: &mut Report,
 ) -> Result<()> {

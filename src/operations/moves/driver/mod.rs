@@ -22,7 +22,7 @@ use crate::failure::{Failure, Result};
 use crate::import::is_fenced;
 use crate::migration::Migration;
 use crate::native::has_only_postgres;
-use crate::work::{Site, Statements, Work};
+use crate::work::{ImportTransaction, MoveContext, Statements};
 
 /// The pause after a failure. It doubles with each failure, up to the second value; and for one
 /// that will recur or that repeats an import, up to the third.
@@ -48,7 +48,7 @@ const LAG_PAUSE: Duration = Duration::from_millis(250);
 
 /// Starts the driver of a data cluster's term, unless it has one.
 pub(crate) fn start(services: &GroupServices) {
-    let (Ok(manager), Ok(site)) = (services.manager(), Site::of(services)) else {
+    let (Ok(manager), Ok(site)) = (services.manager(), MoveContext::of(services)) else {
         return;
     };
     if let Some(orders) = manager.source.take_orders() {
@@ -354,7 +354,7 @@ impl Driver {
 
     /// Hides all tables, and has them imported again.
     async fn begin_again(&mut self) -> Result<()> {
-        let mut work = Work::begin(&self.migration.site).await?;
+        let mut work = ImportTransaction::begin(&self.migration.site).await?;
         if matches!(work.source.phase, Phase::Importing | Phase::Following) {
             work.progress.position = None;
             let source = work.source_mut();
@@ -366,7 +366,7 @@ impl Driver {
 
     /// Leaves the writes to the source after an automatic cutover has failed.
     async fn give_up_cutover(&mut self, failure: &Failure) -> Result<()> {
-        let mut work = Work::begin(&self.migration.site).await?;
+        let mut work = ImportTransaction::begin(&self.migration.site).await?;
         if self.migration.replica_state(&work.source)? != Some(ReplicaState::Followed)
             || work.source.phase == Phase::CuttingOver
         {

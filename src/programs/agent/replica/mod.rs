@@ -33,7 +33,7 @@ use pyql_local_endpoint::OpenReplica;
 use pyql_macros::boxed_async;
 use pyql_raft::command::ChunkList;
 use pyql_remote_endpoint::RowFetcher;
-use pyql_source::refill::Memory;
+use pyql_source::refill::SavedSchema;
 use pyql_source::service::SourceService;
 use pyql_types::chunk;
 use pyql_types::chunk::ChunkReader;
@@ -50,7 +50,7 @@ const CALLS_MAX: usize = 64;
 /// The maximum number of lookups of followers that run or wait. Each follower has four at a time.
 const LOOK_UPS_MAX: usize = 32;
 
-/// The maximum number of updates of the source's [`Memory`] that run or wait.
+/// The maximum number of updates of the source's [`SavedSchema`] that run or wait.
 const UPDATES_MAX: usize = 2;
 
 /// The size of the header that precedes a chunk in its file and holds its number of changes.
@@ -80,7 +80,7 @@ pub struct AgentReplica {
     /// Whether the database was given back without its identity, which is not to be stored again.
     has_left: AtomicBool,
     source: Arc<SourceService>,
-    memory: Arc<Memory>,
+    memory: Arc<SavedSchema>,
     updates: Arc<Semaphore>,
     options: AgentOptions,
 }
@@ -136,7 +136,7 @@ impl AgentReplica {
         .with_review(crate::review);
         let is_replica =
             replica.map_err(storage)?.is_some() || source.claim().await.map_err(storage)?.is_some();
-        let memory = Arc::new(Memory::load(directory.join("source"), uuid, runtime));
+        let memory = Arc::new(SavedSchema::load(directory.join("source"), uuid, runtime));
         Ok(Arc::new(AgentReplica {
             runtime: runtime.clone(),
             database,
