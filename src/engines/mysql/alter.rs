@@ -6,9 +6,9 @@ use pyql_types::id::ColumnId;
 use pyql_types::name::quote;
 use pyql_types::{Type, Value};
 
+use super::column_types::{Literal, Native};
 use super::layout::{Layout, StoredColumn, StoredIndex};
 use super::names::folded;
-use super::native::{Literal, Native};
 
 /// The maximum length of a text with which the server fills a new column.
 const DEFAULT_BYTES_MAX: usize = 255;

@@ -19,7 +19,7 @@ use super::position::{self, SchemaRow};
 use super::rows::Inserts;
 use super::session::Session;
 use super::switch::{self, Move, Switch};
-use super::{edits, entries, ownership};
+use super::{entries, ownership, write_fence};
 
 /// The number of pages of a table after which a second connection helps to insert them.
 const PAGES_ALONE: u64 = 8;
@@ -73,7 +73,7 @@ pub(super) async fn replace(
         after = *last;
         position::store_outcomes(session, outcomes).await?;
     }
-    session.queue(edits::FORGET).await?;
+    session.queue(write_fence::FORGET).await?;
     SchemaRow::Schema.store(session, &schema).await?;
     position::store(session, &source.log_position()).await?;
     switch.commit(session).await
@@ -124,7 +124,7 @@ async fn load(
             .await?;
     }
     session.send().await?;
-    edits::watch(session, &layout.name, table.id.0).await?;
+    write_fence::watch(session, &layout.name, table.id.0).await?;
     Ok(Layout { indexes, ..layout })
 }
 

@@ -16,9 +16,9 @@ use pyql_types::name::joined;
 use pyql_types::{Row, Value};
 use sha2::{Digest, Sha256};
 
+use super::column_types::Literal;
 use super::fetch::{ALL, VALUES_MAX};
 use super::layout::Layout;
-use super::native::Literal;
 use super::rows::Inserts;
 use super::session::{Record, Session};
 

@@ -13,8 +13,8 @@ use pyql_types::name::{joined, quote};
 use pyql_types::value::estimated_bytes;
 use pyql_types::{Row, Value, ordered};
 
+use super::column_types::{self, Literal};
 use super::layout::{Layout, PREFIX_CHARACTERS};
-use super::native::{self, Literal};
 use super::rows::hash;
 use super::session::{Record, Session};
 
@@ -215,7 +215,7 @@ impl Layout {
         );
         let found = session.fetch(&sql).await?;
         Ok(found.first().and_then(|record| match record.bytes(0) {
-            Some(bytes) => native::read(bytes, ty),
+            Some(bytes) => column_types::read(bytes, ty),
             None => Some(Value::Null),
         }))
     }

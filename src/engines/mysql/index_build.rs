@@ -18,10 +18,10 @@ use pyql_types::name::{joined, quote};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::alter::{self, Fills};
+use super::column_types::Literal;
 use super::existing::catalog;
 use super::existing::listed::{ListedKey, ListedTable};
 use super::layout::Layout;
-use super::native::Literal;
 use super::reading::SMALL_ROWS;
 use super::session::Session;
 use super::switch::end_snapshots;

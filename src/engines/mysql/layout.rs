@@ -21,8 +21,8 @@ use pyql_source::layout as source;
 use pyql_types::id::{ColumnId, TableId};
 use pyql_types::name::{joined, quote};
 
+use super::column_types::Native;
 use super::names::{NameAllocator, table_name};
-use super::native::Native;
 
 pub(super) const EXACT: &str = "_pyql_exact";
 pub(super) const ORDER: &str = "_pyql_order";

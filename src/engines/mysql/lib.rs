@@ -11,23 +11,23 @@
 //! Queries are pushed down to the server if all that they use is exact there ([`query`]).
 //!
 //! Tables of other programs are left alone unless they have the name of one of pyql's; see
-//! [`room`]. A database that keeps its own tables is a [`pyql_source`].
+//! [`name_conflicts`]. A database that keeps its own tables is a [`pyql_source`].
 //!
 //! No other crate uses the driver of MySQL. This one knows nothing of nodes or the log.
 
 mod alter;
+mod column_types;
 mod config;
 mod copy;
 pub mod database;
-mod edits;
 mod entries;
 mod errors;
 mod existing;
 mod fetch;
 mod index_build;
 mod layout;
+pub mod name_conflicts;
 mod names;
-mod native;
 mod ordinary;
 mod ownership;
 mod pooler;
@@ -36,7 +36,6 @@ mod query;
 mod reading;
 mod release;
 mod requirements;
-pub mod room;
 mod rows;
 pub mod session;
 mod source;
@@ -48,6 +47,7 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod trigger_error;
+mod write_fence;
 mod writing;
 mod xa;
 
@@ -60,9 +60,9 @@ use pyql_db_server::index_builder::IndexBuilder;
 use pyql_types::id::Index;
 
 pub use config::Config;
-pub use edits::set_write_to;
 pub use pooler::refuse_pooler;
 pub use requirements::can_create_fence;
+pub use write_fence::set_write_to;
 
 #[pyql_macros::boxed_async]
 impl Server for Config {

@@ -6,8 +6,8 @@ use pyql_engine::ownership::{Conflict, Inventory, LABEL, Mark, ObjectName};
 use pyql_source::shard::Shard;
 use pyql_types::name::quote;
 
+use super::column_types::Literal;
 use super::names::{OWN, is_table_name, table_name};
-use super::native::Literal;
 use super::session::Session;
 
 /// The table that exists if the database has joined with the option `replace`.

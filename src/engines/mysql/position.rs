@@ -9,14 +9,14 @@ use pyql_engine::StorageError;
 use pyql_engine::position::{LAYOUT, LogPosition, check_layout, pack, unpack};
 use pyql_types::id::{ClusterId, Index, SchemaVersion, TableId, Term};
 
-use super::edits;
-use super::native::Literal;
+use super::column_types::Literal;
 use super::rows::Inserts;
 use super::session::{Record, Session};
+use super::write_fence;
 
 /// The names and definitions of pyql's own tables.
 pub(super) const TABLES: [(&str, &str); 6] = [
-    edits::FENCE,
+    write_fence::FENCE,
     (
         "_pyql_outcomes",
         "log_index BIGINT PRIMARY KEY, outcomes LONGBLOB NOT NULL",

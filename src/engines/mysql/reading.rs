@@ -21,11 +21,11 @@ use pyql_types::id::{Index, ObjectId, SchemaVersion};
 use pyql_types::name::quote;
 use pyql_types::{Row, Value};
 
+use super::column_types::Literal;
 use super::config::{Config, SessionName};
 use super::entries;
 use super::fetch::{ALL, Matching};
 use super::layout::{Layout, Layouts};
-use super::native::Literal;
 use super::position::{self, PositionRow, STATE};
 use super::query::{self, Reception, SessionKiller};
 use super::session::{LONG_IDLE, SHORT_IDLE, Session};

@@ -18,15 +18,15 @@ use pyql_types::name::{joined, quote};
 use pyql_types::settings::Io;
 use pyql_types::{Row, text};
 
+use super::column_types::Literal;
 use super::errors::{LOCKED, error_number};
 use super::fetch::ALL;
 use super::layout::Layout;
 use super::names::{NAME_CHARACTERS_MAX, folded, table_name};
-use super::native::Literal;
 use super::ordinary::{Ordinary, OrdinaryColumn, TableProfile};
 use super::rows::Inserts;
 use super::session::Session;
-use super::{ownership, position, room, switch};
+use super::{name_conflicts, ownership, position, switch};
 
 /// The beginning of the names of ordinary tables until they are exchanged.
 const DRAFT: &str = "_pyql_draft_";
@@ -75,7 +75,7 @@ pub(super) async fn release(session: &mut Session, sequence_values: &SequenceVal
 
 /// Drops the tables of a release that was not completed.
 pub(super) async fn drop_drafts(session: &mut Session) -> Result<()> {
-    for name in room::tables(session).await? {
+    for name in name_conflicts::tables(session).await? {
         if name.starts_with(DRAFT) {
             session.run(&format!("DROP TABLE {}", quote(&name))).await?;
         }
@@ -86,7 +86,7 @@ pub(super) async fn drop_drafts(session: &mut Session) -> Result<()> {
 /// Drops the former tables of a replica, if the database has left.
 pub(super) async fn finish(session: &mut Session) {
     let dropped = async {
-        let all = room::tables(session).await?;
+        let all = name_conflicts::tables(session).await?;
         if all.iter().any(|it| it == "_pyql_position") {
             Ok(())
         } else {
@@ -366,7 +366,7 @@ async fn exchange(session: &mut Session, old: Vec<String>, tables: &Tables) -> R
     let shared = session.config.shared.clone();
     let _exclusive = shared.tables.write().await;
     switch::end_snapshots(session).await?;
-    let taken = room::tables(session).await?;
+    let taken = name_conflicts::tables(session).await?;
     let mut own = Vec::from(position::TABLES.map(|(name, _)| name.to_owned()));
     own.extend(
         taken

@@ -10,9 +10,9 @@ use pyql_types::name::{joined, quote};
 use pyql_types::{Row, Value, ordered};
 use sha2::{Digest, Sha256};
 
+use super::column_types::{self, Literal};
 use super::layout::{EXACT, HASH_BYTES, Layout, ORDER};
 use super::names::backquoted;
-use super::native::{self, Literal};
 use super::session::{QUEUE_BYTES, Record, Session};
 
 /// Statements that insert rows into one table, each of limited size.
@@ -154,7 +154,7 @@ impl Layout {
         let positions = (0..row.len()).filter(|position| self.columns[*position].is_some());
         for (position, selected) in positions.zip(1..) {
             if let (Value::Null, Some(bytes)) = (&row[position], record.bytes(selected)) {
-                row[position] = native::read(bytes, &self.table.columns[position].ty)?;
+                row[position] = column_types::read(bytes, &self.table.columns[position].ty)?;
             }
         }
         Some(row)

@@ -20,13 +20,13 @@ use pyql_types::name::quote;
 use pyql_types::{Row, Value};
 
 use super::alter::{self, Fills};
+use super::column_types::Literal;
 use super::fetch::ALL;
 use super::layout::Layout;
 use super::names::table_name;
-use super::native::Literal;
 use super::session::{LONG_IDLE, Session};
 use super::switch::{self, Move, Switch};
-use super::{edits, entries};
+use super::{entries, write_fence};
 
 /// The tables that a schema entry has changed so far.
 pub(super) struct StagedTables {
@@ -217,7 +217,7 @@ impl StagedTables {
         mut computed: Option<ComputedColumn<'_>>,
     ) -> Result<Arc<Layout>> {
         let target = Arc::new(switch::create_spare(&mut self.second, Layout::of(new)).await?);
-        edits::watch(&mut self.second, &target.name, new.id.0).await?;
+        write_fence::watch(&mut self.second, &target.name, new.id.0).await?;
         let staged = self.tables.entry(new.id).or_default();
         let fills = std::mem::take(&mut staged.fills);
         let Some(source) = staged.rows.replace(target.clone()) else {

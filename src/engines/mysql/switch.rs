@@ -16,14 +16,14 @@ use pyql_types::name::{joined, quote};
 use serde::{Deserialize, Serialize};
 use tokio::sync::RwLockWriteGuard;
 
+use super::column_types::Literal;
 use super::errors::is_among;
 use super::index_build::adopting;
 use super::layout::Layout;
 use super::names::folded;
-use super::native::Literal;
 use super::position::SchemaRow;
 use super::session::Session;
-use super::{ownership, room};
+use super::{name_conflicts, ownership};
 
 /// The beginning of the names of tables that are not in use yet, or not any more.
 pub(super) const SPARE: &str = "_pyql_spare_";
@@ -195,7 +195,7 @@ impl Switch {
         existing: &HashMap<String, String>,
         found: &Inventory,
     ) -> Result<()> {
-        let mut taken = room::tables(session).await?;
+        let mut taken = name_conflicts::tables(session).await?;
         let dropped = Vec::from_iter(
             self.dropped
                 .iter()
@@ -219,7 +219,7 @@ impl Switch {
         for Move { from, to, .. } in self.renamed() {
             if identity(to).is_some_and(|it| !leaving.contains(&it)) {
                 tracing::info!(name = to, "moved out of the way of a replica's table");
-                pairs.push((to.clone(), room::kept_name(to, &mut taken)));
+                pairs.push((to.clone(), name_conflicts::kept_name(to, &mut taken)));
             }
             let mut from = from.clone();
             if wanted.contains(&folded(&from)) {
@@ -295,7 +295,7 @@ fn comment(spare: &str) -> String {
 /// Drops the spare tables. Those to which foreign keys of other programs refer are kept, and
 /// those that are being read are left for the next time.
 pub(super) async fn drop_spares(session: &mut Session) -> Result<()> {
-    let mut taken = room::tables(session).await?;
+    let mut taken = name_conflicts::tables(session).await?;
     for name in taken.clone() {
         let Some(number) = name.strip_prefix(SPARE) else {
             continue;
@@ -309,7 +309,7 @@ pub(super) async fn drop_spares(session: &mut Session) -> Result<()> {
         session.run("SET foreign_key_checks = 0").await?;
         match dropped {
             Err(error) if is_among(&error, &REFERRED_TO) => {
-                let kept = room::kept_name(number, &mut taken);
+                let kept = name_conflicts::kept_name(number, &mut taken);
                 rename(session, &[(name, kept)]).await?;
             }
             Err(error) => tracing::warn!(%error, name, "a spare table was not dropped"),

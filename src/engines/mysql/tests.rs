@@ -7,7 +7,7 @@ use pyql_engine::StorageError;
 use pyql_sqlite::apply::partial_replica;
 use pyql_types::id::Index;
 
-use super::room;
+use super::name_conflicts;
 use super::table_cache::evict_broken;
 use super::testing::{Server, session};
 use super::trigger_error::TriggerError;
@@ -221,7 +221,7 @@ async fn tables_of_other_programs_are_kept() {
         pair.define("CREATE TABLE t (id int); ALTER TABLE t ADD b int; DROP TABLE t")
             .await;
     }
-    let mut names = room::tables(&mut session(&pair.config).await)
+    let mut names = name_conflicts::tables(&mut session(&pair.config).await)
         .await
         .unwrap();
     names.retain(|name| !super::position::TABLES.iter().any(|(own, _)| own == name));

@@ -30,7 +30,7 @@ use super::position::{self, PositionRow, STATE, SchemaRow};
 use super::session::{LONG_IDLE, SHORT_IDLE, Session};
 use super::stage::StagedTables;
 use super::switch::{SPARE, Switch};
-use super::{copy, edits, entries, release, table_cache};
+use super::{copy, entries, release, table_cache, write_fence};
 
 /// A transaction must see the tables that are created while it runs. Foreign keys that users
 /// have added must not change other rows. A broken trigger is recognized by its English message.
@@ -79,14 +79,14 @@ impl MysqlWriter {
         let database = xxh3_64(config.database().as_bytes());
         let sql = format!(
             "{SETTINGS}; {}; SELECT get_lock('pyql writer {database:016x}', 1)",
-            edits::AS_WRITER
+            write_fence::AS_WRITER
         );
         if session.value(&sql).await? != Some(1) {
             return Err(StorageError::other_writer());
         }
         *config.shared.writer.lock() = Some(session.name);
         position::prepare(&mut session, born).await?;
-        edits::fence(&mut session).await?;
+        write_fence::fence(&mut session).await?;
         let can_fence = ownership::can_fence(&mut session).await?;
         Ok(MysqlWriter {
             session,
@@ -155,7 +155,7 @@ impl WriteConnection for MysqlWriter {
 
     async fn forget_edits(&mut self) -> Result<()> {
         self.session.clear_queue();
-        self.session.run(edits::FORGET).await
+        self.session.run(write_fence::FORGET).await
     }
 
     async fn load_cluster(&mut self) -> Result<Option<ClusterId>> {

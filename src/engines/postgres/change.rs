@@ -22,7 +22,7 @@ use pyql_types::name::quote;
 
 use super::convert::ColumnConversion;
 use super::index_build::adopting;
-use super::room::{has_dependents, make_room, move_aside};
+use super::name_conflicts::{has_dependents, make_room, move_aside};
 use super::rows::next_page;
 use super::schema::{
     add_primary_key, create_index, create_namespace, create_side_table, create_table, definition,
@@ -32,7 +32,7 @@ use super::server_table::ServerTable;
 use super::session::Session;
 use super::staged::StagedColumn;
 use super::{
-    collations, edits, extra_indexes, failed, identity, ownership, privileges, statistics,
+    collations, extra_indexes, failed, identity, ownership, privileges, statistics, write_fence,
 };
 
 /// Proves that the steps of an entry touch only pyql's tables, and frees the names that they need.
@@ -122,7 +122,7 @@ pub(super) async fn finish(
     for index in &table.indexes {
         add_index(session, schema, table, index).await?;
     }
-    let trigger = edits::create_trigger(table);
+    let trigger = write_fence::create_trigger(table);
     let privileges = privileges::restore(table.namespace, &table.name);
     let label = format!("COMMENT ON TABLE {} IS '{LABEL}'", table.qualified());
     session

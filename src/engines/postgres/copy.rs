@@ -10,11 +10,11 @@ use pyql_types::id::Index;
 
 use super::bulk::BulkCopy;
 use super::change::{drop_entries, drop_table, finish};
+use super::name_conflicts::make_room;
 use super::ownership::{self, MIRROR};
-use super::room::make_room;
 use super::schema::{create_namespace, create_table, drop_namespace};
 use super::session::Session;
-use super::{collations, edits, extra_indexes, position, privileges};
+use super::{collations, extra_indexes, position, privileges, write_fence};
 
 pub(super) async fn replace(
     session: &mut Session,
@@ -60,7 +60,7 @@ pub(super) async fn replace(
     extra_indexes::create_prerequisites(session, &schema).await?;
     copy_tables(session, source, on_progress).await?;
     extra_indexes::build_due(session, &schema).await?;
-    session.run(edits::FORGET).await?;
+    session.run(write_fence::FORGET).await?;
     position::store_schema(session, source.schema()).await?;
     position::store(session, &source.log_position(), Vec::new()).await?;
     session.run("COMMIT").await

@@ -7,7 +7,7 @@
 //! PostgreSQL as in pyql are translated, and pushed down.
 //!
 //! Tables of other programs are left alone unless they have the name of one of
-//! pyql's; see [`room`]. A database that keeps its own tables is a [`pyql_source`].
+//! pyql's; see [`name_conflicts`]. A database that keeps its own tables is a [`pyql_source`].
 //!
 //! No other crate uses the driver of PostgreSQL. This one knows nothing of nodes or the log.
 
@@ -19,7 +19,6 @@ mod connection;
 mod convert;
 mod copy;
 pub mod database;
-mod edits;
 mod errors;
 mod existing;
 mod extra_indexes;
@@ -29,6 +28,7 @@ mod index_build;
 mod layout;
 mod locks;
 mod look_up;
+pub mod name_conflicts;
 mod named_objects;
 mod objects;
 mod ownership;
@@ -45,7 +45,6 @@ mod release_names;
 mod release_partitions;
 mod release_types;
 mod release_views;
-pub mod room;
 mod rows;
 mod running;
 mod schema;
@@ -64,6 +63,7 @@ mod tls;
 mod translate;
 mod values;
 mod write;
+mod write_fence;
 mod writing;
 
 use std::sync::Arc;
@@ -76,10 +76,10 @@ use pyql_types::id::Index;
 use tokio_postgres::config::Host;
 
 pub use config::Config;
-pub use edits::set_write_to;
+pub use name_conflicts::describe;
 pub use pooler::refuse_pooler;
-pub use room::describe;
 use session::Session;
+pub use write_fence::set_write_to;
 
 #[pyql_macros::boxed_async]
 impl Server for Config {

@@ -12,7 +12,7 @@ use pyql_types::{Type, Value};
 
 use super::session::Session;
 use super::values::Parameter;
-use super::{edits, ownership, privileges};
+use super::{ownership, privileges, write_fence};
 use crate::errors::{RowFields, storage_error};
 
 const CREATE: &str = "
@@ -94,8 +94,8 @@ pub(super) async fn prepare(session: &mut Session, born: Index) -> Result<(), St
         tracing::warn!(statement, "another program has changed the schema pyql");
         session.run(&format!("{statement}; {CREATE}")).await?;
     }
-    session.run(edits::CREATE_FENCE).await?;
-    session.run(edits::CREATE).await?;
+    session.run(write_fence::CREATE_FENCE).await?;
+    session.run(write_fence::CREATE).await?;
     session.run(&ownership::create_proof()).await?;
     session.run(privileges::CREATE).await?;
     session.run(&super::stored::CREATE_CASE_FUNCTIONS).await?;

@@ -20,7 +20,7 @@ use super::fetch::{self, RowsWhere};
 use super::schema::side_table;
 use super::session::Session;
 use super::values::{Parameter, receive_row};
-use super::{edits, look_up, position, rows};
+use super::{look_up, position, rows, write_fence};
 use crate::errors::{RowFields, storage_error};
 
 /// Makes a snapshot find rows by index, whether or not their table has statistics yet.
@@ -51,7 +51,7 @@ impl QueryConnection for PostgresReader {
     async fn open_snapshot(&mut self) -> Result<LogPosition> {
         self.session.open_snapshot().await?;
         self.session.queue(LOOK_UP_PLANS, Vec::new()).await?;
-        edits::expect_none(&mut self.session, Index(0)).await?;
+        write_fence::expect_none(&mut self.session, Index(0)).await?;
         position::load(&mut self.session).await
     }
 

@@ -31,8 +31,8 @@ use super::release_types::{self, OwnType};
 use super::schema::{create_index, drop_folded_key, names};
 use super::session::Session;
 use super::{
-    collations, edits, extra_indexes, named_objects, objects, ownership, privileges,
-    release_collations, release_names, release_partitions, release_views,
+    collations, extra_indexes, named_objects, objects, ownership, privileges, release_collations,
+    release_names, release_partitions, release_views, write_fence,
 };
 
 /// Ends the replica in a database.
@@ -58,7 +58,7 @@ pub(super) async fn release(
         drop_table(session, table).await?;
     }
     // This locks all tables, so that no later step fails for that reason.
-    session.run(edits::DROP).await?;
+    session.run(write_fence::DROP).await?;
     session.run(ownership::DROP_PROOF).await?;
     session.run(&ownership::remove_labels()).await?;
     let schema = &Arc::new(schema.without_imports());

@@ -17,7 +17,7 @@ use pyql_types::id::{ClusterId, Index};
 
 use super::session::Session;
 use super::values::Parameter;
-use super::{change, copy, edits, extra_indexes, locks, position, release, write};
+use super::{change, copy, extra_indexes, locks, position, release, write, write_fence};
 use crate::errors::{RowFields, storage_error};
 
 #[boxed_async]
@@ -38,13 +38,13 @@ impl WriteConnection for Session {
     }
 
     async fn check(&mut self, applied: Index) -> Result<LogPosition> {
-        edits::expect_none(self, applied).await?;
+        write_fence::expect_none(self, applied).await?;
         position::load(self).await
     }
 
     async fn forget_edits(&mut self) -> Result<()> {
         self.clear_queue();
-        self.run(edits::FORGET).await
+        self.run(write_fence::FORGET).await
     }
 
     async fn load_cluster(&mut self) -> Result<Option<ClusterId>> {
@@ -90,7 +90,7 @@ impl WriteConnection for Session {
         self.extra_work = Default::default();
         self.queue("BEGIN ISOLATION LEVEL REPEATABLE READ", Vec::new())
             .await?;
-        edits::expect_none(self, applied).await
+        write_fence::expect_none(self, applied).await
     }
 
     async fn search(&mut self, all: &[TableSearch<'_>]) -> Result<Vec<Vec<Row>>> {

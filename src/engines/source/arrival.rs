@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::in_place::ReadableTables;
 use crate::switch::{Switch, run_each};
-use crate::{holdings, state};
+use crate::{shard_tables, state};
 
 /// The schema with only the relations that a source has adopted or is bringing.
 pub(crate) fn held(schema: &Schema, database: Uuid) -> Schema {
@@ -40,7 +40,7 @@ impl Switch<'_> {
     /// Each new trigger waits for the open writers of its table.
     pub(crate) async fn fence_arriving(&mut self, schema: &Schema) -> Result<(), SourceError> {
         if let Some(source) = schema.arriving_source() {
-            holdings::hold(self.connection, &held(schema, source.database)).await?;
+            shard_tables::hold(self.connection, &held(schema, source.database)).await?;
         }
         let statements = self.connection.missing_triggers(&arriving(schema)).await?;
         run_each(self.connection, &statements, self.runtime).await?;

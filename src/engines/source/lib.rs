@@ -10,7 +10,7 @@
 //! - `in_place` makes the tables a replica while the write fence is closed, and `arrival` adds more.
 //!
 //! pyql's own tables are in [`state`]. An engine provides its SQL through [`engine`] and [`layout`].
-//! Several data clusters can each have a [`shard`] of one database; [`holdings`] keeps their tables apart.
+//! Several data clusters can each have a [`shard`] of one database; [`shard_tables`] keeps their tables apart.
 //!
 //! This crate never decides which side accepts writes, and knows nothing of nodes or the log.
 
@@ -20,7 +20,6 @@ pub mod compare;
 mod drift;
 pub mod engine;
 pub mod fingerprint;
-pub mod holdings;
 pub mod import;
 mod in_place;
 mod keyless;
@@ -29,6 +28,7 @@ mod ownership;
 pub mod refill;
 pub mod service;
 pub mod shard;
+pub mod shard_tables;
 pub mod sizes;
 mod snapshot;
 pub mod standing;

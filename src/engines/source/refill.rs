@@ -22,7 +22,7 @@ use uuid::Uuid;
 use crate::engine::{Connection, Creation, Engine, NO_TABLE};
 use crate::state::{self, Claim, claim_of, entry};
 use crate::switch::{Switch, run_each};
-use crate::{holdings, ownership};
+use crate::{ownership, shard_tables};
 
 /// The file in which the agent keeps what an emptied source no longer knows.
 pub struct SavedSchema {
@@ -162,7 +162,7 @@ pub async fn prepare(
         };
         state::create(connection, claim, memory.database, &refill.write_to).await?;
     }
-    holdings::hold(connection, schema).await?;
+    shard_tables::hold(connection, schema).await?;
     // Without a position, the new tables never pass for a replica before they have their rows.
     let syntax = connection.syntax();
     let reset = [

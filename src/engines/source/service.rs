@@ -20,11 +20,11 @@ use tokio::sync::Mutex;
 use crate::capture;
 use crate::drift;
 use crate::engine::{Connection, Engine};
-use crate::holdings;
 use crate::import::Examination;
 use crate::in_place::{self, InPlace};
 use crate::ownership;
 use crate::refill::SavedSchema;
+use crate::shard_tables;
 use crate::snapshot::Snapshot;
 use crate::state::{self, Claim, claim_of};
 use crate::stream::Stream;
@@ -113,8 +113,8 @@ impl SourceService {
     pub async fn shards(&self) -> Result<Vec<uuid::Uuid>, StorageError> {
         let mut connection = self.engine.connect(&self.runtime).await?;
         let mut found = Vec::new();
-        for holding in holdings::read(&mut *connection).await? {
-            found.extend(holdings::identity(&mut *connection, holding.shard).await?);
+        for holding in shard_tables::read(&mut *connection).await? {
+            found.extend(shard_tables::identity(&mut *connection, holding.shard).await?);
         }
         Ok(found)
     }
@@ -261,7 +261,7 @@ impl SourceService {
                 if let Some(review) = self.review {
                     review(&mut examined);
                 }
-                let conflict = holdings::conflict(connection, &scope.chosen).await?;
+                let conflict = shard_tables::conflict(connection, &scope.chosen).await?;
                 examined.definitions.report.refusals.extend(conflict);
                 SourceAnswer::Examined(Box::new(examined.definitions))
             }

@@ -17,11 +17,11 @@ use pyql_types::id::{SchemaVersion, Term};
 
 use crate::capture;
 use crate::engine::{Connection, Engine};
-use crate::holdings;
 use crate::in_place;
 use crate::keyless;
 use crate::layout::is_keyless;
 use crate::ownership;
+use crate::shard_tables;
 use crate::state::{self, Claim, entry};
 
 /// The time for which a statement that needs a table's lock is tried, and the pause in which the
@@ -74,14 +74,14 @@ impl Switch<'_> {
         let syntax = self.connection.syntax();
         match step {
             SwitchStep::StartCapture(schema) => {
-                holdings::hold(self.connection, &schema).await?;
+                shard_tables::hold(self.connection, &schema).await?;
                 let statements = self.connection.capture_preparation(&schema).await?;
                 run_each(self.connection, &statements, self.runtime).await?;
                 capture::start(self.connection, &schema).await?;
             }
             SwitchStep::StopCapture => capture::stop(self.connection).await?,
             SwitchStep::InstallFence(schema) => {
-                holdings::hold(self.connection, &schema).await?;
+                shard_tables::hold(self.connection, &schema).await?;
                 self.await_prepared().await?;
                 self.connection.await_unlisted(&schema).await?;
                 // Since the last cutback, the owner may have renamed a table out of the imported set.
@@ -126,7 +126,7 @@ impl Switch<'_> {
                 };
                 let statements = in_place::adoption(self.connection, &schema, &position).await?;
                 self.transaction(number, &statements).await?;
-                holdings::check_sequences(self.connection, &schema).await?;
+                shard_tables::check_sequences(self.connection, &schema).await?;
             }
             SwitchStep::SetCounters(counters) => self.set_counters(&counters).await?,
             SwitchStep::Drain { schema, has_stream } => {

@@ -9,7 +9,7 @@ use pyql_engine::ownership::ObjectName;
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Catalog, Queries, WriteFence};
 use pyql_source::layout::stores_rows;
-use pyql_source::{holdings, state};
+use pyql_source::{shard_tables, state};
 use pyql_sqlite::existing::programs;
 use pyql_types::name::quote;
 use pyql_types::{Row, Type, Value};
@@ -57,7 +57,7 @@ impl WriteFence for FileConnection {
 
     async fn leave(&mut self) -> Result<()> {
         let had_journal = state::get::<()>(self, HAD_JOURNAL).await?.is_some();
-        let other = holdings::others(self).await?.pop();
+        let other = shard_tables::others(self).await?.pop();
         if let Some(other) = &other {
             // The last shard to leave restores the journal mode.
             let (own, heir) = (
@@ -81,7 +81,7 @@ impl WriteFence for FileConnection {
     }
 
     async fn forget_identity(&mut self) -> Result<()> {
-        holdings::leave(self).await
+        shard_tables::leave(self).await
     }
 
     async fn missing_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {

@@ -11,8 +11,8 @@ use pyql_endpoint::directory::keep;
 use pyql_engine::StorageError;
 use pyql_engine::database::Database;
 use pyql_source::engine::Connection;
-use pyql_source::holdings::{self, Holding};
 use pyql_source::shard::Shard;
+use pyql_source::shard_tables::{self, Holding};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -93,8 +93,8 @@ impl Identities {
         if known.is_none() && !is_mirror && !wanted.is_released {
             refuse_reserved(connection).await?;
         }
-        let held = holdings::read(connection).await.map_err(unread)?;
-        let stored = holdings::identity(connection, former)
+        let held = shard_tables::read(connection).await.map_err(unread)?;
+        let stored = shard_tables::identity(connection, former)
             .await
             .map_err(unread)?;
         let is_back = known.is_some() && is_paired && stored.is_none_or(|it| it == uuid);
@@ -114,7 +114,7 @@ impl Identities {
         } else {
             runtime.random_uuid()
         };
-        let uuid = holdings::identify(connection, shard, new)
+        let uuid = shard_tables::identify(connection, shard, new)
             .await
             .map_err(unread)?;
         if position == 0 && shard == Shard::FIRST {
@@ -260,7 +260,7 @@ async fn for_list(
             .hint("Add the tables to one of them."));
     };
     let cluster = wanted.cluster.as_deref().unwrap_or_default();
-    holdings::reserve(connection, free, cluster, &wanted.tables)
+    shard_tables::reserve(connection, free, cluster, &wanted.tables)
         .await
         .map_err(unread)?;
     Ok(free)

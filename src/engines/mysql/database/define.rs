@@ -7,7 +7,7 @@ use pyql_catalog::schema::Schema;
 use pyql_types::name::{joined, quote};
 
 use super::failure::reported;
-use crate::native::Literal;
+use crate::column_types::Literal;
 use crate::ordinary::{Ordinary, TableProfile};
 use crate::session::Session;
 

@@ -12,7 +12,7 @@ use pyql_types::settings::Io;
 use pyql_types::text::to_text;
 use pyql_types::{Numeric, Row, Type, Value};
 
-use crate::native::{self, Literal, Native};
+use crate::column_types::{self, Literal, Native};
 
 /// The statement with its values. Fails if the server has no such value.
 pub(super) fn text(statement: &Translation, is_mariadb: bool) -> Result<String> {
@@ -95,7 +95,7 @@ pub(super) fn received(row: &mysql_async::Row, types: &[Type]) -> Row {
 fn value(bytes: &[u8], ty: &Type) -> Value {
     let is_invalid = matches!(ty, Type::Json | Type::Jsonb)
         && serde_json::from_slice::<serde::de::IgnoredAny>(bytes).is_err();
-    native::read(bytes, ty)
+    column_types::read(bytes, ty)
         .filter(|_| !is_invalid)
         .unwrap_or_else(|| {
             let json = match std::str::from_utf8(bytes) {

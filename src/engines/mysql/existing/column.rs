@@ -9,7 +9,7 @@ use super::listed::{ColumnFindings, ListedColumn, ListedDefault, ListedTable};
 use super::naming::Naming;
 use super::printed::{is_complete, labels};
 use super::types::{MappedType, ValueLimit, literals, map_type, text_limit};
-use crate::native;
+use crate::column_types;
 
 /// A column of an existing table, with what the scan of its rows found.
 pub(super) struct SourceColumn<'a> {
@@ -159,7 +159,7 @@ impl SourceColumn<'_> {
                 }
                 let text = String::from_utf8_lossy(&bytes);
                 (
-                    native::read(&bytes, ty).and(translate::constant(&text, ty)),
+                    column_types::read(&bytes, ty).and(translate::constant(&text, ty)),
                     format!("{text:?}"),
                 )
             }

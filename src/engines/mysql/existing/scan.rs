@@ -10,8 +10,8 @@ use pyql_types::name::joined;
 use super::listed::{ColumnFindings, Findings, ListedColumn, ListedTable};
 use super::printed::labels;
 use super::types::{is_wide_type, wide_condition};
+use crate::column_types::Literal;
 use crate::names::backquoted;
-use crate::native::Literal;
 use crate::session::Session;
 
 /// A condition for rows that cannot be imported, and the refusal to report if one matches.

@@ -10,8 +10,8 @@ use pyql_types::name::{joined, quote};
 use super::charset::Charset;
 use super::listed::ListedColumn;
 use super::printed::labels;
+use crate::column_types::Literal;
 use crate::names::backquoted;
-use crate::native::Literal;
 
 /// The spatial types with their numbers in WKB, as a regular expression.
 const SPATIAL: [(&str, &str); 9] = [

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use pyql_catalog::schema::Table;
 use pyql_types::{Numeric, Row, Value};
 
-use crate::native::{Literal, Native};
+use crate::column_types::{Literal, Native};
 
 /// The times that a TIMESTAMP holds, from 1970 to 2038.
 const TIMESTAMPS: RangeInclusive<i64> = -946_684_799_000_000..=1_200_798_847_000_000;

@@ -14,7 +14,7 @@ use pyql_types::name::{joined, quote};
 use pyql_types::{Numeric, Type, Value};
 
 use super::field::OrdinaryColumn;
-use crate::native::{Literal, Native};
+use crate::column_types::{Literal, Native};
 
 /// Translates the stored expressions of a table. `None` means that the server has no equivalent.
 pub(super) struct Expressions<'a> {

@@ -7,9 +7,9 @@ use pyql_types::settings::Io;
 use pyql_types::{Numeric, Type, Value, label, text};
 
 use super::contents::ColumnProfile;
+use crate::column_types::{DECIMAL_MAX, Literal, Native};
 use crate::layout::{KEY_BYTES_MAX, StoredColumn};
 use crate::names::unreserved;
-use crate::native::{DECIMAL_MAX, Literal, Native};
 
 /// The length that a text without a limit gets in a key, unless it has longer values.
 const KEY_CHARACTERS: usize = 255;

@@ -15,9 +15,9 @@ use pyql_expression::stored;
 use pyql_types::id::ColumnId;
 use pyql_types::name::{joined, quote};
 
+use super::column_types::Literal;
 use super::layout::{KEY_BYTES_MAX, Layout, PREFIX_CHARACTERS};
 use super::names::{NameAllocator, OWN, unreserved};
-use super::native::Literal;
 
 pub(super) use contents::TableProfile;
 use expression::Expressions;

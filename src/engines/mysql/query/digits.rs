@@ -5,7 +5,7 @@
 
 use pyql_types::Numeric;
 
-use crate::native::DECIMAL_MAX;
+use crate::column_types::DECIMAL_MAX;
 
 /// The server computes with nine words of nine digits.
 const WORD_DIGITS: u16 = 9;

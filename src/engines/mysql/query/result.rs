@@ -15,7 +15,7 @@ use super::exact::Class;
 use super::exactness_check;
 use super::local::{is_fixed, is_local};
 use super::translator::{Result, Term, Translator, refuse};
-use crate::native::DECIMAL_MAX;
+use crate::column_types::DECIMAL_MAX;
 
 /// The relation whose columns are those that the server returns.
 const RECEIVED: RelationId = RelationId(0);

@@ -19,9 +19,9 @@ use pyql_types::{Numeric, Row, Type, Value, row_bytes};
 
 use super::inexact;
 use super::result::Reception;
+use crate::column_types;
 use crate::config::{Config, SessionName};
 use crate::errors::storage_error;
-use crate::native;
 use crate::reading::BEGIN_SNAPSHOT;
 use crate::session::Session;
 use crate::source::values;
@@ -235,7 +235,7 @@ fn read(bytes: &[u8], ty: &Type) -> Option<Value> {
             let number = Numeric::parse(text()?).ok()?;
             number.fit(*precision, *scale).ok().map(Value::Numeric)
         }
-        _ => native::read(bytes, ty),
+        _ => column_types::read(bytes, ty),
     }
 }
 

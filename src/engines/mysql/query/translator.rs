@@ -13,9 +13,9 @@ use pyql_types::{Type, Value, row_bytes};
 
 use super::digits::Digits;
 use super::exact::{Class, EQUATED, fill};
+use crate::column_types::Native;
 use crate::layout::{Layout, Layouts};
 use crate::names::backquoted;
-use crate::native::Native;
 
 /// The maximum nesting of expressions and queries. The server's stack is small.
 const DEPTH_MAX: usize = 60;

@@ -16,11 +16,11 @@ use pyql_types::name::{joined, quote};
 
 use super::connection::SourceConnection;
 use super::fence;
+use crate::column_types::Native;
 use crate::existing::catalog;
 use crate::existing::listed::{ListedColumn, ListedTable, PRIMARY, ServerCatalog};
 use crate::index_build::adopting;
 use crate::names::{NameAllocator, is_table_name};
-use crate::native::Native;
 use crate::ordinary::{Ordinary, TableProfile};
 use crate::session::Session;
 

@@ -13,14 +13,14 @@ use pyql_macros::boxed_async;
 use pyql_source::engine::{Queries, WriteFence};
 use pyql_source::layout::stores_rows;
 use pyql_source::shard::Shard;
-use pyql_source::{holdings, state};
+use pyql_source::{shard_tables, state};
 use pyql_types::name::{joined, quote};
 use serde::{Deserialize, Serialize};
 
 use super::connection::{AFTER_SETTINGS, SourceConnection};
+use crate::column_types::Literal;
 use crate::errors::error_number;
 use crate::names::backquoted;
-use crate::native::Literal;
 use crate::session::Record;
 
 /// The beginning of the names of the write fence's triggers, after the prefix of the shard's tables.
@@ -125,7 +125,7 @@ impl WriteFence for SourceConnection {
     }
 
     async fn forget_identity(&mut self) -> Result<()> {
-        holdings::leave(self).await
+        shard_tables::leave(self).await
     }
 
     async fn missing_triggers(&mut self, schema: &Schema) -> Result<Vec<String>> {

@@ -16,9 +16,9 @@ use pyql_types::name::joined;
 use pyql_types::settings::Io;
 use pyql_types::{Type, Value, label, text};
 
+use crate::column_types::{self, Literal, Native};
 use crate::existing::charset::Charset;
 use crate::existing::listed::ListedColumn;
-use crate::native::{self, Literal, Native};
 
 const ZERO_DATE: &str = "'0000-00-00'";
 
@@ -134,12 +134,12 @@ pub(crate) fn decode(bytes: &[u8], column: &StoredColumn) -> Result<Value> {
     let utf8 = || std::str::from_utf8(bytes).ok();
     let value = match (ty, form(column)) {
         (Type::Bytea | Type::Int2 | Type::Int4 | Type::Int8 | Type::Float4 | Type::Float8, _) => {
-            native::read(bytes, ty)
+            column_types::read(bytes, ty)
         }
         (Type::Date | Type::Timestamp(_) | Type::Timestamptz(_), (_, invalid)) => {
             let valid = Some(bytes)
                 .filter(|it| !it.starts_with(b"0000"))
-                .and_then(|it| native::read(it, ty));
+                .and_then(|it| column_types::read(it, ty));
             valid.or_else(|| match invalid {
                 AS_NULL => Some(Value::Null),
                 AS_INFINITY => input("-infinity").filter(|_| bytes.starts_with(b"0000-00-00")),

@@ -4,7 +4,7 @@ use pyql_db_server::connection::Result;
 use pyql_introspection::ForeignTrigger;
 use pyql_introspection::closure::crossing_triggers;
 use pyql_introspection::definitions::Report;
-use pyql_source::holdings;
+use pyql_source::shard_tables;
 
 use super::connection::SourceConnection;
 use super::definitions::Chosen;
@@ -63,7 +63,7 @@ pub(super) async fn check(
         }
     }
     let mut foreign = Vec::new();
-    for [name, holder] in holdings::taken_sequences(connection).await? {
+    for [name, holder] in shard_tables::taken_sequences(connection).await? {
         report.notes.push(format!(
             "sequence {name} is not carried: {holder} draws its numbers"
         ));

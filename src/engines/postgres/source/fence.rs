@@ -14,14 +14,14 @@ use pyql_db_server::connection::Result;
 use pyql_macros::boxed_async;
 use pyql_source::engine::{Queries, WriteFence};
 use pyql_source::shard::Shard;
-use pyql_source::{holdings, state};
+use pyql_source::{shard_tables, state};
 
 use super::capture::IDENTITIES;
 use super::connection::{FENCE_LOCK, SourceConnection, lock_keys, locking};
 use super::exchange::FOR_ROWS;
 use super::requirements::may_silence_triggers;
-use crate::edits::IS_OUTSIDER;
 use crate::ownership::{self, FUNCTION, is_fence_of};
+use crate::write_fence::IS_OUTSIDER;
 
 /// The entry with the statements that bring back the triggers which were set aside.
 const SET_ASIDE: &str = "triggers";
@@ -104,7 +104,7 @@ impl WriteFence for SourceConnection {
     }
 
     async fn forget_identity(&mut self) -> Result<()> {
-        if holdings::others(self).await?.is_empty() {
+        if shard_tables::others(self).await?.is_empty() {
             // A released mirror may have left an index that needs one of the functions.
             self.run(&format!(
                 "DO $$ BEGIN {}; DROP FUNCTION IF EXISTS pyql.fold_case, pyql.upper_case; \
@@ -113,7 +113,7 @@ impl WriteFence for SourceConnection {
             ))
             .await?;
         }
-        holdings::leave(self).await?;
+        shard_tables::leave(self).await?;
         // The schema stays if the user has objects in it, or could not create it again.
         let sql = "DO $$ BEGIN IF has_database_privilege(current_database(), 'CREATE') THEN DROP SCHEMA IF EXISTS pyql; END IF; \
             EXCEPTION WHEN dependent_objects_still_exist OR insufficient_privilege THEN END $$";

@@ -30,10 +30,10 @@ use crate::arrival;
 use crate::drift;
 use crate::engine::{Connection, ForeignKey};
 use crate::fingerprint::{shape_statements, stored_shapes, upgrade_shapes};
-use crate::holdings;
 use crate::keyless;
 use crate::layout::{is_keyless, stores_rows};
 use crate::ownership;
+use crate::shard_tables;
 use crate::state::{self, claim_of, entry};
 use crate::statement::{Action, Statement};
 use crate::suspend::unaltered;
@@ -335,7 +335,7 @@ impl Writer {
     /// The statements that store a schema, with the shapes that the tables have now.
     pub(super) async fn storing(&mut self, schema: &Schema) -> Result<String> {
         let database = self.tables.database;
-        holdings::follow(self.connection(), &arrival::held(schema, database)).await?;
+        shard_tables::follow(self.connection(), &arrival::held(schema, database)).await?;
         let syntax = self.connection().syntax();
         let checked = unaltered(self.connection(), &schema.adopted_by(database)).await?;
         let mut shapes = shapes(&checked, &self.connection().layouts(&checked).await?)?;

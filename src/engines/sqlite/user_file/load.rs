@@ -11,7 +11,7 @@ use pyql_types::name::quote;
 use rusqlite::Connection;
 
 use super::inventory::{MIRROR, inventory};
-use super::room::make_room;
+use super::name_conflicts::make_room;
 use super::{OWN, fence, names, open, set_aside, stays, store_cluster};
 use crate::writer::Writer;
 use crate::{position, stored_schema};

@@ -4,7 +4,7 @@
 //! Such a file is changed in place and never replaced by another one, since other
 //! programs may have it open: they would go on with the old file, and could remove
 //! the write-ahead log of the new one when they close it. Tables that are in the
-//! way of the replica's are renamed if their owner allows it, see [`room`]. Views of other
+//! way of the replica's are renamed if their owner allows it, see [`name_conflicts`]. Views of other
 //! programs that cannot be read any more stop no change.
 //!
 //! Not handled: files whose texts are UTF-16, since their order differs. Any write
@@ -13,8 +13,8 @@
 pub(super) mod fence;
 mod inventory;
 mod load;
+mod name_conflicts;
 mod release;
-mod room;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ use super::stored_schema;
 
 pub use inventory::{inventory, inventory_behind};
 pub use load::load;
-pub(super) use room::make_room_for;
+pub(super) use name_conflicts::make_room_for;
 
 /// The tables that are not the replica's. They stay when it ends or is replaced.
 const IDENTITY: &str = "_pyql_identity";

@@ -20,7 +20,7 @@ use pyql_types::name::quote;
 use rusqlite::{Connection, params_from_iter};
 
 use super::inventory::{MAY_REPLACE, MIRROR, inventory};
-use super::room::free_name;
+use super::name_conflicts::free_name;
 use super::{OWN, fence, names, stays};
 use crate::database::{create_table, exact_number, ordinary};
 use crate::stored_schema;

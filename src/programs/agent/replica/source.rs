@@ -13,7 +13,7 @@ use pyql_engine::position::LogPosition;
 use pyql_engine::source::message::{Refill, SourceAnswer, SourceError, SourceRequest, SwitchStep};
 use pyql_engine::transfer::CopyWriter;
 use pyql_source::shard::Shard;
-use pyql_source::{holdings, refill};
+use pyql_source::{refill, shard_tables};
 use pyql_sqlite::transfer::CopyBuilder;
 use pyql_types::id::ClusterId;
 
@@ -191,11 +191,11 @@ impl AgentReplica {
         forgotten.map_err(failed)
     }
 
-    /// See [`holdings::end_join`].
+    /// See [`shard_tables::end_join`].
     pub(crate) async fn end_join(&self, cluster: &str, has_joined: bool) {
         let ended = async {
             let mut connection = self.database.source().connect(&self.runtime).await?;
-            holdings::end_join(&mut *connection, cluster, has_joined).await
+            shard_tables::end_join(&mut *connection, cluster, has_joined).await
         };
         if let Err(error) = ended.await {
             tracing::warn!(%error, "the join was not recorded in the database's table of shards");
@@ -213,7 +213,7 @@ impl AgentReplica {
         let mut connection = self.database.source().connect(&self.runtime).await?;
         let own = connection.syntax().shard;
         // Another agent has reserved the shard.
-        if holdings::read(&mut *connection)
+        if shard_tables::read(&mut *connection)
             .await?
             .iter()
             .any(|it| it.shard == own)
@@ -239,7 +239,7 @@ impl AgentReplica {
             .connect(&self.runtime)
             .await
             .map_err(unreachable)?;
-        let others = holdings::others(&mut *connection)
+        let others = shard_tables::others(&mut *connection)
             .await
             .map_err(unreachable)?;
         if others.is_empty() && connection.syntax().shard == Shard::FIRST {

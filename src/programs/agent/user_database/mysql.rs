@@ -11,7 +11,7 @@ use pyql_engine::StorageError;
 use pyql_local_endpoint::OpenReplica;
 use pyql_macros::boxed_async;
 use pyql_mysql::session::Session;
-use pyql_mysql::{Config, room};
+use pyql_mysql::{Config, name_conflicts};
 use pyql_source::engine::Engine;
 use pyql_types::id::ClusterId;
 
@@ -37,7 +37,7 @@ impl UserDatabase for MysqlServer {
     }
 
     async fn describe(&self, runtime: &Runtime) -> Result<DatabaseContents, StorageError> {
-        room::describe(&self.0, runtime).await
+        name_conflicts::describe(&self.0, runtime).await
     }
 
     async fn refuse_pooler(&self, runtime: &Runtime) -> Result<(), StorageError> {
@@ -45,7 +45,7 @@ impl UserDatabase for MysqlServer {
     }
 
     async fn sizes(&self, names: &[String], runtime: &Runtime) -> Result<Sizes, StorageError> {
-        room::sizes(&mut Session::connect(&self.0, runtime).await?, names).await
+        name_conflicts::sizes(&mut Session::connect(&self.0, runtime).await?, names).await
     }
 
     async fn can_fence_writes(&self, runtime: &Runtime) -> Result<bool, StorageError> {
@@ -60,7 +60,7 @@ impl UserDatabase for MysqlServer {
         &self,
         runtime: &Runtime,
     ) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError> {
-        room::replica(&mut Session::connect(&self.0, runtime).await?).await
+        name_conflicts::replica(&mut Session::connect(&self.0, runtime).await?).await
     }
 
     fn source(&self) -> Arc<dyn Engine> {

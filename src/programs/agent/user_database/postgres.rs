@@ -12,7 +12,7 @@ use pyql_engine::StorageError;
 use pyql_local_endpoint::OpenReplica;
 use pyql_macros::boxed_async;
 use pyql_postgres::session::Session;
-use pyql_postgres::{Config, room};
+use pyql_postgres::{Config, name_conflicts};
 use pyql_source::engine::Engine;
 use pyql_types::id::ClusterId;
 
@@ -50,7 +50,7 @@ impl UserDatabase for PostgresServer {
     }
 
     async fn sizes(&self, names: &[String], runtime: &Runtime) -> Result<Sizes, StorageError> {
-        room::sizes(&mut Session::connect(&self.0, runtime).await?, names).await
+        name_conflicts::sizes(&mut Session::connect(&self.0, runtime).await?, names).await
     }
 
     async fn set_write_to(&self, location: &str, runtime: &Runtime) -> Result<(), StorageError> {
@@ -61,7 +61,7 @@ impl UserDatabase for PostgresServer {
         &self,
         runtime: &Runtime,
     ) -> Result<Option<(ClusterId, Arc<Schema>)>, StorageError> {
-        room::replica(&mut Session::connect(&self.0, runtime).await?).await
+        name_conflicts::replica(&mut Session::connect(&self.0, runtime).await?).await
     }
 
     /// Whoever may create the tables may also create their triggers.

@@ -11,8 +11,8 @@ use pyql_endpoint::directory::keep;
 use pyql_engine::StorageError;
 use pyql_manager::joining::Applicant;
 use pyql_node::NodeConfig;
-use pyql_source::holdings;
 use pyql_source::shard::Shard;
+use pyql_source::shard_tables;
 use pyql_source::standing::Standing;
 use pyql_types::id::ClusterId;
 use xxhash_rust::xxh3::xxh3_64;
@@ -56,7 +56,7 @@ impl Database {
     pub(super) async fn shards(&self, runtime: &Runtime) -> Result<Vec<Database>> {
         let read = async {
             self.engine.refuse_pooler(runtime).await?;
-            holdings::read(&mut *self.engine.source().connect(runtime).await?).await
+            shard_tables::read(&mut *self.engine.source().connect(runtime).await?).await
         };
         let mut held = read.await.map_err(|error| self.unread(&error))?;
         held.retain(|it| it.is_claimed);

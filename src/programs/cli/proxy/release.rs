@@ -10,7 +10,7 @@ use pyql_base::runtime::Runtime;
 use pyql_catalog::SequenceValues;
 use pyql_endpoint::directory::failed;
 use pyql_node::recover::last_write;
-use pyql_source::holdings::identity;
+use pyql_source::shard_tables::identity;
 use pyql_source::standing::{Standing, sequence_values};
 use pyql_types::id::ClusterId;
 use tempfile::TempDir;

@@ -12,8 +12,8 @@ use std::sync::atomic::Ordering;
 use pyql_db_server::connection::Result;
 use pyql_types::name::quote;
 
+use super::column_types::Literal;
 use super::errors::{DENIED, is_among};
-use super::native::Literal;
 use super::session::Session;
 
 /// Tells the triggers that the session is pyql's writer.
