@@ -1,5 +1,7 @@
 //! The `pyql` program.
 
+#![allow(unsafe_code, reason = "implements the global allocator")]
+
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::{c_int, c_long, c_void};
 
@@ -34,18 +36,22 @@ unsafe impl GlobalAlloc for Allocator {
         if layout.align() <= align_of::<usize>() {
             return mi_malloc(layout.size()).cast();
         }
+        // SAFETY: the caller keeps the contract of this same method.
         unsafe { MiMalloc.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the caller keeps the contract of this same method.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the block is mimalloc's, which frees it however it was allocated.
         unsafe { MiMalloc.dealloc(block, layout) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: the block is mimalloc's, and has the alignment of `layout`.
         unsafe { MiMalloc.realloc(block, layout, size) }
     }
 }

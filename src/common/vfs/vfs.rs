@@ -9,6 +9,8 @@
 //! it, and [`close`] has not been called yet. There is only one call at a time
 //! for each file. Buffers have the length that SQLite states.
 
+#![allow(unsafe_code, reason = "implements SQLite's C interface for files")]
+
 use std::ffi::{CStr, c_int, c_void};
 use std::marker::PhantomData;
 
@@ -160,6 +162,7 @@ macro_rules! call {
         // SAFETY: the file is open as long as `UnderlyingFile` exists. The underlying
         // VFS has set its methods.
         match unsafe { (*$below.file).pMethods.as_ref() }.and_then(|methods| methods.$method) {
+            // SAFETY: the method is the file's own, and each caller passes valid arguments.
             Some(method) => unsafe { method($below.file $(, $argument)*) },
             None => ffi::SQLITE_IOERR,
         }

@@ -15,6 +15,8 @@
 //! read as zeros until an access after it fails. Only [`REGIONS_MAX`] mapped
 //! regions are protected. A log of up to 4,000 pages has one region.
 
+#![allow(unsafe_code, reason = "maps files, and handles SIGBUS")]
+
 use std::ffi::{c_int, c_void};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI32, AtomicI64, AtomicU64, AtomicUsize, Ordering};

@@ -3,6 +3,8 @@
 //! Sources: SQLite's documentation of ALTER TABLE, "Making Other Kinds Of Table Schema Changes",
 //! and <https://sqlite.org/imposter.html>.
 
+#![allow(unsafe_code, reason = "rusqlite lacks `sqlite3_test_control`")]
+
 use rusqlite::config::DbConfig::{SQLITE_DBCONFIG_DEFENSIVE, SQLITE_DBCONFIG_WRITABLE_SCHEMA};
 use rusqlite::ffi;
 

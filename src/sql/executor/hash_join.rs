@@ -4,6 +4,8 @@
 //! The table-valued function `_pyql_hashed` takes that number and a key, and returns the rows.
 //! Without a key it returns all.
 
+#![allow(unsafe_code, reason = "rusqlite's trait for cursors is unsafe")]
+
 use std::ffi::c_int;
 use std::rc::Rc;
 

@@ -2,6 +2,8 @@
 //! statement uses too much, further allocations fail; SQLite then ends it with
 //! `SQLITE_NOMEM`, and other statements are not affected.
 
+#![allow(unsafe_code, reason = "implements SQLite's allocator")]
+
 use std::alloc::{Layout, alloc, dealloc, realloc};
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};

@@ -4,6 +4,10 @@
 //! crate from a registry. No answer is wrong without them, but the binary says that they are
 //! missing.
 
+#![allow(unsafe_code, reason = "asks SQLite without opening a connection")]
+
+use std::ffi::CStr;
+
 /// The advice for operators whose SQLite lacks the options.
 pub(super) const REMEDY: &str = "Build pyql with LIBSQLITE3_FLAGS=\"-DHAVE_FDATASYNC=1 \
     -DSQLITE_MAX_VARIABLE_NUMBER=250000 -DSQLITE_ENABLE_DBPAGE_VTAB\" in the environment.";
@@ -12,11 +16,11 @@ pub(super) const REMEDY: &str = "Build pyql with LIBSQLITE3_FLAGS=\"-DHAVE_FDATA
 pub fn check() {
     // SQLite lists only these two of them.
     let options = [c"ENABLE_DBPAGE_VTAB", c"MAX_VARIABLE_NUMBER=250000"];
-    // SAFETY: the texts end with a zero byte.
-    if options
-        .iter()
-        .any(|it| unsafe { rusqlite::ffi::sqlite3_compileoption_used(it.as_ptr()) } == 0)
-    {
+    let is_missing = |option: &CStr| {
+        // SAFETY: the text ends with a zero byte.
+        unsafe { rusqlite::ffi::sqlite3_compileoption_used(option.as_ptr()) == 0 }
+    };
+    if options.into_iter().any(is_missing) {
         tracing::warn!(
             "SQLite was compiled without pyql's options: writes and long queries may be slower, and a query can have \
              only 32,766 values. {REMEDY}"

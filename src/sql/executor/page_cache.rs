@@ -7,6 +7,8 @@
 //!
 //! Source of the interface: <https://sqlite.org/c3ref/pcache_methods2.html>.
 
+#![allow(unsafe_code, reason = "implements SQLite's page cache")]
+
 use std::ffi::{c_int, c_uint};
 use std::sync::OnceLock;
 
@@ -82,14 +84,15 @@ fn inner<F>(method: impl FnOnce(&sqlite3_pcache_methods2) -> Option<F>) -> F {
     found.expect("SQLite's cache has all methods, and they are stored before they are wrapped")
 }
 
-// SAFETY of all functions below: SQLite passes only pointers that it got from `create` and has not
-// destroyed. Pages and their numbers go to its own cache unchanged.
-
+/// # Safety
+/// `cache` comes from [`create`], has not been destroyed, and has no other reference.
 unsafe fn own<'a>(cache: *mut sqlite3_pcache) -> &'a mut Cache {
+    // SAFETY: the caller promises that this is a live `Cache` without another reference.
     unsafe { &mut *cache.cast() }
 }
 
 unsafe extern "C" fn create(page: c_int, extra: c_int, purgeable: c_int) -> *mut sqlite3_pcache {
+    // SAFETY: these are SQLite's arguments, unchanged.
     let created = unsafe { inner(|it| it.xCreate)(page, extra, purgeable) };
     if created.is_null() {
         return created;
@@ -110,15 +113,18 @@ unsafe extern "C" fn fetch(
     key: c_uint,
     creates: c_int,
 ) -> *mut sqlite3_pcache_page {
+    // SAFETY: SQLite passes a live cache from `create`, and uses it on one thread at a time.
     let cache = unsafe { own(cache) };
     // SQLite asks for a number without creating a page before it borrows that.
     if creates != 0 {
         cache.highest_key = cache.highest_key.max(key);
+        // SAFETY: the inner cache lives as long as this one.
         let pages = || unsafe { inner(|it| it.xPagecount)(cache.inner) }.unsigned_abs();
         if cache.share.adjust(|| pages() as usize * cache.page_bytes) {
             cache.resize();
         }
     }
+    // SAFETY: the inner cache is live, and gets SQLite's arguments unchanged.
     unsafe { inner(|it| it.xFetch)(cache.inner, key, creates) }
 }
 
@@ -128,6 +134,7 @@ unsafe extern "C" fn rekey(
     old: c_uint,
     new: c_uint,
 ) {
+    // SAFETY: SQLite passes a live cache from `create`, and uses it on one thread at a time.
     let cache = unsafe { own(cache) };
     cache.is_borrowed &= old != cache.borrowed_key;
     if new == cache.borrowed_key {
@@ -135,14 +142,17 @@ unsafe extern "C" fn rekey(
     } else {
         cache.highest_key = cache.highest_key.max(new);
     }
+    // SAFETY: the inner cache is live, and the page is one that it has returned.
     unsafe { inner(|it| it.xRekey)(cache.inner, page, old, new) }
 }
 
 /// Removes the pages from the number `limit` on.
 unsafe extern "C" fn truncate(cache: *mut sqlite3_pcache, limit: c_uint) {
+    // SAFETY: SQLite passes a live cache from `create`, and uses it on one thread at a time.
     let cache = unsafe { own(cache) };
     if cache.is_borrowed || limit <= cache.highest_key {
         cache.highest_key = cache.highest_key.min(limit.saturating_sub(1));
+        // SAFETY: the inner cache is live, and gets SQLite's argument unchanged.
         unsafe { inner(|it| it.xTruncate)(cache.inner, limit) }
     }
 }
@@ -152,10 +162,12 @@ unsafe extern "C" fn unpin(
     page: *mut sqlite3_pcache_page,
     ends: c_int,
 ) {
+    // SAFETY: SQLite passes a live cache from `create`, and a page that its inner cache returned.
     unsafe { inner(|it| it.xUnpin)(own(cache).inner, page, ends) }
 }
 
 unsafe extern "C" fn set_size(cache: *mut sqlite3_pcache, pages: c_int) {
+    // SAFETY: SQLite passes a live cache from `create`, and uses it on one thread at a time.
     let cache = unsafe { own(cache) };
     cache
         .share
@@ -164,13 +176,16 @@ unsafe extern "C" fn set_size(cache: *mut sqlite3_pcache, pages: c_int) {
 }
 
 unsafe extern "C" fn count(cache: *mut sqlite3_pcache) -> c_int {
+    // SAFETY: SQLite passes a live cache from `create`, and uses it on one thread at a time.
     unsafe { inner(|it| it.xPagecount)(own(cache).inner) }
 }
 
 unsafe extern "C" fn shrink(cache: *mut sqlite3_pcache) {
+    // SAFETY: SQLite passes a live cache from `create`, and uses it on one thread at a time.
     unsafe { inner(|it| it.xShrink)(own(cache).inner) }
 }
 
 unsafe extern "C" fn destroy(cache: *mut sqlite3_pcache) {
+    // SAFETY: `create` made this pointer from a box, and SQLite never uses it again.
     unsafe { inner(|it| it.xDestroy)(Box::from_raw(cache.cast::<Cache>()).inner) }
 }

@@ -3,6 +3,8 @@
 //! The connection must have been set up by [`prepare_connection`]. It can be to
 //! a replica's file or to the system tables in memory.
 
+#![allow(unsafe_code, reason = "rusqlite lacks `sqlite3_test_control`")]
+
 use std::ffi::c_int;
 use std::ops::ControlFlow;
 use std::sync::Arc;

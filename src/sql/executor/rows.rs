@@ -3,6 +3,8 @@
 //!
 //! Its first argument is the index of a [`FunctionSource`] of the running query.
 
+#![allow(unsafe_code, reason = "rusqlite's trait for cursors is unsafe")]
+
 use std::ffi::c_int;
 use std::sync::Arc;
 

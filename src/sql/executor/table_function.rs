@@ -2,6 +2,11 @@
 //! in one of two numbers, and a hidden first argument that is the index of a
 //! source.
 
+#![allow(
+    unsafe_code,
+    reason = "rusqlite's traits for virtual tables are unsafe"
+)]
+
 use std::borrow::Cow;
 use std::ffi::{CStr, CString, c_int};
 use std::marker::PhantomData;

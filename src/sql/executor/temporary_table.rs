@@ -4,6 +4,8 @@
 //! without knowing the table, so the first column of the primary key is offered once more
 //! under a fixed name, `first_key`. SQLite checks all conditions again.
 
+#![allow(unsafe_code, reason = "rusqlite's trait for cursors is unsafe")]
+
 use std::ffi::c_int;
 
 use pyql_types::overlay::{FoundRows, RowSearch};

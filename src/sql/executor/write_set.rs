@@ -7,6 +7,8 @@
 //! begins, reduce the rows that are read.
 //! SQLite checks the conditions again, so returning too many rows is harmless.
 
+#![allow(unsafe_code, reason = "rusqlite's trait for cursors is unsafe")]
+
 use std::ffi::c_int;
 use std::sync::Arc;
 

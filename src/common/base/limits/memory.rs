@@ -4,6 +4,8 @@
 //! most [`UNREPORTED_MAX`] for each thread, so that most allocations do not
 //! change a shared counter.
 
+#![allow(unsafe_code, reason = "implements an allocator")]
+
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::sync::OnceLock;

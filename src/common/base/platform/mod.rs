@@ -7,6 +7,8 @@
 //! [`File::sync_all`] and [`File::sync_data`] use it. SQLite uses it only after `PRAGMA fullfsync`
 //! or `PRAGMA checkpoint_fullfsync`, so every connection whose syncs matter must set one of them.
 
+#![allow(unsafe_code, reason = "calls the C library")]
+
 #[cfg_attr(target_os = "linux", path = "linux.rs")]
 #[cfg_attr(target_os = "macos", path = "macos.rs")]
 mod os;

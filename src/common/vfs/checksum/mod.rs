@@ -94,6 +94,7 @@ pub fn is_enabled(connection: &Connection) -> rusqlite::Result<bool> {
 }
 
 /// Returns the reserved bytes of each page, and asks for another number unless that is negative.
+#[allow(unsafe_code, reason = "rusqlite lacks `sqlite3_file_control`")]
 fn reserved_bytes(connection: &Connection, mut bytes: c_int) -> rusqlite::Result<c_int> {
     // SAFETY: the connection is open, and this operation takes the address of an integer.
     let code = unsafe {

@@ -3,6 +3,8 @@
 //! All statements of an apply go through it. No other connection writes to the
 //! file, and nothing may interrupt this one.
 
+#![allow(unsafe_code, reason = "rusqlite lacks `sqlite3_db_status`")]
+
 use std::cell::{Cell, RefCell, RefMut};
 
 use pyql_catalog::schema::Table;

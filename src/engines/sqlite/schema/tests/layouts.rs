@@ -1,5 +1,7 @@
 //! The cost of each layout in pages, and the conversion between layouts.
 
+#![allow(unsafe_code, reason = "rusqlite lacks `sqlite3_db_status`")]
+
 use pyql_engine::transfer::CopyReader;
 use pyql_executor::layout::Layout;
 use rusqlite::{Connection, ffi};
