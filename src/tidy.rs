@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// Lines of a file without its tests; past this it is split.
+/// Lines of code in a file without its tests; past this it is split.
 const FILE_LINES_MAX: usize = 700;
 
 /// Crates in the longest chain of dependencies. An edit rebuilds a chain one crate after another.
@@ -44,6 +44,14 @@ fn without_tests(text: &str) -> &str {
         .unwrap_or(text)
 }
 
+/// Counts the lines that are neither blank nor a comment, so that explaining code costs nothing.
+fn code_lines(text: &str) -> usize {
+    text.lines()
+        .map(str::trim_start)
+        .filter(|line| !line.is_empty() && !line.starts_with("//"))
+        .count()
+}
+
 fn is_test(relative_path: &Path) -> bool {
     let name = relative_path
         .file_stem()
@@ -72,12 +80,12 @@ fn files_keep_one_subject() {
     let large: Vec<_> = sources()
         .into_iter()
         .filter(|(relative_path, _)| !is_test(relative_path))
-        .map(|(relative_path, text)| (relative_path, without_tests(&text).lines().count()))
+        .map(|(relative_path, text)| (relative_path, code_lines(without_tests(&text))))
         .filter(|(_, lines)| *lines > FILE_LINES_MAX)
         .collect();
     assert!(
         large.is_empty(),
-        "files past {FILE_LINES_MAX} lines: {large:?}"
+        "files past {FILE_LINES_MAX} lines of code: {large:?}"
     );
 }
 
