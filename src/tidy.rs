@@ -9,6 +9,18 @@ const FILE_LINES_MAX: usize = 700;
 /// Crates in the longest chain of dependencies. An edit rebuilds a chain one crate after another.
 const CHAIN_CRATES_MAX: usize = 15;
 
+/// The directories in `src`. A crate may depend only on its own group, and on those before it.
+const GROUPS: [&str; 8] = [
+    "common",
+    "sql",
+    "engines",
+    "cluster",
+    "query",
+    "operations",
+    "server",
+    "programs",
+];
+
 fn sources() -> Vec<(PathBuf, String)> {
     sources_in("src")
 }
@@ -234,6 +246,33 @@ fn dependency_graph_stays_wide() {
             "{user} depends on {used}"
         );
     }
+}
+
+#[test]
+fn groups_import_one_way() {
+    let mut ranks = BTreeMap::new();
+    for (directory, _) in crate_manifests() {
+        let (group, name) = directory
+            .trim_start_matches("src/")
+            .split_once('/')
+            .expect("a crate lies in a group");
+        let rank = GROUPS.iter().position(|known| *known == group);
+        let rank = rank.unwrap_or_else(|| panic!("add {group} to GROUPS"));
+        ranks.insert(name.trim_start_matches("pyql-").to_owned(), rank);
+    }
+
+    let mut found = Vec::new();
+    for (user, dependencies) in dependency_graph() {
+        for used in dependencies {
+            if ranks[&used] > ranks[&user] {
+                found.push(format!("{user} depends on {used}"));
+            }
+        }
+    }
+    assert!(
+        found.is_empty(),
+        "these imports run against the order {GROUPS:?}: {found:#?}"
+    );
 }
 
 #[test]
