@@ -93,7 +93,9 @@ impl PointContext<'_> {
                 .iter()
                 .any(|check| check.expression.has_calls())
         };
+
         match statement {
+            // The partition of the row is not known without reading it.
             Statement::Update(it) if it.table.includes_partitions() => Ok(None),
             Statement::Delete(it) if it.table.includes_partitions() => Ok(None),
             // Replicas run no routines.
@@ -122,9 +124,12 @@ impl PointContext<'_> {
                 let Some(key) = self.key(statement, &rules)? else {
                     return Ok(None);
                 };
+
+                // The actions of foreign keys have to find and lock the referencing rows.
                 if !rules.children.is_empty() {
                     return Ok(None);
                 }
+
                 let locks = vec![
                     (LockKey::table(rules.table.id), Mode::Intent),
                     (LockKey::primary(rules.table.id, &key), Mode::PointKey),
@@ -150,6 +155,8 @@ impl PointContext<'_> {
     }
 
     fn insert(&self, insert: &Insert) -> Result<Option<PointWrite>> {
+        // A query, ON CONFLICT, a policy or a subquery may need other rows, which a point write
+        // cannot read.
         let InsertSource::Values(rows) = &insert.source else {
             return Ok(None);
         };
@@ -162,6 +169,7 @@ impl PointContext<'_> {
         if !simple {
             return Ok(None);
         }
+
         let table = self.schema.without_partitions(&insert.table);
         let named = self.cluster.rules(self.schema, table, self.context)?;
         // A point write goes to one table, and must not be given up after its row was computed.
@@ -177,6 +185,8 @@ impl PointContext<'_> {
         if has_late_key || table.has_leader_conflicts() {
             return Ok(None);
         }
+
+        // The rows are completed and checked here, so that the replicas get only constants.
         let mut locks = vec![(LockKey::table(rules.table.id), Mode::Intent)];
         let mut complete = Vec::with_capacity(rows.len());
         let mut returned = Vec::<Row>::new();
@@ -192,6 +202,9 @@ impl PointContext<'_> {
             }
             rules.generated.fill(&mut row, self.context)?;
             rules.check(&row, self.context)?;
+
+            // The locks make the write wait for open transactions that hold one of its keys, or are
+            // removing a row that it references.
             locks.extend(
                 rules
                     .unique_keys(&row)?
@@ -203,6 +216,8 @@ impl PointContext<'_> {
                     locks.push((reference.parent_lock_key(&values), Mode::KeyShare));
                 }
             }
+
+            // The replicas return only a count, so RETURNING is computed here.
             if let Some(returning) = &insert.returning {
                 let whole = leaf.map(|it| it.widen(&row));
                 returned.push(self.returned(insert, returning, whole.as_ref().unwrap_or(&row))?);
@@ -212,6 +227,7 @@ impl PointContext<'_> {
             growth += self.cluster.sequencer.storage.growth(&rules, None, &row)?;
             complete.push(row);
         }
+
         // A row may reference another row of the same statement, because
         // foreign keys are checked at the end of the statement.
         let write = Write::Insert {
@@ -241,6 +257,9 @@ impl PointContext<'_> {
         if update.returning.is_some() || !update.set.iter().all(|(_, value)| is_plain(value)) {
             return Ok(None);
         }
+
+        // Without the old row, the leader cannot tell which other keys to lock. So the statement
+        // must name the primary key, and the replicas must be able to check the rest.
         let rules = self
             .cluster
             .rules(self.schema, &update.table, self.context)?;
@@ -250,11 +269,15 @@ impl PointContext<'_> {
         if !replicas_can_check(update, &rules) {
             return Ok(None);
         }
+
+        // Whatever depends on the session or the clock is folded into constants, so that all
+        // replicas compute the same value.
         let mut set = Vec::with_capacity(update.set.len());
         let mut total = Total::default();
         let mut growth = 0;
         let mut cost = rules.checks_cost;
         for (position, expression) in &update.set {
+            // The leader checks the constraints of a domain, for which it needs the new row.
             if rules.guards.iter().any(|(guarded, _)| guarded == position) {
                 return Ok(None);
             }
@@ -274,6 +297,7 @@ impl PointContext<'_> {
                 _ if expression.ty.element().shape().is_some() => return Ok(None),
                 _ if !self.knows_growth(&folded.expression, *position) => return Ok(None),
                 _ => {
+                    // Applying the log cannot be cancelled, and all other writes wait for it.
                     cost += apply_cost::cost(&folded.expression, &folded.parameters);
                     if cost > COST_MAX {
                         return Ok(None);
@@ -294,6 +318,8 @@ impl PointContext<'_> {
             let column = *position as u16;
             set.push(Assignment { column, value });
         }
+
+        // No key changes, so the row's own lock is enough.
         let locks = vec![
             (LockKey::table(rules.table.id), Mode::Intent),
             (LockKey::primary(rules.table.id, &key), Mode::Point),

@@ -395,6 +395,7 @@ fn write_and_commit<'a>(
         if let Some(own) = &call.sequences {
             transaction.adopt_sequences(own.clone());
         }
+
         let ran = match write(call, &mut transaction, None).await {
             Ok(ran) => ran,
             Err(refused) => {
@@ -407,6 +408,9 @@ fn write_and_commit<'a>(
                 return Err(refused);
             }
         };
+
+        // The client's node sends the request again after a failover. The record lets the next
+        // leader answer it without running it twice.
         if let Some(relayed) = call.relayed {
             let (rows, returning) = ran.write_result();
             let mut record = IdempotencyRecord::of_statement(relayed, Some(rows), returning);
@@ -421,6 +425,7 @@ fn write_and_commit<'a>(
             }
             transaction.set_idempotency_record(Some(Arc::new(record)));
         }
+
         let committed = commit(transaction, &call.context, &call.schema, &call.wait_limits);
         // Sequence values are logged with an entry. Without an entry the session must log them.
         if committed.await?.is_some() {
@@ -437,6 +442,7 @@ fn write<'a>(
     caller: Option<&'a mut (dyn RoutineCaller + 'static)>,
 ) -> BoxFuture<'a, Result<RunResult, StatementError>> {
     Box::pin(async move {
+        // Temporary tables may be written in a read-only transaction, and COPY TO only reads.
         let is_copy = matches!(call.plan.statement, Statement::Copy(_)) && !call.plan.locking;
         if transaction.is_read_only() && !call.plan.writes_only_temporary() && !is_copy {
             let message = format!(
@@ -445,19 +451,26 @@ fn write<'a>(
             );
             return Err(Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message).into());
         }
+
         let only_reads = matches!(call.plan.statement, Statement::Query(_)) && !call.plan.locking;
         if !call.plan.writes_only_temporary() && !is_copy && !only_reads {
             // During a move the source may have the writes, and the data cluster only serves reads.
             call.schema.check_open()?;
         }
+
+        // The reads of a write are validated too: by the sequencer under SERIALIZABLE, and by a
+        // confirmation if nothing is logged.
         transaction.note_evaluation(&call.plan.tables);
         let mut executor = executor(call, transaction);
         executor.caller = caller;
         executor.note_reads(call.plan);
         executor.load_for_lookups(&call.plan.tables).await?;
+
+        // A STABLE routine must not see the rows that this statement writes.
         if call.plan.needs_session && call.plan.needs_frozen_rows() {
             Box::pin(executor.freeze()).await?;
         }
+
         let done = match &call.plan.statement {
             Statement::Query(query)
             | Statement::Copy(Copy {
@@ -498,6 +511,8 @@ fn write<'a>(
             }
             _ => return Err(Error::internal("no writing statement").into()),
         };
+
+        // A SELECT with writes in its WITH clause answers like a query.
         if let Statement::Compound(compound) = &call.plan.statement
             && compound.is_query()
         {
@@ -538,6 +553,7 @@ pub async fn commit(
     wait_limits: &WaitLimits,
 ) -> Result<Option<Index>, StatementError> {
     complete(&mut transaction, context, schema, wait_limits).await?;
+
     if transaction.isolation() == Isolation::Serializable
         && transaction.draft().changes().is_empty()
         && transaction.has_written_rows()
@@ -548,16 +564,19 @@ pub async fn commit(
         // Knowing the rows in each range that was read avoids false serialization failures.
         Box::pin(executor.find_range_members()).await;
     }
+
     let temporary = transaction.take_temporary();
     let sequence_values = transaction.sequences().take_temporary();
     let unconfirmed = transaction
         .has_unconfirmed_reads()
         .then(|| transaction.cluster.replicas.clone());
     let index = transaction.commit(&wait_limits.cancel).await?;
+
     // A transaction that logs nothing, such as `UPDATE 0`, has still told its client about rows.
     if let Some(replicas) = unconfirmed.filter(|_| index.is_none()) {
         Box::pin(replicas.confirm_evaluation()).await?;
     }
+
     // Temporary tables change last, so that a failed commit leaves them as they were.
     if let Some(temporary) = temporary {
         temporary.commit(&sequence_values);

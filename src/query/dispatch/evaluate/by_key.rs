@@ -153,8 +153,11 @@ impl<'a> WriteExecutor<'a> {
         if let Some(row) = self.known_row(table.id, wanted.lock, &wanted.key)? {
             return Ok((self.transaction.cluster.replicas.evaluation_index(), row));
         }
+
         let rules = self.rules(self.schema.table(table.id).unwrap_or(table))?;
         let lookup = &rules.uniques[0].lookup;
+
+        // The statement must see the row of its snapshot, not the latest.
         if self.transaction.isolation().keeps_snapshot() {
             let mut request = Box::pin(self.read_request(lookup.clone())).await?;
             request.parameters = wanted.key[..].into();
@@ -162,6 +165,7 @@ impl<'a> WriteExecutor<'a> {
                 Box::pin(read::read_all(&self.transaction.cluster, &request)).await?;
             return Ok((index, rows.pop()));
         }
+
         // A row that is sure to match, and about to change, is not worth reading before the wait.
         let (locks, owner) = (&self.transaction.cluster.locks, self.transaction.owner());
         let waits = contended == Contended::Wait
@@ -179,6 +183,8 @@ impl<'a> WriteExecutor<'a> {
                 )
                 .await?;
         }
+
+        // If the row has been deleted meanwhile, the statement must not keep the lock on its key.
         let (index, mut rows) = self.stored(lookup, &wanted.key).await?;
         if let Some(mark) = mark.filter(|_| rows.is_empty()) {
             self.transaction.cluster.locks.release_after(owner, mark);

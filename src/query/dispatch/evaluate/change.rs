@@ -36,18 +36,24 @@ impl WriteExecutor<'_> {
         let query = self
             .inline_locking_subqueries(change.evaluation.query.clone())
             .await?;
+
+        // The rows of a partitioned table follow the rules of their partitions, and those of a view
+        // go to its triggers.
         if change.table.includes_partitions() {
             return Box::pin(self.change_partitions(change, &rules, &query)).await;
         }
         if self.schema.views.contains_key(&change.table.id) {
             return Box::pin(self.change_view(change, &rules, query)).await;
         }
+
+        // A statement that names the primary key needs no query.
         let in_batches = self.may_use_batches(change, &rules);
         let mode = change.set.map_or(Mode::Update, |_| Mode::NoKeyUpdate);
         let mut found = match self.find_by_key(mode).await? {
             Some((index, rows)) => RowBatches::at_once(index, rows),
             None => Box::pin(self.found(change.table.id, &query, in_batches)).await?,
         };
+
         let mut seen = MatchedKeys::of(&query);
         let mut done = WriteOutput::default();
         loop {
@@ -55,6 +61,9 @@ impl WriteExecutor<'_> {
             if rows.is_empty() {
                 break;
             }
+
+            // A join may return a row several times, and another step of the statement may have
+            // changed it. As in PostgreSQL, it changes only once.
             let mut rows = seen.first(&rules, rows);
             self.drop_changed(&rules, &mut rows);
             let mut rows = rows.into_iter();
@@ -69,6 +78,7 @@ impl WriteExecutor<'_> {
                 .await?;
             }
         }
+
         self.finish_returning(change.returning, &mut done).await?;
         Ok(done)
     }
@@ -121,13 +131,18 @@ impl WriteExecutor<'_> {
         // Volatile functions are called for one row after the other.
         let returned = change.returning.iter().flat_map(|it| &it.expressions);
         let at_once = change.set.is_some() && { returned }.any(is_volatile);
+
         for (old, rest) in found {
             let mut new = self.updated_row(change, &old, &rest).await?;
+
+            // A BEFORE trigger may change the new row, or skip it.
             if is_stepwise
                 && !Box::pin(self.before_change(rules, (&old, new.as_mut()), &set, read)).await?
             {
                 continue;
             }
+
+            // The checks follow PostgreSQL's order: policies, constraints, then WITH CHECK OPTION.
             if let Some(new) = &mut new {
                 self.generate(rules, new).await?;
                 rules.check_bounds(new, &self.context)?;
@@ -141,6 +156,8 @@ impl WriteExecutor<'_> {
                 growth += row_bytes(new).saturating_sub(row_bytes(&old));
                 self.context.limits.check_collected(growth)?;
             }
+
+            // Routines may read the table, and must see the rows that were changed so far.
             let changed = (old, new);
             if is_stepwise {
                 self.write_changes(rules, std::slice::from_ref(&changed), &set, read)
@@ -151,15 +168,19 @@ impl WriteExecutor<'_> {
                 self.return_changed(change, shown(&changed), &rest, done)
                     .await?;
             }
+
             changes.push(changed);
             beside.push(rest);
             if in_batches && growth >= BATCH_BYTES {
                 break;
             }
         }
+
         if !is_stepwise {
             self.write_changes(rules, &changes, &set, read).await?;
         }
+
+        // Foreign keys act only when all of these rows are written.
         self.act_on_changes(rules, &changes, 0).await?;
         self.spill_if_large().await?;
         done.rows += changes.len() as u64;

@@ -34,6 +34,7 @@ impl WriteExecutor<'_> {
         named: &Arc<Rules>,
         query: &Arc<Query>,
     ) -> EvaluationResult<WriteOutput> {
+        // Batches are possible only if every partition that the query reads allows them.
         let mut in_batches = true;
         for table in self
             .lock_partitions(query, change.relation, Mode::Intent)
@@ -44,6 +45,7 @@ impl WriteExecutor<'_> {
                 && (change.set.is_none() || target.has_same_order())
                 && self.may_use_batches(change, &target.rules);
         }
+
         let mut found = self.found(change.table.id, query, in_batches).await?;
         let mut seen = MatchedKeys::of(query);
         let mut done = WriteOutput::default();
@@ -57,6 +59,9 @@ impl WriteExecutor<'_> {
                 let source = self.source_of(named, &row)?;
                 let rules = &source.rules;
                 let old = source.narrow(row.clone());
+
+                // A join may return a row several times, and another step of the statement may have
+                // changed it. It changes only once.
                 let is_changed = self
                     .snapshot
                     .as_ref()
@@ -64,11 +69,15 @@ impl WriteExecutor<'_> {
                 if is_changed || !seen.is_first(rules, &old) {
                     continue;
                 }
+
                 let one = (found.index, row, rest);
                 let stored = self.change_in_partition(change, (named, &source), one, &mut done);
                 let Some(stored) = stored.await? else {
                     continue;
                 };
+
+                // No foreign key references these partitions, so the row need not be kept for its
+                // actions.
                 if in_batches {
                     self.act_on_changes(rules, &[stored], 0).await?;
                     self.spill_if_large().await?;
@@ -81,10 +90,12 @@ impl WriteExecutor<'_> {
                 tokio::task::consume_budget().await;
             }
         }
+
         // The actions of foreign keys may reach other partitions, so they follow all changes.
         for (rules, stored) in waiting {
             self.act_on_changes(&rules, &[stored], 0).await?;
         }
+
         self.spill_if_large().await?;
         self.finish_returning(change.returning, &mut done).await?;
         Ok(done)
@@ -131,6 +142,9 @@ impl WriteExecutor<'_> {
         {
             return Ok(None);
         }
+
+        // BEFORE triggers and generated columns may change the partition key, so the row's place is
+        // decided after them.
         let stays = match &mut new {
             Some(new) => {
                 self.generate(rules, new).await?;
@@ -143,6 +157,9 @@ impl WriteExecutor<'_> {
             .into_owned();
         let checks = change.checks;
         let target = (change.relation, &**change.table);
+
+        // A row that moves is checked in its new partition. Here it is deleted, which a BEFORE
+        // DELETE trigger may prevent.
         if new.is_some() && stays {
             self.check_row((checks, CheckedRow::New), target, &whole)
                 .await?;
@@ -156,6 +173,9 @@ impl WriteExecutor<'_> {
             }
             _ => {}
         }
+
+        // For the transition tables of the partitioned table, the deletion and the insertion are
+        // one update.
         let mut stored = (old, new.filter(|_| stays));
         self.fired.is_moving = !stays;
         self.write_changes(rules, std::slice::from_ref(&stored), &set, read)
@@ -166,6 +186,7 @@ impl WriteExecutor<'_> {
             self.insert_moved(change, named, whole).await?
         };
         self.fired.is_moving = false;
+
         if let Some(row) = &shown {
             self.check_row((checks, CheckedRow::OfView), target, row)
                 .await?;

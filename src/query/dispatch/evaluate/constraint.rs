@@ -181,15 +181,19 @@ impl WriteExecutor<'_> {
         if let Some(primary) = before.iter().find(|key| key.is_primary()) {
             self.lock_key(table, primary.lock, mode, read_state).await?;
         }
+
+        // With the same keys, the row can conflict with no other, and keeps its children.
         if keys_stay {
             return Ok(Vec::new());
         }
+
         self.guard_children(rules).await?;
         // A rollback would bring these keys back, so nobody else may take them yet.
         for key in before.iter().filter(|key| !key.is_primary()) {
             self.lock_key(table, key.lock, Mode::Update, ReadState::Fresh)
                 .await?;
         }
+
         let mut gained = after.unwrap_or_default();
         gained.retain(|key| !key.is_among(&before));
         for key in &gained {

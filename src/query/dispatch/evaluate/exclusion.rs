@@ -76,6 +76,9 @@ impl WriteExecutor<'_> {
         else {
             return Ok(());
         };
+
+        // The condition compares a row with parameters, which here stand for the second row of the
+        // join.
         let others: Vec<_> = exclusion.parts.iter().map(of_other_row).collect();
         let mut conflict = exclusion.conflict.clone();
         visit::each_part_mut(&mut conflict, &mut |part| {
@@ -83,6 +86,8 @@ impl WriteExecutor<'_> {
                 *part = others[at].clone();
             }
         });
+
+        // Every row would conflict with itself, so the two must differ in their primary key.
         let differs = rules.key.iter().map(|at| {
             let own = Expression::column(LOOKUP, *at, table.columns[*at].ty.clone());
             boolean(ExpressionKind::IsDistinct {
@@ -91,6 +96,8 @@ impl WriteExecutor<'_> {
                 negated: false,
             })
         });
+
+        // A partial constraint concerns the second row only if that satisfies its condition too.
         let mut terms: Vec<_> = exclusion.condition.iter().map(of_other_row).collect();
         match conflict.kind {
             ExpressionKind::And(all) => terms.extend(all),
@@ -100,6 +107,7 @@ impl WriteExecutor<'_> {
         let from = vec![from_table(&table, LOOKUP), from_table(&table, PARENT)];
         let shown = exclusion.parts.iter().cloned().chain(others).collect();
         let select = plain(shown, from, Some(boolean(ExpressionKind::And(terms))));
+
         let Some(row) = self.first_now(select).await? else {
             return Ok(());
         };

@@ -50,9 +50,14 @@ impl WriteExecutor<'_> {
             .filter_map(SchemaChange::table)
             .filter(has_rows)
             .collect();
+
+        // Without a limit, or without stored rows that could grow, there is nothing to count.
         let Some(room) = storage.room().filter(|_| !tables.is_empty()) else {
             return Ok(());
         };
+
+        // The size of the file costs nothing to learn. The tables are measured only if that bound
+        // is too large or not known yet.
         let file = SizeEstimate {
             bytes: storage.used(),
             rows: storage.used() / ROW_BYTES_MIN,
@@ -67,6 +72,8 @@ impl WriteExecutor<'_> {
             self.transaction.rows_mut().add_growth(bound);
             return Ok(());
         }
+
+        // No bound is small enough, so the rows are converted as the replicas will convert them.
         let (after, conversions) = self.converted_by(changes)?;
         for new in tables.iter().filter_map(|id| after.table(*id)) {
             let old = self.table(new.id).await?;

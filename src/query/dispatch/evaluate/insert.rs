@@ -43,6 +43,9 @@ impl<'a> InsertState<'a> {
 impl WriteExecutor<'_> {
     pub(super) async fn insert(&mut self, insert: &Insert) -> EvaluationResult<WriteOutput> {
         let mut inserting = InsertState::new(insert, self.named_rules(&insert.table)?);
+
+        // As in PostgreSQL, ON CONFLICT DO UPDATE also fires the statement triggers for UPDATE,
+        // whether or not a row conflicts.
         let update = insert
             .on_conflict
             .as_ref()
@@ -54,7 +57,9 @@ impl WriteExecutor<'_> {
         };
         let set = assigned_positions(update.map_or(&[], |it| &it.set));
         self.begin_statement(&inserting.rules, events, &set).await?;
+
         match &insert.source {
+            // Without subqueries, no replica has to be asked for the rows.
             InsertSource::Values(rows) if rows.iter().flatten().all(is_evaluable) => {
                 for row in rows {
                     let row = self
@@ -72,6 +77,7 @@ impl WriteExecutor<'_> {
                 }
             }
             InsertSource::Query { query, .. } => {
+                // Replicas recognize the plan's own query, and do not render it again.
                 let query = match self.plan {
                     Some(plan)
                         if insert.with.is_empty()
@@ -81,12 +87,17 @@ impl WriteExecutor<'_> {
                     }
                     _ => with_of(insert, query),
                 };
+
+                // A query that locks rows may have to run again, so its result cannot be streamed.
                 let mut found = if query.locks.is_empty() {
                     let query = self.inline_locking_subqueries(query).await?;
                     self.found(insert.table.id, &query, true).await?
                 } else {
                     RowBatches::at_once(Index(0), self.rows_locked(query).await?)
                 };
+
+                // If nothing observes the single rows, they need not be locked and looked up one by
+                // one.
                 if found.is_large() && self.can_load(&inserting) {
                     return Box::pin(self.load_results(inserting, found)).await;
                 }
@@ -101,6 +112,7 @@ impl WriteExecutor<'_> {
                 }
             }
         }
+
         let mut done = inserting.done;
         self.finish_returning(insert.returning.as_ref(), &mut done)
             .await?;
@@ -206,9 +218,13 @@ impl WriteExecutor<'_> {
             touched,
             done,
         } = inserting;
+
+        // A view stores no rows, so its INSTEAD OF triggers take the row.
         if self.schema.views.contains_key(&insert.table.id) {
             return Box::pin(self.insert_into_view(insert, rules, row, done)).await;
         }
+
+        // BEFORE triggers may change or skip the row, so policies are checked after them.
         let (target, mut row) = self.route(rules, row).await?;
         if !self.before_insert(&target, &mut row).await? {
             return Ok(());
@@ -221,6 +237,7 @@ impl WriteExecutor<'_> {
             self.check_row((checks, CheckedRow::New), named, &whole)
                 .await?;
         }
+
         let inserted = match &insert.on_conflict {
             None => Some((self.insert_row(rules, row).await?, false)),
             Some(conflict) => {
@@ -229,6 +246,9 @@ impl WriteExecutor<'_> {
             }
         };
         self.spill_if_large().await?;
+
+        // There is no row if ON CONFLICT has skipped it. An updated row has queued its AFTER
+        // triggers already.
         if let Some((row, is_updated)) = inserted {
             if !is_updated {
                 self.after_row(rules, RowEvent::insert(&row)).await?;

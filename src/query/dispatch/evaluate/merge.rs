@@ -41,6 +41,8 @@ impl WriteExecutor<'_> {
         let rules = self.named_rules(&merge.table)?;
         let (evaluation, mut actions) = actions_of(merge, steps, &rules)?;
         self.begin_merge(&rules, &actions).await?;
+
+        // Any row may take any action, so all actions must allow batches.
         let has_partitions = merge.table.includes_partitions();
         let in_batches = !has_partitions
             && actions.iter().all(|action| match action {
@@ -54,6 +56,7 @@ impl WriteExecutor<'_> {
             self.lock_partitions(&query, merge.relation, Mode::Intent)
                 .await?;
         }
+
         let mut found = self.found(merge.table.id, &query, in_batches).await?;
         let mut done = WriteOutput::default();
         loop {
@@ -62,6 +65,8 @@ impl WriteExecutor<'_> {
                 break;
             }
             for mut row in rows {
+                // The query returns the row of the table, and then the chosen action with its
+                // values.
                 let result = row.split_off(merge.table.columns.len());
                 let at = chosen(&result);
                 if let Some(checks) = at.and_then(|at| merge.checks.get(at)) {
@@ -72,9 +77,13 @@ impl WriteExecutor<'_> {
                     )
                     .await?;
                 }
+
+                // No WHEN clause writes this row.
                 let Some(action) = at.and_then(|at| actions.get_mut(at)) else {
                     continue;
                 };
+
+                // RETURNING may also show columns of the source, and `merge_action()`.
                 let values = result[result.len() - merge.returned.len()..]
                     .iter()
                     .cloned();
@@ -98,6 +107,7 @@ impl WriteExecutor<'_> {
                 tokio::task::consume_budget().await;
             }
         }
+
         self.finish_returning(merge.returning.as_ref(), &mut done)
             .await?;
         Ok(done)

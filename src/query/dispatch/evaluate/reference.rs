@@ -123,9 +123,12 @@ impl WriteExecutor<'_> {
     ) -> EvaluationResult<()> {
         for reference in &rules.children {
             let values = reference.parent_values(old);
+            // No row can reference a key that has a NULL.
             if values.iter().any(Value::is_null) {
                 continue;
             }
+
+            // A row that moves out of the referenced table counts as deleted.
             let new = match new {
                 Some(new) if self.stays_referenced(rules, reference, new)? => Some(new),
                 _ => None,
@@ -145,6 +148,9 @@ impl WriteExecutor<'_> {
             if gained.as_ref().is_some_and(is_kept) {
                 continue;
             }
+
+            // NO ACTION is checked later, when another row may have taken over the key. RESTRICT
+            // cannot wait.
             match action {
                 Action::NoAction => {
                     self.remember(reference.clone(), values, ForeignKeySide::Parent)
@@ -185,6 +191,9 @@ impl WriteExecutor<'_> {
             if children.is_empty() && awaited.is_none() {
                 return Ok(());
             }
+
+            // A child that has outlasted the wait is a violation. If it has gone, a snapshot may
+            // still show it.
             let rules = self.rules(&reference.child)?;
             let key_of = |child: &Row| LockKey::primary(table, &rules.key_of(child));
             if let Some(key) = awaited {
@@ -197,6 +206,7 @@ impl WriteExecutor<'_> {
                     return Err(concurrent_update().into());
                 }
             }
+
             let Some(key) = children.first().map(key_of) else {
                 return Ok(());
             };
@@ -246,6 +256,7 @@ impl WriteExecutor<'_> {
         // any of its rows.
         self.lock_table(reference.child.id, Mode::Intent).await?;
         let rules = self.rules(&reference.child)?;
+
         let set = &reference.set_positions(gained.is_none());
         let deletes = action == Action::Cascade && gained.is_none();
         let event = if deletes {
@@ -254,6 +265,9 @@ impl WriteExecutor<'_> {
             Event::Update
         };
         self.begin_action(reference, event).await?;
+
+        // With triggers, each child is written before the next is computed, since they may read the
+        // table.
         let (index, children) = self.find_children(reference, &values).await?;
         let read = ReadState::Read(index);
         let is_stepwise = !rules.triggers.is_empty();
@@ -274,6 +288,7 @@ impl WriteExecutor<'_> {
                 self.remember(reference.clone(), values.clone(), ForeignKeySide::Parent);
                 continue;
             }
+
             if let Some(new) = &mut new {
                 self.generate(&rules, new).await?;
                 let table = rules.table.id;
@@ -293,9 +308,12 @@ impl WriteExecutor<'_> {
                     .await?;
             }
         }
+
         if !is_stepwise {
             self.write_changes(&rules, &changes, set, read).await?;
         }
+
+        // The changed children may be referenced themselves.
         if changes.is_empty() {
             Ok(())
         } else {

@@ -36,11 +36,17 @@ impl WriteExecutor<'_> {
         statement: &SchemaStatement,
     ) -> Result<u64, StatementError> {
         let is_online = self.is_online(statement);
+
+        // Temporary objects belong to one session, so their changes need no locks.
         if !statement.is_temporary() {
             self.lock_schema().await?;
         }
+
+        // What a source or a mirror cannot follow is refused before any table is locked.
         Box::pin(self.keep_sources_closed(statement)).await?;
         Box::pin(self.check_external_replicas(statement)).await?;
+
+        // An online statement does its slow work first, so that writers wait only for the rest.
         let tables = tables_to_lock(statement, &self.schema);
         let mut passed = PassedChecks::default();
         if is_online {
@@ -51,6 +57,8 @@ impl WriteExecutor<'_> {
                 self.lock_table(table, Mode::Update).await?;
             }
         }
+
+        // The locks keep the rows as they are, so what these checks find still holds at COMMIT.
         self.refuse_dropping_pending(&statement.changes)?;
         for check in passed.others(&statement.checks) {
             self.check_rows(check).await?;
@@ -63,6 +71,7 @@ impl WriteExecutor<'_> {
         if !is_online {
             Box::pin(self.count_growth(&statement.changes)).await?;
         }
+
         self.restart(&statement.restarts);
         for change in &statement.changes {
             if !is_online {
@@ -75,6 +84,9 @@ impl WriteExecutor<'_> {
         {
             temporary.set_on_commit(table, action);
         }
+
+        // These checks need the new definitions. A new foreign key also needs its parents to stay
+        // as they are.
         for check in passed.others(&statement.later_checks) {
             if let SchemaCheck::ForeignKey { table, parent, .. } = check {
                 self.lock_table(*table, Mode::Update).await?;
@@ -85,6 +97,9 @@ impl WriteExecutor<'_> {
             self.check_rows(check).await?;
         }
         Box::pin(self.check_entries(&statement.changes, &passed)).await?;
+
+        // REFRESH MATERIALIZED VIEW and CREATE TABLE AS write their rows when the table has its
+        // final form.
         if let Some(table) = statement.emptied {
             self.truncate(&[table]).await?;
         }
@@ -162,12 +177,16 @@ impl WriteExecutor<'_> {
         };
         let rules = self.rules(&table)?;
         let query = Arc::new(query.clone());
+
+        // Locks and calls of routines need the whole result. Any other result is streamed, since it
+        // may be large.
         let mut found = if self.locking || self.calls_in(&query) {
             RowBatches::at_once(Index(0), self.rows_locked(query).await?)
         } else {
             let request = self.read_request(query).await?;
             RowBatches::in_batches(read::read(&self.transaction.cluster, &request).await?)
         };
+
         let mut count = 0;
         while let rows = found.next().await?
             && !rows.is_empty()
@@ -184,6 +203,8 @@ impl WriteExecutor<'_> {
                     .map_err(Interrupted::into_refused)?;
             }
         }
+
+        // Later inserts must continue after the hidden keys that were given out here.
         if let PrimaryKey::Hidden { sequence, .. } = &table.key {
             let sequence_value = SequenceValue {
                 last_value: count.max(1),

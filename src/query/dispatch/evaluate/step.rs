@@ -56,6 +56,8 @@ impl WriteExecutor<'_> {
         if let Some(table) = change.table() {
             self.transaction.rows().check_unprotected(table)?;
         }
+
+        // Temporary objects change in the session, and are never logged.
         let after = match (
             change.is_temporary(),
             &self.transaction.write_set().temporary,
@@ -64,6 +66,8 @@ impl WriteExecutor<'_> {
             (true, None) => return Err(Error::internal("a temporary object has no session").into()),
             (false, _) => self.take_stored_change(change).await?,
         };
+
+        // The leader does not know a new sequence until COMMIT, so the transaction keeps its value.
         let own = self.transaction.sequences();
         if let SchemaChange::CreateSequence(sequence)
         | SchemaChange::AlterSequence(sequence)
@@ -74,6 +78,9 @@ impl WriteExecutor<'_> {
             own.own(sequence.id, SequenceValue::before_first(sequence));
         }
         self.schema = after;
+
+        // Replicas can only fill a new column with a constant. Any other values are computed here,
+        // and logged as rows.
         let SchemaChange::AddColumn { table, column, .. } = change else {
             return Ok(());
         };
@@ -347,9 +354,11 @@ impl WriteExecutor<'_> {
 
     /// Fills a new column whose values differ between rows.
     async fn fill_column(&mut self, id: TableId, fill: &ColumnFill) -> Result<(), StatementError> {
+        // Every row gets its own value, so all rows must be in the write set.
         if !self.transaction.write_set().is_truncated(id) {
             self.take_in(id).await?;
         }
+
         let Some(table) = self.schema.table(id).cloned() else {
             return Err(Error::internal("a filled table is gone").into());
         };
@@ -357,6 +366,7 @@ impl WriteExecutor<'_> {
         self.context = Arc::new(self.context.over(&self.schema));
         let position = table.position(fill.column).unwrap_or_default();
         let mut last: Option<Row> = None;
+
         loop {
             let rows = self
                 .transaction
@@ -366,6 +376,8 @@ impl WriteExecutor<'_> {
                 return Ok(());
             };
             last = Some(end.clone());
+
+            // Rows in memory come in one batch, and spilled or temporary rows in several.
             let at_once = self.transaction.write_set_mut().bulk().is_none() && !id.is_temporary();
             for row in rows {
                 let mut filled = row.clone();
@@ -374,6 +386,7 @@ impl WriteExecutor<'_> {
                     row: &row,
                     parameters: &[],
                 };
+                // A routine in the expression must not change the table that is being filled.
                 let guard = self.transaction.rows_mut().protect(id);
                 filled[position] = self
                     .computed(|context, _| evaluate(&fill.value, &scope, context))

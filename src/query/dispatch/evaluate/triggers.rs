@@ -308,6 +308,8 @@ impl WriteExecutor<'_> {
             tables,
             is_as_owner: self.fired.follows_key,
         };
+
+        // A built-in trigger has no routine to interpret.
         let Some(routine) = armed.routine.clone() else {
             return match armed.trigger.routine {
                 SET_TIME => with_time(&firing, &self.context),
@@ -318,6 +320,7 @@ impl WriteExecutor<'_> {
                     .run(|| update_vector(&firing, &self.context)),
             };
         };
+
         let invocation = Invocation {
             collation: Collation::Default,
             routine,
@@ -325,6 +328,8 @@ impl WriteExecutor<'_> {
             result: armed.row_type.clone(),
             firing: Some(firing),
         };
+
+        // A deferred trigger is kept by the session, which calls it at COMMIT.
         if self
             .transaction
             .constraints()
@@ -335,6 +340,8 @@ impl WriteExecutor<'_> {
             let caller = self.caller.as_mut().ok_or_else(elsewhere)?;
             return caller.defer(invocation).map(|()| Value::Null);
         }
+
+        // Only a routine that runs statements or sends notices needs the session.
         if armed.needs_session {
             Ok(Box::pin(self.call(&invocation))
                 .await?

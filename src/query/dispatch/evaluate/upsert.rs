@@ -47,6 +47,8 @@ impl WriteExecutor<'_> {
         let target = self.conflict_target(rules, conflict)?;
         let target = target.as_deref();
         check_arbiters(rules, target, conflict)?;
+
+        // The arbiters are searched first, since a conflict on one of them is no error.
         let arbiters = keys.iter();
         let arbiters = arbiters.filter(|key| is_arbiter(target, rules.unique(key)));
         let looked_up = self.transaction.cluster.replicas.evaluation_index();
@@ -57,6 +59,7 @@ impl WriteExecutor<'_> {
             let Some((existing, read_state)) = self.find_unique(rules, key).await? else {
                 continue;
             };
+
             // The statement must not change a row that the transaction's
             // snapshot does not show.
             let read = matches!(read_state, ReadState::Read(_));
@@ -75,6 +78,7 @@ impl WriteExecutor<'_> {
                 self.note_row_read(&rules.table, &rules.key_of(&existing));
                 return Ok(None);
             };
+
             let upsert = Upsert {
                 into,
                 named: &insert.table,
@@ -86,6 +90,9 @@ impl WriteExecutor<'_> {
             let updated = self.upsert(upsert, existing, read_state, touched).await?;
             return Ok(updated.map(|row| (row, true)));
         }
+
+        // No arbiter conflicts, so the row is inserted, which needs all of its keys locked. An
+        // arbiter is looked up again only if its key has changed meanwhile.
         for key in keys {
             let unique = rules.unique(&key);
             if unique.deferrable {
@@ -106,6 +113,8 @@ impl WriteExecutor<'_> {
                 Some((found, _)) => return Err(self.conflict(rules, &key, &found).into()),
             }
         }
+
+        // A later row of this statement must not update this one.
         touched.insert((rules.table.id, encode::encode_key(&rules.key_of(&row))));
         Ok(Some((self.put_inserted(rules, row).await?, false)))
     }
@@ -152,6 +161,9 @@ impl WriteExecutor<'_> {
     ) -> EvaluationResult<Option<Row>> {
         let Upsert { into, update, .. } = upsert;
         let rules = &into.rules;
+
+        // As in PostgreSQL, the row is locked even if the WHERE clause excludes it. The weaker mode
+        // lets other transactions go on adding references to it.
         let set = into.positions(assigned_positions(&update.set));
         let key = rules.key_of(&existing);
         let mode = if set.iter().any(|position| rules.is_in_unique(*position)) {
@@ -162,12 +174,15 @@ impl WriteExecutor<'_> {
         let lock = LockKey::primary(rules.table.id, &key);
         self.lock_key(rules.table.id, lock, mode, read_state)
             .await?;
+
+        // The result of changing a row twice would depend on the order of the proposed rows.
         let snapshot = self.snapshot.as_ref();
         let made = snapshot.is_some_and(|snapshot| snapshot.has_made(rules, &existing));
         let key = (rules.table.id, encode::encode_key(&key));
         if touched.contains(&key) || made {
             return Err(updated_twice_error().into());
         }
+
         // This comes first, so that WHERE and SET see no hidden row.
         let checks = upsert.checks;
         let target = (upsert.relation, upsert.named);
@@ -175,6 +190,7 @@ impl WriteExecutor<'_> {
         for kind in [CheckedRow::ConflictingInView, CheckedRow::Conflicting] {
             self.check_row((checks, kind), target, &shown).await?;
         }
+
         // A row that the WHERE clause excluded may conflict again.
         let Some(mut new) = self
             .upserted(&upsert, &shown)
@@ -183,6 +199,8 @@ impl WriteExecutor<'_> {
         else {
             return Ok(None);
         };
+
+        // A BEFORE trigger may change the new row, or skip it.
         if self.is_stepwise(rules)
             && !Box::pin(self.before_change(rules, (&existing, Some(&mut new)), &set, read_state))
                 .await?
@@ -190,6 +208,8 @@ impl WriteExecutor<'_> {
             return Ok(None);
         }
         touched.insert(key);
+
+        // As in PostgreSQL, ON CONFLICT cannot move a row to another partition.
         self.generate(rules, &mut new).await?;
         if !rules.partition_constraint.encloses(&new, &self.context)? {
             let error = Error::new(
@@ -200,6 +220,7 @@ impl WriteExecutor<'_> {
                 .detail("The updated row would belong to another partition.")
                 .into());
         }
+
         let whole = into.widen(Cow::Borrowed(&new));
         self.check_row((checks, CheckedRow::Upserted), target, &whole)
             .await?;
@@ -224,6 +245,8 @@ impl WriteExecutor<'_> {
             proposed,
             ..
         } = upsert;
+        // The clause needs a query, which gets both rows as tables in memory, and returns the value
+        // of WHERE last.
         if let Some(given) = &update.query {
             let rows = vec![vec![existing.clone()], vec![(*proposed).clone()]];
             let computed = self.rows_of_memory_query(given, rows).await?;
@@ -239,6 +262,7 @@ impl WriteExecutor<'_> {
             }
             return Ok(Some(new));
         }
+
         let relations = [
             (*relation, existing.as_slice()),
             (update.excluded, proposed.as_slice()),

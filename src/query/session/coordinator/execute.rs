@@ -28,6 +28,8 @@ use crate::session_functions;
 impl Session {
     /// Runs a statement of the client.
     pub async fn execute(&mut self, plan: &Arc<Plan>, parameters: Vec<Value>) -> Result<Reply> {
+        // A client must always be able to end its block, even after a failure or the loss of
+        // access.
         if !ends_block(&plan.statement) {
             if self.env.block.is_failed() {
                 return Err(Error::new(
@@ -44,6 +46,7 @@ impl Session {
                 .and_then(|()| self.env.check_access())
                 .inspect_err(|_| self.env.fail())?;
         }
+
         let _running = self.env.database.begin_statement();
         self.env.calls.begin_client_statement();
         let began = self.activity.begin_statement(&self.env);
@@ -53,12 +56,16 @@ impl Session {
             None => self.execute_plan(plan, parameters).await,
             Some(limit) => Box::pin(self.execute_within(limit, plan, parameters)).await,
         };
+
+        // The client may see sequence values only if a later leader cannot hand them out again.
         if reply.is_ok()
             && self.env.database.take_used_sequence()
             && let Err(error) = Box::pin(log_sequences(&mut self.env)).await
         {
             reply = Err(error);
         }
+
+        // As in PostgreSQL, any error fails the whole block.
         if reply.is_err() {
             self.env.fail();
         }
@@ -181,9 +188,12 @@ impl Session {
         parameters: Arc<[Value]>,
     ) -> Result<Reply> {
         self.env.identity.check_leaves_nothing(&plan.statement)?;
+
+        // A session that holds too much memory may still run the statements that free it.
         if !releases_memory(&plan.statement) {
             watchdog::check()?;
         }
+
         match &plan.statement {
             Statement::Transaction(statement) => Box::pin(self.transaction(statement)).await,
             Statement::Session(statement) if statement.has_statements() => {

@@ -62,6 +62,8 @@ impl Session {
             Statement::Schema(it) if !it.is_temporary() => Box::pin(self.schema_turn()).await?,
             _ => None,
         };
+
+        // The schema may change between planning and the log, which the client should not notice.
         let mut plan = plan.clone();
         for _ in 0..REPLANS_MAX {
             // The new plan may fire a trigger that the old one did not know.
@@ -75,6 +77,8 @@ impl Session {
             match ran {
                 Ok(reply) => return Ok(reply),
                 Err(StatementError::Error(error)) => return Err(error),
+                // A plan without a text cannot be planned again, but this one does not depend on
+                // the schema.
                 Err(StatementError::Replan) if plan.text.is_empty() && is_schema_free(&plan) => {
                     self.env.services.runtime().sleep(REPLAN_DELAY).await;
                     Arc::make_mut(&mut plan).schema_version = self.env.schema()?.planning_version();
@@ -86,6 +90,7 @@ impl Session {
                 }
                 Err(StatementError::Replan) => {}
             }
+
             self.env.services.runtime().sleep(REPLAN_DELAY).await;
             plan = self.planner().plan_again(&plan)?;
             // `IF EXISTS`, after another session has dropped the table.
@@ -210,10 +215,15 @@ impl Session {
         parameters: Arc<[Value]>,
         schema: Arc<Schema>,
     ) -> Result<Reply, StatementError> {
+        // The statement shows or resets statistics that the followers keep.
         if plan.concerns_followers {
             Box::pin(self.env.services.gather()).await;
         }
+
         enter_block(&mut self.env, plan)?;
+
+        // A sequence that the statement creates or restarts stays the transaction's own until it
+        // commits.
         let restarts = matches!(
             plan.statement,
             Statement::Schema(_) | Statement::Truncate { .. }
@@ -223,6 +233,9 @@ impl Session {
         let context = self.env.context_with(&schema, sequences.clone());
         let temporary = self.env.database.temporary().clone();
         let uncommitted = Mutex::new(None);
+
+        // WHERE CURRENT OF depends on where the cursor is now, so it cannot be a part of the cached
+        // plan.
         let positioned = plan
             .uses_cursor
             .then(|| self.cursors.positioned(plan, &parameters, &context))
@@ -246,6 +259,8 @@ impl Session {
             user: self.user().clone(),
             session: plan.system.then(|| Arc::new(self.objects())),
         };
+
+        // Routines that run statements need the session, and share the transaction of their caller.
         let ran = if plan.needs_session && self.env.block.transaction().is_some() {
             self.run_calling(&call).await
         } else {
@@ -254,6 +269,9 @@ impl Session {
                 .run(env.database.cluster(), &call, env.block.transaction_mut())
                 .await
         };
+
+        // The notices also precede an error, but a statement that is planned again would send them
+        // twice.
         let parameters = call.parameters;
         if let Statement::Schema(statement) = &plan.statement
             && !matches!(ran, Err(StatementError::Replan))
@@ -263,10 +281,16 @@ impl Session {
             }
         }
         let ran = ran?;
+
+        // The result did not fit into an idempotency record, so the session commits after it has
+        // sent it.
         if let Some(transaction) = uncommitted.lock().take() {
             self.env.begin_implicit();
             self.env.block.put_transaction(*transaction);
         }
+
+        // A resent request must get the same result, and later reads of the session must see this
+        // write.
         self.request.record(&self.env, plan, &parameters, &ran);
         self.env.database.see_stable();
         Ok(reply_of(plan, ran))

@@ -42,15 +42,20 @@ impl SessionPlanner<'_> {
 
     /// Plans a statement. `types` has the parameter types that the client specified.
     pub(crate) fn plan(&mut self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Plan>> {
+        // A resent statement that has committed already may be impossible to plan, like a second
+        // CREATE TABLE.
         if let Some(plan) = self.request.plan_if_committed(sql) {
             return Ok(plan);
         }
+
+        // A transaction that changes the schema sees its own draft, so it does not use the cache.
         let schema = self.env.schema()?;
         if !self.env.block.changes_schema()
             && let PlanLookup::Plan(plan) = self.cache().get(sql, types, schema.planning_version())
         {
             return Ok(plan);
         }
+
         let (plan, is_reusable) = self.plan_by(sql, &schema, |parsed, binding| {
             pyql_planner::plan(parsed, binding, types)
         })?;
@@ -119,6 +124,9 @@ impl SessionPlanner<'_> {
             .map(|literal| literal.ty.clone())
             .collect();
         let version = self.env.database.schema_version(self.env.block.schema())?;
+
+        // The cache also remembers texts that cannot be planned without their literals, so that
+        // they do not fail each time.
         let (plan, is_refused) = match self.cache().get(&read.text, &types, version) {
             PlanLookup::Plan(plan) if !self.env.block.changes_schema() => (Some(plan), false),
             PlanLookup::NeedsLiterals => (None, false),
@@ -127,6 +135,8 @@ impl SessionPlanner<'_> {
                 Err(_) => (None, true),
             },
         };
+
+        // The shared plan is of no use if a literal does not fit the type of its parameter.
         if let Some(plan) = plan
             && let Some(values) = self.env.read_values(&plan.parameters, || {
                 Ok(literal_values(self.env, read, &plan.parameters))
@@ -134,6 +144,7 @@ impl SessionPlanner<'_> {
         {
             return Ok((plan, values));
         }
+
         // Plans the original text, so that error positions are correct.
         let plan = self.plan(sql, &[])?;
         if is_refused {
@@ -221,9 +232,11 @@ pub(crate) fn new_plan(
     let plan = match (parsed.pop(), parsed.is_empty()) {
         (None, _) => Plan::empty(),
         (Some(one), true) => {
+            // A user who has lost access must still be able to end the transaction.
             if !matches!(one.statement, syntax::Statement::Transaction(_)) {
                 access.clone()?;
             }
+
             let context = env.context(schema);
             let binding = Binding {
                 schema: &context.schema,
@@ -246,6 +259,8 @@ pub(crate) fn new_plan(
             return Err(Error::new(SqlState::SYNTAX_ERROR, message));
         }
     };
+
+    // The plan of a schema change, or a plan made on top of an uncommitted one, is valid only now.
     is_reusable &= !env.block.changes_schema() && !matches!(plan.statement, Statement::Schema(_));
     Ok((Arc::new(plan), is_reusable))
 }

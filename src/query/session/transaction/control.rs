@@ -114,6 +114,9 @@ impl TransactionControl<'_> {
     /// Commits a block that has run LISTEN, UNLISTEN or NOTIFY.
     async fn commit_with(&mut self, actions: Vec<ChannelAction>) -> Result<()> {
         let cluster = self.env.database.cluster().clone();
+
+        // Whatever can refuse the notifications must do so before the commit, while a rollback is
+        // still possible.
         let checked = self.check_actions(&actions).await;
         let ticket = checked.and_then(|all| {
             let user = self
@@ -134,6 +137,7 @@ impl TransactionControl<'_> {
             Ok(ticket)
         });
         let ticket = ticket.inspect_err(|_| self.roll_back())?;
+
         let committed = self.commit_block().await;
         // LISTEN takes effect before the delivery, so the session gets its own notifications.
         for action in actions.into_iter().filter(|_| committed.is_ok()) {
@@ -263,18 +267,21 @@ impl TransactionControl<'_> {
         self.cursors.end_transaction();
         let settings = env.settings.save();
         env.settings.end_transaction(&mut env.identity, true);
+
         let idempotency_record = self.request.take_record();
         // A block that has only read under READ COMMITTED has nothing to log or to unlock.
         let Some(mut transaction) = transaction else {
             self.activity.count_end(env, true);
             return Ok(());
         };
+
         transaction.set_idempotency_record(idempotency_record);
         let schema = env.database.schema(transaction.draft().schema().cloned())?;
         let context = env.context(&schema);
         let wait_limits = env.wait_limits();
         let committed = pyql_dispatch::commit(transaction, &context, &schema, &wait_limits).await;
         self.activity.count_end(env, committed.is_ok());
+
         // A COMMIT that fails is a rollback, also of SET and SET ROLE.
         if committed.is_err() {
             env.settings.restore(&mut env.identity, &settings);

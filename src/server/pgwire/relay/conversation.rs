@@ -233,21 +233,30 @@ impl Conversation {
 
     /// Inspects a part of a message from the leader. Returns whether it is for the client.
     fn note_leader_message(&mut self, bytes: &[u8], part: &MessagePart) -> bool {
+        // A message may arrive in parts. Only those whose content is needed below are collected.
         let matters = matches!(part.tag, SESSION_UPDATE | AHEAD | b'K' | b'Z');
         if matters && self.answered.len() <= ANSWER_BYTES_MAX {
             self.answered.extend_from_slice(&bytes[part.range.clone()]);
         }
         let is_for_client = !matches!(part.tag, SESSION_UPDATE | AHEAD);
+
+        // While the leader only waits for the rows of COPY FROM (`G`), it cannot have committed the
+        // request.
         if part.tag != b'G' {
             self.awaits_rows = false;
         } else if !self.journal.has_results {
             self.awaits_rows = self.requests <= self.ready && !self.may_have_ended_copy;
         }
+
+        // The journal notes what the client has received, so that a new leader's answer can
+        // continue there.
         if is_for_client {
             let bytes = &bytes[part.range.clone()];
             self.journal.note_answer(part.tag, bytes);
             self.ahead.iter_mut().for_each(|it| it.note_answer(bytes));
         }
+
+        // The state changes only with a complete message.
         if !part.is_end {
             return is_for_client;
         }
@@ -276,6 +285,8 @@ impl Conversation {
             }
             _ => {}
         }
+
+        // The buffer is reused, unless one large message has made it grow.
         if message.capacity() <= KEPT_BYTES_MAX {
             message.clear();
             self.answered = message;

@@ -247,6 +247,9 @@ impl Relay {
         loop {
             let began = Instant::now();
             let process = self.leader.as_ref().map(|leader| leader.process);
+
+            // The session stays with its leader as long as that lasts. Only the loss of the leader
+            // can be hidden from the client, so any other end is final.
             if let Some(mut leader) = self.leader.take() {
                 let ended = loop {
                     if self.conversation.get_mut().is_idle()
@@ -262,9 +265,15 @@ impl Relay {
                     return ended;
                 }
             }
+
+            // The lost leader may have committed a transaction whose answer this node was still
+            // holding back.
             if let Err(ended) = Box::pin(self.answer_from_ahead()).await {
                 return ended;
             }
+
+            // A request may be what crashes the leaders, so they are counted until an answer
+            // arrives.
             let now = self.conversation.get_mut().journal.answered;
             if answered != now {
                 self.lost_leaders = LostLeaders::default();
@@ -272,6 +281,9 @@ impl Relay {
             if let Some(process) = process {
                 Box::pin(self.note_lost_leader(process)).await;
             }
+
+            // The client must not wait for ever while one leader after another takes the session
+            // and answers nothing.
             let is_stuck = std::mem::replace(&mut answered, now) == now
                 && (self.conversation.get_mut().may_have_run()
                     || began.elapsed() < REFUSAL_MAX.get());
@@ -360,6 +372,9 @@ impl Relay {
         let is_idle = resumption.unanswered.is_empty();
         let only_answers = resumption.only_answers;
         let cancels = conversation.journal.cancels;
+
+        // An idle client loses nothing by waiting for a leader. Any other client waits only for one
+        // search.
         let can_wait = |client: &mut Wire| {
             is_idle && !resumption.state.has_signals() && client.received().is_empty()
         };
@@ -379,6 +394,9 @@ impl Relay {
                 break found;
             }
         };
+
+        // If nothing can have been committed, the session is merely lost. Otherwise the client must
+        // learn the outcome, or that it is unknown.
         let conversation = self.conversation.get_mut();
         let is_harmless = is_idle
             || !conversation.may_have_committed()
@@ -403,6 +421,7 @@ impl Relay {
             (Err(error), _) if is_harmless => error,
             (Err(error), _) => outcome_unknown(&error),
         };
+
         if self.lost_leaders.is_too_many() {
             error = error.hint(NOT_RUN_AGAIN);
         }
@@ -416,8 +435,12 @@ impl Relay {
         let mut stopped = std::pin::pin!(self.shutdown.cancelled());
         let mut closed = std::pin::pin!(self.closing.cancelled());
         self.reads.learn(conversation);
+
+        // The session may now stay idle for long, and must not keep the buffers of its last large
+        // message.
         wire::shrink(&mut leader.received);
         wire::shrink(&mut leader.unsent);
+
         loop {
             self.client.shrink();
             wire::make_room(&mut leader.received);
@@ -440,6 +463,9 @@ impl Relay {
                     }
                 }
             }
+
+            // At shutdown, an open block gets time to finish. The leader is still read, since it
+            // may send notifications or close the session.
             let is_in_block = self.reads.is_in_block();
             tokio::select! {
                 biased;
@@ -483,6 +509,9 @@ impl Relay {
         } = leader;
         let (stream, received, terminated) = self.client.parts();
         let (mut from_client, mut to_client) = tokio::io::split(stream);
+
+        // Both directions run at once: a client may send its next requests before it reads any
+        // answer.
         let up = pass_up(
             (&mut from_client, received),
             (to, unsent),
@@ -500,6 +529,9 @@ impl Relay {
                     () = closing.cancelled() => return Err(Some(ClosedBy::Here)),
                     () = self.standing.lost() => return Err(None),
                 };
+
+                // A new leader repeats the answer from its beginning. The client must get each byte
+                // once, and the session cannot go on if the two answers differ.
                 if !matches!(read, Ok(1..)) || !conversation.lock().journal.skip_known(buffer) {
                     return Err(Some(ClosedBy::Leader));
                 }
@@ -507,6 +539,7 @@ impl Relay {
                 conversation.lock().received(buffer);
                 self.standing
                     .follow(&mut conversation.lock(), &self.server)?;
+
                 let write = async {
                     to_client.write_all(buffer).await?;
                     to_client.flush().await
@@ -524,6 +557,7 @@ impl Relay {
                 }
             }
         };
+
         tokio::select! {
             biased;
             down = down => down,
@@ -628,12 +662,18 @@ async fn pass_up(
 ) -> io::Result<()> {
     loop {
         let read = received.len();
+
+        // After a failover, the next leader must know from where to search the log for these
+        // requests, and which cancel requests came after them.
         if read > 0 {
             let mut conversation = conversation.lock();
             if conversation.journal.is_answered() {
                 conversation.journal.since = finder.position().applied;
                 conversation.journal.cancels = server.recent_cancels.count();
             }
+
+            // Reads on this node may have left state in the session, which the leader needs before
+            // the request.
             if let Some(forwarded) = reads
                 .take_forwarded_state(received)
                 .map_err(io::Error::other)?
@@ -643,6 +683,8 @@ async fn pass_up(
                     .note_request(FORWARDED_STATE, &forwarded);
                 unsent.extend_from_slice(&forwarded);
             }
+
+            // A client must not be able to pass off its own messages as those of a node.
             conversation.sent(received);
             if conversation.has_forged {
                 return Err(io::ErrorKind::InvalidData.into());
@@ -650,10 +692,12 @@ async fn pass_up(
             unsent.extend_from_slice(received);
             received.clear();
         }
+
         if leader.write_all_buf(unsent).await.is_err() || leader.flush().await.is_err() {
             // The other direction notices that the leader is lost.
             return std::future::pending().await;
         }
+
         wire::grow_after(received, read);
         wire::make_room(received);
         if client.read_buf(received).await? == 0 {
