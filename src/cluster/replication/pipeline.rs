@@ -91,11 +91,15 @@ impl Pipeline {
         if self.in_flight.len() == IN_FLIGHT_MAX {
             self.settle_oldest().await;
         }
+
         // An entry in flight may still be refused, and these rows may use its values.
         for earlier in &self.in_flight {
             self.allocator.put_back(&earlier.batch.sequence_values);
         }
         batch.sequence_values = self.allocator.take_moved();
+
+        // A source may refuse the entry after it is logged, so no other entry may be in flight with
+        // it.
         let batch = Arc::new(batch);
         let log = &self.replicas.log;
         let has_source = log.with_cluster(|it| it.schema.source.is_some()) == Some(true);

@@ -139,10 +139,14 @@ impl Sequencer {
         let id = order.id;
         self.replicas.idle.note_use();
         let submitted = self.replicas.runtime.now();
+
         // Register first: the outcome may arrive before this task runs again.
         let mut decided = self.replicas.acks.register(id, submitted);
         let (refused, mut refusal) = oneshot::channel();
         let taken = Arc::new(AtomicBool::new(false));
+
+        // The size is computed here, in the client's task, and not by the sequencer that all writes
+        // share.
         let record = order.idempotency_record.as_deref();
         let bytes = match &order.content {
             CommitContent::Writes(writes) => {
@@ -157,10 +161,14 @@ impl Sequencer {
             submitted,
             taken: taken.clone(),
         };
+
+        // The queue is closed only when the sequencer has stopped, so the transaction is certainly
+        // not logged.
         if self.queue.send(submission).await.is_err() {
             self.replicas.acks.forget(id);
             return Err(self.not_logged().into());
         }
+
         let mut is_proposed = false;
         loop {
             tokio::select! {
@@ -234,10 +242,14 @@ impl SequencerTask {
                 () = std::future::ready(()), if has_waiting => {}
                 count = queue.recv_many(&mut waiting, BATCH_TRANSACTIONS_MAX) => if count == 0 { return },
             }
+
             // Backpressure: the log must not run ahead of the replicas. Transactions that arrive
             // meanwhile share the next entry.
             self.wait_for_replicas(&stop).await;
             (delay.collect(&runtime, &mut queue, &mut waiting, BATCH_TRANSACTIONS_MAX)).await;
+
+            // Well-filled entries may overlap, but only so many: the storage quota and `pause` wait
+            // for a drained pipeline.
             let turn = ordering.lock().await;
             let mut overlaps = 0..OVERLAPS_MAX;
             let (count, began) = loop {
@@ -252,6 +264,9 @@ impl SequencerTask {
             let queued = waiting.len() + queue.len();
             delay.logged(count, queued, began..runtime.now());
             drop(turn);
+
+            // Where entries are costly, clients are served sooner if the next entry waits and takes
+            // more of them.
             if self.has_costly_entries(count + queued) {
                 let applied = self.wait_until_applied(self.pipeline.last_entry);
                 delay
@@ -366,10 +381,15 @@ impl SequencerTask {
                 .metrics
                 .queue
                 .record(now.since(submission.submitted));
+
+            // A refused submission has been answered already, and the others go on without it.
             let size = submission.bytes;
             let Some((order, refused)) = self.take(submission, &entry).await else {
                 continue;
             };
+
+            // The entry that logs this transaction must also carry the sequences that it has
+            // created or restarted.
             self.allocator.adopt(&order.sequence_values);
             let id = order.id;
             let idempotency_record = order.idempotency_record;
@@ -425,6 +445,7 @@ impl SequencerTask {
                 }
             }
         }
+
         self.propose_batch(entry).await;
     }
 
@@ -462,9 +483,11 @@ impl SequencerTask {
         before: &[Admitted],
         given_up: bool,
     ) -> Result<(), StatementError> {
+        // The client has cancelled first, and was told that nothing is logged.
         if given_up {
             return Err(cancelled().into());
         }
+
         // A refusal is a definite answer. In the log, the write would end with an unknown outcome.
         if self.replicas.health.is_stalled() {
             // If a full disk is the cause, this returns a more specific error.
@@ -472,9 +495,12 @@ impl SequencerTask {
             let refused = "no replica of the data cluster can take writes";
             return Err(self.replicas.health.unavailable(refused).into());
         }
+
         let Some(definition) = self.replicas.definition() else {
             return Err(dropped().into());
         };
+
+        // Writes may have been closed since the transaction was evaluated, as during a cutover.
         if let Some(user) = order.user {
             if !matches!(&order.content, CommitContent::Writes(writes) if writes.is_empty()) {
                 definition.schema.check_open()?;
@@ -487,6 +513,7 @@ impl SequencerTask {
                     _ => Ok(()),
                 })?;
         }
+
         // The schema changed after the transaction was planned. Its rows are still valid if their
         // tables, their triggers and the order of text are the same.
         if definition.schema.version != order.schema.version {
@@ -505,10 +532,13 @@ impl SequencerTask {
                 return Err(StatementError::Replan);
             }
         }
+
         // A prepared transaction was counted when it was prepared, and must be able to end.
         if !order.finishes_prepared() {
             self.storage.take(order.growth)?;
         }
+
+        // Only a serializable transaction has reads to validate.
         let Some((snapshot, reads)) = &order.read else {
             return Ok(());
         };
@@ -636,12 +666,17 @@ impl SequencerTask {
         tables_in_chunks: BTreeSet<TableId>,
         refused: Refusal,
     ) {
+        // The entry changes the schema against which later batches are checked, so it must be
+        // alone.
         self.pipeline.prevent_overlap().await;
         schema.sequence_values = self.allocator.take_moved();
         schema.settled = self.replicas.acks.settled();
         let sequence_values = schema.sequence_values.clone();
         let id = schema.id;
         let of = schema.chunks.as_ref().map(|chunked| chunked.of);
+
+        // Read sets cannot be compared with this entry row by row, so all readers of these tables
+        // conflict.
         let mut tables = tables_in_chunks;
         tables.extend(schema.all_writes().flat_map(Write::tables));
         let changes = schema.all_changes();
@@ -658,6 +693,7 @@ impl SequencerTask {
                     .flat_map(|it| it.regrouped_tables(&definition.schema)),
             );
         }
+
         let command = Command::Schema(Arc::from(schema));
         match self.pipeline.propose_alone(id, command).await {
             Ok(index) => {
@@ -672,6 +708,8 @@ impl SequencerTask {
                 let _ = refused.send(error.into());
             }
         }
+
+        // The proposal has failed, and the log keeps the chunks until they are abandoned.
         if let Some(of) = of {
             abandon(&self.log, of).await;
         }

@@ -31,6 +31,7 @@ pub async fn submit(
         // The transaction can only be in a later entry, which bounds the search after a failover.
         let since = own.log.with_state(|it| it.applied);
         let mut decided = own.sequencer.submit(order, &cancel).await;
+
         // This node lost its leadership with the write in flight. The next leader knows whether it
         // committed.
         if let (Err(StatementError::Error(error)), Some(peers)) = (&decided, &own.peers)
@@ -41,6 +42,7 @@ pub async fn submit(
         {
             decided = told.map_err(StatementError::from);
         }
+
         // A transaction that failed has changed no key. If it was skipped, the replicas have not
         // even reached its entry, so that statements would be evaluated again in vain.
         let applied = decided
@@ -50,6 +52,7 @@ pub async fn submit(
         own.locks.release(&held, applied.map(|(index, _)| *index));
         decided
     };
+
     // The future runs in the caller's task, and gets a task of its own only if the caller goes
     // away.
     let mut waiting = PendingSubmission {
@@ -58,6 +61,7 @@ pub async fn submit(
     };
     let decided = waiting.pending.insert(Box::pin(submitted)).await;
     waiting.pending = None;
+
     let decided = decided?;
     match &decided.1.result {
         Ok(_) => Ok(decided),

@@ -48,6 +48,9 @@ pub async fn prepare(
     (name, number): (&str, i64),
 ) -> Result<()> {
     let cluster = participant.cluster.clone();
+
+    // Every node keeps a prepared transaction in memory, so its size is limited, alone and with the
+    // others.
     let writes = transaction
         .take_writes_to_prepare()?
         .ok_or_else(too_large)?;
@@ -58,13 +61,18 @@ pub async fn prepare(
     }
     let guest = guest_account(&cluster, participant.user.id);
     check_budget(&cluster, bytes, guest.is_some())?;
+
     if logged(&cluster, name).is_some() {
         return Err(name_in_use(name));
     }
+
+    // COMMIT PREPARED must not fail, so the storage is charged now.
     cluster
         .sequencer
         .storage
         .take(transaction.rows().growth())?;
+
+    // The locks are logged with the rows, so that a later leader can take them again.
     let prepared = Arc::new(PreparedTransaction {
         name: name.to_owned(),
         number,
@@ -79,6 +87,7 @@ pub async fn prepare(
         growth: transaction.rows().growth(),
     });
     cluster.prepared.add(name, transaction.owner(), guest)?;
+
     // Up to here an error drops the transaction and its locks. From here on, `settle` releases
     // them.
     let owner = transaction.keep_locks();

@@ -347,12 +347,16 @@ impl Host {
     }
 
     async fn serve(&self, call: EndpointCall) -> CallResult {
+        // This only asks about another call, and needs no replica.
         if let EndpointRequest::Progress(call) = call.request {
             return Ok(self.running.progress(call));
         }
+
         let copy_progress = self.running.begin(call.id);
         let log = self.log_of(call.cluster).await?;
         let replica = self.called(&log, call.replica).await?;
+
+        // A deposed leader must not change the replica.
         if let Some(term) = call.term {
             // The log remembers later terms across restarts.
             let known = log.term();
@@ -361,12 +365,14 @@ impl Host {
             }
             replica.admit(term)?;
         }
+
         if let EndpointRequest::CopyIn(head) = &call.request {
             // A replica that is ahead of the log would look like lost entries at the next start.
             self.reach(&log, head.index, None)
                 .await
                 .map_err(Fault::Unreachable)?;
         }
+
         match call.request {
             EndpointRequest::Apply(order) => {
                 let apply = self.delivered(&log, call.cluster, order).await?;
@@ -462,6 +468,7 @@ impl Host {
         cluster: ClusterId,
         mut order: DeliveryHeader,
     ) -> Result<Apply, Fault> {
+        // The leader sends only indexes, so this node's log must have reached them.
         let needed = order.upto;
         #[cfg(any(test, feature = "testing"))]
         let needed = order
@@ -472,6 +479,10 @@ impl Host {
         self.reach(log, needed, order.committed)
             .await
             .map_err(Fault::Failed)?;
+
+        // The log is read in bounded pieces, which may have entries that the leader has not named.
+        // The leader decides what is skipped or reverted, since it may know later entries than this
+        // node.
         let mut entries: Vec<Delivery> = Vec::with_capacity(order.entries.len());
         let mut from = order.entries.first().map(|entry| entry.index);
         let mut wanted = std::mem::take(&mut order.entries).into_iter().peekable();
@@ -493,6 +504,8 @@ impl Host {
                 entries.extend(delivery(log, cluster, entry));
             }
         }
+
+        // A delivery with a gap would make this replica differ from the others.
         if wanted.peek().is_some() {
             return Err(Fault::Failed(
                 "its node lacks entries of the log".to_owned(),

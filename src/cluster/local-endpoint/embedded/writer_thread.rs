@@ -291,6 +291,8 @@ impl WriterThread {
     }
 
     fn apply(&mut self, request: &Apply) -> Result<ApplyResult, Fault> {
+        // A delivery is valid only for the state that its leader knows, and only if neither a later
+        // leader nor a later attempt has come first.
         let incarnation = self.gate.incarnation();
         if request.cluster != self.config.cluster {
             return Err(Fault::Failed("a delivery for another cluster".to_owned()));
@@ -304,22 +306,32 @@ impl WriterThread {
         self.gate.check_term(Some(request.term))?;
         self.term = request.term;
         self.gate.check_attempt(request)?;
+
         let gate = Arc::clone(&self.gate);
         self.writer()?;
         // Opening the file again may have begun another incarnation.
         if gate.incarnation() != incarnation {
             return Err(Fault::Incarnation(gate.incarnation()));
         }
+
+        // A delivery that fails may have committed some of its entries, so the position is
+        // published in both cases.
         let applied = self.apply_request(request);
         let log_position = self.writer()?.log_position();
         self.recent.committed(&log_position);
         gate.applied_to(log_position.applied);
+
         match applied {
             Ok(outcomes) => {
                 self.failures = FailureStreak::default();
+
+                // A deleted file is kept open only while it has entries that this file lacks.
                 let behind =
                     |deleted: &Writer| deleted.log_position().applied > log_position.applied;
                 self.deleted = self.deleted.take().filter(behind);
+
+                // The stable index and the lease travel with the delivery, and count only if it has
+                // succeeded.
                 gate.stable_at(request.stable);
                 if let Some(grant) = &request.grant {
                     gate.take_grant(grant, log_position.applied);
@@ -340,14 +352,21 @@ impl WriterThread {
     fn apply_request(&mut self, request: &Apply) -> Result<Vec<Outcome>, StorageError> {
         #[cfg(any(test, feature = "testing"))]
         pyql_endpoint::apply_batch::fail_in_simulation(request, self.gate.applied())?;
+
+        // Readers must know which rows are about to change before any change is committed.
         let mut batch = batch_of(request);
         if let Some(writer) = &self.writer {
             self.recent.expect(&batch.entries, writer.schema());
             self.gate.announce_rows(request, writer.schema());
         }
+
+        // A mere lease renewal does not use up the speculative delivery.
         if request.entries.is_empty() {
             return self.apply_and_pin(batch);
         }
+
+        // Speculative work is of use only if this delivery begins with it, and no snapshot is
+        // wanted in its middle.
         let pins = self.pins.iter().map(|(pin, _)| pin.at);
         let pinned = pins.min().unwrap_or(request.upto);
         let speculative = self.speculative.take();
@@ -356,9 +375,12 @@ impl WriterThread {
         let (Some(speculative), Some(writer)) = (speculative, writer) else {
             return self.apply_and_pin(batch);
         };
+
         let gate = Arc::clone(&self.gate);
         let mut outcomes = writer.commit_speculative(&mut |change| gate.announce(change))?;
         self.take_pins(speculative.upto);
+
+        // More entries may have been committed since the speculation began.
         if speculative.upto < request.upto {
             batch.after = speculative.upto;
             batch.entries.drain(..speculative.entries.len());
@@ -619,9 +641,11 @@ impl WriterThread {
     }
 
     fn open_file(&mut self) -> Result<Writer, Fault> {
+        // The file belongs to its owner again, and opening it would make it a replica's.
         if self.released {
             return Err(Fault::Failed("the replica was removed".to_owned()));
         }
+
         let path = &self.config.path;
         let born = self.config.born;
         let is_users = self.config.user_copies.is_some();
@@ -630,6 +654,9 @@ impl WriterThread {
         } else {
             (Writer::open, copy::set_aside)
         };
+
+        // A user's file has no checksums. In any other, the write-ahead log is checked before
+        // SQLite recovers from it.
         let wal = if is_users {
             checksum::exempt(path);
             None
@@ -640,6 +667,8 @@ impl WriterThread {
             tracing::error!(path = %path.display(), "a replica's write-ahead log is damaged, and its file is set aside");
             set_aside(path).map_err(failed)?;
         }
+
+        // An unreadable file is set aside, so that the replica can start over and be repaired.
         let writer = match open(path, born) {
             Ok(writer) => writer,
             Err(error @ StorageError::Unreadable(_)) => {
@@ -652,8 +681,11 @@ impl WriterThread {
         if is_users {
             writer.assign_cluster(self.config.cluster).map_err(failed)?;
         }
+
         // This is usually a power loss, but a copy of an intact replica is safer.
         checksum::set_damaged(path, wal == Some(WalState::Broken));
+
+        // What was known about an earlier file does not hold for this one.
         let writer = self.attach(writer)?;
         let log_position = writer.log_position();
         self.term = log_position.term;

@@ -387,14 +387,22 @@ impl ApplyEndpoint for ServerEndpoint {
     async fn apply(&self, request: Apply) -> Result<ApplyResult, Fault> {
         let mut state = self.state.lock().await;
         let state = &mut *state;
+
+        // The first delivery claims the database, so that no other data cluster can use it.
         let writer = self.writer(state).await?;
         if writer.cluster().is_none() {
             writer.set_cluster(self.cluster).await.map_err(failed)?;
         }
+
+        // Only entries that are not applied yet count, since a repeated entry has older sequence
+        // values.
         let reached = writer.log_position().applied;
         for entry in request.entries.iter().filter(|it| it.index > reached) {
             writer.note_sequences(moved_sequences(entry));
         }
+
+        // A delivery is valid only for the state that its leader knows, and only if neither a later
+        // leader nor a later attempt has come first.
         let incarnation = self.gate.incarnation();
         if request.incarnation != incarnation {
             return Err(Fault::Incarnation(incarnation));
@@ -405,13 +413,18 @@ impl ApplyEndpoint for ServerEndpoint {
         self.gate.check_term(Some(request.term))?;
         state.term = request.term;
         self.gate.check_attempt(&request)?;
+
         if let Some(builds) = &self.builds {
             builds.sweep_once();
         }
+
         // With entries, the check is a part of their transaction.
         if request.entries.is_empty() && self.is_due(state) {
             self.check_in(state).await?;
         }
+
+        // An index that is only being built ahead must not fail a delivery, which then gets a
+        // second try.
         let mut applied = self
             .ahead_of_readers(self.apply_and_pin(state, batch_of(&request)))
             .await;
@@ -427,6 +440,8 @@ impl ApplyEndpoint for ServerEndpoint {
             Ok(outcomes) => outcomes,
             Err(error) => return Err(self.fault(state, error).await),
         };
+
+        // A later connection must find at least this position, or the server has lost commits.
         state.failures = FailureStreak::default();
         state.reached = state.writer.as_ref().map(Writer::log_position);
         let position = self.position_in(state).await?;

@@ -69,6 +69,7 @@ impl Acknowledgements {
         if let Some((index, checksum)) = decision.checksum {
             *self.settled.lock() = Some(Settled { index, checksum });
         }
+
         // While replicas disagree, reads must not see the disputed entry. The stable index moves on
         // once the minority is out of sync.
         if decision.divergent.is_empty() {
@@ -95,6 +96,7 @@ impl Acknowledgements {
                 "a write is answered before it is stable"
             );
         }
+
         if !decision.settled.is_empty() {
             let mut waiters = self.waiters.lock();
             for (index, outcomes) in decision.settled {

@@ -65,11 +65,13 @@ impl Sender {
         let mut appended = replicas.log.appended();
         let stopped = replicas.stopped().clone();
         let mut last = None;
+
         if handle.endpoint.queries() == QueryMode::Run {
             // It would ask for its lease before the first proof, and get it a tick later.
             stopped.run_until_cancelled(replicas.confirm_lead()).await;
         }
         replicas.deciding_source.recall(replicas).await;
+
         while !stopped.is_cancelled() {
             let busy = self.step().await;
             // The data cluster may have been dropped.
@@ -83,6 +85,8 @@ impl Sender {
             if busy {
                 continue;
             }
+
+            // An idle data cluster needs no leases, so its replicas are only checked now and then.
             if replicas.idle.is_idle() {
                 let pause = replicas.idle.pause(IDLE_CLUSTER_TICK, &replicas.runtime);
                 stopped.run_until_cancelled(pause).await;
@@ -94,6 +98,7 @@ impl Sender {
                 handle.update(|status| status.lease_request = None);
                 continue;
             }
+
             let changed = async {
                 let changed = applied.changed().await;
                 changed.is_ok()
@@ -208,6 +213,7 @@ impl Sender {
         if let Some(position) = handle.status().position {
             return Ok(position);
         }
+
         // Writes wait for this replica, so do not spend another timeout on a node that is known to
         // be silent.
         if let Some(ReplicaLocation::Embedded(node)) =
@@ -216,6 +222,7 @@ impl Sender {
         {
             return Err(Fault::Unreachable(format!("node {node} does not answer")));
         }
+
         // A distant database has more time if no write waits for it, or nothing could replace it.
         let is_awaited = replicas
             .replica(handle.id)
@@ -234,6 +241,7 @@ impl Sender {
             position = handle.endpoint.position() => position?,
             () = silence => return Err(Fault::Unreachable("it is silent".to_owned())),
         };
+
         // It has lost what made it a source, and the log from its beginning would replace its tables.
         if position.applied == Index(0) && replicas.is_source(handle.id) {
             return Err(Fault::Tampered(
@@ -242,6 +250,7 @@ impl Sender {
         }
         self.positions().search_adoption(&position).await?;
         self.incarnation_check().note_if_ahead(&position);
+
         // The answer to the first delivery may be lost, too.
         handle.update(|status| {
             *status
@@ -282,6 +291,7 @@ impl Sender {
         let held_since = source
             .filter(|_| replica.state == ReplicaState::InSync)
             .map(|it| it.1);
+
         let (request, more) = match self.deliveries().build(position, replica).await {
             Ok(prepared) => prepared,
             // The missing entries were compacted away, so only a copy can help.
@@ -299,19 +309,25 @@ impl Sender {
                 return false;
             }
         };
+
         // This must follow the request, so that it covers all skip commands in the request.
         if replica.state != ReplicaState::InSync && self.positions().may_contain_skipped(position) {
             return self.fail_permanently(SKIPPED.to_owned(), true).await;
         }
+
+        // A reimport has no rows in the log, so only a copy can bring the changes to this replica.
         if request.entries.iter().any(|it| it.is_reimport()) && !replicas.is_source(replica.id) {
             return self.fail_permanently(OUTDATED.to_owned(), true).await;
         }
+
         // This attempt may succeed, so other senders must not count the earlier failure towards a
         // skip.
         self.handle.update(|status| {
             status.poisoned = None;
             status.held_since.take_if(|it| Some(*it) != held_since);
         });
+
+        // Repeating a delivery is harmless, and much cheaper than a repair.
         let mut wait = RETRY_WAIT;
         let began = replicas.runtime.now();
         for attempt in 1.. {
@@ -418,11 +434,13 @@ impl Sender {
         let Self { replicas, handle } = self;
         let last = request.entries.last().map(|entry| entry.index);
         let checksum = applied.position.checksum;
+
         // Reads on followers never reach the leader, but they need leases too.
         if !applied.is_unread {
             replicas.idle.note_use();
             handle.update(|status| status.read_at = Some(replicas.runtime.now()));
         }
+
         // The outcomes come as one list. Split it by entry, where skipped transactions have none.
         let mut outcomes = applied.outcomes.into_iter();
         let mut decidable = Vec::with_capacity(request.entries.len());
@@ -441,6 +459,8 @@ impl Sender {
                 outcomes.by_ref().take(expected).collect::<Vec<_>>(),
             ));
         }
+
+        // A write is answered only when the reports of all in-sync replicas agree.
         replicas.acks.with_results(|results| {
             for (index, outcomes) in decidable {
                 results.report(handle.id, index, outcomes);
@@ -451,6 +471,8 @@ impl Sender {
                 results.report_checksum(handle.id, last, checksum);
             }
         });
+
+        // The next delivery continues from what this one has told and heard.
         handle.update(|status| {
             status.lease_request = Some(applied.asks);
             status.told_stable = request.stable;
@@ -459,6 +481,8 @@ impl Sender {
             }
             status.heard = Some((applied.position.incarnation, applied.position.applied));
         });
+
+        // This may have been the last replica for which some writes were waiting.
         self.note_position(applied.position);
         replicas.compare_results();
     }
@@ -562,11 +586,13 @@ impl Sender {
     /// Takes the replica out of sync, or waits if it is the last one.
     async fn fail_permanently(&self, reason: String, copy: bool) -> bool {
         let Self { replicas, handle } = self;
+        // The position is forgotten, so that the next step asks the replica again.
         handle.update(|status| {
             status.must_copy |= copy;
             status.save_differences |= copy;
             status.position = None;
         });
+
         let state = replicas.replica(handle.id).map(|replica| replica.state);
         // The replica is being repaired. It begins again, unless that would overwrite a source
         // without its owner's consent.
@@ -583,6 +609,8 @@ impl Sender {
             replicas.runtime.sleep(STALLED_WAIT).await;
             return true;
         }
+
+        // Once the replica is out, writes go on without it.
         if replicas
             .in_sync_set()
             .take_out(handle, reason.clone(), false)
@@ -594,6 +622,7 @@ impl Sender {
             // It could not be taken out because the term is over.
             return false;
         }
+
         // The database of the last replica is the only one, so it is used as it
         // is.
         if !replicas.health.is_stalled() {

@@ -80,6 +80,7 @@ impl InSyncSet<'_> {
             handle.damaged.store(false, Ordering::Relaxed);
             return false;
         }
+
         // The log is about to lose this mark, and such a replica is not to blame for its rows.
         let is_uncompared = replicas
             .replica(handle.id)
@@ -88,6 +89,7 @@ impl InSyncSet<'_> {
             handle.update(|status| status.row_check = super::RowCheck::Due);
         }
         let has_diverged = has_diverged && !is_uncompared;
+
         // A replica that diverges again after each copy would otherwise be copied for ever.
         let quarantined = has_diverged && self.reaches_divergence_limit(handle.id);
         let state = if quarantined {
@@ -102,6 +104,7 @@ impl InSyncSet<'_> {
         } else {
             replicas.warn(handle, "out of sync", &reason);
         }
+
         // This comes before the log entry. Otherwise writes would stop waiting for the replica
         // while it still has a lease.
         handle.update(|status| status.leaving.get_or_insert(Leaving::Held).to_owned());
@@ -114,6 +117,8 @@ impl InSyncSet<'_> {
             handle.damaged.store(false, Ordering::Relaxed);
             return false;
         }
+
+        // The replica may answer reads until its lease ends, so writes wait for it until then.
         *replicas.metrics.taken_out.entry(handle.id.0).or_default() += 1;
         let expiry = replicas.leases().revoke(handle).await;
         handle.update(|status| status.leaving = Some(Leaving::Until(expiry)));
@@ -122,6 +127,7 @@ impl InSyncSet<'_> {
             replicas.runtime.sleep(expiry.since(now)).await;
         }
         handle.update(|status| status.leaving = None);
+
         // Writes that waited only for this replica can be answered now, without another delivery.
         replicas.compare_results();
         true

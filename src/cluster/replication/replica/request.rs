@@ -42,6 +42,7 @@ impl DeliveryBuilder<'_> {
         let written = definition
             .as_ref()
             .map_or(logged, |definition| definition.last_write);
+
         // No replica may overtake those that may yet skip an entry: the source, and for one that
         // catches up, all in sync. A limit beyond the last write restricts nothing.
         let is_in_sync = replica.state == ReplicaState::InSync;
@@ -53,6 +54,7 @@ impl DeliveryBuilder<'_> {
         let limit = limit.filter(|it| *it < written);
         let target = limit.map_or(logged, |it| it.max(position.applied).min(logged));
         let is_held = is_in_sync && limit.is_some();
+
         // The replica has every write, so the log need not be read. It may already be compacted
         // there.
         let (entries, upto) = if written <= after {
@@ -60,6 +62,7 @@ impl DeliveryBuilder<'_> {
         } else {
             self.entries_after(after, target).await?
         };
+
         // A replica that was copied returns its rows only when all others have
         // reached the index of its copy.
         let in_sync_since = definition
@@ -73,6 +76,7 @@ impl DeliveryBuilder<'_> {
             .chain(skips.map(|span| span.end))
             .chain([Index(replicas.to_pass.load(Ordering::Relaxed))])
             .fold(fencing_index.max(replica.since), Index::max);
+
         // Advancing the applied index is a write on the replica, so a mere lease renewal leaves it
         // alone.
         let idle = entries.is_empty()
@@ -80,12 +84,14 @@ impl DeliveryBuilder<'_> {
             && position.applied >= must_reach
             && upto.0.saturating_sub(position.applied.0) < IDLE_ENTRIES_MAX;
         let upto = if idle { position.applied } else { upto };
+
         invariant!(
             entries
                 .iter()
                 .all(|entry| after < entry.index && entry.index <= upto.min(target)),
             "a delivery has entries that are not committed, or not after entry {after}"
         )?;
+
         let request = Apply {
             cluster: replicas.cluster,
             term: replicas.log.own_term(),

@@ -127,14 +127,18 @@ impl ResultComparison {
     /// replica that is being taken out but may still answer reads.
     pub(crate) fn decide(&mut self, reporters: &[Reporter], hold: Option<Index>) -> Decision {
         let mut decision = Decision::default();
+
+        // An entry cannot be decided before the slowest replica has applied it.
         let applied = reporters.iter().map(|reporter| reporter.applied);
         let Some(reached) = applied.chain(hold.filter(|_| !reporters.is_empty())).min() else {
             return decision;
         };
+
         while let Some(entry) = self.entries.first_entry() {
             if *entry.key() > reached {
                 break;
             }
+
             // Replicas that have left do not vote. Nor does a replica that applied the entry
             // without reporting it to this leader.
             let counted: Vec<(Reporter, &[Outcome])> = entry
@@ -151,6 +155,8 @@ impl ResultComparison {
                 decision.divergent = divergent;
                 return decision;
             }
+
+            // All reports that count agree, so any of them can answer the clients.
             let index = *entry.key();
             let mut reports = entry.remove();
             let position = reports
@@ -162,6 +168,7 @@ impl ResultComparison {
                     .push((index, reports.swap_remove(position).1));
             }
         }
+
         self.decide_checksum(reporters, &mut decision);
         decision
     }

@@ -68,6 +68,8 @@ impl OpenTransaction {
     }
 
     async fn log_and_wait(mut self, cancel: &CancellationToken) -> Result<Option<Index>> {
+        // A large transaction has spilled its rows, which are logged in chunks before its last
+        // entry.
         let mut write_set = std::mem::take(self.write_set_mut());
         let (_load, bulk) = match write_set.take_bulk() {
             Some(bulk) => Box::pin(self.complete_chunks(bulk, cancel)).await?,
@@ -75,10 +77,12 @@ impl OpenTransaction {
         };
         let writes = write_set.into_writes();
         let logged = !writes.is_empty() || !self.draft.changes().is_empty() || bulk.is_some();
+
         // A write that found no rows uses up its request id, since a repetition might find some.
         let idempotency_record = self.at_commit.idempotency_record.take().filter(|it| {
             logged || it.signal.is_some() || it.client.is_some() && !it.results.is_empty()
         });
+
         // There is nothing to make durable, so releasing the locks is the whole commit.
         if !logged
             && idempotency_record.is_none()
@@ -88,13 +92,19 @@ impl OpenTransaction {
             self.rollback();
             return Ok(None);
         }
+
         // A transaction without writes is serializable at its snapshot, and needs no validation.
         let read = if logged { self.read_set()? } else { None };
         self.mark_reads(read.as_ref().map(|it| &it.1));
+
+        // The sequencer compares the schema that the rows were made for with the schema at their
+        // place in the log.
         let schema = match self.draft.take_planned_schema() {
             Some(schema) => schema,
             None => self.cluster.definition()?.schema.clone(),
         };
+
+        // Schema changes need an entry of their own, in which changes and rows keep their order.
         let id = self.cluster.ids.next();
         let tables_in_chunks = bulk.iter().flat_map(|it| &it.tables).copied().collect();
         let content = match (self.draft.changes().is_empty(), bulk) {
@@ -124,6 +134,7 @@ impl OpenTransaction {
                 }
             }
         };
+
         // The locks must last until the replicas have applied the write, even if this future is
         // dropped.
         let held = HeldLocks::Of(self.locks.transfer());

@@ -252,12 +252,14 @@ impl WriteSet {
         committed: Option<&Row>,
         row: Option<Row>,
     ) -> Result<()> {
+        // Temporary rows are never logged, and spilled rows have their own undo log.
         if let Some(temporary) = self.temporary_with(rules.table.id) {
             return temporary.put(rules.table.id, &key, row);
         }
         if let Some(bulk) = &mut self.bulk {
             return bulk.put(rules, key, committed.map(|row| encode::row_hash(row)), row);
         }
+
         let table = rules.table.id;
         self.rules.entry(table).or_insert_with(|| rules.clone());
         let bytes = encode::encode_key(&key);
@@ -276,6 +278,8 @@ impl WriteSet {
                 true
             }
         };
+
+        // Overwritten rows stay in the undo log, so every write adds to the size.
         self.bytes +=
             ROW_OVERHEAD + bytes.len() + row.as_ref().map_or(0, |row| estimated_bytes(row));
         if self.bytes > TRANSACTION_BYTES_MAX {
@@ -284,6 +288,7 @@ impl WriteSet {
                 "the transaction has written more than may be kept for it",
             ));
         }
+
         let previous = self.replace(table, bytes.clone(), Some(OverlayRow { key, row }))?;
         self.undo.push(Undo::Row {
             table,
@@ -350,6 +355,8 @@ impl WriteSet {
             temporary: self.temporary.clone(),
             ..WriteSet::default()
         };
+
+        // No replica has a table that the transaction has created, so it counts as truncated.
         let tables = &mut Arc::make_mut(&mut next.overlay).tables;
         if let Some(table) = effects.created {
             tables.insert(table, truncated_table());
@@ -359,6 +366,9 @@ impl WriteSet {
             next.uniques.remove(&table);
             next.rules.remove(&table);
         }
+
+        // The rows that were written so far must have the new format, for later statements to read
+        // them.
         if let Some(conversion) = &effects.conversion
             && let Some(written) = tables.get_mut(&conversion.table)
         {
@@ -366,6 +376,8 @@ impl WriteSet {
             let rules = rules.ok_or_else(|| Error::internal("rules are lost"))?;
             *written = Arc::new(convert_rows(written, conversion, rules)?);
         }
+
+        // The change may have added or dropped unique keys, so their index is built again.
         for (table, rules) in &effects.rules {
             if !next.rules.contains_key(table) {
                 continue;
@@ -509,6 +521,7 @@ impl WriteSet {
     pub fn spill(&mut self, mut bulk: SpilledWrites) -> Result<()> {
         let undo = std::mem::take(&mut self.undo);
         let mut tables = Arc::unwrap_or_clone(std::mem::take(&mut self.overlay)).tables;
+
         // In reverse order, each undo step finds the row that its change wrote.
         let mut changes = Vec::with_capacity(undo.len());
         for step in undo.into_iter().rev() {
@@ -537,6 +550,7 @@ impl WriteSet {
                 }
             }
         }
+
         // The remaining rows were not changed by this step, but loaded or
         // written earlier.
         for (table, written) in &tables {
@@ -549,6 +563,8 @@ impl WriteSet {
                 bulk.take_in(rules, key, row.as_ref())?;
             }
         }
+
+        // Replaying the changes in their order gives each the same position in the new undo log.
         for (table, change) in changes.into_iter().rev() {
             match change {
                 None => bulk.truncate(table),
@@ -559,6 +575,7 @@ impl WriteSet {
                 }
             }
         }
+
         *self = WriteSet {
             bulk: Some(Box::new(bulk)),
             temporary: self.temporary.take(),
@@ -586,6 +603,7 @@ impl WriteSet {
                 tables: self.emptied.iter().copied().collect(),
             });
         }
+
         let mut phases: [BTreeMap<TableId, Vec<RowChange>>; 3] = Default::default();
         let tables = &mut Arc::make_mut(&mut self.overlay).tables;
         // Rows that were only loaded are not in this map.
@@ -613,6 +631,7 @@ impl WriteSet {
                 after: row,
             });
         }
+
         for (table, mut changes) in phases.into_iter().flatten() {
             // The order must not depend on the hash map.
             changes.sort_by_cached_key(|change| encode::encode_key(&change.key));
