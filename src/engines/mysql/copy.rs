@@ -31,11 +31,15 @@ pub(super) async fn replace(
     on_progress: &(dyn Fn(u64) + Sync),
 ) -> Result<()> {
     let schema = Arc::clone(source.schema());
+
+    // A name that belongs to another program must fail the copy before any rows are loaded.
     let old = old.map(ownership::table_names).unwrap_or_default();
     let new = ownership::table_names(&schema);
     ownership::inventory(session, &new)
         .await?
         .check_copy(&old, &new)?;
+
+    // DDL commits at once, so the rows go to spare tables, outside any transaction.
     let dropped = old.into_iter().map(|it| it.name).collect();
     let mut switch = Switch {
         moves: Vec::new(),
@@ -50,6 +54,8 @@ pub(super) async fn replace(
         };
         loaded.push(load(session, table, source, &mut count).await?);
     }
+
+    // pyql's own tables are not exchanged. They change in the transaction that commits the switch.
     session
         .queue("BEGIN; DELETE FROM _pyql_entries; DELETE FROM _pyql_outcomes")
         .await?;
@@ -64,6 +70,8 @@ pub(super) async fn replace(
             Vec::new(),
         ));
     }
+
+    // A repeated delivery is answered from the stored outcomes, so they are a part of the copy.
     let mut after = Index(0);
     loop {
         let outcomes = source.outcomes(after)?;
@@ -73,6 +81,8 @@ pub(super) async fn replace(
         after = *last;
         position::store_outcomes(session, outcomes).await?;
     }
+
+    // The copy replaces whatever other programs have edited, so their marks go too.
     session.queue(write_fence::FORGET).await?;
     SchemaRow::Schema.store(session, &schema).await?;
     position::store(session, &source.log_position()).await?;
@@ -90,6 +100,8 @@ async fn load(
     let indexes = std::mem::take(&mut layout.indexes);
     let layout = switch::create_spare(session, layout).await?;
     session.send().await?;
+
+    // Two connections may take pages, and each page begins where the last has ended.
     let mut after = None;
     let page = Mutex::new(|| -> Result<Option<Inserts>> {
         let rows = source.rows(table, after.clone())?;
@@ -101,6 +113,8 @@ async fn load(
         Ok(Some(layout.inserts(&rows)))
     });
     let page = || page.lock()();
+
+    // A small table is not worth a second connection.
     let mut first = 0..PAGES_ALONE;
     insert(session, || first.next().map_or(Ok(None), |_| page())).await?;
     if first.is_empty() {
@@ -113,6 +127,8 @@ async fn load(
             Err(_) => insert(session, page).await?,
         }
     }
+
+    // One statement adds all indexes, so that the table is altered only once.
     if !indexes.is_empty() {
         let clauses = joined(
             indexes

@@ -223,6 +223,8 @@ impl WriteConnection for MysqlWriter {
         for searched in all {
             layouts.push(self.rows_of(searched.table).await?);
         }
+
+        // All searches are queued, so that they share a round trip.
         for (at, (searched, layout)) in all.iter().zip(&layouts).enumerate() {
             for values in searched.values.chunks(VALUES_MAX) {
                 let (sql, matching) = match searched.search {
@@ -239,10 +241,14 @@ impl WriteConnection for MysqlWriter {
                 sent.push((at, matching));
             }
         }
+
+        // With so many rows, pyql may take long until its next statement, and the server would
+        // close the connection.
         if all.iter().any(|it| it.values.len() > VALUES_MAX) {
             self.has_long_timeout = true;
             self.session.queue(LONG_IDLE).await?;
         }
+
         // It comes last, so that it shows whatever has changed the rows.
         self.session.queue(STATE).await?;
         let mut results = self.session.send().await?;
@@ -250,6 +256,8 @@ impl WriteConnection for MysqlWriter {
             .expect(&mut self.session, self.applied)
             .await?;
         self.is_checked = true;
+
+        // A long search was split into several statements, whose rows are joined again.
         let mut found = vec![Vec::new(); all.len()];
         for ((at, matching), first) in sent.into_iter().zip(results) {
             match matching {
@@ -265,18 +273,22 @@ impl WriteConnection for MysqlWriter {
     async fn write(&mut self, changes: &TableChanges) -> Result<()> {
         let layout = self.rows_of(&changes.table).await?;
         let session = &mut self.session;
+
+        // The owner may have replaced the table. A spare table was made by pyql for this entry.
         if !layout.name.starts_with(SPARE) {
             let was_denied = &session.config.shared.has_warned_of_triggers;
             let is_fenced = self.can_fence && !was_denied.load(Ordering::Relaxed);
             let proof = ownership::proof(&layout.name, session.config.shard, is_fenced);
             session.queue(&proof).await?;
         }
+
         if changes.emptied {
             // TRUNCATE would commit.
             session
                 .queue(&format!("DELETE FROM {}", quote(&layout.name)))
                 .await?;
         }
+
         // One statement cannot give many rows different values, so they are deleted and inserted.
         let replaced = Vec::from_iter(changes.old_keys());
         for keys in replaced.chunks(VALUES_MAX) {
@@ -288,6 +300,7 @@ impl WriteConnection for MysqlWriter {
         {
             layout.inserts(rows).queue(session).await?;
         }
+
         for side in &changes.entries {
             if changes.emptied {
                 entries::clear(session, side.index).await?;

@@ -25,10 +25,15 @@ pub(super) async fn replace(
     session
         .run("BEGIN; CREATE SCHEMA IF NOT EXISTS public")
         .await?;
+
+    // The database may have tables of other programs, so all names are checked before anything is
+    // dropped.
     let old_names = old.map(|it| MIRROR.names_of_tables(it)).unwrap_or_default();
     let new_names = MIRROR.names_of_tables(source.schema());
     let found = ownership::inventory(session, &[&old_names[..], &new_names].concat()).await?;
     let in_the_way = found.check_copy(&old_names, &new_names)?;
+
+    // A snapshot from before the copy would see the new tables as empty.
     session.exclude_snapshots().await?;
     for table in source.schema().tables.values() {
         // A table that was dropped and made again in the meantime inherits no privileges.
@@ -38,6 +43,9 @@ pub(super) async fn replace(
         }
         drop_entries(session, table).await?;
     }
+
+    // A table that another program has put in the place of pyql's is not dropped. If the copy needs
+    // its name, it is moved aside.
     for table in old.iter().flat_map(|old| old.tables.values()) {
         if found.owns(&MIRROR.table_name(table)) {
             drop_table(session, table).await?;
@@ -48,6 +56,8 @@ pub(super) async fn replace(
     for it in &in_the_way {
         make_room(session, &it.schema, &it.name).await?;
     }
+
+    // The tables need their schemas, collations and extensions.
     let namespaces = &source.schema().created_namespaces;
     let gone = old
         .iter()
@@ -58,8 +68,12 @@ pub(super) async fn replace(
     let schema = Arc::clone(source.schema());
     session.run(collations::DROP_COPIES).await?;
     extra_indexes::create_prerequisites(session, &schema).await?;
+
+    // The extra indexes follow the rows, since building is faster than maintaining them.
     copy_tables(session, source, on_progress).await?;
     extra_indexes::build_due(session, &schema).await?;
+
+    // The copy has replaced whatever other programs had edited, so their marks go with this commit.
     session.run(write_fence::FORGET).await?;
     position::store_schema(session, source.schema()).await?;
     position::store(session, &source.log_position(), Vec::new()).await?;

@@ -50,15 +50,23 @@ pub(super) async fn write(
 ) -> Result<(), StorageError> {
     let table = &changes.table;
     let name = table.qualified();
+
+    // TRUNCATE and COPY cannot carry the condition by which other writes prove that the table is
+    // pyql's.
     if changes.emptied || changes.added.len() >= BULK_ROWS {
         ownership::queue_proof(session, table).await?;
     }
+
+    // An older snapshot would see the truncated table as empty.
     if changes.emptied {
         session.exclude_snapshots().await?;
         let sides = changes.entries.iter().map(|it| side_table(it.index));
         let tables = joined(std::iter::once(name.clone()).chain(sides));
         session.run(&format!("TRUNCATE {tables}")).await?;
     }
+
+    // Deletions come first and insertions last, so that a unique value is free before another row
+    // takes it.
     let (stored, key) = (ServerTable::managed(table), table.key_positions());
     stored.delete(session, &key, &changes.removed).await?;
     if let Some(staged) = StagedColumn::converted(table) {
@@ -72,6 +80,7 @@ pub(super) async fn write(
     } else {
         copy(session, table, &name, &changes.added).await?;
     }
+
     for entries in &changes.entries {
         let side = ServerTable::side(entries.index);
         side.delete(session, &[0], &entries.removed).await?;

@@ -35,6 +35,7 @@ pub(crate) async fn accept(
     changes: &[SchemaChange],
     has_written: bool,
 ) -> std::result::Result<(), SourceError> {
+    // The owner's objects, and the owner's edits of imported objects, must survive the statement.
     let last = &Arc::new(schema.apply(changes).map_err(failed)?);
     if let Some(name) = ownership::affected_object(connection, database, schema, changes).await? {
         return Err(SourceError::Refused(format!(
@@ -46,15 +47,20 @@ pub(crate) async fn accept(
             "dropping {name}, which was changed in the source,"
         )));
     }
+
+    // Each change is translated now, while a refusal can still keep it out of the log.
     let mut before = schema.clone();
     let mut has_managed = false;
     for change in changes {
         let after = Arc::new(before.apply(std::slice::from_ref(change)).map_err(failed)?);
+        // Such a change needs no DDL on the user's tables, but may write to pyql's own.
         if !before.concerns(database, change) {
             has_managed |= change.table().is_some();
             before = after;
             continue;
         }
+
+        // The copies of the rows would keep their old values, and no longer match the table.
         if let SchemaChange::SetType { table, .. } = change
             && is_keyless(table_of(&before, *table)?)
             && !change.only_widens(&before)
@@ -63,6 +69,7 @@ pub(crate) async fn accept(
                 "another type for a column of a table without a primary key".to_owned(),
             ));
         }
+
         let step = SchemaStep {
             change,
             first: schema,
@@ -165,6 +172,7 @@ impl SchemaEntry {
         before: &Schema,
         steps: &[DdlBatch<'_>],
     ) -> Result<SchemaEntry> {
+        // The tables have these changes already, so there is nothing to translate or to journal.
         if steps.iter().any(|it| is_reimport(it.changes)) {
             let lacks =
                 || StorageError::tampered("the source lacks direct changes that it once had");
@@ -176,16 +184,22 @@ impl SchemaEntry {
                 ..SchemaEntry::default()
             });
         }
+
+        // A change may be translated with regard to the schema at the end of its step.
         let mut lasts = VecDeque::new();
         let mut schema = Arc::new(before.clone());
         for step in steps {
             schema = Arc::new(schema.apply(step.changes).map_err(failed)?);
             lasts.extend(step.changes.iter().map(|_| schema.clone()));
         }
+
+        // A journal for the same version means that an earlier attempt at this entry was
+        // interrupted.
         let journal = state::get::<Journal>(&mut *tables.connection, entry::JOURNAL).await?;
         let interrupted = journal
             .map(|(_, it)| it)
             .filter(|it| it.version == before.version);
+
         // After an interruption some names are pyql's already, so each change is checked by itself.
         if interrupted.is_none() {
             let connection = &mut *tables.connection;
@@ -197,6 +211,7 @@ impl SchemaEntry {
             )?;
             ownership::check_changes(connection, before, &footprint).await?;
         }
+
         Ok(SchemaEntry {
             version: before.version,
             lasts,
@@ -253,6 +268,9 @@ impl SchemaEntry {
             after: schemas.after,
             last,
         };
+
+        // After a reimport the user's tables have the change already, and only pyql's copies of
+        // rows are left. A change that an interrupted attempt has made must not be made twice.
         if self.is_reimport {
             if let SchemaChange::DropTable(_) = change {
                 change_copies(tables, step).await?;
@@ -266,6 +284,8 @@ impl SchemaEntry {
             self.at_end.extend(at_end);
             self.make(tables, step, &now).await?;
         }
+
+        // A new table needs its write fence. With transactional DDL, `end` adds it.
         let syntax = tables.connection.syntax();
         if let SchemaChange::CreateTable(table) = change {
             self.created.push(table.id);
@@ -287,6 +307,7 @@ impl SchemaEntry {
                     .await?;
             }
         }
+
         self.unfilled = unfilled_column(change, schemas.after);
         self.done += 1;
         tables.use_schema(schemas.after);
@@ -327,6 +348,7 @@ impl SchemaEntry {
         if self.interrupted.is_none_or(|it| it.change < self.done) {
             change_copies(tables, step).await?;
         }
+
         let connection = &mut *tables.connection;
         for statement in statements {
             if syntax.has_transactional_ddl {
@@ -334,6 +356,9 @@ impl SchemaEntry {
                 connection.run(statement).await?;
                 continue;
             }
+
+            // The DDL commits at once, so the journal is committed before it. After a crash, the
+            // fingerprint helps to tell whether the statement has run.
             let journal = Journal {
                 version: self.version,
                 change: self.done,
@@ -344,6 +369,9 @@ impl SchemaEntry {
             let is_first = !std::mem::replace(&mut self.has_committed, true);
             let sql = format!("{note}; COMMIT; {statement}; {}", syntax.begin_write);
             let done = connection.run(&sql).await;
+
+            // If the server has refused the entry's first statement and nothing has changed, the
+            // entry can still be refused as a whole.
             if is_first
                 && done.as_ref().is_err_and(|it| it.schema_error().is_some())
                 && !changes_copies(step)

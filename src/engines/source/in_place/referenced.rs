@@ -48,6 +48,9 @@ pub(super) async fn check(
         if key.parent != [table.namespace.name(), table.name.as_str()] {
             continue;
         }
+
+        // Only the values that disappear matter. If they are not known, because the table is
+        // emptied or pyql lacks a referenced column, every row counts as removed.
         let positions = key
             .columns
             .iter()
@@ -67,9 +70,12 @@ pub(super) async fn check(
             }
             _ => vec![None],
         };
+
         let [own, referenced] =
             [0, 1].map(|at| joined(key.columns.iter().map(|it| quote(&it[at]))));
         for condition in conditions {
+            // pyql may not read the referencing table, so it must assume that a row refers to
+            // these.
             let Some(child) = &key.readable_as else {
                 return Err(violation(key, "may refer"));
             };

@@ -65,6 +65,9 @@ pub(super) async fn table(
 ) -> Result<u64> {
     let (layout, width) = (tables.layout(table).await?, table.visible().count());
     let connection = &mut *tables.connection;
+
+    // The table may not fit into memory, so both sides are compared by sums of hashes. Only the
+    // rows in buckets that differ need a closer look.
     let mut present = 0;
     if let Some(layout) = &layout {
         let sql = format!("SELECT count(*) FROM {}", layout.name);
@@ -74,6 +77,8 @@ pub(super) async fn table(
     if is_keyless(table) {
         keyless::change(connection, &[KeylessChange::Clear(table.id)]).await?;
     }
+
+    // The copies of rows without a key are pyql's own, so they are replaced even if no row differs.
     let (mut after, mut count) = (None, 0);
     while let Some(rows) = next_rows(copy, table, &mut after)? {
         count += rows.len() as u64;
@@ -88,14 +93,19 @@ pub(super) async fn table(
             keyless::change(connection, &puts).await?;
         }
     }
+
+    // The source stores no rows for this table, so there is nothing to compare.
     let Some(layout) = layout else {
         return Ok(count);
     };
+
     scan(connection, &layout, &mut |row| buckets.add(0, &row)).await?;
     ownership::prove_now(connection, table).await?;
     if buckets.0.iter().all(|it| it[0] == it[1]) {
         return Ok(count);
     }
+
+    // The user's rows may be the right ones, so only their owner can give them up.
     if !may_overwrite {
         return Err(StorageError::tampered(format!(
             "its own table {} differs from that of the other replicas",
@@ -116,6 +126,8 @@ async fn overwrite(
     buckets: &mut Buckets,
 ) -> Result<usize> {
     let (table, width) = (&*layout.table, layout.columns.len());
+
+    // Rows are counted by hash, because a table without a key may have duplicates.
     let mut present: HashMap<RowHash, u64> = HashMap::new();
     scan(connection, layout, &mut |row| {
         if buckets.may_differ(&row) {
@@ -123,6 +135,9 @@ async fn overwrite(
         }
     })
     .await?;
+
+    // What the copy does not account for must go. Hashes cannot delete rows, so a second scan
+    // fetches them.
     let (mut unwanted, mut after) = (present.clone(), None);
     while let Some(rows) = next_rows(copy, table, &mut after)? {
         for row in &rows {
@@ -134,6 +149,9 @@ async fn overwrite(
         surplus.extend(take(&mut unwanted, &row).then_some(row))
     })
     .await?;
+
+    // A wrong row whose key is in the copy is updated, so that it keeps what pyql does not know of
+    // it.
     let key = |row: &Row| encode_key(&key_of(table, row));
     let keys: HashSet<_> = surplus
         .iter()
@@ -148,6 +166,8 @@ async fn overwrite(
     }
     let mut written = surplus.len();
     rows::write(connection, layout, &pair(table, surplus, updated)).await?;
+
+    // The missing rows come last, when the wrong rows have freed their unique values.
     while let Some(mut inserted) = next_rows(copy, table, &mut after)? {
         inserted.retain(|it| {
             buckets.may_differ(&it[..width])

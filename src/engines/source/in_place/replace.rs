@@ -29,6 +29,9 @@ impl Writer {
         let syntax = self.connection().syntax();
         self.begin_copy(&schema, may_overwrite).await?;
         let mut statements = vec![self.storing(&schema).await?];
+
+        // The adopted tables come first: if one differs, the repair fails before any managed table
+        // is copied.
         let mut tables = Vec::from_iter(
             schema
                 .tables
@@ -47,6 +50,8 @@ impl Writer {
             };
             on_progress(rows);
         }
+
+        // A repeated delivery is answered from the stored outcomes, so they are a part of the copy.
         let mut after = Index(0);
         while let outcomes = copy.outcomes(after)?
             && let Some((last, _)) = outcomes.last()
@@ -55,6 +60,9 @@ impl Writer {
             self.queue_outcomes(outcomes).await?;
             self.flush().await?;
         }
+
+        // The position commits with the rows, so that a crash leaves either the old replica or the
+        // new.
         self.update_readable().await?;
         statements.extend([
             state::put_statements(syntax, entry::POSITION, position.applied.0, &position)?,

@@ -215,15 +215,19 @@ impl Tables {
 
     pub(super) async fn search(&mut self, table: &Table, search: Search<'_>) -> Result<Vec<Row>> {
         let is_managed = self.is_managed(table.id);
+        // The hidden key exists only in pyql's copies of the rows.
         if !is_managed && is_keyless(table) && search.positions == table.key_positions() {
             return keyless::with_keys(&mut *self.connection, table.id, search.values).await;
         }
+
         let wanted: HashSet<_> = search.values.iter().map(|it| encode_key(it)).collect();
         // The server may take more values for equal than a data cluster does.
         let is_wanted = |row: &Row| {
             let own = Row::from_iter(search.positions.iter().map(|it| row[*it].clone()));
             wanted.contains(&encode_key(&own)) && search.nulls.iter().all(|it| row[*it].is_null())
         };
+
+        // The store answers from its own entries, if it has some for these columns.
         let positions = [search.positions, search.nulls].concat();
         if is_managed
             && let Some(queries) =
@@ -237,10 +241,14 @@ impl Tables {
             rows.retain(is_wanted);
             return Ok(rows);
         }
+
+        // If the server cannot compare the columns, all rows are read and compared here.
         let Some(statement) = self.searching(table, search).await? else {
             self.open_where(table, &[]).await?;
             return self.rest(is_wanted).await;
         };
+
+        // Rows without a key get their hidden keys from their copies, which may return a row twice.
         let mut rows = self
             .connection
             .exchange(&[statement])

@@ -98,6 +98,8 @@ impl Writer {
 
     /// Fails if another program has changed the columns of a table, or removed its write fence.
     async fn check_shapes(&mut self) -> Result<()> {
+        // The check is too slow to precede every transaction. And while there is a journal, an
+        // interrupted schema entry has changed tables whose new shapes are not stored yet.
         let began = self.runtime.now();
         if began < self.shapes_due
             || state::get::<Journal>(self.connection(), entry::JOURNAL)
@@ -106,6 +108,7 @@ impl Writer {
         {
             return Ok(());
         }
+
         let schema = unaltered(&mut *self.tables.connection, &self.tables.adopted).await?;
         let is_fenced = self
             .connection()
@@ -116,6 +119,8 @@ impl Writer {
             // A table that was replaced needs other advice than a fence that was damaged.
             ownership::check_tables(self.connection(), &schema).await?;
         }
+
+        // Changed columns are reported before a damaged fence, since that error can name the table.
         let stored = stored_shapes(self.connection()).await?;
         let found = shapes(&schema, &self.connection().layouts(&schema).await?)?;
         if let Some(table) = schema
@@ -131,11 +136,17 @@ impl Writer {
         if !is_fenced {
             return Err(StorageError::tampered("a table has lost its guard"));
         }
+
+        // The owner may also have added foreign keys or changed readable tables, which is no
+        // failure.
         self.outside_keys = referenced::outside_keys(self.connection(), &schema).await?;
         self.readable
             .check(&mut *self.tables.connection, &self.tables.store)
             .await?;
         self.is_unfinished |= self.readable.is_due();
+
+        // The pause grows with the duration of the check, so that a large schema does not slow
+        // writes.
         let now = self.runtime.now();
         self.shapes_due = now + SHAPE_PERIOD.max(now.since(began) * SHAPE_PAUSE_FACTOR);
         Ok(())
@@ -236,6 +247,8 @@ impl Writer {
         if !self.is_unfinished {
             return Ok(());
         }
+
+        // The triggers of newly adopted tables must not fire for the rows that pyql writes.
         let connection = &mut *self.tables.connection;
         let syntax = connection.syntax();
         if state::get::<()>(connection, entry::ARRIVED)
@@ -248,6 +261,8 @@ impl Writer {
                 .run(&state::removal(syntax, entry::ARRIVED))
                 .await?;
         }
+
+        // A rollback also undoes the refresh, so the new state is kept only if the tables have it.
         if self.readable.is_due() {
             if syntax.has_transactional_ddl {
                 connection.run(syntax.begin_write).await?;
@@ -264,6 +279,8 @@ impl Writer {
             }
             done?;
         }
+
+        // After a failure above the flag stays set, and the next write tries again.
         self.is_unfinished = false;
         Ok(())
     }
@@ -272,32 +289,60 @@ impl Writer {
     async fn write_table(&mut self, changes: &TableChanges, at_once: bool) -> Result<()> {
         let table = &changes.table;
         let unfilled = self.altering.take_unfilled(table.id);
+
         // The log takes a table that is imported again for new and empty.
         let keeps_rows = self.altering.is_reimport && stores_rows(&self.tables.schema, table.id);
         if keeps_rows || self.tables.schema.is_progress_table(table.id.0) {
             return Ok(());
         }
+
+        // Nothing may be changed before the source has shown its position and its write fence. The
+        // old rows tell which columns an update changes, and identify the rows that have no key.
         self.batch.confirm(&mut *self.tables.connection).await?;
         let old = self.old_rows(changes).await?;
+
+        // A managed table is pyql's own, so the precautions below for the user's tables do not
+        // apply.
         if self.tables.is_managed(table.id) {
             return self.write_managed(changes, old).await;
         }
+
+        // The user's table has no column for the hidden keys, so they are stored with copies of its
+        // rows.
         if is_keyless(table) {
             self.write_copies(changes, &old).await?;
         }
+
+        // The source stores no rows for a partitioned table, and fills a materialized view itself.
         let Some(layout) = self.tables.layout(table).await? else {
             return Ok(());
         };
+
+        // Queued statements share a round trip with the commit, where nobody can react to their
+        // results. So there are four reasons to take the slow path, and write at once:
+        // - `at_once`: the caller looks for the transaction that the source refuses, or the rows
+        //   belong to a schema change.
+        // - `emptied`: the DELETE of all rows is sent by itself, and must follow the queued
+        //   statements.
+        // - `needs_counts`: the key may not find exactly its row, so the written rows must be
+        //   counted.
+        // - `exchanges_values`: a row that the log removes and adds has become an UPDATE, since it
+        //   takes a unique value from another row. If the source refuses that, it is deleted and
+        //   inserted after all.
         let needs_counts = !old.is_empty() && !rows::has_exact_key(&layout);
         let paired = repair::pair(table, old, changes.new_rows().cloned().collect());
         let exchanges_values = paired.updated.len() > changes.updated.len();
         let at_once = at_once || changes.emptied || needs_counts || exchanges_values;
         let (batch, connection) = (&mut self.batch, &mut *self.tables.connection);
+
         // The owner may have replaced the table since the last check of the shapes.
         let is_fenced = !self.altering.has_created(table.id);
         if is_fenced {
             connection.prove_ownership(table, at_once).await?;
         }
+
+        // The writer silences foreign keys, so it must itself protect the rows of tables that were
+        // not imported.
         let removed = (!changes.emptied).then_some(&paired);
         let checked = referenced::check(connection, &self.outside_keys, &layout, removed).await;
         if checked.is_err() {
@@ -305,6 +350,8 @@ impl Writer {
             self.shapes_due = self.runtime.now();
             return checked;
         }
+
+        // The slow path gets the source's answer to each statement, and names a row that it refuses.
         if at_once {
             batch.flush(connection).await?;
             if changes.emptied {
@@ -318,6 +365,9 @@ impl Writer {
                 .map(|it| rows::first_columns(&layout, it));
             return rows::write(connection, known.as_ref().unwrap_or(&layout), &paired).await;
         }
+
+        // The fast path. Deletions come first and insertions last, so that a unique value is free
+        // before another row takes it.
         let target = &rows::target(&layout, is_fenced);
         batch
             .queue(connection, target, Action::Delete, &paired.deleted)
@@ -388,6 +438,8 @@ impl WriteConnection for Writer {
     }
 
     async fn recover(&mut self) -> Result<Option<(LogPosition, Arc<Schema>)>> {
+        // Whatever the failed transaction has left in memory is replaced by what the source has
+        // committed.
         (self.batch, self.lost_shapes) = Default::default();
         let connection = self.connection();
         // SQLite fails if no transaction is open. Any other failure shows again below.
@@ -397,6 +449,8 @@ impl WriteConnection for Writer {
         let Some(((_, position), schema)) = position.zip(schema) else {
             return Ok(None);
         };
+
+        // Sequence values that have moved since the last commit are newer than the stored ones.
         connection.become_writer(&schema).await?;
         upgrade_shapes(connection).await?;
         if !self.sequences.has_moved {
@@ -485,6 +539,8 @@ impl WriteConnection for Writer {
     }
 
     async fn search(&mut self, all: &[TableSearch<'_>]) -> Result<Vec<Vec<Row>>> {
+        // Searches that are a single statement wait for one common round trip. Any other search
+        // bypasses the batch, so the queued writes must go first.
         let mut found: Vec<Vec<Row>> = vec![Vec::new(); all.len()];
         let (mut statements, mut numbers) = (Vec::new(), Vec::new());
         for (number, it) in all.iter().enumerate() {
@@ -508,6 +564,7 @@ impl WriteConnection for Writer {
                 found[number] = self.tables.search(it.table, search).await?;
             }
         }
+
         let results = self
             .batch
             .send(&mut *self.tables.connection, statements)
@@ -521,6 +578,9 @@ impl WriteConnection for Writer {
                 rows
             };
         }
+
+        // The rows that were found are likely to be written next, which then need not read them
+        // again.
         for (it, rows) in all.iter().zip(&mut found) {
             self.batch.remember(it.table, rows);
             self.altering.hide_unfilled(it.table.id, rows);
@@ -563,8 +623,11 @@ impl WriteConnection for Writer {
     }
 
     async fn change(&mut self, change: &SchemaChange, schemas: Schemas<'_>) -> Result<()> {
+        // The queued and the remembered rows have the columns from before the change.
         self.flush().await?;
         self.batch.forget_old();
+
+        // A change that does not concern the adopted objects must not touch the user's tables.
         let database = self.tables.database;
         if !schemas.before.concerns(database, change)
             || schemas.after.is_shared() && !schemas.before.is_shared()
@@ -581,6 +644,8 @@ impl WriteConnection for Writer {
             self.tables.use_schema(schemas.after);
             return Ok(());
         }
+
+        // Even a change that fails may have committed DDL, after which the entry cannot be refused.
         self.redefined
             .extend(drift::redefined(schemas.before, change));
         let changed = self
@@ -601,6 +666,9 @@ impl WriteConnection for Writer {
     async fn commit(&mut self, commit: Commit<'_>) -> Result<()> {
         let syntax = self.connection().syntax();
         self.queue_outcomes(commit.outcomes).await?;
+
+        // The schema is stored with the shapes that the tables have now, so that the next check
+        // does not blame another program for this entry.
         if let Some(schema) = commit.schema {
             self.sequences.forget_dropped(schema);
             let sql = self.storing(schema).await?;
@@ -608,6 +676,8 @@ impl WriteConnection for Writer {
             self.update_readable().await?;
             self.record_versions().await?;
         }
+
+        // The position commits with the rows, so that no entry is applied twice after a crash.
         let position = vec![
             Value::text(entry::POSITION),
             Value::Int(commit.position.applied.0 as i64),
@@ -630,10 +700,14 @@ impl WriteConnection for Writer {
             )));
         }
         last.push(Statement::Fixed("COMMIT".to_owned()));
+
+        // The queued rows and the COMMIT share one round trip.
         std::mem::take(&mut self.batch)
             .send(self.connection(), last)
             .await?;
         self.sequences.has_moved = false;
+
+        // The new schema may have tables whose triggers and foreign keys are not silenced yet.
         if let Some(schema) = commit.schema {
             self.connection().become_writer(schema).await?;
             // The entry is committed. The next call tries again, and reports the failure.

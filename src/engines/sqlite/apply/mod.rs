@@ -87,6 +87,7 @@ pub(super) fn transactions(
     changed: &mut BTreeMap<TableId, Index>,
     savepoints: bool,
 ) -> Result<Vec<Outcome>, ApplyError> {
+    // Other entries have no client transactions; see `schema_entry`.
     let ApplyContent::Transactions {
         transactions,
         chunks,
@@ -95,13 +96,17 @@ pub(super) fn transactions(
     else {
         return Ok(Vec::new());
     };
+
     let index = entry.index;
     let mut chunks = chunks;
     let mut outcomes = Vec::with_capacity(transactions.len());
     for transaction in transactions {
+        // The log has given up this transaction, so no replica applies it or reports an outcome.
         if entry.skip.contains(&transaction.id) {
             continue;
         }
+
+        // The chunks belong to the first transaction only. A build may have loaded them ahead.
         let mut note = |write: &Write| note_table(write, index, changed);
         let chunks = chunks.take();
         let load = chunks.map_or(Ok(None), |chunks| {
@@ -114,6 +119,9 @@ pub(super) fn transactions(
             writes: &transaction.writes,
             note: &mut note,
         };
+
+        // A failure names its transaction, so that the leader can skip it if it fails on every
+        // replica.
         let result = one(database, tables, whole, savepoints);
         let result = result.map_err(|broken| match broken {
             ApplyError::Failed(StorageError::Failed(Reason { message, .. })) => {
@@ -126,6 +134,7 @@ pub(super) fn transactions(
             }
             other => other,
         })?;
+
         outcomes.push(Outcome {
             id: transaction.id,
             result,
@@ -170,11 +179,16 @@ fn one(
         }
         Err(WriteError::Refused(failure)) => *failure,
     };
+
+    // The transaction is refused. Some errors make SQLite roll back everything, and then the
+    // earlier transactions of the delivery are lost too.
     if !database.in_transaction() {
         return Err(ApplyError::Failed(StorageError::failed(
             "the database ended the transaction",
         )));
     }
+
+    // Without a savepoint, the refusal stands only if there is nothing to undo.
     if savepoints {
         database.execute("ROLLBACK TO client", [])?;
         database.execute("RELEASE client", [])?;

@@ -189,12 +189,17 @@ impl PartialReplica for PartialDatabase {
     fn changes(&mut self, table: TableId) -> Result<TableChanges, StorageError> {
         let table = self.tables.get(table).map_err(broken)?;
         let table = table.ok_or_else(|| StorageError::failed("no such table"))?;
+
+        // After a TRUNCATE the replica has none of the loaded rows, so every row here is new.
         let emptied = self.tables.searches();
         let emptied = emptied.is_some_and(|(it, _)| it.emptied.contains(&table.table.id));
         let mut loaded = self.loaded.remove(&table.table.id).unwrap_or_default();
         if emptied {
             loaded.clear();
         }
+
+        // The changes are the difference between the rows that were loaded and those that are here
+        // now. A loaded key that the scan does not meet was deleted.
         let (mut changed, mut added) = (Vec::new(), Vec::new());
         let names = pyql_executor::layout::all_names(&table.table);
         let sql = format!("SELECT {names} FROM {}", quote(&table.table.storage_name()));
@@ -211,6 +216,9 @@ impl PartialReplica for PartialDatabase {
         }
         let removed = loaded.keys().map(|key| decode_row(key).map_err(broken));
         let mut removed = removed.collect::<Result<Vec<_>, _>>()?;
+
+        // Updates must work in any order. A row that takes a unique value from another updated row
+        // could clash with it, so it is removed and added instead.
         let holders = self.holders.remove(&table.table.id).unwrap_or_default();
         let changing = HashSet::<u128>::from_iter(changed.iter().map(|it| it.0));
         let mut updated = Vec::new();
@@ -223,6 +231,8 @@ impl PartialReplica for PartialDatabase {
                 updated.push(row);
             }
         }
+
+        // The statement borrows the database, which the side tables need next.
         drop(rows);
         drop(statement);
         let sides = table.uniques.iter().filter(|it| it.side_table.is_some());

@@ -90,9 +90,12 @@ impl<'a> TransactionApplier<'a> {
     ) -> StepResult<u64> {
         let table = self.table(id)?;
         let statements = &mut RowStatements::default();
+        // A point write is logged without looking for its row, so a missing row is no error.
         let Some(before) = self.find_row(statements, &table, key)? else {
             return Ok(0);
         };
+
+        // All assignments see the old row. A row that is above the limit already may keep its size.
         let mut after = before.clone();
         let mut bytes = estimated_bytes(&before);
         let bytes_max = bytes.max(UPDATED_ROW_BYTES_MAX);
@@ -116,6 +119,8 @@ impl<'a> TransactionApplier<'a> {
                 break;
             }
         }
+
+        // The leader has not seen the new row, so every replica checks it, with the same result.
         if bytes > bytes_max {
             let message = format!("row is too big: maximum size {UPDATED_ROW_BYTES_MAX}");
             let failure = failure(SqlState::PROGRAM_LIMIT_EXCEEDED, message);
@@ -123,6 +128,7 @@ impl<'a> TransactionApplier<'a> {
         }
         check_not_null(&table, &after)?;
         check_conditions(&table, &after)?;
+
         self.change_row(statements, &table, before, &after)?;
         self.after_image(&after);
         Ok(1)
@@ -154,6 +160,9 @@ impl<'a> TransactionApplier<'a> {
     pub(super) fn change_rows(&mut self, id: TableId, changes: &[RowChange]) -> StepResult<u64> {
         let table = self.table(id)?;
         let statements = &mut RowStatements::default();
+
+        // All old rows are checked before the first write, while they are still as the leader read
+        // them.
         let mut befores = Vec::with_capacity(changes.len());
         for change in changes {
             if let Some(after) = &change.after {
@@ -161,6 +170,9 @@ impl<'a> TransactionApplier<'a> {
             }
             befores.push(self.check_before(statements, &table, change)?);
         }
+
+        // Rows that move are deleted before any row is written, and inserted last. That frees each
+        // unique value before another row takes it.
         let moves = moving(&table, changes, &befores);
         if !table.entry_tables.is_empty() {
             let removed =
@@ -188,6 +200,8 @@ impl<'a> TransactionApplier<'a> {
                 self.add_row(&mut insert, &table, row)?;
             }
         }
+
+        // The hash follows the order of the log, not that in which the rows were written.
         for row in changes.iter().filter_map(|change| change.after.as_ref()) {
             self.after_image(row);
         }
@@ -318,16 +332,21 @@ impl<'a> TransactionApplier<'a> {
         after: &Row,
     ) -> StepResult<()> {
         check_match(table, after)?;
+
+        // Only the columns that differ are set, so that SQLite leaves the other indexes alone.
         let changed: Vec<usize> = (0..after.len())
             .filter(|position| before[*position] != after[*position])
             .collect();
         if changed.is_empty() {
             return Ok(());
         }
+
+        // The old entries leave the side tables first, or the row would conflict with itself.
         self.need(table, Some(&before), Some(after));
         if table.has_side_tables() {
             side::leave(self.database, table, &before)?;
         }
+
         let own: Vec<Value> = table
             .key
             .iter()
@@ -338,6 +357,9 @@ impl<'a> TransactionApplier<'a> {
             .map(|position| values::encode(&after[*position]));
         let parameters: Vec<ToSqlOutput<'_>> = set.chain(own.iter().map(values::encode)).collect();
         let update = statements.update(self.database, table, &changed)?;
+
+        // The row was just read, so any other count than 1 is a failure of this replica. A violated
+        // constraint is a refusal, which must name the same key on every replica.
         match self
             .database
             .execute_by(update, params_from_iter(parameters))
@@ -349,6 +371,8 @@ impl<'a> TransactionApplier<'a> {
             }
             Err(error) => return Err(error.into()),
         }
+
+        // SQLite maintains only its own indexes.
         self.enter(table, after)?;
         self.note_late(table, after)?;
         self.log_row(table, [Some(&before), Some(after)])?;

@@ -43,12 +43,16 @@ impl ManagedChange<'_> {
         if let SchemaChange::Source(_) = change {
             self.change_owners(before, after).await?;
         }
+
+        // Only a managed table that existed before the change can have rows in the store.
         let id = change
             .table()
             .filter(|id| before.is_managed_in(self.database, *id));
         let Some(old) = id.and_then(|id| before.table(id)) else {
             return Ok(false);
         };
+
+        // The table is dropped, and its rows go with it.
         let Some(new) = after.table(old.id) else {
             return self
                 .store
@@ -56,6 +60,9 @@ impl ManagedChange<'_> {
                 .await
                 .map(|()| true);
         };
+
+        // Only a change of the columns or of the key affects the encoded rows. After any other
+        // change, at most the index entries differ.
         let mut converted = None;
         let mut added = Value::Null;
         match change {
@@ -77,6 +84,8 @@ impl ManagedChange<'_> {
                     .map(|()| false);
             }
         }
+
+        // Columns are matched by id, since their positions may have moved.
         let positions = Vec::from_iter(new.columns.iter().map(|it| old.position(it.id)));
         let mut number = 0;
         let mut convert = |row: &Row| -> Result<Row> {
