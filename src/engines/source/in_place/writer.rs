@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use pyql_base::invariant;
 use pyql_base::runtime::{Instant, Runtime};
 use pyql_catalog::change::SchemaChange;
 use pyql_catalog::schema::{Schema, Table};
@@ -289,6 +290,11 @@ impl Writer {
     async fn write_table(&mut self, changes: &TableChanges, at_once: bool) -> Result<()> {
         let table = &changes.table;
         let unfilled = self.altering.take_unfilled(table.id);
+        invariant!(
+            !changes.emptied || changes.old_keys().next().is_none(),
+            "changes empty table {}, and also change its old rows",
+            table.id
+        )?;
 
         // The log takes a table that is imported again for new and empty.
         let keeps_rows = self.altering.is_reimport && stores_rows(&self.tables.schema, table.id);
