@@ -92,6 +92,7 @@ impl StagedTables {
         }) else {
             return Ok(());
         };
+
         let old = table_of(schemas.before, id);
         let new = table_of(schemas.after, id);
         let staged = self.tables.entry(id).or_insert_with(|| {
@@ -102,9 +103,14 @@ impl StagedTables {
                 fills: Fills::new(),
             }
         });
+
+        // A new table without rows is created at the end, with all of its changes.
         let Some(rows) = &mut staged.rows else {
             return Ok(());
         };
+
+        // Only changed values need a copy of the rows now. Other changes wait for the end of the
+        // entry.
         match change {
             SchemaChange::AddColumn { column, fill, .. } => {
                 // Each conversion of a column adds and drops a column with the same id. The new
@@ -147,6 +153,7 @@ impl StagedTables {
             }
             _ => {}
         }
+
         self.change_entries(session, change, id, schemas).await
     }
 
@@ -220,9 +227,14 @@ impl StagedTables {
         write_fence::watch(&mut self.second, &target.name, new.id.0).await?;
         let staged = self.tables.entry(new.id).or_default();
         let fills = std::mem::take(&mut staged.fills);
+
+        // A new table has no rows to copy.
         let Some(source) = staged.rows.replace(target.clone()) else {
             return Ok(target);
         };
+
+        // Values are computed from the columns as the log knows them now, which the stored rows may
+        // lack.
         let to_old = projection(&source.table, old, &fills);
         let to_new = projection(&source.table, new, &fills);
         let mut pages = Pages::after(None);
@@ -283,13 +295,19 @@ impl StagedTables {
         else {
             return Ok(None);
         };
+
         let Some(clauses) = alter::clauses(rows, target, fills) else {
             return Ok(None);
         };
+
+        // Dropping a column or an index could break a foreign key that another program has added.
         let drops = clauses.iter().any(|it| it.starts_with("DROP"));
         if drops && has_foreign_keys(&mut self.second, &rows.name).await? {
             return Ok(None);
         }
+
+        // The real ALTER TABLE runs after the commit, where it must not fail. So it is tried on an
+        // empty table first.
         if !clauses.is_empty() {
             let empty = switch::spare_name(&self.second);
             self.second

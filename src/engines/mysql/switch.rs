@@ -195,6 +195,8 @@ impl Switch {
         existing: &HashMap<String, String>,
         found: &Inventory,
     ) -> Result<()> {
+        // A table that is to be dropped first gets a spare name, so that one statement frees and
+        // takes all names.
         let mut taken = name_conflicts::tables(session).await?;
         let dropped = Vec::from_iter(
             self.dropped
@@ -206,6 +208,7 @@ impl Switch {
             .iter()
             .map(|it| (it.clone(), spare_name(session)))
             .collect();
+
         // The server may ignore the case of names. Then both spellings have the same comment.
         let identity = |name: &String| existing.get(name).map(|comment| (folded(name), comment));
         let leaving: HashSet<_> = self
@@ -214,6 +217,8 @@ impl Switch {
             .chain(&dropped)
             .filter_map(identity)
             .collect();
+
+        // Tables may exchange their names, which needs a spare name in between.
         let wanted: HashSet<String> = self.renamed().map(|it| folded(&it.to)).collect();
         let mut last = Vec::new();
         for Move { from, to, .. } in self.renamed() {

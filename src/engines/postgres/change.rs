@@ -243,6 +243,8 @@ impl ServerSchemaChange<'_> {
             SchemaChange::Objects(_) | SchemaChange::Extension { .. } => {
                 extra_indexes::create_prerequisites(self.session, self.after).await
             }
+            // These changes concern what only pyql evaluates, so the mirror's tables stay as they
+            // are.
             SchemaChange::SetDefault { .. }
             | SchemaChange::SetGenerated { .. }
             | SchemaChange::Redeclare { .. }
@@ -384,13 +386,19 @@ impl ServerSchemaChange<'_> {
     ) -> Result<(), StorageError> {
         let old = self.table_before(id)?;
         let new = self.table_after(id)?;
+
+        // Values that the leader has converted are staged, and must be in the table before it is
+        // read.
         if let Some(staged) = StagedColumn::converted(&old) {
             staged.apply(self.session, CONVERTED_COLUMN).await?;
         }
+
         let position = new.position(column);
         let position = position.ok_or_else(|| StorageError::failed("no such column"))?;
         let ty = &new.columns[position].ty;
         let values = TypeConversion::parse(using, &old, self.before, ty).map_err(failed)?;
+
+        // A column that this entry has added may still be NULL, until the entry's rows are written.
         let mut filled = Table::clone(&new);
         for column in &mut filled.columns {
             column.not_null &= self.is_filled(id, column.id);
@@ -401,6 +409,9 @@ impl ServerSchemaChange<'_> {
             position,
             values,
         };
+
+        // The table may be replaced, and its successor must get the privileges that the owner has
+        // granted.
         privileges::save(self.session, old.namespace.name(), &old.name).await?;
         if has_dependents(self.session, old.namespace, &old.name).await? {
             let rebuilt = conversion.rebuild(self.session).await?;

@@ -296,7 +296,8 @@ impl Writer {
             table.id
         )?;
 
-        // The log takes a table that is imported again for new and empty.
+        // The log takes a table that is imported again for new and empty, but the source has its
+        // rows already. The hidden table of the import's progress is not the user's at all.
         let keeps_rows = self.altering.is_reimport && stores_rows(&self.tables.schema, table.id);
         if keeps_rows || self.tables.schema.is_progress_table(table.id.0) {
             return Ok(());
