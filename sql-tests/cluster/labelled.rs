@@ -20,6 +20,8 @@ pub(super) struct Nodes {
     pub(super) all: Vec<Sandbox>,
     /// Further flags for every node.
     pub(super) flags: &'static str,
+    /// The shell command that precedes the start of every node.
+    shell: &'static str,
     pub(super) directory: tempfile::TempDir,
 }
 
@@ -29,8 +31,19 @@ impl Nodes {
     }
 
     pub(super) async fn start_with(count: usize, databases: &[&str], flags: &'static str) -> Nodes {
+        Nodes::start_after(":", count, databases, flags).await
+    }
+
+    /// Starts each node after a shell command, which can set variables.
+    pub(super) async fn start_after(
+        shell: &'static str,
+        count: usize,
+        databases: &[&str],
+        flags: &'static str,
+    ) -> Nodes {
         let mut nodes = Nodes {
             flags,
+            shell,
             all: Vec::new(),
             directory: crate::directory(),
         };
@@ -63,7 +76,8 @@ impl Nodes {
                 .chain(extra.iter().copied())
                 .map(str::to_owned),
         );
-        self.all.push(Sandbox::node(&self.data(id), &flags));
+        self.all
+            .push(Sandbox::node_after(self.shell, &self.data(id), &flags));
     }
 
     pub(super) fn data(&self, id: usize) -> PathBuf {

@@ -10,7 +10,7 @@ use super::changes::shows;
 use super::labelled::{Nodes, Writers};
 use super::{cancelled, values};
 use crate::harness::group::PASSWORD;
-use crate::harness::sandbox::Sandbox;
+use crate::harness::sandbox::{SHORT_WAITS, Sandbox};
 use crate::harness::wait::{REACH_MAX, eventually};
 use crate::harness::wire::{self, Login};
 
@@ -178,7 +178,7 @@ fn back_up_and_restore(nodes: &Nodes) {
 #[ignore = "run by ./test"]
 async fn databases_follow_nodes_that_come_and_go() {
     let names = ["a", "b", "c", "d"];
-    let mut nodes = Nodes::start(3, &names).await;
+    let mut nodes = Nodes::start_after(SHORT_WAITS, 3, &names, "").await;
     let mut writers = Writers::default();
     for name in names {
         writers.add(nodes.client(1, name).await);

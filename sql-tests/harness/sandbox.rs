@@ -22,6 +22,10 @@ const START_MAX: Duration = Duration::from_secs(30);
 /// The time limit for a clean exit.
 const STOP_MAX: Duration = Duration::from_secs(20);
 
+/// A shell command after which a debug build shortens its periodic waits. The test must also pass with
+/// the usual waits, which a release build keeps.
+pub(crate) const SHORT_WAITS: &str = "export PYQL_TEST_SHORT_WAITS=1";
+
 pub(crate) struct Sandbox {
     child: Child,
     pub(crate) log: ServerLog,

@@ -11,7 +11,7 @@ use tokio_postgres::Client;
 
 use super::heal::Load;
 use crate::harness::replicas;
-use crate::harness::sandbox::{Sandbox, http};
+use crate::harness::sandbox::{SHORT_WAITS, Sandbox, http};
 
 /// The number of complete background comparisons within which damage must be detected:
 /// the one that is under way may have passed the damaged rows.
@@ -124,7 +124,7 @@ async fn comparisons(sandbox: &Sandbox) -> u64 {
 
 /// Changes bytes under load, without load, and while the program is stopped.
 pub(crate) async fn silent_damage_is_repaired(data: &Path) -> Vec<String> {
-    let mut sandbox = Sandbox::on(data);
+    let mut sandbox = Sandbox::after(SHORT_WAITS, data);
     let mut client = sandbox.client().await;
     make_tables(&client).await;
     let mut wrong = Vec::new();

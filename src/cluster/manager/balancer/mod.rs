@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pyql_base::runtime::Instant;
+use pyql_base::runtime::{Instant, shortened_in_tests};
 use pyql_catalog::Catalog;
 use pyql_raft::command::{CatalogChange, CatalogCommand, Command, Condition};
 use pyql_types::id::{ClusterId, NodeId};
@@ -47,6 +47,7 @@ pub(super) async fn run(group: Arc<GroupHandle>, services: Arc<NodeServices>) {
     let mut answers_since = BTreeMap::<NodeId, Instant>::new();
     let mut begun = BTreeMap::<ClusterId, Instant>::new();
     let mut planned = None;
+    let steady_after = shortened_in_tests(STEADY_AFTER);
     let (mut meter, mut scaler) = (Meter::default(), Scaler::new(group.parts.scaling));
     loop {
         group.runtime.tick(POLL_EVERY).await;
@@ -56,7 +57,7 @@ pub(super) async fn run(group: Arc<GroupHandle>, services: Arc<NodeServices>) {
         let mut health = health(&group);
         answers_since.retain(|node, _| health.get(node) == Some(&Health::Answers));
         for (node, health) in health.iter_mut().filter(|it| *it.1 == Health::Answers) {
-            if now.since(*answers_since.entry(*node).or_insert(now)) >= STEADY_AFTER {
+            if now.since(*answers_since.entry(*node).or_insert(now)) >= steady_after {
                 *health = Health::Steady;
             }
         }

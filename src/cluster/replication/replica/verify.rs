@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pyql_base::runtime::Instant;
+use pyql_base::runtime::{Instant, shortened_in_tests};
 use pyql_catalog::{Replica, ReplicaState};
 use pyql_endpoint::HashSubject;
 use pyql_types::id::{ColumnId, Index, TableId};
@@ -132,7 +132,10 @@ impl Verifier<'_> {
 
     async fn pause(self) {
         let replicas = self.replicas;
-        replicas.runtime.sleep(ROUND_PAUSE).await;
+        replicas
+            .runtime
+            .sleep(shortened_in_tests(ROUND_PAUSE))
+            .await;
         replicas.idle.pause(IDLE_PAUSE, &replicas.runtime).await;
     }
 
@@ -294,7 +297,7 @@ impl Verifier<'_> {
             // There is also a pause after the last chunk of a table, because
             // there may be thousands of small tables.
             let throttle = took.mul_f64(factor).clamp(THROTTLE_MIN, THROTTLE_MAX);
-            replicas.runtime.sleep(throttle).await;
+            replicas.runtime.sleep(shortened_in_tests(throttle)).await;
             match compared {
                 None => {
                     tries += 1;

@@ -44,7 +44,7 @@ pub use disk::{DirectoryLock, Disk, FileLock, OpenFile, SpaceClaim};
 pub use instant::Instant;
 pub use keyed_locks::KeyedLocks;
 pub use offload::offload;
-pub use pause::idle_pause;
+pub use pause::{idle_pause, shortened_in_tests};
 #[cfg(any(test, feature = "testing"))]
 pub use rule::Rule;
 pub use scaled::{Scaled, TIMEOUT_SCALE_MAX, set_timeout_scale, timeout_scale};
