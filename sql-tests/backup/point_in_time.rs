@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{BANK, Tool, admin, demo, dumped};
 use crate::harness::query::{answer, run};
+use crate::harness::sampling::tries_all;
 use crate::harness::sandbox::Sandbox;
 
 /// A statement that makes the log long enough to be compacted.
@@ -58,7 +59,7 @@ async fn point_in_time_recovery_uses_retained_log() {
         );
         moments.push((dumped(&sandbox, "company"), now(&sandbox).await));
     }
-    if std::env::var_os("PYQL_TEST_ALL").is_some() {
+    if tries_all() {
         run(&company, LONG).await;
         // Without --keep-log the log is compacted in this time.
         tokio::time::sleep(Duration::from_secs(3)).await;

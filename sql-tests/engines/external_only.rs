@@ -12,6 +12,7 @@ use crate::cluster;
 use crate::harness::agent::Agent;
 use crate::harness::group::{Group, PASSWORD, join_token};
 use crate::harness::query::{answer, becomes, check, run};
+use crate::harness::sampling::tries_all;
 use crate::harness::sandbox;
 use crate::harness::testbed::{Engine, Testbed};
 use crate::sql::slt::{Connection, Failure, Protocol, selected};
@@ -71,7 +72,7 @@ const STATEMENTS: &[&str] = &[
 ];
 
 /// A kind of joined database.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum Joined {
     Server(Engine),
     File,
@@ -416,7 +417,7 @@ where
     D: AsyncDB,
     F: Future<Output = Result<D, D::Error>>,
 {
-    let all = std::env::var_os("PYQL_TEST_ALL").is_some() || std::env::var_os("SLT").is_some();
+    let all = tries_all() || std::env::var_os("SLT").is_some();
     let mut wrong = Vec::new();
     for (script, name) in selected() {
         if !all && !always.iter().any(|start| name.starts_with(start)) {

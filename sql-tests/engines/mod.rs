@@ -27,6 +27,7 @@ mod tpch;
 mod user_types;
 mod write_fence;
 
+use crate::harness::sampling::rotate;
 use crate::harness::testbed::Engine;
 use crate::harness::{report, seed, tests};
 use external_only::Joined;
@@ -45,12 +46,11 @@ tests! {
     faults_that_broke_the_original_are_survived: contract::faults_of_the_original().await,
     external_replicas_join_over_sql: procedures::databases_join_over_sql().await,
     external_replica_can_be_the_only_replica: external_only::databases_alone().await,
-    top_n_rows_are_fetched_from_postgres:
-        top_n::first_rows_are_fetched(Some(Engine::Postgres), seed()).await,
-    top_n_rows_are_fetched_from_mysql:
-        top_n::first_rows_are_fetched(Some(Engine::Mysql), seed()).await,
-    top_n_rows_are_fetched_from_sqlite: top_n::first_rows_are_fetched(None, seed()).await,
-    slt_scripts_pass_on_postgresql: external_only::scripts_alone(POSTGRES).await,
+    top_n_rows_are_fetched:
+        rotate(&[Some(Engine::Postgres), Some(Engine::Mysql), None], async |engine| {
+            top_n::first_rows_are_fetched(engine, seed()).await
+        }),
+    slt_scripts_pass_on_a_server: rotate(&[POSTGRES, MYSQL], external_only::scripts_alone),
     postgresql_faults_lose_no_write: faults::faults_lose_nothing().await,
     postgresql_network_faults_lose_no_write:
         network::networks_lose_nothing(Engine::Postgres).await,
@@ -58,10 +58,7 @@ tests! {
     followers_read_external_replicas: read_balancing::followers_read_joined_databases().await,
     interference_in_an_external_replica_is_repaired: faults::interference_is_repaired().await,
     concurrent_clients_work_on_mixed_engines: mixed::clients_of_mixed(seed()).await,
-    slt_scripts_pass_on_mysql: external_only::scripts_alone(MYSQL).await,
-    pushdown_to_postgresql: pushdown::queries_are_sent(POSTGRES).await,
-    pushdown_to_mysql: pushdown::queries_are_sent(MYSQL).await,
-    pushdown_to_sqlite: pushdown::queries_are_sent(Joined::File).await,
+    pushdown_to_an_external_replica: rotate(&[POSTGRES, MYSQL, Joined::File], pushdown::queries_are_sent),
     pushdown_is_bounded: pushdown::queries_are_bounded().await,
     pushdown_handles_loss_of_agent_or_node: pushdown::processes_are_lost().await,
     concurrent_clients_work_on_mysql: mysql::clients_alone(seed()).await,

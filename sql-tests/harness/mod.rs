@@ -7,12 +7,14 @@ pub(crate) mod proxied;
 pub(crate) mod proxy;
 pub(crate) mod query;
 pub(crate) mod replicas;
+pub(crate) mod sampling;
 pub(crate) mod sandbox;
 pub(crate) mod scripts;
 pub(crate) mod testbed;
 pub(crate) mod wait;
 pub(crate) mod wire;
 
+use std::pin::Pin;
 use std::sync::LazyLock;
 
 use tempfile::TempDir;
@@ -24,14 +26,30 @@ macro_rules! tests {
         $crate::harness::tests! { $(#[$shared] $name: $findings,)* }
     };
     ($($(#[$attribute:meta])* $name:ident: $findings:expr,)*) => {$(
-        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        #[test]
         $(#[$attribute])*
-        async fn $name() {
-            $crate::report(&$crate::harness::Findings::into_list($findings));
+        fn $name() {
+            $crate::harness::run_test(async { $findings });
         }
     )*};
 }
 pub(crate) use tests;
+
+/// Runs a scenario on a new runtime, and fails the test if it has findings.
+pub(crate) fn run_test(scenario: impl Future<Output: Findings>) {
+    // Some scenarios are large, and a debug build would keep several copies on the stack.
+    let scenario = Box::pin(scenario);
+    block_on(Box::pin(async { report(&scenario.await.into_list()) }));
+}
+
+/// Not generic, so that the runtime is compiled once for all tests.
+fn block_on(test: Pin<Box<dyn Future<Output = ()> + '_>>) {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build();
+    runtime.expect("threads can start").block_on(test);
+}
 
 /// The result of a scenario: descriptions of what was wrong.
 pub(crate) trait Findings {
@@ -72,6 +90,7 @@ pub(crate) fn report(wrong: &[String]) {
 /// The path of the program under test. `PYQL_PROGRAM` selects another than Cargo's debug build.
 pub(crate) fn program() -> &'static str {
     static CHOSEN: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("PYQL_PROGRAM").ok());
+    pyql_fixtures::report_cpu_time();
     CHOSEN.as_deref().unwrap_or(env!("CARGO_BIN_EXE_pyql"))
 }
 

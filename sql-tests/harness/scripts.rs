@@ -7,10 +7,17 @@ use std::path::{Path, PathBuf};
 /// test that fails if the list is incomplete. The directory is relative to `sql-tests`.
 macro_rules! scripts {
     (#![$attribute:meta] $run:path, $directory:expr, $extension:literal: $($name:ident)*) => {
-        $crate::harness::tests! {
-            #![$attribute]
-            $($name: $run(&$crate::harness::scripts::path($directory, stringify!($name), $extension)).await,)*
+        fn run_named(name: &str) {
+            $crate::harness::run_test($run(&$crate::harness::scripts::path($directory, name, $extension)));
         }
+
+        $(
+            #[test]
+            #[$attribute]
+            fn $name() {
+                run_named(stringify!($name));
+            }
+        )*
 
         #[test]
         fn every_script_is_listed() {

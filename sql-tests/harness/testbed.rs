@@ -14,7 +14,7 @@ use super::sandbox::Sandbox;
 use super::wait::{LOOK_EVERY, REACH_MAX};
 
 /// A kind of database server.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Engine {
     Postgres,
     Mysql,

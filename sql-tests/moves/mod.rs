@@ -41,6 +41,7 @@ use self::direct::Direct;
 use crate::harness::agent::Agent;
 use crate::harness::group::PASSWORD;
 use crate::harness::query::{answer, run};
+use crate::harness::sampling::rotate;
 use crate::harness::testbed::Testbed;
 use crate::harness::{seed, tests};
 
@@ -54,6 +55,13 @@ pub(crate) enum Kind {
     Postgres,
     Mysql,
     File,
+}
+
+impl Kind {
+    const ALL: &[Kind] = &[Kind::Postgres, Kind::Mysql, Kind::File];
+    const SERVERS: &[Kind] = &[Kind::Postgres, Kind::Mysql];
+    const POSTGRES_AND_FILE: &[Kind] = &[Kind::Postgres, Kind::File];
+    const MYSQL_AND_FILE: &[Kind] = &[Kind::Mysql, Kind::File];
 }
 
 /// A node, and a database that has the name of its data cluster.
@@ -267,40 +275,34 @@ async fn failure(client: &Client, sql: &str) -> Result<String, String> {
 
 tests! {
     #![ignore = "run by ./test"]
-    move_of_postgresql_and_back_leaves_source_unchanged: self::round_trip::round_trip(Kind::Postgres).await,
-    move_of_mysql_and_back_leaves_source_unchanged: self::round_trip::round_trip(Kind::Mysql).await,
-    move_of_sqlite_and_back_leaves_source_unchanged: self::round_trip::round_trip(Kind::File).await,
+    move_and_move_back_leave_source_unchanged: rotate(Kind::ALL, self::round_trip::round_trip),
     move_keeps_the_rules_of_postgresql: self::postgres::rules_of_postgres().await,
     move_keeps_the_rules_of_mysql: self::mysql::rules_of_mysql().await,
     move_carries_the_collations_of_postgresql: self::collations::collations_of_postgres().await,
     move_carries_the_collations_of_mysql: self::collations::collations_of_mysql().await,
-    unmanaged_tables_stay_untouched_in_postgresql: self::ownership::ownership(Kind::Postgres).await,
-    unmanaged_tables_stay_untouched_in_mysql: self::ownership::ownership(Kind::Mysql).await,
-    unmanaged_tables_stay_untouched_in_sqlite: self::ownership::ownership(Kind::File).await,
+    unmanaged_tables_stay_untouched: rotate(Kind::ALL, self::ownership::ownership),
     table_replaced_between_writes_stays_untouched_in_mysql: self::ownership::replaced_between_writes().await,
     cutback_with_discard_keeps_tables_of_other_schemas: self::ownership::discard_keeps_tables_of_other_schemas().await,
-    mirror_in_postgresql_runs_no_cascade_of_its_owner: self::ownership::cascade_in_a_mirror(Kind::Postgres).await,
-    mirror_in_sqlite_runs_no_cascade_of_its_owner: self::ownership::cascade_in_a_mirror(Kind::File).await,
+    mirror_runs_no_cascade_of_its_owner: rotate(Kind::POSTGRES_AND_FILE, self::ownership::cascade_in_a_mirror),
     objects_changed_in_the_source_are_reported_and_not_dropped: self::ownership::changed_objects().await,
-    rest_contract_on_tables_imported_from_postgresql: self::rest_contract::rest_contract(Kind::Postgres).await,
-    rest_contract_on_tables_imported_from_mysql: self::rest_contract::rest_contract(Kind::Mysql).await,
-    rest_contract_on_tables_imported_from_sqlite: self::rest_contract::rest_contract(Kind::File).await,
-    following_notices_a_restored_postgresql: self::following::restored_server(Kind::Postgres).await,
-    following_notices_a_restored_mysql: self::following::restored_server(Kind::Mysql).await,
+    rest_contract_holds_on_imported_tables: rotate(Kind::ALL, self::rest_contract::rest_contract),
+    following_notices_a_restored_server: rotate(Kind::SERVERS, self::following::restored_server),
     following_postgresql_goes_on_beside_other_users: self::following::other_users().await,
     following_postgresql_reports_what_it_misses: self::following::gaps_of_postgres().await,
     following_mysql_reports_what_it_misses: self::following::gaps_of_mysql().await,
     cutover_from_standby_waits_for_a_recovered_xa_transaction: self::following::recovered_transaction().await,
     following_mysql_keeps_names_and_values: self::following::names_and_values().await,
-    following_postgresql_adds_columns_in_place: self::altered::columns(Kind::Postgres).await,
-    following_mysql_adds_columns_in_place: self::altered::columns(Kind::Mysql).await,
+    following_adds_columns_in_place: rotate(Kind::SERVERS, self::altered::columns),
     move_can_be_backed_up: self::backups::backups().await,
     move_can_end_without_pyql: self::endings::endings().await,
-    move_of_postgresql_follows_random_writes: self::random::random_writes(Kind::Postgres, seed()).await,
-    move_of_mysql_follows_random_writes: self::random::random_writes(Kind::Mysql, seed()).await,
-    move_of_a_bank_on_postgresql_survives_kills: self::bank::bank(Kind::Postgres, 3, seed(), 6).await,
-    move_of_a_bank_on_mysql_survives_kills: self::bank::bank(Kind::Mysql, 1, seed(), 6).await,
-    move_of_a_bank_in_sqlite_survives_kills: self::bank::bank(Kind::File, 1, seed(), 4).await,
+    move_follows_random_writes:
+        rotate(Kind::SERVERS, async |kind| self::random::random_writes(kind, seed()).await),
+    move_of_a_bank_survives_kills:
+        rotate(Kind::ALL, async |kind| {
+            let nodes = if kind == Kind::Postgres { 3 } else { 1 };
+            let rounds = if kind == Kind::File { 4 } else { 6 };
+            self::bank::bank(kind, nodes, seed(), rounds).await
+        }),
 }
 
 tests! {

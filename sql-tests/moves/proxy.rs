@@ -14,6 +14,7 @@ use crate::harness::agent::Agent;
 use crate::harness::group::PASSWORD;
 use crate::harness::proxied::{Proxied, proxy_command};
 use crate::harness::query::{answer, becomes, run};
+use crate::harness::sampling::rotate;
 use crate::harness::sandbox::Sandbox;
 use crate::harness::tests;
 use crate::harness::wait::eventually;
@@ -464,9 +465,7 @@ tests! {
 
 tests! {
     #![ignore = "run by ./test"]
-    proxy_serves_and_releases_postgresql: round_trip(Kind::Postgres).await,
-    proxy_serves_and_releases_mysql: round_trip(Kind::Mysql).await,
-    proxy_serves_and_releases_sqlite: round_trip(Kind::File).await,
+    proxy_serves_and_releases_a_database: rotate(Kind::ALL, round_trip),
     release_raises_sequences_also_in_a_restored_dump: empty_database_and_its_dump().await,
     long_query_on_an_idle_database_runs_once: long_query().await,
     proxy_grows_to_three_nodes_without_a_copy: growth().await,

@@ -14,6 +14,7 @@ use crate::harness::group::{PASSWORD, join_flags};
 use crate::harness::proxied::Proxied;
 use crate::harness::proxy::Proxy;
 use crate::harness::query::{answer, becomes, run};
+use crate::harness::sampling::rotate;
 use crate::harness::sandbox::{Sandbox, http};
 use crate::harness::tests;
 use crate::harness::wait::eventually;
@@ -601,9 +602,7 @@ tests! {
     restore_on_a_follower_leaves_out_what_the_source_is_refusing: restore_during_a_refusal(true).await,
     foreign_key_of_the_owner_holds_against_a_concurrent_insert: concurrent_reference().await,
     forced_release_keeps_a_running_proxy_from_writing: forced_release_stops_a_running_proxy().await,
-    only_replica_can_be_changed_directly_in_postgresql: direct_changes(Kind::Postgres).await,
-    only_replica_can_be_changed_directly_in_mysql: direct_changes(Kind::Mysql).await,
-    only_replica_can_be_changed_directly_in_sqlite: direct_changes(Kind::File).await,
+    only_replica_can_be_changed_directly: rotate(Kind::ALL, direct_changes),
     mirror_that_missed_a_direct_change_is_copied: absent_mirror_is_copied().await,
     emergency_write_can_be_kept_beside_a_mirror: emergency_write_with_a_mirror().await,
 }

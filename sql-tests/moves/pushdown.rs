@@ -5,6 +5,7 @@ use tokio_postgres::Client;
 use super::{Kind, Move, STATE};
 use crate::harness::proxy::Proxy;
 use crate::harness::query::{answer, check, rows, run};
+use crate::harness::sampling::rotate;
 use crate::harness::tests;
 use crate::harness::wait::eventually;
 
@@ -239,12 +240,19 @@ async fn transactions_read_by_key(kind: Kind, tables: &str) -> Vec<String> {
     wrong
 }
 
+fn script_for(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Postgres => POSTGRES,
+        Kind::Mysql => MYSQL,
+        Kind::File => SQLITE,
+    }
+}
+
 tests! {
     #![ignore = "run by ./test"]
-    pushdown_to_a_source_on_postgresql: answers_are_those_of_the_node(Kind::Postgres, POSTGRES).await,
-    pushdown_to_a_source_on_mysql: answers_are_those_of_the_node(Kind::Mysql, MYSQL).await,
-    pushdown_to_a_source_in_sqlite: answers_are_those_of_the_node(Kind::File, SQLITE).await,
+    pushdown_to_a_source:
+        rotate(Kind::ALL, async |kind| answers_are_those_of_the_node(kind, script_for(kind)).await),
     pushdown_prepares_repeated_queries: queries_are_prepared().await,
-    transactions_read_by_key_on_postgresql: transactions_read_by_key(Kind::Postgres, POSTGRES).await,
-    transactions_read_by_key_on_mysql: transactions_read_by_key(Kind::Mysql, MYSQL).await,
+    transactions_read_a_source_by_key:
+        rotate(Kind::SERVERS, async |kind| transactions_read_by_key(kind, script_for(kind)).await),
 }

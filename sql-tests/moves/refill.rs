@@ -2,6 +2,7 @@
 
 use super::{Kind, Move, STATE, failure, refused};
 use crate::harness::query::{answer, becomes, run};
+use crate::harness::sampling::rotate;
 use crate::harness::tests;
 use crate::harness::wait::eventually;
 
@@ -153,8 +154,7 @@ async fn refill_security_definer() {
 
 tests! {
     #![ignore = "run by ./test"]
-    emptied_postgresql_is_refilled_only_with_consent: refill(Kind::Postgres).await,
-    emptied_sqlite_is_refilled_only_with_consent: refill(Kind::File).await,
+    emptied_source_is_refilled_only_with_consent: rotate(Kind::POSTGRES_AND_FILE, refill),
 }
 
 tests! {

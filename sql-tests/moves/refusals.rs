@@ -8,6 +8,7 @@ use super::{Kind, Move, STATE, failure, refused};
 use crate::backup::archive;
 use crate::harness::group::PASSWORD;
 use crate::harness::query::{answer, becomes, run};
+use crate::harness::sampling::rotate;
 use crate::harness::testbed::Testbed;
 use crate::harness::tests;
 
@@ -218,9 +219,7 @@ async fn recovery() {
 
 tests! {
     #![ignore = "run by ./test"]
-    refusal_by_postgresql_fails_only_its_transaction: refusals(Kind::Postgres).await,
-    refusal_by_mysql_fails_only_its_transaction: refusals(Kind::Mysql).await,
-    refusal_by_sqlite_fails_only_its_transaction: refusals(Kind::File).await,
+    refusal_by_a_source_fails_only_its_transaction: rotate(Kind::ALL, refusals),
     refusal_survives_failover_and_replay: failover().await,
     refusal_survives_point_in_time_recovery: recovery().await,
 }

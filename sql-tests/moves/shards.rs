@@ -9,6 +9,7 @@ use super::{Kind, Move, PHASE, STATE, failure, output, refused};
 use crate::harness::agent::Agent;
 use crate::harness::query::{answer, becomes, run};
 use crate::harness::replicas::Told;
+use crate::harness::sampling::rotate;
 use crate::harness::wait::{LOOK_EVERY, REACH_MAX, eventually};
 use crate::harness::{seed, tests};
 
@@ -459,10 +460,8 @@ tests! {
     #![ignore = "run by ./test"]
     transaction_in_a_second_shard_sees_its_own_deletes: pending_rows().await,
     only_one_shard_draws_from_a_sequence: shared_sequence().await,
-    mysql_gives_tables_to_two_data_clusters: two_data_clusters(Kind::Mysql).await,
-    sqlite_gives_tables_to_two_data_clusters: two_data_clusters(Kind::File).await,
-    shard_on_postgresql_leaves_other_shards_alone: swapped_tables(Kind::Postgres).await,
-    shard_in_sqlite_leaves_other_shards_alone: swapped_tables(Kind::File).await,
+    mysql_or_sqlite_gives_tables_to_two_data_clusters: rotate(Kind::MYSQL_AND_FILE, two_data_clusters),
+    shard_leaves_other_shards_alone: rotate(Kind::POSTGRES_AND_FILE, swapped_tables),
     seed_with_two_databases_joins_and_is_refilled: seed_with_two_databases().await,
     // The numbers of victims and steps have no common factor, so the seeds reach every pair.
     second_shard_joins_despite_a_kill:

@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 
 use crate::harness::query::run;
+use crate::harness::sampling::tries_all;
 use crate::harness::sandbox::Sandbox;
 
 /// The time limit for all other clients, on a busy machine. Without a limit,
@@ -440,7 +441,7 @@ pub(crate) async fn large_values_stop_nobody() -> Vec<String> {
     });
     // With a limit for the session, and with one that is so high that only the
     // node's limit applies: some with one of them, or each with both.
-    let all = std::env::var_os("PYQL_TEST_ALL").is_some();
+    let all = tries_all();
     for (round, work_mem) in ["50MB", "10GB"].into_iter().enumerate() {
         let set = format!("SET work_mem = '{work_mem}'");
         client.batch_execute(&set).await.expect("a limit is set");

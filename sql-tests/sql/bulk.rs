@@ -12,6 +12,7 @@ use tokio_postgres::{Client, Error};
 
 use crate::harness::query::answer;
 use crate::harness::replicas;
+use crate::harness::sampling::tries_all;
 use crate::harness::sandbox::Sandbox;
 
 /// `--transaction-memory`: enough for a few hundred rows.
@@ -79,7 +80,7 @@ pub(crate) async fn large_transactions(data: &Path) -> Vec<String> {
     let client = sandbox.client().await;
     client.batch_execute(TABLES).await.expect("tables are made");
     rolled_back(&sandbox, &client, &mut findings).await;
-    let all = std::env::var_os("PYQL_TEST_ALL").is_some();
+    let all = tries_all();
     if all {
         refused(&client, &mut findings).await;
         statements(&client, &mut findings).await;

@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 use crate::engines::network::found;
 use crate::harness::query::{answer, becomes, check, run};
 use crate::harness::replicas::Told;
+use crate::harness::sampling::sample;
 use crate::harness::testbed::{Engine, Testbed};
 
 /// Without `PYQL_TEST_ALL`, one of so many steps is tried. The seed chooses which.
@@ -35,13 +36,8 @@ pub(crate) async fn killed_at_each_step(seed: u64) -> Vec<String> {
     let proxied = found(&testbed, "steps", false).await;
     let client = testbed.client("steps").await;
     run(&client, TABLES).await;
-    let stride = if std::env::var_os("PYQL_TEST_ALL").is_some() {
-        1
-    } else {
-        STRIDE
-    };
     let mut wrong = Vec::new();
-    for step in (seed % stride..).step_by(stride as usize) {
+    for step in sample(0.., STRIDE as usize) {
         run(&client, &format!("BEGIN; {}", migration(step))).await;
         let (tell, reached) = oneshot::channel();
         *proxied.behind.countdown.lock() = Some((step, tell));

@@ -6,6 +6,7 @@ mod views;
 
 use super::{FOLLOW, Kind, Move, failure, refused};
 use crate::harness::query::{answer, check, run};
+use crate::harness::sampling::rotate;
 use crate::harness::tests;
 
 /// The parts that a report lacks, followed by the report if there are any.
@@ -143,7 +144,5 @@ tests! {
     proxy_user_keeps_its_roles_and_settings: roles::behind_the_proxy().await,
     materialized_views_follow_refreshes_and_are_released: views::refreshes().await,
     materialized_views_keep_their_rows_without_a_copy: views::without_copy().await,
-    imported_tables_are_a_closed_set_in_postgresql: closure::closure(Kind::Postgres).await,
-    imported_tables_are_a_closed_set_in_mysql: closure::closure(Kind::Mysql).await,
-    imported_tables_are_a_closed_set_in_sqlite: closure::closure(Kind::File).await,
+    imported_tables_are_a_closed_set: rotate(Kind::ALL, closure::closure),
 }

@@ -9,6 +9,7 @@ use tokio_postgres::types::Type;
 use super::direct::Direct;
 use super::{FOLLOW, Kind, Move, failure, refused};
 use crate::harness::query::{answer, run};
+use crate::harness::sampling::rotate;
 use crate::harness::{seed, tests};
 
 const INIT: &[&str] = &["--action", "init", "--set-aside"];
@@ -201,13 +202,11 @@ async fn differing_view() -> Vec<String> {
 
 tests! {
     #![ignore = "run by ./test"]
-    views_of_mysql_keep_their_meaning: views(Kind::Mysql).await,
-    views_of_sqlite_keep_their_meaning: views(Kind::File).await,
-    triggers_of_mysql_keep_their_meaning: triggers(Kind::Mysql).await,
-    triggers_of_sqlite_keep_their_meaning: triggers(Kind::File).await,
+    views_keep_their_meaning: rotate(Kind::MYSQL_AND_FILE, views),
+    triggers_keep_their_meaning: rotate(Kind::MYSQL_AND_FILE, triggers),
     verify_finds_a_view_that_differs: differing_view().await,
-    random_expressions_of_mysql_keep_their_meaning: self::random::expressions(Kind::Mysql, 0).await,
-    random_expressions_of_sqlite_keep_their_meaning: self::random::expressions(Kind::File, 0).await,
+    random_expressions_keep_their_meaning:
+        rotate(Kind::MYSQL_AND_FILE, async |kind| self::random::expressions(kind, 0).await),
 }
 
 tests! {

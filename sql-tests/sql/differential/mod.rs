@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rand::Rng;
 
+use crate::harness::sampling::sample;
 use crate::harness::wire::Login;
 use answer::{Protocol, Session};
 use expression::Generator;
@@ -62,6 +63,9 @@ pub(crate) type Address = (u16, Login);
 /// The number of cases, unless `PYQL_DIFFERENTIAL` sets another one.
 const CASES: u64 = 3000;
 
+/// One in this many cases runs, unless `PYQL_TEST_ALL` or `PYQL_DIFFERENTIAL` is set.
+const STRIDE: usize = 3;
+
 /// The seeds that a run uses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Range {
@@ -91,8 +95,10 @@ pub(crate) fn databases() -> impl Iterator<Item = String> {
 
 /// Runs the cases and returns the unknown differences.
 pub(crate) async fn run(ours: Address, theirs: Address, range: Range) -> Vec<String> {
+    let is_chosen = std::env::var_os("PYQL_DIFFERENTIAL").is_some();
+    let stride = if is_chosen { 1 } else { STRIDE };
     let seeds: Vec<u64> = kept()
-        .chain(range.first..range.first + range.count)
+        .chain(sample(range.first..range.first + range.count, stride))
         .collect();
     let seeds = Arc::new(seeds);
     let next = Arc::new(AtomicUsize::new(0));

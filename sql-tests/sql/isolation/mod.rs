@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use pyql_fixtures::Postgres;
 
+use crate::harness::sampling::{sample, tries_all};
 use crate::harness::sandbox::Sandbox;
 use play::{Server, Stage, Transcript};
 use spec::{Case, Difference, Spec};
@@ -46,14 +47,8 @@ pub(crate) async fn run(sandbox: &Sandbox) -> Vec<String> {
     let mut wrong = unknown_reasons(&specs);
     let postgres = Postgres::start();
     let chosen = std::env::var("ISOLATION").is_ok();
-    let all = std::env::var_os("PYQL_TEST_ALL").is_some();
-    let stride = if all || chosen { 1 } else { STRIDE };
-    let first = crate::seed().wrapping_sub(1) as usize % stride;
-    let cases = specs
-        .iter()
-        .flat_map(Spec::cases)
-        .skip(first)
-        .step_by(stride);
+    let stride = if chosen { 1 } else { STRIDE };
+    let cases = sample(specs.iter().flat_map(Spec::cases), stride);
     let cases: Arc<Vec<Case>> = Arc::new(cases.collect());
     let next = Arc::new(AtomicUsize::new(0));
     let mut workers = tokio::task::JoinSet::new();
@@ -75,7 +70,7 @@ pub(crate) async fn run(sandbox: &Sandbox) -> Vec<String> {
             Err(text) => wrong.push(text),
         }
     }
-    if all && !chosen {
+    if tries_all() && !chosen {
         wrong.extend(stale(&specs, &used));
     }
     wrong

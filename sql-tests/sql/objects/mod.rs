@@ -5,13 +5,12 @@
 //! copied to a SQLite file, and its dump is restored.
 //! Migrations run twice, and then once more on the restored dump.
 //!
-//! One more script loads the schema of the sample database Pagila as it is, if that file is there.
-//! `PAGILA` names another place than `../shared/schemas/pagila-schema.sql`.
+//! A nightly test loads the schema of the sample database Pagila from the file that `PAGILA` names.
 
 pub(super) mod listings;
 mod random;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use pyql_fixtures::{Postgres, skip};
@@ -20,6 +19,7 @@ use crate::backup::Tool;
 use crate::engines::external_only::{consists_of, print_share};
 use crate::harness::group::PASSWORD;
 use crate::harness::query::{answer, run};
+use crate::harness::sampling::{sample, tries_all};
 use crate::harness::scripts::find;
 use crate::harness::testbed::{Engine, Testbed};
 use crate::harness::{seed, tests};
@@ -29,7 +29,7 @@ const SHOWN_LINES: usize = 200;
 
 /// The data clusters that are backed up and restored even without `PYQL_TEST_ALL`.
 const BACKED_UP: [&str; 5] = [
-    "of_pagila",
+    "of_dumped_schema",
     "of_collations_of_rows",
     "of_converted_keys",
     "of_renames",
@@ -41,7 +41,7 @@ const MEASURED: [&str; 3] = ["of_describe", "of_statistics", "of_tools"];
 
 /// Without `PYQL_TEST_ALL`, only one in this many scripts has replicas in PostgreSQL and
 /// MariaDB besides the embedded one. The seed chooses which.
-const JOINED_STRIDE: u64 = 3;
+const JOINED_STRIDE: usize = 6;
 
 const DIRECTORY: &str = "sql/objects/scripts";
 
@@ -61,7 +61,7 @@ mod scripts {
         aggregates all_data alter arithmetic array_domains arrays cased_names catalog_habits application_habits
         changed_columns checked_definitions checked_writes citext clauses collations
         collations_of_rows column_numbers combined converted_keys current_of datetime_input
-        defaults_of_sessions describe r#do domains effects encodings entry_tables enums
+        defaults_of_sessions describe r#do domains dumped_schema effects encodings entry_tables enums
         evaluated_once exclusion explained exporters extensions frames_in_months
         function_definitions functions generated groups hash_joins hstore interval_fields jsonpath
         large_changes large_objects locale_of_database maintenance merge merge_returning merge_targets
@@ -83,14 +83,17 @@ mod scripts {
 tests! {
     #![ignore = "run by ./test"]
     random_script: run_generated("random.sql", &random::script(seed())).await,
-    pagila: run_generated("pagila.sql", &pagila_script()).await,
     repeated_conversions_work_on_mysql_alone: run_on_mysql("column_numbers").await,
 }
 
+tests! {
+    #![ignore = "run by ./test all"]
+    pagila_nightly: run_generated("pagila.sql", &pagila_script()).await,
+}
+
 async fn run_listed(script: &Path) -> Result<(), String> {
-    let number = find(DIRECTORY, "sql").iter().position(|it| it == script);
-    let number = number.expect("the script exists") as u64;
-    run_script(script, (number + seed()).is_multiple_of(JOINED_STRIDE)).await
+    let joins = sample([script], JOINED_STRIDE).next().is_some();
+    run_script(script, joins).await
 }
 
 async fn run_generated(name: &str, text: &str) -> Result<(), String> {
@@ -130,7 +133,7 @@ async fn run_script(script: &Path, joins: bool) -> Result<(), String> {
 /// Starts the server that gives the expected answers, with an empty database.
 fn reference(database: &str) -> Postgres {
     let server = Postgres::reference();
-    // Pagila's objects belong to the user `postgres`.
+    // The objects of dumped schemas belong to the user `postgres`.
     let users = "CREATE USER admin SUPERUSER; CREATE USER postgres";
     let command = format!("psql -XqU test -c '{users}' -c 'CREATE DATABASE {database}'");
     assert_eq!(client(server.port, "postgres", &command), "");
@@ -139,10 +142,10 @@ fn reference(database: &str) -> Postgres {
 
 /// Returns the script for Pagila, whose schema is not part of this repository.
 fn pagila_script() -> String {
-    let usual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/schemas/pagila-schema.sql");
-    let source = std::env::var_os("PAGILA").map_or(usual, PathBuf::from);
-    let schema = std::fs::read_to_string(&source)
-        .unwrap_or_else(|_| skip(&format!("{} is missing", source.display())));
+    let Some(source) = std::env::var_os("PAGILA") else {
+        skip("PAGILA does not name the file pagila-schema.sql");
+    };
+    let schema = std::fs::read_to_string(source).expect("PAGILA names a readable file");
     format!(
         "\\set ECHO errors\n{schema}\n{}",
         include_str!("pagila.sql")
@@ -159,8 +162,7 @@ async fn compare(testbed: &Testbed, name: &str, script: &Path, joins: bool) -> R
     };
     let expected = printed(reference.port, name, script);
     let node = testbed.node.pg;
-    let tries_all = std::env::var_os("PYQL_TEST_ALL").is_some();
-    if !joins && !tries_all && !BACKED_UP.contains(&name) {
+    if !joins && !BACKED_UP.contains(&name) {
         run(
             &testbed.client("pyql").await,
             &format!("CREATE DATABASE {name}"),
@@ -175,11 +177,11 @@ async fn compare(testbed: &Testbed, name: &str, script: &Path, joins: bool) -> R
     let _agent = testbed.join_new(Engine::Mysql, name, name, &[]).await?;
     testbed.is_in_sync(name).await?;
     same(testbed, "mixed", &expected, &printed(node, name, script))?;
-    if tries_all || BACKED_UP.contains(&name) {
+    if tries_all() || BACKED_UP.contains(&name) {
         survives_backup(testbed, name)?;
     }
     no_replica_failed(testbed, name).await?;
-    if !tries_all {
+    if !tries_all() {
         return Ok(());
     }
     if !MEASURED.contains(&name) {

@@ -10,8 +10,12 @@ use sqllogictest::{AsyncDB, DBOutput, DefaultColumnType};
 use tokio_postgres::types::FromSql;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
+use crate::harness::sampling::sample;
 use crate::harness::sandbox::Sandbox;
 use crate::harness::scripts::find;
+
+/// One in this many scripts also runs on a follower, unless `PYQL_TEST_ALL` or `SLT` is set.
+const STRIDE: usize = 3;
 
 /// The protocol by which statements are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,10 +192,12 @@ pub(crate) fn selected() -> Vec<(PathBuf, String)> {
     named.filter(|(_, name)| is_chosen(name)).collect()
 }
 
-/// Runs the selected scripts, and returns the failures.
+/// Runs a sample of the selected scripts, and returns the failures.
 pub(crate) async fn run(sandbox: &Sandbox, protocol: Protocol) -> Vec<String> {
+    let is_chosen = std::env::var_os("SLT").is_some();
+    let stride = if is_chosen { 1 } else { STRIDE };
     let mut wrong = Vec::new();
-    for (script, _) in selected() {
+    for (script, _) in sample(selected(), stride) {
         wrong.extend(run_script(sandbox, &script, protocol).await.err());
     }
     wrong
