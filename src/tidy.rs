@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Lines of code in a file without its tests; past this it is split.
 const FILE_LINES_MAX: usize = 700;
@@ -180,16 +181,24 @@ fn exactly_the_crates_without_tests_skip_the_test_build() {
     }
 }
 
-/// `cargo run` unifies the features of all crates, including the crates that only tests use.
+/// A feature that only tests enable would make `cargo test` compile the crates of `cargo run` again.
 #[test]
-fn only_dev_dependencies_enable_test_hooks() {
-    for (directory, manifest) in crate_manifests() {
-        let mut sections = manifest.split("\n[");
-        assert!(
-            !sections.any(|it| it.starts_with("dependencies") && it.contains("\"testing\"")),
-            "{directory}/Cargo.toml puts the feature `testing` into the binary"
-        );
-    }
+fn tests_share_the_libraries_of_the_binary() {
+    let libraries = |edges: &str| -> BTreeSet<String> {
+        let output = Command::new(env!("CARGO"))
+            .args(["tree", "--offline", "--prefix=none", "--format={p} {f}"])
+            .args(["--edges", edges])
+            .current_dir(env!("CARGO_MANIFEST_DIR"))
+            .output()
+            .expect("Cargo runs");
+        assert!(output.status.success(), "{output:?}");
+        let tree = String::from_utf8_lossy(&output.stdout).replace(" (*)", "");
+        tree.lines().map(str::to_owned).collect()
+    };
+    let of_binary = libraries("normal,build");
+    let of_tests = libraries("normal,build,dev");
+    let changed: Vec<_> = of_binary.difference(&of_tests).collect();
+    assert!(changed.is_empty(), "tests add features to {changed:?}");
 }
 
 /// The crates of this workspace that each crate needs outside its tests, by directory name.

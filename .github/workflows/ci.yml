@@ -18,13 +18,8 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-      # A test that cannot run fails CI, and one test needs this published schema.
-      - name: Fetch Pagila
-        run: |
-          git clone --quiet --filter=blob:none --no-checkout https://github.com/devrimgunduz/pagila /tmp/pagila
-          cd /tmp/pagila
-          git checkout "$(git rev-list -1 --first-parent --before=2024-01-23T12:00Z HEAD)" -- pagila-schema.sql
-      - run: PAGILA=/tmp/pagila/pagila-schema.sql .ci/run
+      - uses: Swatinem/rust-cache@v2
+      - run: .ci/run
       - uses: actions/upload-artifact@v4
         if: always()
         with:
@@ -40,14 +35,12 @@ jobs:
       matrix:
         runner: [macos-latest, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    env:
-      CARGO_INCREMENTAL: 0
-      CARGO_PROFILE_DEV_DEBUG: 0
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install
-      - run: cargo run --locked --profile quick -- --version
+      - uses: Swatinem/rust-cache@v2
+      - run: cargo run --locked -- --version
       - run: cargo test --locked --no-fail-fast
 
   dependencies:

@@ -32,7 +32,12 @@ jobs:
           apt-get update -qq && apt-get install -y -qq docker.io docker-compose
           dockerd --host "$DOCKER_HOST" >/tmp/dockerd.log 2>&1 &
           timeout 60 sh -c 'until docker info >/dev/null 2>&1; do sleep 1; done'
-      - run: ./test all
+      - name: Fetch Pagila, a published schema
+        run: |
+          git clone --quiet --filter=blob:none --no-checkout https://github.com/devrimgunduz/pagila /tmp/pagila
+          cd /tmp/pagila
+          git checkout "$(git rev-list -1 --first-parent --before=2024-01-23T12:00Z HEAD)" -- pagila-schema.sql
+      - run: PAGILA=/tmp/pagila/pagila-schema.sql ./test all
       - uses: actions/upload-artifact@v4
         if: always()
         with:

@@ -121,7 +121,7 @@ fn schema_change<'a>(
 }
 
 /// Fails at the first new transaction if the simulation lets the databases of this process fail.
-#[cfg(any(test, feature = "testing"))]
+#[cfg(debug_assertions)]
 pub fn fail_in_simulation(request: &Apply, applied: Index) -> Result<(), StorageError> {
     let fails = pyql_base::runtime::scheduler::Pid::current().is_failing();
     for entry in request

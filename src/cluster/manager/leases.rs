@@ -45,7 +45,7 @@ impl CatalogLeases {
 
     /// Waits until every node has applied this node's catalog, or has no lease.
     pub(crate) async fn spread(&self) {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::Rule::CatalogLease.is_off() {
             return;
         }
@@ -63,7 +63,7 @@ impl CatalogLeases {
             .log
             .earlier_proofs_end()
             .map(|it| it + PROOF_AGE_MAX.get());
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let earlier = earlier.filter(|_| !pyql_base::runtime::Rule::EarlierCatalogLeases.is_off());
         // A node that was just removed from the catalog may still hold a lease.
         let nodes: BTreeSet<_> = catalog.nodes.keys().chain(granted.keys()).collect();

@@ -194,7 +194,7 @@ impl Membership {
             let answers = log.node.neighbours.answers(member.node);
             let replicas = replicas_on(&state, member.node).filter(|it| self.is_durable(it));
             let has_rows = replicas.count() >= wanted(catalog, &state, member.node);
-            #[cfg(any(test, feature = "testing"))]
+            #[cfg(debug_assertions)]
             let has_rows = has_rows || pyql_base::runtime::Rule::RowsBeforeVote.is_off();
             let caught_up = self
                 .group

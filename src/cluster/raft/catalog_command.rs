@@ -397,7 +397,7 @@ impl CatalogCommand {
     pub(super) fn may_revoke(&self) -> bool {
         use CatalogCommand as C;
         match self {
-            #[cfg(any(test, feature = "testing"))]
+            #[cfg(debug_assertions)]
             C::BarChanges if pyql_base::runtime::Rule::BarredChanges.is_off() => false,
             C::Roles(change) => change.is_revoke,
             C::AlterUser { .. }

@@ -199,7 +199,7 @@ impl ElectionState {
             promises.supported
         };
         let is_free = is_incumbent || self.since(binding) >= SUPPORT.get();
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let is_free = is_free || pyql_base::runtime::Rule::Support.is_off();
         promises.voting += u32::from(is_free);
         is_free.then(|| Voting {
@@ -210,7 +210,7 @@ impl ElectionState {
 
     pub(super) fn pre_vote(&self) -> PreVote {
         let last_entry = self.store.last();
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let last_entry = last_entry.filter(|_| !pyql_base::runtime::Rule::Yield.is_off());
         let promises = self.promises.lock();
         PreVote {
@@ -255,7 +255,7 @@ impl ElectionState {
 
     /// Notes that a member has refused its vote because its log is longer.
     pub(super) fn note_longer_log(&self) {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::Rule::Yield.is_off() {
             return;
         }

@@ -83,7 +83,7 @@ impl Log {
     /// A proof needs a majority, and so one of the nodes that have elected this one. Each of
     /// them has told with its vote when it last supported a leader.
     pub fn earlier_proofs_end(&self) -> Option<Instant> {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::Rule::EarlierProofs.is_off() {
             return Some(self.runtime.now() - Duration::from_secs(3600));
         }

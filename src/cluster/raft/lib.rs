@@ -28,9 +28,9 @@
 
 pub mod clock;
 pub mod command;
-#[cfg(feature = "testing")]
+#[cfg(debug_assertions)]
 pub mod fuzz;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(debug_assertions)]
 pub mod testing;
 
 mod append_stream;
@@ -244,7 +244,7 @@ impl Log {
 
     /// The idempotency record of the transaction with a client's request id, if it is remembered.
     pub fn record_of_client(&self, request: u128) -> Option<LoggedRecord> {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::Rule::Idempotency.is_off() {
             return None;
         }

@@ -184,7 +184,7 @@ impl Logs {
             let store = Store::open(file, number).await.map_err(fatal)?;
             store.check_vote().map_err(fatal)?;
             let machine = StateMachine::load(runtime, &store).await.map_err(fatal)?;
-            #[cfg(any(test, feature = "testing"))]
+            #[cfg(debug_assertions)]
             if pyql_base::runtime::Rule::EntrySuffices.is_off() {
                 machine.check_roles_in(&self.node.system);
             }

@@ -47,7 +47,7 @@ impl AsyncRuntime for RaftRuntime {
         T::Output: OptionalSend + 'static,
     {
         let future = chained(Box::pin(future));
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let future = pyql_base::runtime::scheduler::scheduled("openraft", Box::pin(future));
         tokio::spawn(future)
     }

@@ -196,7 +196,7 @@ impl Log {
             self.election.note_vote();
             voting.stored();
         }
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let since_support = if pyql_base::runtime::Rule::SupportInVotes.is_off() {
             Duration::from_secs(3600)
         } else {

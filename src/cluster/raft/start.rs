@@ -36,7 +36,7 @@ pub struct LogConfig {
     pub transport: Transport,
 }
 
-#[cfg(any(test, feature = "testing"))]
+#[cfg(debug_assertions)]
 impl LogConfig {
     /// The configuration of a single node.
     pub fn alone(directory: &std::path::Path) -> LogConfig {

@@ -42,7 +42,7 @@ struct Inner {
     /// the snapshot.
     running: AtomicBool,
     /// See [`StateMachine::check_roles_in`].
-    #[cfg(any(test, feature = "testing"))]
+    #[cfg(debug_assertions)]
     system: std::sync::OnceLock<StateMachine>,
 }
 
@@ -72,7 +72,7 @@ impl StateMachine {
             applied,
             deletable: watch::Sender::new(()),
             running: AtomicBool::new(false),
-            #[cfg(any(test, feature = "testing"))]
+            #[cfg(debug_assertions)]
             system: std::sync::OnceLock::new(),
         })))
     }
@@ -184,7 +184,7 @@ impl StateMachine {
                     command(&entry).is_none_or(|it| it.format() <= Format::own()),
                     "entry {next} was proposed before all nodes knew its format"
                 )?;
-                #[cfg(any(test, feature = "testing"))]
+                #[cfg(debug_assertions)]
                 let entry = self.with_checked_roles(&contents, entry);
                 Ok(contents.apply(&entry))
             };
@@ -207,7 +207,7 @@ impl StateMachine {
 }
 
 /// The flaw that `Rule::EntrySuffices` rules out.
-#[cfg(any(test, feature = "testing"))]
+#[cfg(debug_assertions)]
 impl StateMachine {
     /// Makes this state machine ignore schema changes that name a role which `system` lacks.
     pub(super) fn check_roles_in(&self, system: &StateMachine) {

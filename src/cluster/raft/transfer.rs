@@ -77,7 +77,7 @@ impl Log {
         // resignation. The voters may be released only when the last proof has expired.
         let released = self.election.new_proof();
         let valid = PROOF_AGE_MAX.with_drift().get();
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let valid = valid * u32::from(!pyql_base::runtime::Rule::ProofsEndBeforeTransfer.is_off());
         self.runtime
             .sleep(valid.saturating_sub(self.election.since_support()))

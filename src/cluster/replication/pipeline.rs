@@ -80,7 +80,7 @@ impl Pipeline {
         admitted: impl Iterator<Item = &'a Write>,
     ) -> bool {
         let in_flight = self.in_flight.iter().flat_map(|it| &it.batch.transactions);
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let in_flight = in_flight.filter(|_| !pyql_base::runtime::Rule::InFlightWrites.is_off());
         let earlier = in_flight.flat_map(|it| &it.writes).chain(admitted);
         self.recent.conflict(reads, snapshot, earlier)
@@ -149,7 +149,7 @@ impl Pipeline {
 
     /// Drains the pipeline for an entry that must be alone in it.
     pub(super) async fn prevent_overlap(&mut self) {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::Rule::DrainedPipeline.is_off() {
             return;
         }

@@ -51,7 +51,7 @@ impl Violation {
         let place = Location::caller();
         let text = format!("invariant violated at {place}: {message}");
         tracing::error!("{text}");
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         crate::runtime::scheduler::note_violation(place);
         let first = text.clone();
         VIOLATIONS

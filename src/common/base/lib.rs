@@ -4,7 +4,7 @@
 //!
 //! It knows nothing of SQL, data clusters or nodes.
 //!
-//! The feature `testing` adds the hooks of the simulation, here and in the crates above. They do
+//! A debug build has the hooks of the simulation, here and in the crates above. They do
 //! nothing unless a test installs them, and no release has them.
 
 pub mod error;

@@ -7,10 +7,10 @@
 //! It knows files, and nothing of the tables in them.
 
 pub mod checksum;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(debug_assertions)]
 pub mod faults;
 pub mod gather;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(debug_assertions)]
 pub mod power;
 pub mod read_ahead;
 pub mod temporary;
@@ -31,7 +31,7 @@ pub fn register() -> Result<(), String> {
     static REGISTERED: OnceLock<Result<(), String>> = OnceLock::new();
     let register = || {
         wal_index::protect()?;
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         faults::register();
         vfs::register::<Checked<gather::WalBuffer>>(gather::NAME, false)?;
         vfs::register::<Checked<temporary::ReaderFile>>(temporary::NAME, false)?;

@@ -103,7 +103,7 @@ pub(crate) enum OpenAction<T> {
     /// Opens the file with the underlying VFS only.
     Plain,
     /// Fails with this result code. Only injected faults do that.
-    #[cfg_attr(not(any(test, feature = "testing")), allow(dead_code))]
+    #[cfg_attr(not(debug_assertions), allow(dead_code))]
     Fail(c_int),
 }
 

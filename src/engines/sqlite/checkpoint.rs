@@ -22,18 +22,18 @@ const CUT_BYTES_MIN: u64 = 1 << 20;
 /// The timeout for readers and the writer to release the log.
 pub(super) const CUT_WAIT: Duration = Duration::from_millis(100);
 
-#[cfg(any(test, feature = "testing"))]
+#[cfg(debug_assertions)]
 static ARE_EARLY: std::sync::OnceLock<()> = std::sync::OnceLock::new();
 
 /// Makes all checkpoints of this process begin early, so that short tests have many.
-#[cfg(any(test, feature = "testing"))]
+#[cfg(debug_assertions)]
 pub fn run_early() {
     ARE_EARLY.get_or_init(|| ());
 }
 
 /// Returns the checkpoint threshold: `bytes`, or fewer after `run_early`.
 pub(super) fn threshold(bytes: u64) -> u64 {
-    #[cfg(any(test, feature = "testing"))]
+    #[cfg(debug_assertions)]
     if cfg!(test) || ARE_EARLY.get().is_some() {
         return bytes / 64;
     }
@@ -58,7 +58,7 @@ impl Checkpointer {
     /// Makes all commits so far survive a power loss. Only the file of the log
     /// has to be synced, because a checkpoint syncs the pages that it moves.
     pub fn make_durable(&self) -> Result<(), StorageError> {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         pyql_vfs::power::note_sync(self.watch.log_path());
         let synced = std::fs::File::open(self.watch.log_path()).and_then(|log| log.sync_data());
         synced.map_err(|error| StorageError::failed(format!("sync: {error}")))

@@ -33,7 +33,7 @@ mod fetch;
 mod forwarding;
 mod frame;
 mod function_call;
-#[cfg(feature = "testing")]
+#[cfg(debug_assertions)]
 pub mod fuzz;
 mod introduction;
 mod message;

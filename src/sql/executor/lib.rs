@@ -38,7 +38,7 @@ pub mod slow;
 mod statistics;
 mod table_function;
 mod temporary_table;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(debug_assertions)]
 pub mod testing;
 pub mod values;
 mod windows;

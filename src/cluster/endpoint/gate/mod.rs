@@ -193,7 +193,7 @@ impl Gate {
 
     /// Records a delivery that is about to be applied. Fails if a later attempt came first.
     pub fn check_attempt(&self, request: &Apply) -> Result<(), Fault> {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::Rule::Attempt.is_off() {
             return Ok(());
         }
@@ -249,7 +249,7 @@ impl Gate {
     /// Whether all in-sync replicas have the same rows with these primary keys as a snapshot that
     /// was taken before the call. All deliveries must have gone through [`Gate::announce_rows`].
     pub fn has_stable_rows(&self, table: TableId, keys: &[Row]) -> bool {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::Rule::UnstableKeys.is_off() {
             return true;
         }
@@ -273,7 +273,7 @@ impl Gate {
     pub fn hear_stable(&self, stable: Index) {
         // If the others have passed it, it is not in sync, and its last entries may be skipped.
         let counts = stable <= self.applied();
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let counts = counts || pyql_base::runtime::Rule::Passed.is_off();
         if counts {
             self.stable_at(stable);
@@ -291,7 +291,7 @@ impl Gate {
         let revoked = self.revoked.lock();
         // The database may have gone back since the leader last heard of its position.
         let is_own = grant.incarnation == self.incarnation();
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let is_own = is_own || pyql_base::runtime::Rule::Incarnation.is_off();
         // The lease was requested before the last call of `revoke`.
         if grant.asked > *revoked && is_own {

@@ -470,7 +470,7 @@ impl Host {
     ) -> Result<Apply, Fault> {
         // The leader sends only indexes, so this node's log must have reached them.
         let needed = order.upto;
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let needed = order
             .entries
             .last()
@@ -494,7 +494,7 @@ impl Host {
                 let Some(ordered) = wanted.next_if(|wanted| wanted.index == entry.index) else {
                     continue;
                 };
-                #[cfg(any(test, feature = "testing"))]
+                #[cfg(debug_assertions)]
                 if pyql_base::runtime::Rule::Skips.is_off() {
                     entries.extend(delivery(log, cluster, entry));
                     continue;

@@ -350,7 +350,7 @@ impl WriterThread {
 
     /// Applies entries, committing those that are already speculatively applied.
     fn apply_request(&mut self, request: &Apply) -> Result<Vec<Outcome>, StorageError> {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         pyql_endpoint::apply_batch::fail_in_simulation(request, self.gate.applied())?;
 
         // Readers must know which rows are about to change before any change is committed.

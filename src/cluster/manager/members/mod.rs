@@ -415,7 +415,7 @@ impl Groups {
 
     async fn close_barred(&self, catalog: &Catalog) {
         let logs = &self.parts().logs;
-        #[cfg(feature = "testing")]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::Rule::Tombstone.is_off() {
             for (_, number) in logs
                 .stored()

@@ -108,7 +108,7 @@ impl CommandMachine {
         self.applied = index;
         self.term = term;
         let newest = self.fencing_entry.map(|entry| entry.index);
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let fencing_index = fencing_index.filter(|_| !pyql_base::runtime::Rule::Fence.is_off());
         let result = match command {
             None => Ok(Answer::default()),

@@ -243,7 +243,7 @@ impl LogFile {
     /// Whether a member may still be created. Members are created in the order of their numbers,
     /// and so each at most once: one that was deleted would have forgotten its votes.
     pub(crate) fn is_new(&self, number: u64) -> bool {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::Rule::MemberOnce.is_off() {
             return self.cluster_of(number).is_none();
         }

@@ -58,7 +58,7 @@ impl Transport {
 
     /// Sends a call and returns the answer.
     pub(super) async fn call(&self, bytes: Vec<u8>) -> Result<Vec<u8>, Fault> {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if let Some(answer) =
             pyql_base::runtime::scheduler::carrier().map(|it| it(&self.location(), bytes.clone()))
         {
@@ -85,7 +85,7 @@ impl Transport {
 
     /// Like [`Transport::call`], for a delivery of entries.
     pub(super) async fn call_for_commit(&self, bytes: Vec<u8>) -> Result<Vec<u8>, Fault> {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::scheduler::carrier().is_some() {
             return Box::pin(self.call(bytes)).await;
         }
@@ -98,7 +98,7 @@ impl Transport {
 
     /// Like [`Transport::call`], but faster for a short call that changes nothing.
     pub(super) async fn exchange(&self, bytes: Vec<u8>) -> Result<Vec<u8>, Fault> {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::scheduler::carrier().is_some() {
             return Box::pin(self.call(bytes)).await;
         }

@@ -77,7 +77,7 @@ impl AgentRoute {
         nodes: &[NodeId],
         probe: Vec<u8>,
     ) {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::scheduler::carrier().is_some() {
             return;
         }

@@ -136,7 +136,7 @@ impl Leases<'_> {
 
     /// Whether a replica may still have a lease of an earlier leader.
     pub(super) fn may_have_earlier_lease(self, now: Instant) -> bool {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::Rule::EarlierLease.is_off() {
             return false;
         }

@@ -54,7 +54,7 @@ impl IncarnationCheck<'_> {
             let kept = |(_, heard): (_, Index)| (position.incarnation, heard.min(position.applied));
             handle.update(|status| status.heard = status.heard.map(kept));
         }
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         handle.update(|status| {
             status
                 .heard

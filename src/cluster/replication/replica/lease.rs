@@ -98,7 +98,7 @@ impl LeadershipProof {
     /// Whether the last proof is so recent that no other node can have been elected since.
     fn is_proven(&self) -> bool {
         let until = self.proven_until.load(Ordering::Acquire);
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if until > 0 && pyql_base::runtime::Rule::FreshProof.is_off() {
             return true;
         }

@@ -324,7 +324,7 @@ impl Replicas {
     /// The index that a replica must have applied for a write to be evaluated on it. Writes of
     /// earlier leaders have no locks here, and may not be stable yet.
     pub fn evaluation_index(&self) -> Index {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::Rule::EvaluationIndex.is_off() {
             return self.stable();
         }

@@ -63,7 +63,7 @@ impl PositionCheck<'_> {
     /// the in-sync replicas cannot proceed.
     pub(super) fn catch_up_limit(self, replica: &Replica) -> Option<Index> {
         let replicas = self.replicas;
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::Rule::CatchUpLimit.is_off() {
             return None;
         }
@@ -171,7 +171,7 @@ impl PositionCheck<'_> {
     /// later. Rarely this is a false positive: the replica skipped the transaction and then
     /// stopped.
     pub(super) fn may_contain_skipped(self, position: &ReplicaPosition) -> bool {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::Rule::SkipSpan.is_off() {
             return false;
         }

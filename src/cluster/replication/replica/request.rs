@@ -112,7 +112,7 @@ impl DeliveryBuilder<'_> {
     /// clients wait for its outcomes, and the answers of the other replicas may be lost too.
     fn resume_index(self, position: &ReplicaPosition) -> Index {
         let heard = self.handle.status().heard;
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let heard = heard.filter(|_| !pyql_base::runtime::Rule::Repeat.is_off());
         // A delivery can be repeated only to the same incarnation, and only while the log has its
         // entries.

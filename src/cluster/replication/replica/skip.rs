@@ -180,7 +180,7 @@ impl Skipper<'_> {
     /// the last entries of an earlier leader that is unknown, and `in_doubt` counts them too.
     pub(super) fn is_acknowledged(self, index: Index, in_doubt: bool) -> bool {
         let definition = self.replicas.definition();
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let definition = definition.filter(|_| !pyql_base::runtime::Rule::SettledEntries.is_off());
         let settled = definition.as_ref().and_then(|it| it.settled);
         // A power loss may have taken the entry from replicas that were all reopened since. If

@@ -12,7 +12,7 @@
 #[cfg_attr(target_os = "linux", path = "linux.rs")]
 #[cfg_attr(target_os = "macos", path = "macos.rs")]
 mod os;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(debug_assertions)]
 pub mod testing;
 
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]

@@ -19,10 +19,10 @@ mod instant;
 mod keyed_locks;
 mod offload;
 mod pause;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(debug_assertions)]
 mod rule;
 mod scaled;
-#[cfg(any(test, feature = "testing"))]
+#[cfg(debug_assertions)]
 pub mod scheduler;
 mod shared_worker;
 mod shares;
@@ -45,7 +45,7 @@ pub use instant::Instant;
 pub use keyed_locks::KeyedLocks;
 pub use offload::offload;
 pub use pause::{idle_pause, shortened_in_tests};
-#[cfg(any(test, feature = "testing"))]
+#[cfg(debug_assertions)]
 pub use rule::Rule;
 pub use scaled::{Scaled, TIMEOUT_SCALE_MAX, set_timeout_scale, timeout_scale};
 pub use shared_worker::SharedWorker;

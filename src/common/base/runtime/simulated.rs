@@ -113,7 +113,7 @@ pub(super) fn block_on<F: Future>(
     let idle = simulation.clone();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .on_thread_park(move || {
-            #[cfg(any(test, feature = "testing"))]
+            #[cfg(debug_assertions)]
             if super::scheduler::next_turn(|| idle.advance()) {
                 return;
             }

@@ -27,7 +27,7 @@ impl<T: Send + 'static> Task<T> {
         name: &'static str,
         future: impl Future<Output = T> + Send + 'static,
     ) -> Task<T> {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let future = super::scheduler::scheduled(name, Box::pin(future));
         Task {
             name,
@@ -118,7 +118,7 @@ impl TaskSet {
         name: &'static str,
         future: impl Future<Output = ()> + Send + 'static,
     ) -> AbortHandle {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let future = super::scheduler::scheduled(name, Box::pin(future));
         let mut tasks = self.tasks.lock();
         // Remove finished tasks here, so that the set does not grow.

@@ -66,7 +66,7 @@ impl<J: Send + 'static> Worker<J> {
                 if received == Ok(0) {
                     return;
                 }
-                #[cfg(any(test, feature = "testing"))]
+                #[cfg(debug_assertions)]
                 if let Some(time) = super::scheduler::Pid::current().delay_of(name) {
                     clock.sleep(time).await;
                 }

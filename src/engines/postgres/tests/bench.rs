@@ -17,7 +17,7 @@ fn report(what: &str, started: std::time::Instant) {
     eprintln!("{what}: {rate:.0} transactions/s in batches of {BATCH}");
 }
 
-/// `cargo test --release … -- --ignored --nocapture` prints the rates.
+/// `cargo test --profile bench … -- --ignored --nocapture` prints the rates.
 #[tokio::test]
 #[ignore = "measures"]
 async fn transactions_per_second_benchmark() {

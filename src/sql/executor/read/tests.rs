@@ -380,7 +380,7 @@ fn what_is_long_or_fails_is_not_read_at_once() {
     assert!(read_now(&file, &Arc::new(point()), 7).is_some());
 }
 
-/// Measures the cost of a point read. Run with `--release --ignored
+/// Measures the cost of a point read. Run with `--profile bench -- --ignored
 /// --nocapture`.
 #[tokio::test]
 #[ignore = "a measurement"]

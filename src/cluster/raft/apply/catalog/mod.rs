@@ -91,7 +91,7 @@ impl CatalogMachine {
 
     /// The answer to a change that is outdated, or whose conditions no longer hold.
     fn refusal(&self, change: &CatalogChange) -> Option<Answer> {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         if pyql_base::runtime::Rule::CheckedRights.is_off() {
             return None;
         }

@@ -104,7 +104,7 @@ impl CatalogMachine {
         kept: &BTreeSet<NodeId>,
         next_replica: u64,
     ) {
-        #[cfg(any(test, feature = "testing"))]
+        #[cfg(debug_assertions)]
         let kept = if pyql_base::runtime::Rule::RecoveryKeepsNodes.is_off() {
             &BTreeSet::new()
         } else {

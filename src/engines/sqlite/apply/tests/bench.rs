@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// `cargo test --release … -- --ignored --nocapture` prints the rates.
+/// `cargo test --profile bench … -- --ignored --nocapture` prints the rates.
 #[test]
 #[ignore = "measures"]
 fn transactions_per_second_benchmark() {
