@@ -106,7 +106,7 @@ pub(super) fn before_rows(schema: &Schema) -> Vec<SchemaChange> {
         next_object: _,
         next_temporary: _,
         extends: _,
-        imports: _,
+        arrivals: _,
         source: _,
         native: _,
     } = schema;

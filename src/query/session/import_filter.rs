@@ -44,7 +44,6 @@ impl ImportFilter {
 /// Fails with 55006 if a statement could clash with the hidden objects that a source is bringing, or
 /// drop something that these need.
 pub(crate) fn protect_arrival(schema: &Schema, statement: &Statement) -> Result<()> {
-    use SchemaChange as Change;
     let Statement::Schema(statement) = statement else {
         return Ok(());
     };

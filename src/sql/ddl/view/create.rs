@@ -127,7 +127,6 @@ impl DdlPlanner<'_> {
         let names: Vec<_> = heading.visible().map(|(_, it)| it.name.clone()).collect();
         let query = query.canonical(&names, &self.schema, &self.binding)?;
         if let ViewKind::Plain(heading) = &mut kind {
-            let id = heading.id;
             let columns = Arc::make_mut(heading).columns.iter_mut();
             for (column, output) in columns.zip(&query.bound.columns) {
                 column.ty = output.ty.clone();
